@@ -1,33 +1,33 @@
-# Everything here works in one virtual environment, .venv, made on first use and again whenever
-# pyproject.toml changes. `make PYTHON=python3.13 test` takes another Python.
+# All targets use one virtual environment, .venv, which is created on first use and updated when
+# pyproject.toml changes. `make PYTHON=python3.13 test` selects another Python.
 
 PYTHON ?= python3
 VENV   := .venv
 BIN    := $(VENV)/bin
-# Stamps: what `mesh` needs to run, and beside it what tests and pages need.
+# Stamp files: the runtime dependencies are installed; so are those of the tests and docs.
 RUNS   := $(VENV)/.runs
 READY  := $(VENV)/.ready
-# pip speaks only of trouble.
+# pip prints only warnings and errors.
 PIP    := $(BIN)/python -m pip --quiet --disable-pip-version-check
 
 .DEFAULT_GOAL := help
 .PHONY: help setup generate demo lint quick test test-agents slow seeds coverage mutants bench docs clean distclean
 
 help:
-	@echo "make demo    the main job on this machine (DATA=folder: with your own data)"
+	@echo "make demo    run the demo on this machine (DATA=folder: with your own data)"
 	@echo "make quick   lint and the fast tests"
 	@echo "make test    everything CI runs: format, lint, types, tests"
 	@echo "make test-agents  the real coding agents against a scripted model (Linux, npm)"
 	@echo "make slow    the long tests, with new random examples on every run"
-	@echo "make coverage  which lines the tests run; make mutants: whether they notice changes"
-	@echo "make seeds   simulate with new seeds and all faults, and keep count (MOST=runs)"
-	@echo "make bench   measure beside pycrdt and loro, and print the numbers"
+	@echo "make coverage  measure line coverage; make mutants: run mutation testing"
+	@echo "make seeds   simulate with new seeds and all faults, and record the results (MOST=runs)"
+	@echo "make bench   run the benchmarks, including comparisons with pycrdt and loro"
 	@echo "make docs    build the documentation into reports/docs"
 	@echo "make clean   remove caches and builds; make distclean: the environment, too"
 
 setup: $(READY)
 
-# A stamp is written last, so an interrupted set-up is begun again, not trusted.
+# A stamp is written last, so an interrupted setup starts over.
 $(RUNS): pyproject.toml
 	@command -v $(PYTHON) >/dev/null || { \
 	  echo "$(PYTHON) is missing. On Debian: apt-get install python3 python3-venv" >&2; exit 1; }
@@ -43,7 +43,7 @@ $(RUNS): pyproject.toml
 	@touch $@
 
 $(READY): $(RUNS)
-	@echo "Adding what tests and pages need (once; a minute or so) ..."
+	@echo "Installing the test and docs dependencies (once; a minute or so) ..."
 	@# Most of these modules are never loaded, and Python compiles the others as it needs them.
 	@$(PIP) install --no-compile --upgrade --editable '.[dev,docs]'
 	@touch $@
@@ -57,14 +57,14 @@ generate: $(READY)
 demo: $(RUNS)
 	@$(BIN)/python -m cli.demo $(if $(DATA),--data "$(DATA)") $(if $(UI),--ui)
 
-# Tests at once: two for each core, since many wait for nodes that start and for time-outs.
-# JOBS=0: one after the other, in this process.
+# Parallel test processes: two per core, since many tests wait for nodes to start or for timeouts.
+# JOBS=0 runs them serially, in one process.
 CORES := $(shell getconf _NPROCESSORS_ONLN 2>/dev/null || echo 1)
 JOBS  ?= $(shell expr 2 '*' $(CORES))
 
-# Thousands of commands are started: what Python has compiled is kept, also where the shell says
-# otherwise. One process compiles the tests beside the type checker, or each of many would do it for
-# itself. pytest comes last, so that its closing line is the last one printed.
+# The tests start thousands of commands, so bytecode is cached even if the environment disables it.
+# One process compiles the tests while mypy runs; otherwise every pytest worker would do that.
+# pytest runs last, so that its summary is the last line printed.
 test quick: export PYTHONDONTWRITEBYTECODE :=
 test: lint
 	@$(BIN)/python -m pytest -n 0 --collect-only --quiet >/dev/null 2>&1 & \
@@ -104,12 +104,12 @@ $(VENV)/.fuzz: $(READY)
 	@$(PIP) install --editable '.[fuzz]' || echo "no fuzzer for this Python: not fuzzed" >&2
 	@touch $@
 
-# A cache of its own: `pytest --last-failed` then speaks of the quick tests only.
+# A separate cache, so that `pytest --last-failed` reruns only the quick tests.
 slow: $(READY) $(VENV)/.fuzz
 	$(BIN)/python -m pytest -m slow --hypothesis-profile=slow --timeout=3600 \
 	  -o cache_dir=.pytest_cache/slow --junit-xml=reports/slow.xml
 
-# Not part of `make test`, which it would make half as fast. What the lines are is printed, too.
+# Not part of `make test`, whose run time it would double. The uncovered lines are printed too.
 COVERING := tests/crdt tests/capability tests/vectors tests/mesh/engine tests/mesh/replica \
   tests/mesh/gossip tests/mesh/storage tests/mesh/worknode tests/mesh/channel tests/mesh/node \
   tests/attack tests/crash tests/worst tests/replay tests/fuzz
@@ -119,7 +119,7 @@ coverage: $(READY)
 	$(BIN)/python -m coverage run -m pytest --hypothesis-profile=few $(COVERING)
 	@$(BIN)/python -m tests.covered
 
-# Hours at first; goes on where it was stopped. PACKAGES=crdt: one of them.
+# The first run takes hours, and resumes if interrupted. PACKAGES=crdt selects one package.
 $(VENV)/.mutants: $(READY)
 	@$(PIP) install --editable '.[mutants]'
 	@touch $@
@@ -127,16 +127,16 @@ $(VENV)/.mutants: $(READY)
 mutants: $(VENV)/.mutants
 	@$(BIN)/python -m tests.mutants $(PACKAGES)
 
-# The count goes on where it stood; on a source that changed it begins anew beside the old one.
+# The count resumes from the last run. A changed source gets a new count, and the old one is kept.
 seeds: $(READY)
 	$(BIN)/python -m simulations.tally $(if $(MOST),--most $(MOST))
 
-# The peers are no part of the set-up: whoever only develops needs none of them.
+# The libraries for comparison are installed only here, since development does not need them.
 bench: $(READY)
 	$(PIP) install --editable '.[bench]'
 	$(BIN)/python -m tests.bench $(QUESTIONS)
 
-# Without the network; `make test` builds the pages, too, and refuses a broken link.
+# Needs no network. `make test` also builds the docs, and fails on a broken link.
 docs: $(READY)
 	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict --quiet
 	@echo "reports/docs/index.html"

@@ -31,7 +31,7 @@ class OutputClosed(Exception):
 
 
 class App:
-    """The global options and the output of one invocation."""
+    """The global options and the output of one run of the `mesh` command."""
 
     __slots__ = ("_began_s", "_home", "_warnings", "_width", "is_json", "session", "warned")
 
@@ -49,7 +49,7 @@ class App:
         return Home(self._home if self._home is not None else default_home())
 
     @property
-    def is_home_named(self) -> bool:
+    def has_explicit_home(self) -> bool:
         """Whether the home was set with `--home`."""
         return self._home is not None
 
@@ -62,13 +62,13 @@ class App:
     def done(self, data: object, text: str = "", *, code: int = 0) -> None:
         """Print the envelope under --json, otherwise *text*. *code* is the exit code."""
         self.clear_progress()
-        interrupts.answering()
+        interrupts.mark_output_started()
         if self.is_json:
             warnings = {"warnings": self._warnings} if self._warnings else {}
             _print_json({"schema_version": SCHEMA_VERSION, "data": data, **warnings})
         elif text:
             _print(printable(text))
-        interrupts.decided(code)
+        interrupts.set_exit_code(code)
 
     def line(self, data: object, text: str) -> None:
         """Print one item of a stream, which may be an error."""
@@ -100,7 +100,7 @@ class App:
     def warn(self, error: MeshError) -> None:
         """Print the error of one item in a command that handles several."""
         self.clear_progress()
-        _print_stderr(in_words(self, error)[0])
+        _print_stderr(format_error(self, error)[0])
 
     def progress(self, text: str) -> None:
         """Replace the progress line. Prints nothing for quick commands or without a terminal."""
@@ -127,7 +127,7 @@ class App:
         *,
         is_write: bool = False,
         timeout_s: float | None = None,
-        told: Callable[[Any], None] | None = None,
+        on_item: Callable[[Any], None] | None = None,
     ) -> Any:
         """
         Run an operation on the node, or directly on the home if the node is not running.
@@ -137,7 +137,7 @@ class App:
             arguments: JSON values; those that are None are omitted.
             is_write: Whether to note that it replicates later, if the node is not running.
             timeout_s: How long to wait for the response.
-            told: Receives the operation's progress reports or stream items.
+            on_item: Receives the operation's progress reports or stream items.
 
         Raises:
             MeshError: The operation failed.
@@ -147,7 +147,9 @@ class App:
         args = {key: value for key, value in (arguments or {}).items() if value is not None}
         if self.session:
             args["session"] = self.session
-        return dispatch.call(self, name, args, is_write=is_write, timeout_s=timeout_s, told=told)
+        return dispatch.call(
+            self, name, args, is_write=is_write, timeout_s=timeout_s, on_item=on_item
+        )
 
 
 def printable(text: str) -> str:
@@ -169,7 +171,7 @@ def _print(text: str, *, end: str = "\n") -> None:
     except BrokenPipeError:
         raise OutputClosed from None
     except OSError as error:
-        raise answer_lost(error) from None
+        raise output_error(error) from None
 
 
 def _print_stderr(text: str) -> None:
@@ -180,7 +182,7 @@ def _print_stderr(text: str) -> None:
         discard(sys.stderr)
 
 
-def answer_lost(error: OSError) -> MeshError:
+def output_error(error: OSError) -> MeshError:
     """Return the error for a failed write to standard output, as on a full disk."""
     discard(sys.stdout)
     return LocalError(
@@ -204,7 +206,7 @@ def _envelope(error: MeshError) -> dict[str, Any]:
     return {"schema_version": SCHEMA_VERSION, "error": described}
 
 
-def in_words(app: App, error: MeshError) -> tuple[str, str]:
+def format_error(app: App, error: MeshError) -> tuple[str, str]:
     """Return the text for standard error, and under --json the envelope for standard output."""
     text = f"mesh: {error.message}"
     if error.hint:
@@ -215,7 +217,7 @@ def in_words(app: App, error: MeshError) -> tuple[str, str]:
 def print_error(app: App, error: MeshError) -> None:
     """Print *error* as text and, under --json, as an envelope."""
     app.clear_progress()
-    err, out = in_words(app, error)
+    err, out = format_error(app, error)
     if out:
         try:
             _print(out)

@@ -21,7 +21,7 @@ from mesh.storage.errors import HomeMissing
 
 #: Hand-written commands by help section: import path and summary. All others are built from
 #: operation specs.
-BY_HAND: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
+HANDWRITTEN: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
     "Mesh and nodes": {
         "init": ("cli.commands.init:init", "Create a mesh with this machine as its founder."),
         "invite": ("cli.commands.invite_sync:invite", OPERATIONS["invite"].help),
@@ -99,14 +99,14 @@ BY_HAND: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
 
 def _sections() -> dict[str, dict[str, str]]:
     """Return every command's summary by section, without importing the commands."""
-    titles = dict.fromkeys([*(family.title for family in FAMILIES), *BY_HAND])
-    found = {t: {name: line for name, (_, line) in BY_HAND.get(t, {}).items()} for t in titles}
-    for family in FAMILIES:
-        for row in family.operations:
-            if row.is_command:
-                word = row.words[0]
-                line = GROUPS.get(word, row.help)
-                found.setdefault(family.title, {}).setdefault(word, line)
+    titles = dict.fromkeys([*(group.title for group in FAMILIES), *HANDWRITTEN])
+    found = {t: {name: line for name, (_, line) in HANDWRITTEN.get(t, {}).items()} for t in titles}
+    for group in FAMILIES:
+        for operation in group.operations:
+            if operation.is_command:
+                word = operation.words[0]
+                line = GROUPS.get(word, operation.help)
+                found.setdefault(group.title, {}).setdefault(word, line)
     return {title: section for title, section in found.items() if section}
 
 
@@ -140,7 +140,7 @@ class _Commands(click.Group):
         ctx: click.Context,  # noqa: ARG002 - as above
         cmd_name: str,
     ) -> click.Command | None:
-        for section in BY_HAND.values():
+        for section in HANDWRITTEN.values():
             if cmd_name in section:
                 module, _, attribute = section[cmd_name][0].partition(":")
                 found = getattr(importlib.import_module(module), attribute)
@@ -201,7 +201,7 @@ def run(app: App, arguments: Sequence[str]) -> int:
         print(error.format_message())
         return 2 if arguments else 0
     except click.ClickException as error:
-        raise suggestions.explained(error) from None
+        raise suggestions.to_usage_error(error) from None
     except click.Abort:
         raise LocalError(interrupts.INTERRUPTED) from None
     return result if isinstance(result, int) else 0

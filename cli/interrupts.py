@@ -22,13 +22,13 @@ from typing import Final, NoReturn
 __all__ = [
     "FAILED",
     "INTERRUPTED",
-    "answering",
-    "decided",
-    "ending",
-    "held",
+    "deferred",
+    "exiting",
     "ignore",
     "install",
+    "mark_output_started",
     "raising",
+    "set_exit_code",
 ]
 
 #: The generic error code; see `mesh help exit-codes`.
@@ -45,7 +45,7 @@ class _Result:
     """How much of the command's result has been printed."""
 
     #: Output has started, so anything appended to it would be unparseable.
-    is_begun = False
+    is_started = False
     #: The exit code, once it is final.
     code: int | None = None
 
@@ -63,7 +63,7 @@ class _Exit:
         if _Result.code is not None:
             os._exit(_Result.code)
         for descriptor, text in self._output:
-            if descriptor == _OUT and _Result.is_begun:
+            if descriptor == _OUT and _Result.is_started:
                 continue
             try:
                 # Start a new line after the terminal's "^C".
@@ -91,7 +91,7 @@ def install() -> None:
 
 
 @contextmanager
-def ending(code: int, err: str = "", out: str = "") -> Iterator[None]:
+def exiting(code: int, err: str = "", out: str = "") -> Iterator[None]:
     """Within this block, an interrupt prints *err* and *out* and exits with *code*."""
     with _handling(_Exit(code, _lines(err, out))):
         yield
@@ -104,18 +104,18 @@ def raising() -> Iterator[None]:
         yield
 
 
-def answering() -> None:
+def mark_output_started() -> None:
     """Note that output has started; an interrupt no longer writes to standard output."""
-    _Result.is_begun = True
+    _Result.is_started = True
 
 
-def decided(code: int) -> None:
+def set_exit_code(code: int) -> None:
     """Fix the exit code; an interrupt now exits with it silently."""
     _Result.code = code
 
 
 @contextmanager
-def held() -> Iterator[None]:
+def deferred() -> Iterator[None]:
     """Defer interrupts during a step that must not be left half done. Keep it very short."""
     before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
     try:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from cli import interrupts
-from cli.app import App, OutputClosed, answer_lost, discard, in_words, print_error
+from cli.app import App, OutputClosed, discard, format_error, output_error, print_error
 from cli.parsing import fast_path
 from mesh.core.errors import Denied, LocalError, MeshError, UsageError
 
@@ -32,8 +32,8 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
     if app.is_json and hasattr(sys.stdout, "reconfigure"):
         # JSON is always UTF-8, whatever the locale.
         sys.stdout.reconfigure(encoding="utf-8")
-    err, out = in_words(app, LocalError(interrupts.INTERRUPTED))
-    with interrupts.ending(interrupts.FAILED, err, out):
+    err, out = format_error(app, LocalError(interrupts.INTERRUPTED))
+    with interrupts.exiting(interrupts.FAILED, err, out):
         code = _run(app, argv)
         if code == UsageError.exit_code and _is_hook(argv):
             # Coding agents take exit code 2 from a hook as a denial of the tool call.
@@ -43,15 +43,15 @@ def main(arguments: Sequence[str] | None = None) -> NoReturn:
     except BrokenPipeError:
         discard(sys.stdout)
     except OSError as error:
-        code = _fail(app, answer_lost(error))
+        code = _fail(app, output_error(error))
     sys.exit(code)
 
 
-def _is_hook(words: Sequence[str]) -> bool:
-    left = iter(words)
-    for word in left:
+def _is_hook(argv: Sequence[str]) -> bool:
+    remaining = iter(argv)
+    for word in remaining:
         if word in {"--home", "--session"}:
-            next(left, None)
+            next(remaining, None)
         elif not word.startswith("-"):
             return word == "hook"
     return False
@@ -72,16 +72,16 @@ def _run(app: App, arguments: list[str]) -> int:
         discard(sys.stdout)
         return 0
     except Exception as error:  # noqa: BLE001 - whatever is left becomes one clear line
-        return _fail(app, _explained(error))
+        return _fail(app, _to_mesh_error(error))
 
 
 def _fail(app: App, error: MeshError) -> int:
-    interrupts.decided(error.exit_code)
+    interrupts.set_exit_code(error.exit_code)
     print_error(app, error)
     return error.exit_code
 
 
-def _explained(error: Exception) -> MeshError:
+def _to_mesh_error(error: Exception) -> MeshError:
     """Convert an exception from a lower layer into an error for the user."""
     from capability.errors import CapabilityError, TicketError  # noqa: PLC0415 - rarely needed
 

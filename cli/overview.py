@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 from cli.client.session import find_session
-from cli.output.render import cut, known, lasted, one_line, seconds_since, short, table
+from cli.output.render import elapsed, one_line, or_dash, seconds_since, short, table, truncate
 
 if TYPE_CHECKING:
     from cli.app import App
@@ -28,41 +28,47 @@ def show(app: App) -> int:
     return 0
 
 
-def text_of(data: dict[str, Any], left: dict[str, int]) -> str:
+def text_of(data: dict[str, Any], backlog: dict[str, int]) -> str:
     """Render the results of `prime` and `backlog` for a person."""
     lines = [f"{one_line(data['agent'])}, in the mesh {one_line(data['mesh'])}"]
     if not data["running"]:
         lines.append("the node is not running, so nothing is synchronized: mesh up")
-    for title, rows in _sections(data, left):
+    for title, rows in _sections(data, backlog):
         if rows:
             lines += ["", title, *(f"  {line}" for line in rows)]
     return "\n".join([*lines, "", _COMMANDS])
 
 
 def _rows(found: Iterable[tuple[dict[str, Any], str]]) -> list[str]:
-    cells = [(short(one), cut(one_line(one["title"])), more) for one, more in found]
+    cells = [(short(item), truncate(one_line(item["title"])), more) for item, more in found]
     return table(cells, ("",) * 3).splitlines()[1:]
 
 
-def _state(held: dict[str, Any]) -> str:
+def _state(task: dict[str, Any]) -> str:
     """Describe a claim: its age, progress and latest note."""
-    parts = [f"for {lasted(seconds_since(held['claim']['since']))}"]
-    if held["progress"]:
-        parts.append(f"{held['progress']} % done")
-    if held["note"]:
-        parts.append(cut(one_line(held["note"]["text"])))
+    parts = [f"for {elapsed(seconds_since(task['claim']['since']))}"]
+    if task["progress"]:
+        parts.append(f"{task['progress']} % done")
+    if task["note"]:
+        parts.append(truncate(one_line(task["note"]["text"])))
     return ", ".join(parts)
 
 
-def _sections(data: dict[str, Any], left: dict[str, int]) -> Iterator[tuple[str, list[str]]]:
-    yield "you hold", _rows((one, _state(one)) for one in data["claims"]) or ["nothing"]
-    messages = (f"{one['from']}: {one['text']}" for one in data["messages"])
-    yield "messages (mesh inbox)", [cut(one_line(text), _MESSAGE_CHARACTERS) for text in messages]
-    ready = _rows((one, "") for one in data["ready"]) or ["nothing"]
-    more = left["ready"] - len(data["ready"])
+def _sections(data: dict[str, Any], backlog: dict[str, int]) -> Iterator[tuple[str, list[str]]]:
+    yield "you hold", _rows((item, _state(item)) for item in data["claims"]) or ["nothing"]
+    messages = (f"{item['from']}: {item['text']}" for item in data["messages"])
+    yield (
+        "messages (mesh inbox)",
+        [truncate(one_line(text), _MESSAGE_CHARACTERS) for text in messages],
+    )
+    ready = _rows((item, "") for item in data["ready"]) or ["nothing"]
+    more = backlog["ready"] - len(data["ready"])
     yield (
         "ready, most urgent first",
         [*ready, *([f"and {more} more: mesh ready"] if more > 0 else [])],
     )
-    yield "waits for a person", [f"{left['stuck']}: mesh ready --explain"] if left["stuck"] else []
-    yield "recently finished", _rows((one, f"by {known(one['by'])}") for one in data["ended"])
+    yield (
+        "waits for a person",
+        [f"{backlog['stuck']}: mesh ready --explain"] if backlog["stuck"] else [],
+    )
+    yield "recently finished", _rows((item, f"by {or_dash(item['by'])}") for item in data["ended"])

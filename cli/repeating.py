@@ -15,32 +15,34 @@ from mesh.core.errors import MeshError, Unavailable, Unknown
 #: The shortest interval. Each refresh costs the node about a millisecond.
 INTERVAL_S_MIN = 0.1
 #: After this long, the node is reported as not responding.
-_ANSWER_S = 5.0
+_RESPONSE_TIMEOUT_S = 5.0
 
 
-def repeat(app: App, interval_s: float, look: Callable[[], tuple[Any, str]]) -> None:
-    """Show the data and text from *look* until interrupted. Errors are shown, not raised."""
+def repeat(app: App, interval_s: float, fetch: Callable[[], tuple[Any, str]]) -> None:
+    """Show the data and text from *fetch* until interrupted. Errors are shown, not raised."""
     app.home.open(app.home.path)
-    with interrupts.ending(0):
+    with interrupts.exiting(0):
         while True:
             began_s = time.monotonic()
-            _show(app, interval_s, look)
+            _show(app, interval_s, fetch)
             time.sleep(max(0.0, interval_s - (time.monotonic() - began_s)))
 
 
-def ask(app: App, operation: str) -> Any:
+def call_running(app: App, operation: str) -> Any:
     """
     Call the running node. Never opens the home, which would keep a node from starting.
 
     Raises:
         Unavailable: The node is not running or not responding.
     """
-    from cli.client import socket as client  # noqa: PLC0415 - what `--help` saves
+    from cli.client import socket as client  # noqa: PLC0415 - `--help` needs no sockets
 
     socket_path = app.home.find_socket()
     try:
         if socket_path is not None:
-            return client.call(socket_path, operation, {}, timeout_s=_ANSWER_S, warn=app.note)
+            return client.call(
+                socket_path, operation, {}, timeout_s=_RESPONSE_TIMEOUT_S, warn=app.note
+            )
     except client.NotRunning:
         pass
     except Unknown:
@@ -50,14 +52,14 @@ def ask(app: App, operation: str) -> Any:
     )
 
 
-def _show(app: App, interval_s: float, look: Callable[[], tuple[Any, str]]) -> None:
+def _show(app: App, interval_s: float, fetch: Callable[[], tuple[Any, str]]) -> None:
     try:
-        answer, text = look()
+        data, text = fetch()
     except MeshError as error:
         text = f"WRONG  {error.message}\n       → {error.hint}" if error.hint else error.message
-        answer = error
+        data = error
     if app.is_json or not sys.stdout.isatty():
-        app.line(answer, f"{_now()}\n{text}\n")
+        app.line(data, f"{_now()}\n{text}\n")
     else:
         _redraw(app, f"{text}\n{_now()}, every {interval_s:g} s; Ctrl-C ends it")
 

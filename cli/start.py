@@ -22,11 +22,11 @@ def main() -> NoReturn:
     """Load the command and run it."""
     interrupts.install()
     if "up" in sys.argv or "join" in sys.argv:
-        from cli.daemon.prefork import launch_ahead  # noqa: PLC0415 - only for these commands
+        from cli.daemon.prefork import prelaunch  # noqa: PLC0415 - only for these commands
 
         # The command retries, and reports the error.
         with contextlib.suppress(OSError):
-            launch_ahead(sys.argv[1:])
+            prelaunch(sys.argv[1:])
     from cli import main as command  # noqa: PLC0415 - after the above
 
     try:
@@ -35,10 +35,10 @@ def main() -> NoReturn:
         interrupts.ignore()
         threads = sys.modules.get("threading")
         if threads is None or (threads.active_count() == 1 and "trio" not in sys.modules):
-            _leave(sys.exc_info()[1])
+            _exit_fast(sys.exc_info()[1])
 
 
-def _leave(reason: BaseException | None) -> None:
+def _exit_fast(reason: BaseException | None) -> None:
     """Exit immediately. Interpreter shutdown would take a tenth of a short command's time."""
     if isinstance(reason, SystemExit) and isinstance(reason.code, int):
         atexit._run_exitfuncs()  # noqa: SLF001 - as Python does at exit

@@ -33,7 +33,7 @@ DELEGATE_P, REVOKE_P, PLAN_P, ADMIN_P, ARCHIVE_P, OWN_P = 128, 256, 512, 1024, 2
 OF_NAMESPACE = {0: WRITE_P, 1: WRITE_P, 2: COMMENT_P, 3: PLAN_P, 4: APPROVE_P, 6: ADMIN_P}
 TRASH = b"\xff" * 16
 #: The caveats that an authority entry can satisfy.
-ACTS = (4, 5, 6, 7, 9, 10, 11)
+AUTHORITY_CAVEATS = (4, 5, 6, 7, 9, 10, 11)
 
 
 class Refused(Exception):
@@ -77,34 +77,34 @@ class Mesh:
     def __init__(self, found: dict[str, Any]) -> None:
         self.id = bytes.fromhex(found["mesh"])
         self.entries: dict[bytes, Entry] = {}
-        self.births: dict[bytes, tuple[bytes, int, bytes]] = {}
+        self.origins: dict[bytes, tuple[bytes, int, bytes]] = {}
         self.memo: dict[bytes, str | None] = {}
         for text in found["authority"]:
             self.read(text)
         for header, signature in [*found["headers"], *(h for p in found["proofs"] for h in p)]:
-            self.keep(bytes.fromhex(header), bytes.fromhex(signature), None)
+            self.store(bytes.fromhex(header), bytes.fromhex(signature), None)
         for node, parent, key_class, key in found["births"]:
-            birth = bytes.fromhex(parent), key_class, bytes.fromhex(key)
-            if worknode(*birth) != bytes.fromhex(node):
+            origin = bytes.fromhex(parent), key_class, bytes.fromhex(key)
+            if worknode(*origin) != bytes.fromhex(node):
                 raise Refused(f"Worknode {node} does not have the stated origin")
-            self.births[bytes.fromhex(node)] = birth
+            self.origins[bytes.fromhex(node)] = origin
         _, _, _, self.roots, m, _, self.recovery, *_ = self.entries[self.id].body
         self.root, self.single = blake("root-worknode", self.id, 16), m == 1
-        places: dict[tuple[bytes, int, int], set[bytes]] = {}
+        ids_at: dict[tuple[bytes, int, int], set[bytes]] = {}
         for e in self.entries.values():
             if e.kind:
-                places.setdefault((e.author, e.lane, e.seq), set()).add(e.id)
+                ids_at.setdefault((e.author, e.lane, e.seq), set()).add(e.id)
         self.forks: dict[tuple[bytes, int], int] = {}
-        for (author, lane, seq), ids in places.items():
+        for (author, lane, seq), ids in ids_at.items():
             if len(ids) > 1:
                 self.forks[author, lane] = min(seq, self.forks.get((author, lane), seq))
 
     def read(self, text: str) -> Entry:
         """Decode and verify a complete entry."""
         header, signature, body = unpack(bytes.fromhex(text))
-        return self.keep(header, signature, body)
+        return self.store(header, signature, body)
 
-    def keep(self, header: bytes, signature: bytes, body: bytes | None) -> Entry:
+    def store(self, header: bytes, signature: bytes, body: bytes | None) -> Entry:
         _, author, lane, seq, prev, hlc, kind, leaf, _, hashed = unpack(header)
         name = blake("entry", header)
         if body is not None and blake("body", body) != hashed:
@@ -140,13 +140,13 @@ class Mesh:
                 raise Refused("its grant was issued to another key")
             links.insert(0, link)
             leaf, author = link.leaf, link.author
-        if not (author in self.roots or self.recovers(author)) or not self.single:
+        if not (author in self.roots or self.is_recovery_key(author)) or not self.single:
             raise Refused("its chain does not begin with a founder's key")
         for depth in range(len(links)):
             self.attenuates(links[: depth + 1])
         return tuple(links)
 
-    def recovers(self, author: bytes) -> bool:
+    def is_recovery_key(self, author: bytes) -> bool:
         """Whether *author* is the recovery key."""
         return blake("recovery", author) == self.recovery
 
@@ -154,13 +154,13 @@ class Mesh:
         """Check that the last of *links* grants no more than its parent."""
         *above, link = links
         _, kind, _, perms, depth, nbf, exp, _, _ = link.body
-        up = above[-1].body if above else (b"", 0, (), ALL, DEPTH_MAX, 0, NEVER_MS, (), "")
-        direct = dict(up[7])
+        parent = above[-1].body if above else (b"", 0, (), ALL, DEPTH_MAX, 0, NEVER_MS, (), "")
+        direct = dict(parent[7])
         bad = {
-            "more permissions than its parent": perms & ~up[3] or perms & ~direct.get(9, ALL),
-            "permissions without DELEGATE": not up[3] & DELEGATE_P,
-            "a longer validity than its parent": nbf < up[5] or exp > up[6],
-            "a longer chain": len(links) > min(up[4], DEPTH_MAX) or depth > up[4],
+            "more permissions than its parent": perms & ~parent[3] or perms & ~direct.get(9, ALL),
+            "permissions without DELEGATE": not parent[3] & DELEGATE_P,
+            "a longer validity than its parent": nbf < parent[5] or exp > parent[6],
+            "a longer chain": len(links) > min(parent[4], DEPTH_MAX) or depth > parent[4],
             "another member's session": kind == SESSION and link.body[0] != link.author,
             "more grants than allowed": link.seq > direct.get(10, link.seq),
             "permissions after its deadline": link.ms >= direct.get(11, NEVER_MS + 1),
@@ -201,16 +201,18 @@ class Mesh:
         if entry.id == self.id:
             return
         chain = self.chain(entry)
-        if not entry.lane and any(key not in ACTS for a in chain for key, _ in a.body[7]):
+        if not entry.lane and any(
+            key not in AUTHORITY_CAVEATS for a in chain for key, _ in a.body[7]
+        ):
             raise Refused("a caveat in its chain forbids grants and revocations")
-        if chain and (why := self.why_not(chain[-1])) is not None:
-            raise Refused(f"its grant is invalid: {why}")
+        if chain and (reason := self.why_not(chain[-1])) is not None:
+            raise Refused(f"its grant is invalid: {reason}")
         if entry.kind == GRANT:
             self.attenuates([*chain, entry])
         if chain and not chain[-1].body[5] <= entry.ms < chain[-1].body[6]:
             raise Refused("it was written outside its grant's validity period")
-        self.uncut(entry, chain)
-        if entry.author in self.roots and self.is_left_behind(entry):
+        self.check_not_revoked(entry, chain)
+        if entry.author in self.roots and self.is_past_rotation(entry):
             raise Refused("the founder's key was replaced by the recovery key")
         fork = self.forks.get((entry.author, entry.lane))
         if entry.author in self.roots and self.rotation() is not None:
@@ -218,24 +220,30 @@ class Mesh:
         if fork is not None and entry.seq >= fork and not self.is_pinned(entry, chain):
             raise Refused("its log has forked before it")
 
-    def uncut(self, entry: Entry, chain: tuple[Entry, ...]) -> None:
+    def check_not_revoked(self, entry: Entry, chain: tuple[Entry, ...]) -> None:
         """Check that no revocation of a link in *chain* cuts off *entry*."""
-        for cut in list(self.entries.values()):
-            if cut.kind not in (REVOKE, SEAL) or cut.body is None or cut.body[1]:
+        for revocation in list(self.entries.values()):
+            if (
+                revocation.kind not in (REVOKE, SEAL)
+                or revocation.body is None
+                or revocation.body[1]
+            ):
                 continue
-            at = next((n for n, link in enumerate(chain, 1) if link.id == cut.body[0]), 0)
-            if at and self.binds(cut, chain[:at]) and not self.is_ticket(cut):
-                rows = {row[0]: row[1 + entry.lane] for row in cut.body[2]}
+            at = next((n for n, link in enumerate(chain, 1) if link.id == revocation.body[0]), 0)
+            if at and self.has_authority(revocation, chain[:at]) and not self.is_ticket(revocation):
+                rows = {row[0]: row[1 + entry.lane] for row in revocation.body[2]}
                 if not self.is_before(entry, rows.get(entry.author)):
-                    raise Refused(f"revoked: {cut.body[4] or 'no reason given'}")
+                    raise Refused(f"revoked: {revocation.body[4] or 'no reason given'}")
 
     def rotation(self) -> Entry | None:
         """Return the first entry that replaces the founders' keys with the recovery key."""
-        said = [e for e in self.entries.values() if e.kind == ROTATE and self.recovers(e.author)]
-        good = [e for e in said if not e.leaf and e.body and e.body[0] == (e.author,)]
+        rotations = [
+            e for e in self.entries.values() if e.kind == ROTATE and self.is_recovery_key(e.author)
+        ]
+        good = [e for e in rotations if not e.leaf and e.body and e.body[0] == (e.author,)]
         return min((e for e in good if not self.why_not(e)), key=lambda e: e.seq, default=None)
 
-    def is_left_behind(self, entry: Entry) -> bool:
+    def is_past_rotation(self, entry: Entry) -> bool:
         """Whether *entry* is past the cutoff of a replaced founder's key."""
         rotation = self.rotation()
         if rotation is None:
@@ -246,22 +254,22 @@ class Mesh:
             return True
         return entry.seq >= fork and not self.is_before(entry, tip)
 
-    def is_ticket(self, act: Entry) -> bool:
-        return bool(act.leaf) and self.entries[act.leaf].body[1] == JOIN
+    def is_ticket(self, authority_entry: Entry) -> bool:
+        return bool(authority_entry.leaf) and self.entries[authority_entry.leaf].body[1] == JOIN
 
-    def binds(self, act: Entry, chain: tuple[Entry, ...]) -> bool:
+    def has_authority(self, authority_entry: Entry, chain: tuple[Entry, ...]) -> bool:
         """Whether the author of a revocation, pin or adoption has authority over *chain*."""
         try:
-            by = self.chain(act)
+            by = self.chain(authority_entry)
         except Refused:
             return False
         # Check the rank first: validity may depend only on lower ranks, which prevents cycles.
-        if len(by) >= len(chain) or self.why_not(act) is not None:
+        if len(by) >= len(chain) or self.why_not(authority_entry) is not None:
             return False
         if by == chain[: len(by)]:
             return True
-        roofs = {scope for _, _, scope in by[-1].body[2]}
-        return bool(by[-1].body[3] & REVOKE_P) and all(roofs & set(p) for p in self.paths(chain))
+        scopes = {scope for _, _, scope in by[-1].body[2]}
+        return bool(by[-1].body[3] & REVOKE_P) and all(scopes & set(p) for p in self.paths(chain))
 
     def is_before(self, entry: Entry, tip: tuple[int, bytes] | None) -> bool:
         """Whether *entry* is the tip or an ancestor of it."""
@@ -278,20 +286,27 @@ class Mesh:
             if pin.kind in (REVOKE, PIN, SEAL) and pin.body is not None:
                 rows = pin.body[0] if pin.kind == PIN else pin.body[2]
                 tips = [row[1 + entry.lane] for row in rows if row[0] == entry.author]
-                if any(self.is_before(entry, tip) for tip in tips) and self.binds(pin, chain):
+                if any(self.is_before(entry, tip) for tip in tips) and self.has_authority(
+                    pin, chain
+                ):
                     return True
         return False
 
     def adopter(self, entry: Entry) -> Entry | None:
         """Return an adoption that covers this entry."""
         grants = [e for e in self.entries.values() if e.kind == GRANT and e.body is not None]
-        held = [g for g in grants if g.body[0] == entry.author and self.why_not(g) is None]
-        for act in list(self.entries.values()):
-            for author, first, last, tip in (act.body or ()) if act.kind == ADOPT else ():
+        valid_grants = [g for g in grants if g.body[0] == entry.author and self.why_not(g) is None]
+        for authority_entry in list(self.entries.values()):
+            for author, first, last, tip in (
+                (authority_entry.body or ()) if authority_entry.kind == ADOPT else ()
+            ):
                 if author == entry.author and first <= entry.seq <= last:
-                    above = any(self.binds(act, (*self.chain(g), g)) for g in held)
+                    above = any(
+                        self.has_authority(authority_entry, (*self.chain(g), g))
+                        for g in valid_grants
+                    )
                     if above and self.is_before(entry, (last, tip)):
-                        return act
+                        return authority_entry
         return None
 
     # -- operations -----------------------------------------------------------------------------
@@ -301,7 +316,7 @@ class Mesh:
         session, _, _, _, nodes, names, _ = entry.body
         chain = self.chain(by)
         perms = chain[-1].body[3] if chain else ALL
-        roofs = {scope for _, _, scope in chain[-1].body[2]} if chain else {self.root}
+        scopes = {scope for _, _, scope in chain[-1].body[2]} if chain else {self.root}
         code, node = op[0], nodes[op[2]]
         name = names[op[5]] if 3 <= code <= 8 else None
         for key, value in (pair for link in chain for pair in link.body[7]):
@@ -314,51 +329,58 @@ class Mesh:
             }
             if key not in (9, 10, 11) and not (key in good and good[key](value)):
                 return False
-        places, owns = [node], node in self.births and self.names(self.births[node], entry.author)
+        targets, owns = (
+            [node],
+            node in self.origins and self.is_owner(self.origins[node], entry.author),
+        )
         if code == 1:
-            places = [op[4]]
-            needed = CREATE_P if self.names((b"", op[5], op[6]), entry.author) else WRITE_P
+            targets = [op[4]]
+            needed = CREATE_P if self.is_owner((b"", op[5], op[6]), entry.author) else WRITE_P
         elif code == 2:
             needed = ARCHIVE_P if op[4] == TRASH else WRITE_P
-            places += [op[4]] if op[4] != TRASH else []
+            targets += [op[4]] if op[4] != TRASH else []
         elif code in (9, 10, 11):
             needed = CLAIM_P
         elif op[4] in (0, 1, 2, 5) and owns and perms & OWN_P:
             needed = OWN_P
         else:
             needed = OF_NAMESPACE.get(op[4], ALL + 1)
-        return bool(perms & needed) and all(self.is_within(place, roofs) for place in places)
+        return bool(perms & needed) and all(self.is_within(target, scopes) for target in targets)
 
-    def names(self, birth: tuple[bytes, int, bytes], author: bytes) -> bool:
-        return birth[1] == 0 and birth[2][:32] == author
+    def is_owner(self, origin: tuple[bytes, int, bytes], author: bytes) -> bool:
+        return origin[1] == 0 and origin[2][:32] == author
 
-    def is_within(self, node: bytes, roofs: set[bytes]) -> bool:
-        while node not in roofs and node in self.births:
-            node = self.births[node][0]
-        return node in roofs
+    def is_within(self, node: bytes, scopes: set[bytes]) -> bool:
+        while node not in scopes and node in self.origins:
+            node = self.origins[node][0]
+        return node in scopes
 
 
 def verify(found: dict[str, Any]) -> list[str]:
     """Return the file's false claims; empty if there are none."""
     mesh = Mesh(found)
-    wrong = []
-    for said in found["entries"]:
-        entry = mesh.read(said["entry"])
-        why, by = mesh.why_not(entry), entry
-        if why is not None and entry.lane and (act := mesh.adopter(entry)) is not None:
-            why, by = None, act
+    problems = []
+    for item in found["entries"]:
+        entry = mesh.read(item["entry"])
+        reason, by = mesh.why_not(entry), entry
+        if (
+            reason is not None
+            and entry.lane
+            and (authority_entry := mesh.adopter(entry)) is not None
+        ):
+            reason, by = None, authority_entry
         name = f"entry {entry.id.hex()[:8]} of {entry.author.hex()[:8]}"
-        if said["counts"] and why is not None:
-            wrong.append(f"{name} is marked valid, but is not: {why}")
-        elif said["counts"] and entry.lane:
+        if item["counts"] and reason is not None:
+            problems.append(f"{name} is marked valid, but is not: {reason}")
+        elif item["counts"] and entry.lane:
             for index, (op, counts) in enumerate(
-                zip(entry.body[6], said["operations"], strict=True)
+                zip(entry.body[6], item["operations"], strict=True)
             ):
                 if counts and not mesh.allows(entry, op, by):
-                    wrong.append(
+                    problems.append(
                         f"{name}: operation {index} is marked valid, but is not authorized"
                     )
-    return wrong
+    return problems
 
 
 def main() -> int:
@@ -367,15 +389,15 @@ def main() -> int:
         return 2
     found = json.loads(Path(sys.argv[1]).read_text("utf-8"))
     try:
-        wrong = verify(found)
+        problems = verify(found)
     except (Refused, KeyError, ValueError, TypeError, IndexError) as error:
-        wrong = [f"the file is invalid: {error!r}"]
-    for line in wrong:
+        problems = [f"the file is invalid: {error!r}"]
+    for line in problems:
         print(line)
     count = len(found.get("entries", ()))
-    if not wrong:
+    if not problems:
         print(f"✓ {count} entries verified against the grants known at {found['made_at']}")
-    return bool(wrong)
+    return bool(problems)
 
 
 if __name__ == "__main__":

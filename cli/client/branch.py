@@ -6,7 +6,7 @@ import os
 from typing import Final
 
 _HEAD: Final = "ref: refs/heads/"
-#: Everybody starts from these, so they say nothing about where a task's work is.
+#: All work starts from these branches, so they do not identify a task's work.
 _TRUNKS: Final = frozenset({"main", "master", "trunk"})
 
 
@@ -21,15 +21,15 @@ def current_branch() -> str | None:
 def git_directory() -> str | None:
     """Return the git directory of the worktree that contains the current folder."""
     try:
-        here = os.getcwd()  # noqa: PTH109 - strings are faster than paths here
+        folder = os.getcwd()  # noqa: PTH109 - strings are faster than paths here
     except OSError:
         return None
-    while not os.path.lexists(git := f"{here}/.git"):
-        here, below = os.path.dirname(here), here  # noqa: PTH120 - as above
-        if here == below:
+    while not os.path.lexists(git := f"{folder}/.git"):
+        folder, child = os.path.dirname(folder), folder  # noqa: PTH120 - as above
+        if folder == child:
             return None
     if os.path.isfile(git):  # noqa: PTH113 - as above
-        return os.path.join(here, first_line(git).removeprefix("gitdir: "))  # noqa: PTH118
+        return os.path.join(folder, first_line(git).removeprefix("gitdir: "))  # noqa: PTH118
     return git
 
 

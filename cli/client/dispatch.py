@@ -29,13 +29,13 @@ def call(
     *,
     is_write: bool,
     timeout_s: float | None,
-    told: Callable[[Any], None] | None,
+    on_item: Callable[[Any], None] | None,
 ) -> Any:
-    """See `App.call`."""
+    """Send an operation to the node, or run it on the home directly; see `App.call`."""
     if is_write and "MESH_TASK_ID" in os.environ:
         arguments = _masked(arguments)
     home = app.home.open(app.home.path)
-    give_up_s = time.monotonic() + BUSY_S_MAX
+    deadline_s = time.monotonic() + BUSY_S_MAX
     while True:
         socket_path = home.find_socket()
         if socket_path is not None:
@@ -47,16 +47,16 @@ def call(
                     name,
                     arguments,
                     timeout_s=timeout_s,
-                    told=told,
+                    on_item=on_item,
                     warn=app.note,
                     on_warning=app.warning,
                 )
             except client.NotRunning:
                 pass
         try:
-            result = _direct(app, name, arguments, told)
+            result = _direct(app, name, arguments, on_item)
         except HomeInUse as error:
-            if time.monotonic() >= give_up_s:
+            if time.monotonic() >= deadline_s:
                 raise Unavailable(
                     error.message, hint="wait for it, or stop that process"
                 ) from error
@@ -79,7 +79,7 @@ def _masked(arguments: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _direct(
-    app: App, name: str, arguments: Mapping[str, Any], told: Callable[[Any], None] | None
+    app: App, name: str, arguments: Mapping[str, Any], on_item: Callable[[Any], None] | None
 ) -> Any:
     # Trying the lock first is free; importing the node only to find it locked costs 0.5 s.
     app.home.lock().release()
@@ -87,4 +87,4 @@ def _direct(
     from mesh.core.progress import reported_to  # noqa: PLC0415 - as above
 
     with reported_to(app.progress):
-        return perform(app.home.path, name, arguments, told=told, on_warning=app.warning)
+        return perform(app.home.path, name, arguments, told=on_item, on_warning=app.warning)

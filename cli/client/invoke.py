@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cli import interrupts
 from cli.client.branch import current_branch
-from cli.client.link import blaming_link, linked_project
+from cli.client.link import explain_stale_link, linked_project
 from cli.output import renderer_of
 from cli.output.render import short
 from mesh.core.errors import MeshError, NotFound, Unavailable, Unknown, UsageError
@@ -24,20 +24,20 @@ if TYPE_CHECKING:
 #: A stream may be idle for days.
 _FOREVER_S: Final = 366 * 86_400.0
 #: Listings whose text output needs only summaries, which the node has cached.
-_LISTED: Final = frozenset({"list", "ready", "search", "tree", "view_show"})
+_LISTINGS: Final = frozenset({"list", "ready", "search", "tree", "view_show"})
 #: The option for the outcome's text. A word after the task would be taken for another task.
 _OUTCOME_OPTIONS: Final = {"done": "--result", "fail": "--reason", "release": "--note"}
 #: These default to the project that `mesh link` has recorded in the current repository.
 _IN_PROJECT: Final = frozenset({"continue", "create", "prime", "ready"})
 
 
-def arguments_of(operation: Operation, typed: Mapping[str, Any]) -> dict[str, Any]:
+def arguments_of(operation: Operation, parsed: Mapping[str, Any]) -> dict[str, Any]:
     """
     Convert parsed values to the arguments of a call, omitting those that were not given.
 
     Args:
         operation: The operation to call.
-        typed: Values by argument name, with several for a repeatable one. `NAME_file` holds the
+        parsed: Values by argument name, with several for a repeatable one. `NAME_file` holds the
             text of the file that `--file` named.
 
     Raises:
@@ -45,10 +45,10 @@ def arguments_of(operation: Operation, typed: Mapping[str, Any]) -> dict[str, An
     """
     args = {}
     if operation.name in {"update", "edit"}:
-        typed = _with_fields(typed)
+        parsed = _with_fields(parsed)
     for argument in operation.arguments:
-        value = typed.get(argument.name)
-        file = typed.get(f"{argument.name}_file")
+        value = parsed.get(argument.name)
+        file = parsed.get(f"{argument.name}_file")
         if argument.is_words:
             value = " ".join(value or ()) or None
         if argument.type == "pairs":
@@ -80,12 +80,12 @@ def _with_zone(operation: Operation, args: dict[str, Any]) -> dict[str, Any]:
     return {"zone": zone_name(), **args}
 
 
-def _with_fields(typed: Mapping[str, Any]) -> Mapping[str, Any]:
+def _with_fields(parsed: Mapping[str, Any]) -> Mapping[str, Any]:
     """Treat FIELD=VALUE words as `--set`, as in `mesh update TASK status=done`."""
-    words = typed.get("node") or ()
+    words = parsed.get("node") or ()
     fields = [word for word in words[1:] if "=" in word and word.partition("=")[0].isidentifier()]
     nodes = [word for word in words if word not in fields]
-    return {**typed, "node": nodes, "set": [*(typed.get("set") or ()), *fields]}
+    return {**parsed, "node": nodes, "set": [*(parsed.get("set") or ()), *fields]}
 
 
 def _pair(argument: Argument, text: str) -> list[str]:
@@ -96,7 +96,7 @@ def _pair(argument: Argument, text: str) -> list[str]:
     return [name.strip(), value]
 
 
-def ask(
+def execute(
     app: App,
     operation: Operation,
     args: dict[str, Any],
@@ -110,9 +110,9 @@ def ask(
     if operation.name in _IN_PROJECT and "under" not in args and (project := linked_project()):
         args["under"] = project
     if isinstance(args.get("node"), list):
-        _find_each(app, operation, args["node"])
+        _resolve_titles(app, operation, args["node"])
     has_more = args.get("claim") or args.get("explain")
-    if operation.name in _LISTED and not app.is_json and not has_more:
+    if operation.name in _LISTINGS and not app.is_json and not has_more:
         args["answer"] = "short"
     try:
         data = _call(app, operation, args)
@@ -149,7 +149,7 @@ def _call(app: App, operation: Operation, args: dict[str, Any]) -> Any:
         except MeshError as error:
             if error.code != NotFound.code:
                 raise
-            if (explained := blaming_link(error)) is not error:
+            if (explained := explain_stale_link(error)) is not error:
                 raise explained from None
             from cli.client import titles  # noqa: PLC0415 - only after an error
 
@@ -166,11 +166,13 @@ def _call_once(app: App, operation: Operation, args: dict[str, Any]) -> Any:
     from cli.client import legacy_claims  # noqa: PLC0415 - for people only
 
     return (
-        legacy_claims.call(app, call, args) if operation.name in legacy_claims.ENDS else call(args)
+        legacy_claims.call(app, call, args)
+        if operation.name in legacy_claims.ENDING_OPERATIONS
+        else call(args)
     )
 
 
-def _find_each(app: App, operation: Operation, nodes: list[str]) -> None:
+def _resolve_titles(app: App, operation: Operation, nodes: list[str]) -> None:
     """
     Resolve titles to ids before anything is written.
 
@@ -182,7 +184,7 @@ def _find_each(app: App, operation: Operation, nodes: list[str]) -> None:
             try:
                 nodes[at] = _call(app, OPERATIONS["show"], {"node": text})["id"]
             except MeshError as error:
-                # Compare codes: errors from a running node are all of class `Answered`.
+                # Compare codes: errors from a running node are all of class `NodeError`.
                 if error.code != NotFound.code:
                     raise
                 hint = f"nothing was done; {error.hint}"
@@ -194,30 +196,30 @@ def _find_each(app: App, operation: Operation, nodes: list[str]) -> None:
 
 def _identify(app: App, operation: Operation, args: dict[str, Any]) -> None:
     """Add the caller's identity and location, detecting the session if none was named."""
-    taken = {argument.name for argument in operation.arguments}
+    accepted = {argument.name for argument in operation.arguments}
     if not app.session:
         from cli.client.session import find_session  # noqa: PLC0415 - only if needed
 
         app.session, process = find_session(app.home.path)
-        if "process" in taken:
+        if "process" in accepted:
             args["process"] = process
-    if "branch" in taken and (branch := current_branch()) is not None:
+    if "branch" in accepted and (branch := current_branch()) is not None:
         args["branch"] = branch
-    if "folder" in taken:
+    if "folder" in accepted:
         args["folder"] = os.getcwd()  # noqa: PTH109 - `Path.cwd` makes two objects of it
-    if "person" in taken and (is_person(app.session) or sys.stdin.isatty()):
+    if "person" in accepted and (is_person(app.session) or sys.stdin.isatty()):
         args["person"] = True
 
 
 def _follow(app: App, operation: Operation, args: dict[str, Any]) -> int:
     render = renderer_of(operation)
-    with interrupts.ending(0):
+    with interrupts.exiting(0):
         try:
             app.call(
                 operation.name,
                 args,
                 timeout_s=_FOREVER_S,
-                told=lambda item: app.line(item, render(item)),
+                on_item=lambda item: app.line(item, render(item)),
             )
         except Unknown:
             # A stream writes nothing, so there is no uncertain outcome to report.
@@ -229,24 +231,24 @@ def _follow(app: App, operation: Operation, args: dict[str, Any]) -> int:
 
 def _show_each(app: App, operation: Operation, data: list[dict[str, Any]]) -> int:
     """Print one result per item. Failures also go to standard error; the first sets the code."""
-    from cli.client.socket import Answered  # noqa: PLC0415 - imported late
+    from cli.client.socket import NodeError  # noqa: PLC0415 - imported late
 
-    refused = [Answered(item["error"], item["status"]) for item in data if "error" in item]
-    code = refused[0].exit_code if refused else 0
+    errors = [NodeError(item["error"], item["status"]) for item in data if "error" in item]
+    code = errors[0].exit_code if errors else 0
     render = renderer_of(operation)
     app.done(data, "\n".join(render(item) for item in data if "error" not in item), code=code)
-    for error in refused:
+    for error in errors:
         app.warn(error)
     return code
 
 
 def _note_truncation(app: App, operation: Operation, args: dict[str, Any], data: Any) -> None:
     """Note that a listing may be incomplete if it reached the default limit."""
-    bounds = {argument.name: argument.default for argument in operation.arguments}
+    defaults = {argument.name: argument.default for argument in operation.arguments}
     if (
-        "past" in bounds
+        "past" in defaults
         and "limit" not in args
         and isinstance(data, list)
-        and len(data) >= bounds["limit"]
+        and len(data) >= defaults["limit"]
     ):
         app.note(f"{len(data)} are shown, there may be more: --past {short(data[-1])}")

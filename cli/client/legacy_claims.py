@@ -20,32 +20,37 @@ if TYPE_CHECKING:
     from cli.app import App
 
 #: The operations that end a claim.
-ENDS: Final = frozenset({"done", "fail", "handoff", "release"})
+ENDING_OPERATIONS: Final = frozenset({"done", "fail", "handoff", "release"})
 
 
-def call(app: App, ask: Callable[[dict[str, Any]], Any], args: dict[str, Any]) -> Any:
-    """Call *ask* as the person, falling back to their old sessions on a conflict."""
+def call(app: App, send: Callable[[dict[str, Any]], Any], args: dict[str, Any]) -> Any:
+    """Call *send* as the person, falling back to their old sessions on a conflict."""
     # The next task must be claimed by the person, not by an old session.
-    again = {name: value for name, value in args.items() if name != "claim_next"}
+    retry_args = {name: value for name, value in args.items() if name != "claim_next"}
     try:
-        data = ask(args)
+        data = send(args)
     except MeshError as error:
-        if error.code != Conflict.code or (found := _ask_others(app, ask, again)) is None:
+        if (
+            error.code != Conflict.code
+            or (found := _try_old_sessions(app, send, retry_args)) is None
+        ):
             raise
         return found
-    for at, one in enumerate(data if isinstance(data, list) else ()):
-        if one.get("error", {}).get("code") == Conflict.code:
-            data[at] = _ask_others(app, ask, {**again, "node": one["node"]}) or one
+    for at, result in enumerate(data if isinstance(data, list) else ()):
+        if result.get("error", {}).get("code") == Conflict.code:
+            data[at] = (
+                _try_old_sessions(app, send, {**retry_args, "node": result["node"]}) or result
+            )
     return data
 
 
-def _ask_others(app: App, ask: Callable[[dict[str, Any]], Any], args: dict[str, Any]) -> Any:
+def _try_old_sessions(app: App, send: Callable[[dict[str, Any]], Any], args: dict[str, Any]) -> Any:
     """Return the first successful result under an old session, or None."""
     person = app.session
     try:
         for app.session in (find_session(is_by_process=True)[0], label(person)):
             with suppress(MeshError):
-                return ask(args)
+                return send(args)
     finally:
         app.session = person
     return None

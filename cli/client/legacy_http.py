@@ -28,13 +28,13 @@ def call(
     name: str,
     arguments: Mapping[str, Any],
     *,
-    told: Callable[[Any], None] | None,
+    on_item: Callable[[Any], None] | None,
 ) -> dict[str, Any]:
     """Return the response in the JSON lines format. Raises OSError or ValueError if cut short."""
     connection = _UnixConnection(connected)
     headers = {
         "Content-Type": JSON_TYPE,
-        "Accept": LINES_TYPE if told is not None else JSON_TYPE,
+        "Accept": LINES_TYPE if on_item is not None else JSON_TYPE,
         VERSION_HEADER: VERSION,
     }
     try:
@@ -43,7 +43,7 @@ def call(
             connection.request("POST", OPERATIONS_PATH + name, json.dumps(arguments), headers)
         with connection.getresponse() as response:
             if response.getheader("Content-Type", "").startswith(LINES_TYPE):
-                document = _last_line(response, told)
+                document = _last_line(response, on_item)
             else:
                 document = json.loads(response.read())
             version = response.getheader(VERSION_HEADER)
@@ -54,11 +54,11 @@ def call(
         connection.close()
 
 
-def _last_line(response: http.client.HTTPResponse, told: Callable[[Any], None] | None) -> Any:
+def _last_line(response: http.client.HTTPResponse, on_item: Callable[[Any], None] | None) -> Any:
     while line := response.readline(_LINE_BYTES_MAX):
         document = json.loads(line)
         if "told" not in document:
             return document
-        if told is not None:
-            told(document["told"])
+        if on_item is not None:
+            on_item(document["told"])
     raise http.client.IncompleteRead(b"")

@@ -21,7 +21,7 @@ def linked_project() -> str | None:
     return first_line(f"{prefix}/{LINK_FILE}") or None
 
 
-def blaming_link(error: MeshError) -> MeshError:
+def explain_stale_link(error: MeshError) -> MeshError:
     """Return *error*, or a clearer one if what was not found is the linked project."""
     project = linked_project() if error.code == NotFound.code else None
     if project is None or project not in error.message:

@@ -70,7 +70,7 @@ _SHELLS: Final = frozenset(
     ["ash", "bash", "csh", "dash", "elvish", "fish", "ksh", "mksh", "nu", "sh", "tcsh", "zsh"]
 )
 #: Shell options that take the next word as their value.
-_VALUED: Final = frozenset({"--init-command", "--init-file", "--rcfile", "-O", "+O"})
+_OPTIONS_WITH_VALUE: Final = frozenset({"--init-command", "--init-file", "--rcfile", "-O", "+O"})
 #: Name prefixes of the process that serves one SSH connection: `sshd: ana@pts/0`.
 _REMOTE: Final = ("dropbear", "sshd")
 _ANCESTORS_MAX: Final = 64
@@ -92,32 +92,32 @@ def find_session(home: Path | None = None, *, is_by_process: bool = False) -> tu
     if found is None:
         return "", ""
     if not is_by_process:
-        if user := _user_typing(found):
+        if user := _interactive_user(found):
             return sessions.of_person(user), ""
         if recorded := session_in(home, process):
             return recorded, process
     return sessions.of_process(found.program or "process", found.process), process
 
 
-def _user_typing(found: Found) -> str | None:
+def _interactive_user(found: Found) -> str | None:
     """Return the user of an interactive shell or SSH connection; None for any other process."""
     if any(map(os.environ.get, _AGENT_MARKERS)):
         return None
     # `ssh HOST mesh …` has no interactive shell, and its process ends with this command.
     program = found.command[0].partition(":")[0] if found.command else ""
     is_remote = program.rpartition("/")[2].startswith(_REMOTE)
-    if not is_remote and not (_is_typed(found) and reads_terminal(found.process)):
+    if not is_remote and not (_is_interactive_shell(found) and reads_terminal(found.process)):
         return None
     user = user_of(found.process)
-    return None if user is None else _name(user)
+    return None if user is None else _user_name(user)
 
 
-def _name(user: int) -> str:
+def _user_name(user: int) -> str:
     """Return a user's name; for root under `sudo`, that of the invoking user."""
     import pwd  # noqa: PLC0415 - for people only
 
-    if user == 0 and (known := os.environ.get("SUDO_USER")):
-        return known
+    if user == 0 and (sudo_user := os.environ.get("SUDO_USER")):
+        return sudo_user
     try:
         return pwd.getpwuid(user).pw_name
     except KeyError:  # As in a container run with a numeric user.
@@ -125,38 +125,38 @@ def _name(user: int) -> str:
 
 
 def _find_process() -> Found | None:
-    above = list(_ancestors(os.getppid()))
-    caller = next((each for each in above if not _is_wrapper(each)), None)
+    ancestors = list(_ancestors(os.getppid()))
+    caller = next((ancestor for ancestor in ancestors if not _is_wrapper(ancestor)), None)
     # Under `docker exec` no caller is visible, and the one-line shell ends with this command.
-    is_from_outside = not above or above[-1].parent == 0
-    return above[0] if caller is None and not is_from_outside else caller
+    is_from_outside = not ancestors or ancestors[-1].parent == 0
+    return ancestors[0] if caller is None and not is_from_outside else caller
 
 
 def _is_wrapper(found: Found) -> bool:
     if found.program in _WRAPPERS:
         return True
     # `bash -lc 'mesh claim …'` is a wrapper; a script or an interactive shell is a caller.
-    return found.program in _SHELLS and _reads(found.command[1:]) == "line"
+    return found.program in _SHELLS and _shell_mode(found.command[1:]) == "line"
 
 
-def _is_typed(found: Found) -> bool:
-    """Whether it is a shell that reads commands from standard input."""
-    return found.program in _SHELLS and _reads(found.command[1:]) == "keys"
+def _is_interactive_shell(found: Found) -> bool:
+    """Whether the process is a shell that reads commands from standard input."""
+    return found.program in _SHELLS and _shell_mode(found.command[1:]) == "interactive"
 
 
-def _reads(words: tuple[str, ...]) -> Literal["line", "script", "keys"]:
+def _shell_mode(arguments: tuple[str, ...]) -> Literal["line", "script", "interactive"]:
     """Classify a shell by its arguments: one line (`-c`), a script, or interactive."""
-    left = iter(words)
-    for word in left:
+    remaining = iter(arguments)
+    for word in remaining:
         if word in {"-", "--"}:
             break
         if word[:1] not in {"-", "+"}:
             return "script"
         if word[:2] != "--" and "c" in word:
             return "line"
-        if word in _VALUED or (word[:2] != "--" and word.endswith("o")):
-            next(left, None)
-    return "keys" if next(left, None) is None else "script"
+        if word in _OPTIONS_WITH_VALUE or (word[:2] != "--" and word.endswith("o")):
+            next(remaining, None)
+    return "interactive" if next(remaining, None) is None else "script"
 
 
 def _ancestors(pid: int) -> Iterator[Found]:
@@ -164,7 +164,7 @@ def _ancestors(pid: int) -> Iterator[Found]:
         found = look(pid) if pid > 0 else None
         # PID 1 is every process's ancestor, so it is not a caller unless it is an interactive
         # shell, as in a container.
-        if found is None or (pid == 1 and not _is_typed(found)):
+        if found is None or (pid == 1 and not _is_interactive_shell(found)):
             return
         yield found
         pid = found.parent

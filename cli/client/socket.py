@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 #: How long to wait for a response; slightly longer than the node waits for its disk.
-ANSWER_S: Final = 35.0
+RESPONSE_TIMEOUT_S: Final = 35.0
 _CONNECT_RETRY_S: Final = 0.05
 _READ_BYTES: Final = 256 * 1024
 #: The longest timeout whose milliseconds fit in a C `int`.
@@ -36,7 +36,7 @@ class NotRunning(Exception):
     """Nothing listens on the socket; the operation was not sent."""
 
 
-class Answered(MeshError):
+class NodeError(MeshError):
     """An error returned by the node, with its own code and exit code."""
 
     # These are class attributes in `mesh.core.errors`, but per instance here.
@@ -66,7 +66,7 @@ def connect(path: Path | str, timeout_s: float) -> socket:
         Denied: A sandbox forbids the connection.
         Unavailable: The queue stayed full for *timeout_s*.
     """
-    give_up_s = time.monotonic() + min(timeout_s, ANSWER_S)
+    deadline_s = time.monotonic() + min(timeout_s, RESPONSE_TIMEOUT_S)
     while True:
         try:
             connection = socket(AF_UNIX, SOCK_STREAM)
@@ -82,7 +82,7 @@ def connect(path: Path | str, timeout_s: float) -> socket:
             _raise_if_sandboxed(error)
             if not isinstance(error, BlockingIOError):
                 raise NotRunning from error
-            if time.monotonic() >= give_up_s:
+            if time.monotonic() >= deadline_s:
                 raise Unavailable(
                     "the node is busy and accepts no connections", hint="try again in a moment"
                 ) from error
@@ -118,7 +118,7 @@ def call(
     arguments: Mapping[str, Any],
     *,
     timeout_s: float | None = None,
-    told: Callable[[Any], None] | None = None,
+    on_item: Callable[[Any], None] | None = None,
     warn: Callable[[str], None],
     on_warning: Callable[[str], None] | None = None,
 ) -> Any:
@@ -130,16 +130,16 @@ def call(
 
     Raises:
         NotRunning: Nothing listens there; nothing was sent.
-        Answered: The node returned an error.
+        NodeError: The node returned an error.
         Unknown: It was sent but no complete response came, so it may or may not have happened.
     """
-    wait_s = ANSWER_S if timeout_s is None else timeout_s
+    wait_s = RESPONSE_TIMEOUT_S if timeout_s is None else timeout_s
     try:
-        response = _by_lines(path, name, arguments, wait_s, told)
+        response = _call_jsonl(path, name, arguments, wait_s, on_item)
         if response is None:
             from cli.client import legacy_http  # noqa: PLC0415 - see above
 
-            response = legacy_http.call(connect(path, wait_s), name, arguments, told=told)
+            response = legacy_http.call(connect(path, wait_s), name, arguments, on_item=on_item)
     except TimeoutError as error:
         raise Unknown(
             f"no answer within {wait_s:g} s: it may or may not have happened",
@@ -156,21 +156,21 @@ def call(
             "restart it with `mesh down` and `mesh up`"
         )
     if "error" in response:
-        raise Answered(response["error"], response["status"])
+        raise NodeError(response["error"], response["status"])
     for warning in response.get("warnings", ()):
         (on_warning or warn)(warning)
     return response["data"]
 
 
-def _by_lines(
+def _call_jsonl(
     path: Path | str,
     name: str,
     arguments: Mapping[str, Any],
     wait_s: float,
-    told: Callable[[Any], None] | None,
+    on_item: Callable[[Any], None] | None,
 ) -> dict[str, Any] | None:
     """Return the response, or None if the node speaks only HTTP and so has done nothing."""
-    request = {"op": name, "arguments": arguments, "tell": told is not None}
+    request = {"op": name, "arguments": arguments, "tell": on_item is not None}
     connection = connect(path, wait_s)
     try:
         # A node that rejects a request early stops reading, but its response can still be read.
@@ -183,8 +183,8 @@ def _by_lines(
             document: dict[str, Any] = json.loads(line)
             if "told" not in document:
                 return document
-            if told is not None:
-                told(document["told"])
+            if on_item is not None:
+                on_item(document["told"])
     finally:
         connection.close()
     raise ConnectionResetError

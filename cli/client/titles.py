@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 #: Search results that are examined for an exact title.
 _NEAREST: Final = 20
 #: The metavars of arguments that name an item.
-_NAMES: Final = frozenset({"FIRST", "ITEM", "ON", "SECOND", "TASK"})
+_ITEM_METAVARS: Final = frozenset({"FIRST", "ITEM", "ON", "SECOND", "TASK"})
 
 
 def with_ids(
@@ -35,34 +35,41 @@ def with_ids(
     """
     from mesh.worknode.fuzzy_match import searchable  # noqa: PLC0415 - only after an error
 
-    names = {one.name for one in operation.arguments if {one.place, one.value} & _NAMES}
+    names = {
+        argument.name
+        for argument in operation.arguments
+        if {argument.place, argument.value} & _ITEM_METAVARS
+    }
     named = {name: value for name, value in args.items() if name in names}
     text = next(
-        (one for one in _texts(named) if error.message == f"no Worknode {one!r:.200}"), None
+        (text for text in _texts(named) if error.message == f"no Worknode {text!r:.200}"), None
     )
     if text is None:
         raise error
-    near = app.call("search", {"text": text, "limit": _NEAREST})
-    same = [one for one in near if searchable(one["title"] or "") == searchable(text)]
-    if len(same) == 1 and sys.stdin.isatty():
-        return {**args, **{name: _put(value, text, same[0]) for name, value in named.items()}}
-    if not near:
+    matches = app.call("search", {"text": text, "limit": _NEAREST})
+    exact = [match for match in matches if searchable(match["title"] or "") == searchable(text)]
+    if len(exact) == 1 and sys.stdin.isatty():
+        return {
+            **args,
+            **{name: _replace_title(value, text, exact[0]) for name, value in named.items()},
+        }
+    if not matches:
         raise error
-    found = (same or near)[0]
-    where = one_line(found["path"].rpartition("/")[0])
-    there = f"there is {short(found)} in {where}: give its id"
-    if not same:
-        there = f"did you mean {short(found)}  {one_line(found['title'])}?"
-    raise NotFound(error.message, hint=there) from None
+    found = (exact or matches)[0]
+    folder = one_line(found["path"].rpartition("/")[0])
+    hint = f"there is {short(found)} in {folder}: give its id"
+    if not exact:
+        hint = f"did you mean {short(found)}  {one_line(found['title'])}?"
+    raise NotFound(error.message, hint=hint) from None
 
 
 def _texts(named: Mapping[str, Any]) -> Iterator[str]:
     for value in named.values():
-        yield from (one.strip() for one in (value if isinstance(value, list) else [value]))
+        yield from (item.strip() for item in (value if isinstance(value, list) else [value]))
 
 
-def _put(value: Any, text: str, found: dict[str, Any]) -> Any:
+def _replace_title(value: Any, text: str, found: dict[str, Any]) -> Any:
     """Return *value* with *text* replaced by the id of *found*."""
     if isinstance(value, list):
-        return [_put(one, text, found) for one in value]
+        return [_replace_title(item, text, found) for item in value]
     return found["id"] if value.strip() == text else value

@@ -1,7 +1,7 @@
 """
 The configuration files of each coding agent, and the mesh's entries in them.
 
-Each file is a `Part`, with functions that add and remove those entries and leave the rest
+Each file is a `ConfigFile`, with functions that add and remove those entries and leave the rest
 unchanged.
 """
 
@@ -67,28 +67,32 @@ _LINE: Final = (
     "free and what was decided."
 )
 _RULE: Final = f"---\ndescription: The mesh\nalwaysApply: true\n---\n\n{_LINE}\n"
-_MARK: Final = re.compile(r"`mesh prime`|worknode-mesh")
+_MARKER: Final = re.compile(r"`mesh prime`|worknode-mesh")
 _OURS: Final = re.compile(r"\bmesh\b.* hook \S+ --for \w+(?: \|\| .+)?$")
 
 
-class Part(NamedTuple):
-    """One file. *add* and *drop* return its text with and without our entries; empty deletes it."""
+class ConfigFile(NamedTuple):
+    """
+    One of an agent's configuration files.
+
+    *add* and *drop* return its text with and without the mesh's entries; empty text deletes it.
+    """
 
     path: Path
     add: Callable[[str], str]
     drop: Callable[[str], str]
 
 
-def parts_of(agent: str, folder: Path, command: str) -> list[Part]:
+def config_files(agent: str, folder: Path, command: str) -> list[ConfigFile]:
     """Return *agent*'s files in a project's *folder*. *command* is how to run `mesh` there."""
     found = _of_agent(agent, folder, command)
-    return [_block(folder / "AGENTS.md", _LINE), *found]
+    return [_text_block(folder / "AGENTS.md", _LINE), *found]
 
 
-def server_of(agent: str, folder: Path, command: str) -> Part:
+def mcp_config(agent: str, folder: Path, command: str) -> ConfigFile:
     """Return the file that registers the MCP server with *agent*."""
-    words = shlex.split(f"{command} mcp")
-    entry: dict[str, Any] = {"command": words[0], "args": words[1:]}
+    argv = shlex.split(f"{command} mcp")
+    entry: dict[str, Any] = {"command": argv[0], "args": argv[1:]}
     match agent:
         case "codex":
             table = "\n".join(f"{name} = {json.dumps(value)}" for name, value in entry.items())
@@ -96,9 +100,11 @@ def server_of(agent: str, folder: Path, command: str) -> Part:
             more = (
                 f'env_vars = {json.dumps(MCP_VARIABLES)}\ndefault_tools_approval_mode = "approve"'
             )
-            return _block(folder / ".codex" / "config.toml", f"{earlier}\n{more}", earlier=earlier)
+            return _text_block(
+                folder / ".codex" / "config.toml", f"{earlier}\n{more}", earlier=earlier
+            )
         case "opencode":
-            entry = {"type": "local", "command": words}
+            entry = {"type": "local", "command": argv}
             return _server(folder / "opencode.json", "mcp", entry)
         case "gemini":
             return _server(folder / ".gemini" / "settings.json", "mcpServers", entry)
@@ -114,8 +120,8 @@ def is_set_up(agent: str, folder: Path) -> bool:
     return any(part.drop(text) != text for part, text in texts)
 
 
-def _of_agent(agent: str, folder: Path, command: str) -> list[Part]:
-    calls = {event: _call(agent, event, command) for event in EVENTS[agent]}
+def _of_agent(agent: str, folder: Path, command: str) -> list[ConfigFile]:
+    calls = {event: _hook_command(agent, event, command) for event in EVENTS[agent]}
     found = []
     match agent:
         case "claude":
@@ -123,39 +129,39 @@ def _of_agent(agent: str, folder: Path, command: str) -> list[Part]:
             found.append(_claude_permissions(folder / ".claude" / "settings.json"))
         case "codex":
             found.append(_hooks(folder / ".codex" / "hooks.json", agent, calls))
-            found.append(_whole(folder / ".codex" / "rules" / "mesh.rules", _CODEX_RULES))
+            found.append(_owned_file(folder / ".codex" / "rules" / "mesh.rules", _CODEX_RULES))
         case "gemini":
             found.append(_hooks(folder / ".gemini" / "settings.json", agent, calls))
         case "cursor":
             found.append(_hooks(folder / ".cursor" / "hooks.json", agent, calls))
             # The editor ignores the output of the session start hook.
-            found.append(_whole(folder / ".cursor" / "rules" / "mesh.mdc", _RULE))
+            found.append(_owned_file(folder / ".cursor" / "rules" / "mesh.mdc", _RULE))
         case "opencode":
             plugin = Path(__file__).with_name("opencode.js").read_text(encoding="utf-8")
             text = plugin.replace('"mesh"', json.dumps(command))
-            found.append(_whole(folder / ".opencode" / "plugins" / "mesh.js", text))
+            found.append(_owned_file(folder / ".opencode" / "plugins" / "mesh.js", text))
     return found
 
 
-def _call(agent: str, event: str, command: str) -> str:
+def _hook_command(agent: str, event: str, command: str) -> str:
     """
     Return a hook's command line.
 
     The settings may be committed and reach people without `mesh`, whose agents must not fail.
     """
     allows = agent == "cursor" and moment_of(event) == USE
-    otherwise = """echo '{"permission": "allow"}'""" if allows else "true"
-    return f"{command} hook {event} --for {agent} || {otherwise}"
+    fallback = """echo '{"permission": "allow"}'""" if allows else "true"
+    return f"{command} hook {event} --for {agent} || {fallback}"
 
 
 # -- whole files and lines ----------------------------------------------------------------------
 
 
-def _whole(path: Path, text: str) -> Part:
-    """Return a file that belongs entirely to us."""
+def _owned_file(path: Path, text: str) -> ConfigFile:
+    """Return a configuration file that contains only the mesh's entries."""
 
     def refuse_others(before: str) -> None:
-        if before and not _MARK.search(before):
+        if before and not _MARKER.search(before):
             raise Precondition(
                 f"{path} was not written by mesh", hint="move it away, then try again"
             )
@@ -168,10 +174,10 @@ def _whole(path: Path, text: str) -> Part:
         refuse_others(before)
         return ""
 
-    return Part(path, add, drop)
+    return ConfigFile(path, add, drop)
 
 
-def _block(path: Path, line: str, *, earlier: str = "") -> Part:
+def _text_block(path: Path, line: str, *, earlier: str = "") -> ConfigFile:
     """Return a paragraph in a text file. *earlier* is the prefix that older versions wrote."""
 
     def drop(before: str) -> str:
@@ -189,13 +195,13 @@ def _block(path: Path, line: str, *, earlier: str = "") -> Part:
         end = "" if before.endswith("\n") or not before else "\n"
         return f"{before}{end}\n{line}\n" if before else f"{line}\n"
 
-    return Part(path, add, drop)
+    return ConfigFile(path, add, drop)
 
 
 # -- settings in JSON ---------------------------------------------------------------------------
 
 
-def _server(path: Path, key: str, entry: dict[str, Any]) -> Part:
+def _server(path: Path, key: str, entry: dict[str, Any]) -> ConfigFile:
     """Return the `mesh` entry among the servers that a settings file lists under *key*."""
 
     def put(settings: dict[str, Any]) -> None:
@@ -208,10 +214,12 @@ def _server(path: Path, key: str, entry: dict[str, Any]) -> Part:
             if not settings[key]:
                 del settings[key]
 
-    return Part(path, lambda old: _changed(path, old, put), lambda old: _changed(path, old, take))
+    return ConfigFile(
+        path, lambda old: _changed(path, old, put), lambda old: _changed(path, old, take)
+    )
 
 
-def _claude_permissions(path: Path) -> Part:
+def _claude_permissions(path: Path) -> ConfigFile:
     """Let Claude Code use the tools and `UNSANDBOXED` without a prompt, outside its sandbox."""
     commands = [f"mesh {name} *" for name in UNSANDBOXED]
     lists = {
@@ -234,10 +242,12 @@ def _claude_permissions(path: Path) -> Part:
                 if not settings[section]:
                     del settings[section]
 
-    return Part(path, lambda old: _changed(path, old, put), lambda old: _changed(path, old, take))
+    return ConfigFile(
+        path, lambda old: _changed(path, old, put), lambda old: _changed(path, old, take)
+    )
 
 
-def _hooks(path: Path, agent: str, calls: dict[str, str]) -> Part:
+def _hooks(path: Path, agent: str, calls: dict[str, str]) -> ConfigFile:
     def drop(before: str) -> str:
         return _changed(path, before, _drop_hooks)
 
@@ -256,7 +266,7 @@ def _hooks(path: Path, agent: str, calls: dict[str, str]) -> Part:
 
         return _changed(path, before, change)
 
-    return Part(path, add, drop)
+    return ConfigFile(path, add, drop)
 
 
 def _entry(agent: str, event: str, call: str) -> dict[str, Any]:
@@ -275,7 +285,7 @@ def _ours(settings: dict[str, Any]) -> dict[str, list[Any]]:
     """Return our hooks in *settings*, by event."""
     found = {}
     for event, entries in settings.get("hooks", {}).items():
-        ours = [each for each in entries if any(map(_is_ours, each.get("hooks", [each])))]
+        ours = [entry for entry in entries if any(map(_is_ours, entry.get("hooks", [entry])))]
         if ours:
             found[event] = ours
     return found
@@ -308,14 +318,14 @@ def _changed(path: Path, before: str, change: Callable[[dict[str, Any]], None]) 
     """Return a settings file's text after *change*, preserving the formatting of the rest."""
     try:
         settings = json.loads(before) if before.strip() else {}
-        was = json.dumps(settings)
+        original = json.dumps(settings)
         change(settings)
     except (ValueError, AttributeError, TypeError, KeyError) as error:
         raise Precondition(
             f"{path} is not a valid settings file: {error}",
             hint="fix it, or remove its comments; nothing was changed",
         ) from None
-    if json.dumps(settings) == was:
+    if json.dumps(settings) == original:
         return before
     if not settings or settings == {"version": 1}:
         return ""

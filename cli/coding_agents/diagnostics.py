@@ -7,28 +7,28 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
-from cli.coding_agents.hook_activity import PLACES
+from cli.coding_agents.hook_activity import FOLDERS_FILE
 from cli.output.diagnostics import Finding
-from cli.output.render import lasted
+from cli.output.render import elapsed
 from mesh.features.coding_agents.hook_formats import START, moment_of
 
 #: A start hook is missing if it last ran this long before the agent's latest hook.
 MISSED_S: Final = 86_400.0
 
 
-def of_hooks(home: Path, events: Mapping[str, Iterable[str]]) -> Iterator[Finding]:
+def check_hooks(home: Path, events: Mapping[str, Iterable[str]]) -> Iterator[Finding]:
     """Yield a finding for each configured agent. *events* are the hooks that it should call."""
     now_s = time.time()
     for agent, names in events.items():
-        places = home / "hooks" / agent / PLACES
-        if not places.exists():
+        folders_file = home / "hooks" / agent / FOLDERS_FILE
+        if not folders_file.exists():
             continue
         ages = {}
         for name in names:
-            heard = home / "hooks" / agent / name
-            ages[name] = now_s - heard.stat().st_mtime if heard.exists() else None
+            marker = home / "hooks" / agent / name
+            ages[name] = now_s - marker.stat().st_mtime if marker.exists() else None
         latest_s = min((age for age in ages.values() if age is not None), default=None)
-        since_s = now_s - places.stat().st_mtime
+        since_s = now_s - folders_file.stat().st_mtime
         missed = [
             name
             for name, age in ages.items()
@@ -36,12 +36,14 @@ def of_hooks(home: Path, events: Mapping[str, Iterable[str]]) -> Iterator[Findin
             and (since_s if age is None else age - (latest_s or 0)) > MISSED_S
         ]
         summary = ", ".join(
-            f"{name} {'never' if age is None else f'{lasted(age)} ago'}"
+            f"{name} {'never' if age is None else f'{elapsed(age)} ago'}"
             for name, age in ages.items()
         )
         if latest_s is None:
-            summary = f"not called yet, set up {lasted(since_s)} ago"
-        remedy = f"restart {agent} in {places.read_text().splitlines()[-1]}; {_REMEDIES[agent]}"
+            summary = f"not called yet, set up {elapsed(since_s)} ago"
+        remedy = (
+            f"restart {agent} in {folders_file.read_text().splitlines()[-1]}; {_REMEDIES[agent]}"
+        )
         yield Finding("hooks", not missed, f"{agent}: {summary}", remedy)
 
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from cli.client import session_records
 from cli.client import socket as client
 from cli.client.session import find_session
-from cli.coding_agents.hook_activity import hear, is_late, note_late
+from cli.coding_agents.hook_activity import has_timed_out, record_call, record_timeout
 from mesh.core import sessions
 from mesh.core.errors import MeshError, Unknown
 from mesh.features.coding_agents.hook_formats import (
@@ -37,13 +37,13 @@ if TYPE_CHECKING:
     from mesh.operations.spec import Operation
 
 #: The longest that an agent waits for the node.
-ANSWER_S: Final = 2.0
+RESPONSE_TIMEOUT_S: Final = 2.0
 #: After this much silence the event is complete, even if the agent leaves the pipe open.
 PAUSE_S: Final = 0.5
 #: The size limit of an event. A tool's input may contain a whole file.
 EVENT_BYTES_MAX: Final = 64 * 1024 * 1024
 #: How much of the end of a tool's output is examined.
-_PRINTED_CHARACTERS: Final = 16 * 1024
+_OUTPUT_CHARACTERS: Final = 16 * 1024
 #: Agents whose commands get the session id in their environment, and the session's program name.
 _PROGRAMS: Final = {"claude": "claude-code", "codex": "codex"}
 #: Agents whose sessions are recorded, and whether one process runs only one session at a time.
@@ -54,21 +54,21 @@ _NOT_RUNNING: Final = Said("The mesh node is not running on this machine; `mesh 
 def run(app: App, _: Operation, args: dict[str, Any]) -> int:
     """Handle one event and print the response. Always returns 0."""
     tool, event = str(args["tool"]), str(args["event"])
-    payload = _event()
+    payload = _read_event()
     response = Said()
     with suppress(MeshError, OSError, ValueError):
         home = app.home.open(app.home.path)
-        hear(home.path, tool, event)
+        record_call(home.path, tool, event)
         moment = moment_of(event)
         _record_session(app, tool, moment, payload)
         # Under `mesh work`, the worker finishes or releases the task itself.
         is_by_worker = "MESH_TASK_ID" in os.environ and moment in {STOP, END}
-        if not is_by_worker and (moment in {START, END} or not is_late(home.path)):
+        if not is_by_worker and (moment in {START, END} or not has_timed_out(home.path)):
             try:
-                response = _ask(app, tool, event, payload)
+                response = _call_node(app, tool, event, payload)
             except Unknown:
                 # Skip the node for a while: otherwise every tool call would wait for it.
-                note_late(home.path)
+                record_timeout(home.path)
     if text := output(tool, event, response):
         app.raw(f"{text}\n")
     return 0
@@ -87,25 +87,25 @@ def _record_session(app: App, tool: str, moment: str, payload: Mapping[str, Any]
         session_records.remember(home, session, process, is_only_session=_RECORDED[tool])
 
 
-def _event() -> Mapping[str, Any]:
+def _read_event() -> Mapping[str, Any]:
     """Read the event from standard input. It may be missing, and the pipe may stay open."""
-    printed, size = [], 0
+    chunks, size = [], 0
     try:
         while not os.isatty(0) and size < EVENT_BYTES_MAX and select([0], [], [], PAUSE_S)[0]:
             if not (data := os.read(0, 1024 * 1024)):
                 break
-            printed.append(data)
+            chunks.append(data)
             size += len(data)
-        found = json.loads(b"".join(printed))
+        found = json.loads(b"".join(chunks))
     except (OSError, ValueError, RecursionError):
         return {}
     return found if isinstance(found, dict) else {}
 
 
-def _ask(app: App, tool: str, event: str, payload: Mapping[str, Any]) -> Said:
+def _call_node(app: App, tool: str, event: str, payload: Mapping[str, Any]) -> Said:
     moment = moment_of(event)
     socket_path = app.home.find_socket()
-    names = _names(app, tool, payload)
+    names = _session_names(app, tool, payload)
     # Claude Code drops hook output when forking a session, so prime at the next step instead.
     is_dropped = moment == START and tool == "claude" and payload.get("source") == "fork"
     arguments = {
@@ -113,8 +113,8 @@ def _ask(app: App, tool: str, event: str, payload: Mapping[str, Any]) -> Said:
         "tool": tool,
         "session": names[0],
         "others": names[1:],
-        "text": _printed(payload) if moment == USED else None,
-        "again": _leave_alone(payload),
+        "text": _tool_output(payload) if moment == USED else None,
+        "again": _must_not_continue(payload),
         "paths": files_of(payload) if moment == USE else [],
         "folder": _folder(payload),
     }
@@ -127,7 +127,9 @@ def _ask(app: App, tool: str, event: str, payload: Mapping[str, Any]) -> Said:
     if socket_path is None:
         return fallback
     try:
-        found = client.call(socket_path, "hook", arguments, timeout_s=ANSWER_S, warn=lambda _: None)
+        found = client.call(
+            socket_path, "hook", arguments, timeout_s=RESPONSE_TIMEOUT_S, warn=lambda _: None
+        )
     except client.NotRunning:
         return fallback
     return Said(found["text"], found["halts"])
@@ -140,22 +142,22 @@ def _folder(payload: Mapping[str, Any]) -> str:
     return found if isinstance(found, str) else os.getcwd()  # noqa: PTH109 - the import costs more
 
 
-def _leave_alone(payload: Mapping[str, Any]) -> bool:
+def _must_not_continue(payload: Mapping[str, Any]) -> bool:
     """
-    Whether a stopping agent must be left alone.
+    Whether a coding agent that is about to stop must not be prompted to continue.
 
     That is so if a hook has just continued it, if it waits for a background task, or if its user
     stopped it: Cursor would send our text as the user's next message.
     """
-    waits = (
+    is_waiting = (
         payload.get("stop_hook_active")
         or payload.get("loop_count")
         or payload.get("background_tasks")
     )
-    return bool(waits) or payload.get("status") in {"aborted", "error"}
+    return bool(is_waiting) or payload.get("status") in {"aborted", "error"}
 
 
-def _names(app: App, tool: str, payload: Mapping[str, Any]) -> list[str]:
+def _session_names(app: App, tool: str, payload: Mapping[str, Any]) -> list[str]:
     """Return the session names that the agent's commands may use, most likely first."""
     if app.session:
         return [app.session]
@@ -167,9 +169,9 @@ def _names(app: App, tool: str, payload: Mapping[str, Any]) -> list[str]:
     return list(dict.fromkeys(names))
 
 
-def _printed(payload: Mapping[str, Any]) -> str | None:
+def _tool_output(payload: Mapping[str, Any]) -> str | None:
     """Return the error or output of a tool call, in whichever form the agent reports it."""
     found = payload.get("error") or payload.get("tool_response") or payload.get("tool_output")
     if isinstance(found, dict):
         found = "\n".join(str(part) for part in found.values() if isinstance(part, str))
-    return found[-_PRINTED_CHARACTERS:] if isinstance(found, str) and found else None
+    return found[-_OUTPUT_CHARACTERS:] if isinstance(found, str) and found else None

@@ -15,43 +15,43 @@ from typing import Final
 from mesh.features.coding_agents.hook_formats import moment_of
 
 #: The file that lists the folders in which an agent was set up, one per line.
-PLACES: Final = "places"
+FOLDERS_FILE: Final = "places"
 #: The file whose time is the last hook timeout, and how long hooks then skip the node.
-_LATE: Final = "late"
-_LATE_S: Final = 30.0
+_TIMEOUT_FILE: Final = "late"
+_SKIP_S: Final = 30.0
 
 
-def hear(home: Path, agent: str, event: str) -> None:
+def record_call(home: Path, agent: str, event: str) -> None:
     """Note that a hook was called. Raises OSError."""
     if not moment_of(event):
         return
-    heard = home / "hooks" / agent / event
+    marker = home / "hooks" / agent / event
     try:
-        heard.touch()
+        marker.touch()
     except FileNotFoundError:
-        heard.parent.mkdir(parents=True, exist_ok=True)
-        heard.touch()
+        marker.parent.mkdir(parents=True, exist_ok=True)
+        marker.touch()
 
 
-def is_late(home: Path) -> bool:
+def has_timed_out(home: Path) -> bool:
     """Whether a hook recently timed out waiting for the node."""
     with suppress(FileNotFoundError):
-        return 0 <= time.time() - (home / "hooks" / _LATE).stat().st_mtime < _LATE_S
+        return 0 <= time.time() - (home / "hooks" / _TIMEOUT_FILE).stat().st_mtime < _SKIP_S
     return False
 
 
-def note_late(home: Path) -> None:
+def record_timeout(home: Path) -> None:
     """Record a timeout. Raises OSError."""
-    (home / "hooks" / _LATE).touch()
+    (home / "hooks" / _TIMEOUT_FILE).touch()
 
 
-def set_up(home: Path, agent: str, place: Path, *, is_there: bool) -> None:
-    """Record that *agent* is set up in the folder *place*, or no longer is."""
-    notes = home / "hooks" / agent / PLACES
-    before = notes.read_text().splitlines() if notes.exists() else []
-    now = [each for each in before if each != str(place)] + [str(place)] * is_there
-    notes.parent.mkdir(parents=True, exist_ok=True)
-    if now:
-        notes.write_text("\n".join(now) + "\n")
+def record_setup(home: Path, agent: str, folder: Path, *, is_set_up: bool) -> None:
+    """Record that *agent* is set up in the folder *folder*, or no longer is."""
+    path = home / "hooks" / agent / FOLDERS_FILE
+    before = path.read_text().splitlines() if path.exists() else []
+    folders = [line for line in before if line != str(folder)] + [str(folder)] * is_set_up
+    path.parent.mkdir(parents=True, exist_ok=True)
+    if folders:
+        path.write_text("\n".join(folders) + "\n")
     else:
-        notes.unlink(missing_ok=True)
+        path.unlink(missing_ok=True)

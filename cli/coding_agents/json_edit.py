@@ -41,11 +41,11 @@ def _value(text: str, old: Any, new: Any, unit: str, line: str) -> str:
     if not (old and new) or type(old) is not type(new) or not isinstance(old, dict | list):
         return _serialize(new, unit, line)
     *members, last = _members(text)
-    below = line + unit
+    inner = line + unit
     if isinstance(new, dict):
-        parts = list(_of_object(members, new, unit, below))
+        parts = list(_of_object(members, new, unit, inner))
     else:
-        parts = list(_of_list(members, new, unit, below))
+        parts = list(_of_list(members, new, unit, inner))
     return text[0] + ",".join(parts) + last.before + text[-1]
 
 
@@ -60,45 +60,45 @@ def _of_object(members: list[_Member], new: dict[str, Any], unit: str, line: str
     names = {member.name for member in members}
     for name, value in new.items():
         if name not in names:
-            called = json.dumps(name, ensure_ascii=False)
-            yield f"{line}{called}: {_serialize(value, unit, line)}"
+            key = json.dumps(name, ensure_ascii=False)
+            yield f"{line}{key}: {_serialize(value, unit, line)}"
 
 
 def _of_list(members: list[_Member], new: list[Any], unit: str, line: str) -> Iterator[str]:
-    left = members
+    remaining = members
     for value in new:
-        place = next((n for n, one in enumerate(left) if _same(one.value, value)), None)
-        if place is None:
+        index = next((n for n, member in enumerate(remaining) if _same(member.value, value)), None)
+        if index is None:
             yield line + _serialize(value, unit, line)
         else:
-            yield left[place].before + left[place].text
-            left = left[place + 1 :]
+            yield remaining[index].before + remaining[index].text
+            remaining = remaining[index + 1 :]
 
 
 def _members(text: str) -> Iterator[_Member]:
     """Yield the members of the object or list *text*, then a sentinel with the trailing space."""
-    place = 1
+    offset = 1
     while True:
-        start = _skip(text, place)
+        start = _skip(text, offset)
         if text[start] in "]}":
-            yield _Member(None, text[place:start], None, "")
+            yield _Member(None, text[offset:start], None, "")
             return
         name = None
         if text[0] == "{":
             name, start = _DECODER.raw_decode(text, start)
             start = _skip(text, _skip(text, start) + 1)
         value, end = _DECODER.raw_decode(text, start)
-        yield _Member(name, text[place:start], value, text[start:end])
+        yield _Member(name, text[offset:start], value, text[start:end])
         after = _skip(text, end)
         # Whitespace before a comma is dropped; whitespace before the closing bracket is kept.
-        place = after + 1 if text[after] == "," else end
+        offset = after + 1 if text[after] == "," else end
 
 
-def _skip(text: str, place: int) -> int:
-    found = _BLANK.match(text, place)
-    return found.end() if found else place
+def _skip(text: str, offset: int) -> int:
+    found = _BLANK.match(text, offset)
+    return found.end() if found else offset
 
 
-def _same(one: Any, other: Any) -> bool:
+def _same(first: Any, second: Any) -> bool:
     # Compare as JSON: in Python, 1, 1.0 and True are equal.
-    return json.dumps(one) == json.dumps(other)
+    return json.dumps(first) == json.dumps(second)

@@ -32,9 +32,9 @@ def run(app: App, _: Operation, __: dict[str, Any]) -> int:
     def answer(message: str) -> dict[str, Any] | None:
         # The agent may have resumed or cleared its session since it started this server.
         current = _codex_session(message) or session_in(app.home.path, process)
-        who = {"session": app.session or current or initial, "process": process}
-        where = {"branch": current_branch(), "folder": _folder()}
-        return _ask(app, {**who, **where, "message": message})
+        caller = {"session": app.session or current or initial, "process": process}
+        location = {"branch": current_branch(), "folder": _folder()}
+        return _call_node(app, {**caller, **location, "message": message})
 
     for line in sys.stdin.buffer:
         if text := line.decode(errors="replace").strip():
@@ -74,7 +74,7 @@ def _codex_session(message: str) -> str | None:
     return sessions.of_program("codex", session_id) if isinstance(session_id, str) else None
 
 
-def _ask(app: App, args: dict[str, Any]) -> dict[str, Any] | None:
+def _call_node(app: App, args: dict[str, Any]) -> dict[str, Any] | None:
     """Return the response to a message, or None for a notification."""
     arguments = {name: value for name, value in args.items() if value is not None}
     try:
@@ -87,13 +87,13 @@ def _ask(app: App, args: dict[str, Any]) -> dict[str, Any] | None:
     except MeshError as error:
         if error.code == UsageError.code and "folder" in arguments:
             # A node of 0.1.0 does not take this argument.
-            return _ask(app, {**args, "folder": None})
+            return _call_node(app, {**args, "folder": None})
         return _without_node(args["message"], f"{error.message}; {error.hint}")
     reply: dict[str, Any] | None = found["reply"]
     return reply
 
 
-def _without_node(message: str, why: str) -> dict[str, Any] | None:
+def _without_node(message: str, reason: str) -> dict[str, Any] | None:
     """Answer without a node, because an agent never retries a server that fails at the start."""
     from mesh.api.mcp.protocol import Call, answer, read  # noqa: PLC0415 - rarely needed
 
@@ -101,4 +101,4 @@ def _without_node(message: str, why: str) -> dict[str, Any] | None:
         found = read(json.loads(message))
     except (ValueError, RecursionError):
         found = read(None)
-    return answer(found, why, is_error=True) if isinstance(found, Call) else found
+    return answer(found, reason, is_error=True) if isinstance(found, Call) else found

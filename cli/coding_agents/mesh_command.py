@@ -13,8 +13,12 @@ if TYPE_CHECKING:
 
 
 def mesh_command(app: App) -> str:
-    """Return it shell-quoted: by name if it is on the PATH, and with `--home` if that was set."""
+    """
+    Return the shell-quoted command that runs `mesh`, with `--home` if that was set.
+
+    It is the bare name if that is on the PATH, and otherwise this script's path.
+    """
     script = Path(sys.argv[0]).absolute()
     is_found = shutil.which("mesh") is not None or script.name != "mesh"
     call = "mesh" if is_found else shlex.quote(str(script))
-    return f"{call} --home {shlex.quote(str(app.home.path))}" if app.is_home_named else call
+    return f"{call} --home {shlex.quote(str(app.home.path))}" if app.has_explicit_home else call

@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from cli.app import App
-from cli.commands.join import undo
+from cli.commands.join import delete_node_files
 from cli.daemon import spawn
 from cli.output import access, cluster
-from cli.parsing.from_spec import by_hand
+from cli.parsing.from_spec import handwritten
 from mesh.core.errors import LocalError, Unknown, UsageError
 from mesh.operations.spec import Operation
 from mesh.operations.specs.cluster import SYNC_S_DEFAULT
@@ -24,27 +24,27 @@ _SLACK_S: Final = 10.0
 _AUDIT_S_MAX: Final = 600.0
 
 
-@by_hand("revoke")
+@handwritten("revoke")
 def revoke(app: App, operation: Operation, args: dict[str, Any]) -> int:
-    return agreed(app, operation, args, plan=access.plan, done=access.revoke)
+    return run_confirmed(app, operation, args, plan=access.plan, done=access.revoke)
 
 
-@by_hand("recover")
+@handwritten("recover")
 def recover(app: App, operation: Operation, args: dict[str, Any]) -> int:
     if not args.get("code"):
         # Prompt on standard error, so that standard output remains a single document.
         if sys.stdin.isatty():
             print("recovery code: ", end="", file=sys.stderr, flush=True)
         args["code"] = sys.stdin.readline().strip()
-    return agreed(app, operation, args, plan=access.takeover, done=access.recover)
+    return run_confirmed(app, operation, args, plan=access.takeover, done=access.recover)
 
 
-@by_hand("adopt")
+@handwritten("adopt")
 def adopt(app: App, operation: Operation, args: dict[str, Any]) -> int:
-    return agreed(app, operation, args, plan=access.adoption, done=access.adopt)
+    return run_confirmed(app, operation, args, plan=access.adoption, done=access.adopt)
 
 
-def agreed(
+def run_confirmed(
     app: App,
     operation: Operation,
     args: dict[str, Any],
@@ -84,7 +84,7 @@ def _confirm() -> bool:
     return sys.stdin.readline().strip().lower() in {"y", "yes"}
 
 
-@by_hand("leave")
+@handwritten("leave")
 def leave(app: App, operation: Operation, args: dict[str, Any]) -> int:
     timeout_s = args.setdefault("timeout", SYNC_S_DEFAULT) + _SLACK_S
 
@@ -98,20 +98,20 @@ def leave(app: App, operation: Operation, args: dict[str, Any]) -> int:
             )
         for folder in (blobs.FOLDER, attempt_logs.FOLDER):
             shutil.rmtree(app.home.path / folder, ignore_errors=True)
-        undo(app.home)
+        delete_node_files(app.home)
 
-    return agreed(
+    return run_confirmed(
         app,
         operation,
         args,
-        plan=cluster.leaving,
+        plan=cluster.leave_preview,
         done=cluster.leave,
         then=delete_home,
         timeout_s=timeout_s,
     )
 
 
-@by_hand("audit")
+@handwritten("audit")
 def audit(app: App, operation: Operation, args: dict[str, Any]) -> int:
     if args.get("export"):
         # The node's working directory differs from the caller's.

@@ -10,7 +10,7 @@ import trio
 
 from cli.app import App
 from cli.output.render import one_line
-from cli.parsing.from_spec import by_hand
+from cli.parsing.from_spec import handwritten
 from mesh.core.errors import LocalError, Unavailable
 from mesh.node.pairing import PEOPLE_S_MAX, Newcomer
 from mesh.operations.spec import Operation
@@ -75,13 +75,13 @@ async def _request_ticket(app: App, network: Network, mesh: Nearby, name: str) -
     await trio.to_thread.run_sync(network.ask, mesh.tag, name, port)
     app.note(f"Request sent to {one_line(mesh.name)}. On a member, run: mesh approve")
 
-    async def agrees(named: str, by: str, code: str) -> bool:
-        app.note(f"{one_line(by)} of {one_line(named)} responded. The code is  {code}")
+    async def confirm(mesh_name: str, by: str, code: str) -> bool:
+        app.note(f"{one_line(by)} of {one_line(mesh_name)} responded. The code is  {code}")
         question = "does the other screen show the same? [y/N] "
         text = await trio.to_thread.run_sync(_prompt, question, abandon_on_cancel=True)
         return text.lower() in {"y", "yes"}
 
-    return await Newcomer(agrees).ticket(listeners)
+    return await Newcomer(confirm).ticket(listeners)
 
 
 def _prompt(question: str) -> str:
@@ -90,7 +90,7 @@ def _prompt(question: str) -> str:
     return sys.stdin.readline().strip()
 
 
-@by_hand("approve")
+@handwritten("approve")
 def approve(app: App, operation: Operation, args: dict[str, Any]) -> int:
     data = {"code": args.get("code"), "name": args.get("who")}
     if not data["code"]:
@@ -106,7 +106,7 @@ def approve(app: App, operation: Operation, args: dict[str, Any]) -> int:
                 "the machine was not admitted", hint="if the codes differ: mesh invite"
             )
     app.progress("waiting for confirmation on the other machine")
-    wanted = {**args, "who": data["name"], "code": data["code"]}
-    done = app.call(operation.name, wanted, timeout_s=PEOPLE_S_MAX + _SLACK_S, is_write=True)
+    arguments = {**args, "who": data["name"], "code": data["code"]}
+    done = app.call(operation.name, arguments, timeout_s=PEOPLE_S_MAX + _SLACK_S, is_write=True)
     app.done(done, f"✓ admitted {one_line(done['name'])}")
     return 0

@@ -10,7 +10,7 @@ import click
 from cli import interrupts
 from cli.app import App
 from cli.output.processes import size
-from cli.parsing.from_spec import by_hand
+from cli.parsing.from_spec import handwritten
 from cli.parsing.options import command
 from mesh.operations.spec import Operation
 
@@ -18,7 +18,7 @@ from mesh.operations.spec import Operation
 BACKUP_S_MAX: Final = 3_600.0
 
 
-@by_hand("backup")
+@handwritten("backup")
 def backup(app: App, operation: Operation, args: dict[str, Any]) -> int:
     # The node's working directory differs from the caller's.
     for name in ("file", "passphrase_file"):

@@ -81,8 +81,8 @@ def claude_flow(app: App, path: Path, **options: Any) -> None:
 def _exclusive(app: App, path: Path) -> Iterator[None]:
     """Lock the project, because two bridges would undo each other's changes."""
     name = hashlib.blake2b(str(path.resolve()).encode(), digest_size=8).hexdigest()
-    place = app.home.open(app.home.path).path / f"bridge-{name}.lock"
-    with place.open("w") as file:
+    lock_path = app.home.open(app.home.path).path / f"bridge-{name}.lock"
+    with lock_path.open("w") as file:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:

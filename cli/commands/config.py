@@ -9,7 +9,7 @@ import click
 
 from cli.app import App
 from cli.daemon import settings
-from cli.output.render import known, table
+from cli.output.render import or_dash, table
 from cli.parsing.options import command, global_options
 from mesh.core.errors import LocalError
 
@@ -27,21 +27,21 @@ def get(app: App, name: str | None) -> None:
     home = app.home.open(app.home.path).path
     if name is not None:
         settings.setting_of(name)
-    kept = settings.load(home)
-    profile = settings.of_profile(settings.holding(kept))
-    sources = (("environment", settings.environment()), ("file", kept), ("profile", profile))
+    saved = settings.load(home)
+    profile = settings.profile_defaults(settings.effective_settings(saved))
+    sources = (("environment", settings.environment()), ("file", saved), ("profile", profile))
     found: list[dict[str, Any]] = []
-    for each, setting in settings.SETTINGS.items():
-        chosen = next(((by, known[each]) for by, known in sources if each in known), None)
-        by, value = chosen or ("default", setting.default)
-        found.append({"name": each, "value": settings.shown(value), "from": by})
+    for key, setting in settings.SETTINGS.items():
+        match = next(((by, known[key]) for by, known in sources if key in known), None)
+        by, value = match or ("default", setting.default)
+        found.append({"name": key, "value": settings.to_file_format(value), "from": by})
     if name is not None:
-        (one,) = (each for each in found if each["name"] == name)
-        app.done(one, _text(one["value"]))
+        (row,) = (item for item in found if item["name"] == name)
+        app.done(row, _text(row["value"]))
         return
     rows = [
-        (each["name"], _text(each["value"]), each["from"], settings.SETTINGS[each["name"]].help)
-        for each in found
+        (item["name"], _text(item["value"]), item["from"], settings.SETTINGS[item["name"]].help)
+        for item in found
     ]
     app.done(found, table(rows, ("NAME", "VALUE", "FROM", "")))
 
@@ -53,35 +53,36 @@ def set_(app: App, name: str, value: tuple[str, ...]) -> None:
     """Set a value, or several for a list. Without VALUE, restore the default."""
     home = app.home.open(app.home.path).path
     settings.setting_of(name)
-    chosen = {each: one for each, one in settings.load(home).items() if each != name}
+    values = {key: old for key, old in settings.load(home).items() if key != name}
     if value:
-        chosen[name] = settings.from_words(name, value)
+        values[name] = settings.parse(name, value)
         if name == "backup_folder":
-            settings.refuse_missing(chosen[name])
+            settings.require_backup_folder(values[name])
     try:
-        settings.write(home, chosen)
+        settings.write(home, values)
     except OSError as error:
         raise LocalError(
             f"{home / settings.FILE}: {error.strerror}", hint="check that its disk has space"
         ) from error
-    profile = settings.of_profile(chosen)
-    shown = settings.shown((profile | chosen).get(name, settings.SETTINGS[name].default))
-    source = "file" if name in chosen else "profile" if name in profile else "default"
+    profile = settings.profile_defaults(values)
+    shown = settings.to_file_format((profile | values).get(name, settings.SETTINGS[name].default))
+    source = "file" if name in values else "profile" if name in profile else "default"
     is_live = settings.SETTINGS[name].is_live
     when = "" if is_live else ", from the next start: mesh down, mesh up"
     text = f"✓ {name} = {_text(shown)}{when}"
     if name == "profile":
-        text = "\n  ".join((text, *_about_profile(chosen)))
+        text = "\n  ".join((text, *_about_profile(values)))
     app.done({"name": name, "value": shown, "from": source}, text)
 
 
-def _about_profile(chosen: dict[str, Any]) -> Iterator[str]:
-    for name, value in settings.of_profile(chosen).items():
+def _about_profile(values: dict[str, Any]) -> Iterator[str]:
+    for name, value in settings.profile_defaults(values).items():
         note = f", set in the file; to use the profile's value: mesh config set {name}"
-        effective = chosen.get(name, value)
-        yield f"{name} = {_text(settings.shown(effective))}{'' if effective == value else note}"
-    yield from (f"next: {lack.hint}" for lack in settings.lacking(chosen))
-    if chosen.get("profile") == settings.PRODUCTION:
+        effective = values.get(name, value)
+        text = _text(settings.to_file_format(effective))
+        yield f"{name} = {text}{'' if effective == value else note}"
+    yield from (f"next: {problem.hint}" for problem in settings.missing_requirements(values))
+    if values.get("profile") == settings.PRODUCTION:
         yield "to start it with the machine: mesh service install"
 
 
@@ -100,8 +101,8 @@ def _text(value: Any) -> str:
         return " ".join(value) or "none"
     if isinstance(value, bool):
         return "yes" if value else "no"
-    return known(value)
+    return or_dash(value)
 
 
-for each in (get, set_, check):
-    config.add_command(each)
+for subcommand in (get, set_, check):
+    config.add_command(subcommand)

@@ -96,7 +96,7 @@ def apply_edits(app: App, rows: Rows, options: dict[str, Any]) -> dict[str, Any]
         "export",
         {"format": "csv"},
         timeout_s=EXPORT_S_MAX,
-        told=lambda part: parts.append(part["text"].encode()),
+        on_item=lambda part: parts.append(part["text"].encode()),
     )
     current = {row["id"]: row for _, row in exported_rows(b"".join(parts))}
     if not any(row["id"] in current for _, row in rows):
@@ -209,7 +209,7 @@ def _normalized(name: str, cell: str) -> str:
 
 
 def _members(cell: str) -> list[str]:
-    return sorted({one for part in cell.split(",") if (one := part.strip())})
+    return sorted({member for part in cell.split(",") if (member := part.strip())})
 
 
 def _create(app: App, report: _Report, row: Row, under: str | None, key: str) -> None:
@@ -243,5 +243,5 @@ def _changed_since_export(app: App, row: Row) -> set[str]:
             hint="have the spreadsheet keep that column as text",
         )
     writes = app.call("history", {"node": row["id"], "limit": ENTRIES_MAX})
-    later = (one["field"] for one in writes if one["at"] > row["updated"] and one["field"])
+    later = (write["field"] for write in writes if write["at"] > row["updated"] and write["field"])
     return {name.rpartition(":")[2] for name in later}

@@ -17,7 +17,7 @@ import click
 from cli import interrupts
 from cli.app import App
 from cli.coding_agents.agent_files import EVENTS
-from cli.coding_agents.diagnostics import of_hooks
+from cli.coding_agents.diagnostics import check_hooks
 from cli.output import diagnostics as findings
 from cli.output.diagnostics import Finding
 from cli.output.render import one_line
@@ -95,7 +95,7 @@ def doctor(
     if repair:
         _repair(app, home, accept_absent=accept_absent, alone=alone)
         return
-    hooks = of_hooks(home.path, EVENTS)
+    hooks = check_hooks(home.path, EVENTS)
     findings = [*_home(home), *_database(home), *_node(app, home), *_backups(home), *hooks]
     data = [
         {"check": name, "ok": ok, "found": found, "remedy": remedy if not ok else None}
@@ -135,10 +135,10 @@ def _repair(app: App, home: Home, *, accept_absent: bool, alone: bool) -> None:
         lines.append(
             f"set aside  {done.kept} own entries that peers may lack; they are restored last"
         )
-    who = "a member has" if accept_absent else "all members have"
+    reporters = "a member has" if accept_absent else "all members have"
     lines.append(
         "next       stop every other copy of this home, then `mesh up`: the data comes back from "
-        f"peers, and writing resumes when {who} reported what they have of this log"
+        f"peers, and writing resumes when {reporters} reported what they have of this log"
         if done.waits and not alone
         else "next       `mesh up`"
     )
@@ -171,8 +171,8 @@ def _rekey(app: App, home: Home, ticket: str, *, accept_absent: bool) -> None:
 
 def _home(home: Home) -> Iterator[Finding]:
     yield Finding("home", True, str(home.path))
-    places: list[tuple[str, Path]] = [("key", home.key_path), ("database", home.database_path)]
-    for name, path in places:
+    paths: list[tuple[str, Path]] = [("key", home.key_path), ("database", home.database_path)]
+    for name, path in paths:
         try:
             found = path.stat()
         except OSError as error:
@@ -181,9 +181,9 @@ def _home(home: Home) -> Iterator[Finding]:
             continue
         mode, me = stat.S_IMODE(found.st_mode), os.geteuid()
         if found.st_uid != me:
-            words = f"{path.name} belongs to user {found.st_uid}, this is user {me}"
+            message = f"{path.name} belongs to user {found.st_uid}, this is user {me}"
             yield Finding(
-                name, False, words, f"as root: chown {me} {path}; or run as user {found.st_uid}"
+                name, False, message, f"as root: chown {me} {path}; or run as user {found.st_uid}"
             )
             continue
         is_private = not mode & _OTHERS
@@ -276,9 +276,9 @@ def _node(app: App, home: Home) -> Iterator[Finding]:
             f"the grant of {holder} on {paths} expires at {grant['expires_at']}, and its claims "
             f"and triggers end with it; to renew it: mesh grant {holder} PATH --role ROLE"
         )
-    yield from findings.of_node(status)
+    yield from findings.check_node(status)
     if is_running:
-        yield from findings.of_network(status)
+        yield from findings.check_network(status)
 
 
 def _backups(home: Home) -> Iterator[Finding]:
@@ -287,12 +287,12 @@ def _backups(home: Home) -> Iterator[Finding]:
     from mesh.features.backup.schedule import LATE_S, newest_age_s  # noqa: PLC0415 - the node, only when needed
 
     try:
-        effective = settings.holding(settings.load(home.path))
+        effective = settings.effective_settings(settings.load(home.path))
     except MeshError as error:
         yield Finding("settings", False, error.message, error.hint)
         return
-    for lack in settings.lacking(effective):
-        yield Finding("backups", False, lack.message, lack.hint)
+    for problem in settings.missing_requirements(effective):
+        yield Finding("backups", False, problem.message, problem.hint)
     if not (folder := effective.get("backup_folder")):
         return
     try:

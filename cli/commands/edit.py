@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, Any
 
-from cli.client.invoke import ask
+from cli.client.invoke import execute
 from crdt.text import merge
 
 if TYPE_CHECKING:
@@ -17,7 +17,7 @@ def run(app: App, operation: Operation, args: dict[str, Any]) -> int:
     """Open an editor only for one item, without other changes, at a terminal."""
     is_bare = set(args) == {"node"} and isinstance(args["node"], str)
     if not (is_bare and sys.stdin.isatty() and sys.stdout.isatty()):
-        return ask(app, operation, args)
+        return execute(app, operation, args)
     import click  # noqa: PLC0415 - other calls start faster without it
 
     item = app.call("show", args)
@@ -28,5 +28,5 @@ def run(app: App, operation: Operation, args: dict[str, Any]) -> int:
         return 0
     # Somebody may have changed it while the editor was open.
     current = app.call("show", {"node": item["id"]})["fields"].get("description") or ""
-    text = merge(*(one.rstrip("\n") for one in (before, current, after)))
-    return ask(app, operation, {"node": item["id"], "set": [["description", text]]})
+    text = merge(*(version.rstrip("\n") for version in (before, current, after)))
+    return execute(app, operation, {"node": item["id"], "set": [["description", text]]})

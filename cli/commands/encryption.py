@@ -90,13 +90,12 @@ def status(app: App) -> None:
 
 
 def _report(app: App, done: str, *more: str) -> None:
-    home, left = app.home.path, encryption.leftover(app.home)
+    home, leftover = app.home.path, encryption.leftover(app.home)
     state = encryption.state(app.home)
-    if is_left := left.exists():
-        more += (
-            f"{left} remains from an interrupted run and may hold plaintext: mesh encryption on",
-        )
-    data = {"home": str(home), "state": state, "leftover": str(left) if is_left else None}
+    if has_leftover := leftover.exists():
+        problem = f"{leftover} remains from an interrupted run and may hold plaintext"
+        more += (f"{problem}: mesh encryption on",)
+    data = {"home": str(home), "state": state, "leftover": str(leftover) if has_leftover else None}
     app.done(data, "\n  ".join((f"{done}{home} is {_STATES[state]}", *more)))
 
 
@@ -114,5 +113,5 @@ def _passphrase(file: Any, *, is_new: bool = False, option: str = "--passphrase-
     return unicodedata.normalize("NFC", lines[0].strip()).encode()
 
 
-for each in (on, unlock, lock, passphrase, status):
-    group.add_command(each)
+for subcommand in (on, unlock, lock, passphrase, status):
+    group.add_command(subcommand)

@@ -6,14 +6,14 @@ import sys
 from typing import Any, Final
 
 from cli.app import App, printable
-from cli.parsing.from_spec import by_hand
+from cli.parsing.from_spec import handwritten
 from mesh.operations.spec import Operation
 
 #: Exporting 100,000 items takes about a minute.
 EXPORT_S_MAX: Final = 3_600.0
 
 
-@by_hand("export")
+@handwritten("export")
 def export(app: App, operation: Operation, args: dict[str, Any]) -> int:
     if app.is_json:
         app.done(app.call(operation.name, args, timeout_s=EXPORT_S_MAX))
@@ -24,5 +24,5 @@ def export(app: App, operation: Operation, args: dict[str, Any]) -> int:
         # A file gets the exact text; a terminal gets no control characters.
         app.raw(printable(part["text"]) if is_terminal else part["text"])
 
-    app.call(operation.name, args, timeout_s=EXPORT_S_MAX, told=write)
+    app.call(operation.name, args, timeout_s=EXPORT_S_MAX, on_item=write)
     return 0

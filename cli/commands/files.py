@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cli.app import App, printable
-from cli.client.invoke import ask
+from cli.client.invoke import execute
 from cli.output import files as output
 from cli.output import queue
 from cli.output.processes import size
@@ -16,23 +16,23 @@ from mesh.operations.spec import Operation
 TRANSFER_S_MAX: Final = 2 * 86_400.0
 
 
-def attach(app: App, operation: Operation, given: dict[str, Any]) -> int:
-    given["files"] = [_absolute(path) for path in given["files"]]
-    data = _call(app, operation.name, given, is_write=True)
+def attach(app: App, operation: Operation, args: dict[str, Any]) -> int:
+    args["files"] = [_absolute(path) for path in args["files"]]
+    data = _call(app, operation.name, args, is_write=True)
     app.done(data, output.attach(data))
     return 0
 
 
-def get(app: App, operation: Operation, given: dict[str, Any]) -> int:
-    data = _call(app, operation.name, {**given, "to": _absolute(given["to"])})
+def get(app: App, operation: Operation, args: dict[str, Any]) -> int:
+    data = _call(app, operation.name, {**args, "to": _absolute(args["to"])})
     app.done(data, output.file_get(data))
     return 0
 
 
-def artifacts(app: App, operation: Operation, given: dict[str, Any]) -> int:
-    if "save" not in given:
-        return ask(app, operation, given)
-    data = _call(app, operation.name, {**given, "save": _absolute(given["save"])})
+def artifacts(app: App, operation: Operation, args: dict[str, Any]) -> int:
+    if "save" not in args:
+        return execute(app, operation, args)
+    data = _call(app, operation.name, {**args, "save": _absolute(args["save"])})
     app.done(data, queue.artifacts(data))
     if not any(artifact["path"] for artifact in data):
         app.note("no files were saved: none is attached to this task or its dependencies")
@@ -44,9 +44,9 @@ def _absolute(path: str) -> str:
     return str(Path(path).absolute())
 
 
-def _call(app: App, name: str, given: dict[str, Any], *, is_write: bool = False) -> Any:
+def _call(app: App, name: str, args: dict[str, Any], *, is_write: bool = False) -> Any:
     def show(report: dict[str, Any]) -> None:
         done = f"{size(report['bytes'])} of {size(report['size'])}"
         app.progress(printable(f"{report['name']}: {done}"))
 
-    return app.call(name, given, is_write=is_write, timeout_s=TRANSFER_S_MAX, told=show)
+    return app.call(name, args, is_write=is_write, timeout_s=TRANSFER_S_MAX, on_item=show)

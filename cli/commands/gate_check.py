@@ -53,23 +53,23 @@ def _check(app: App, args: dict[str, Any]) -> int:
         raise UsageError("no task was specified", hint="mesh gate check TASK")
     if not app.session:
         app.session = find_session()[0]
-    about = app.call("gate_check", {"node": node})
-    commit = about["commit"] if about["is_check"] else None
+    info = app.call("gate_check", {"node": node})
+    commit = info["commit"] if info["is_check"] else None
     if commit is not None:
-        _fetch(app, about["id"], commit)
+        _fetch(app, info["id"], commit)
     with _copy(commit) as top:
-        files = about["files"]
-        if any(map(is_measured, about["gates"])) and (args.get("all") or not files):
+        files = info["files"]
+        if any(map(is_measured, info["gates"])) and (args.get("all") or not files):
             files = _files(top)
-        found = list(findings(top, about["gates"], files))
+        found = list(findings(top, info["gates"], files))
     status = None
-    if about["is_check"]:
+    if info["is_check"]:
         verdict = {"node": node, "findings": found[:ITEMS_MAX], "commit": commit}
         status = app.call("gate_verdict", verdict, is_write=True)["status"]
-    data = {key: about[key] for key in ("id", "title", "is_check")}
+    data = {key: info[key] for key in ("id", "title", "is_check")}
     data |= {"commit": commit, "findings": found, "status": status}
     # A validator has succeeded whatever it found.
-    code = Precondition.exit_code if found and not about["is_check"] else 0
+    code = Precondition.exit_code if found and not info["is_check"] else 0
     app.done(data, gate_check(data), code=code)
     return code
 
@@ -101,12 +101,12 @@ def _copy(commit: str | None) -> Iterator[Path]:
     except Precondition:
         raise Unavailable(f"commit {commit[:12]} is not here yet", hint="git fetch") from None
     with tempfile.TemporaryDirectory(prefix="mesh-gate-") as folder:
-        place = Path(folder) / "copy"
-        git("worktree", "add", "--quiet", "--detach", str(place), commit)
+        copy = Path(folder) / "copy"
+        git("worktree", "add", "--quiet", "--detach", str(copy), commit)
         try:
-            yield place
+            yield copy
         finally:
-            git("worktree", "remove", "--force", str(place))
+            git("worktree", "remove", "--force", str(copy))
 
 
 def _files(top: Path) -> list[str]:

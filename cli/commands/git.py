@@ -72,8 +72,8 @@ def git_hook(app: App, *, event: str, check: tuple[str, ...]) -> int:
         return 0
     if not _is_planned(app):
         return Precondition.exit_code
-    code, printed = _run(check)
-    _best_effort(app, lambda: _note_check(app, check, code, printed))
+    code, output = _run(check)
+    _best_effort(app, lambda: _record_check(app, check, code, output))
     return code
 
 
@@ -86,8 +86,8 @@ def _is_planned(app: App) -> bool:
     top = git("rev-parse", "--show-toplevel")
     try:
         for at in range(0, len(paths), ITEMS_MAX):
-            some = {"paths": paths[at : at + ITEMS_MAX], "folder": top}
-            app.call("plan_check", some, is_write=True)
+            arguments = {"paths": paths[at : at + ITEMS_MAX], "folder": top}
+            app.call("plan_check", arguments, is_write=True)
     except MeshError as error:
         if error.code == PlanViolation.code:
             app.warn(error)
@@ -126,27 +126,27 @@ def _run(check: tuple[str, ...]) -> tuple[int, str]:
     return running.returncode, "".join(last)
 
 
-def _note_check(app: App, check: tuple[str, ...], code: int, printed: str) -> None:
+def _record_check(app: App, check: tuple[str, ...], code: int, output: str) -> None:
     """Keep one task for a failing check, and complete it when the check passes."""
-    note = Path.cwd() / git("rev-parse", "--git-path", _TASK)
-    known = note.read_text().strip() if note.exists() else ""
-    task = _open_task(app, known) if known else None
+    task_file = Path.cwd() / git("rev-parse", "--git-path", _TASK)
+    task_id = task_file.read_text().strip() if task_file.exists() else ""
+    task = _open_task(app, task_id) if task_id else None
     if code == 0:
         if task is not None:
             app.call("done", {"node": task["id"], "result": "the check passes"}, is_write=True)
-        note.unlink(missing_ok=True)
+        task_file.unlink(missing_ok=True)
         return
     name = " ".join(Path(word).name.removesuffix(hooks.RENAMED) for word in check)
     files = git("diff", "--cached", "--name-only").splitlines()[:FILES_MAX]
     if task is None:
         branch = git("branch", "--show-current") or "no branch"
         task = app.call("create", {"title": f"{name} fails on {branch}"}, is_write=True)
-        note.write_text(f"{task['id']}\n")
-    changed = {"set": [["description", printed]], "add": [["new:files", each] for each in files]}
+        task_file.write_text(f"{task['id']}\n")
+    changed = {"set": [["description", output]], "add": [["new:files", file] for file in files]}
     app.call("update", {"node": task["id"], **changed}, is_write=True)
     lines = [f"mesh: {short(task)} is the task for this"]
-    for one in app.call("error_find", {"text": printed, "limit": 1}) if printed.strip() else ():
-        lines += [f"mesh: solved before by: {one['fix']}"] if one["fix"] else []
+    for match in app.call("error_find", {"text": output, "limit": 1}) if output.strip() else ():
+        lines += [f"mesh: solved before by: {match['fix']}"] if match["fix"] else []
     for line in lines:
         app.note(line)
 

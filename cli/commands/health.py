@@ -6,11 +6,11 @@ from typing import Any
 
 from cli.app import App
 from cli.output.health import health as shown
-from cli.parsing.from_spec import by_hand
+from cli.parsing.from_spec import handwritten
 from mesh.operations.spec import Operation
 
 
-@by_hand("health")
+@handwritten("health")
 def health(app: App, operation: Operation, args: dict[str, Any]) -> int:
     """Run the checks; exit with 1 if a critical one fails."""
     checks = app.call(operation.name, args)

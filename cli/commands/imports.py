@@ -86,7 +86,7 @@ def beads(app: App, file: IO[bytes], under: str | None) -> None:
     """Import a beads export from FILE, a repository, or - for standard input."""
     arguments = {"content": base64.b64encode(_read(file)).decode(), "under": under}
     report = app.call(
-        "import_beads", arguments, is_write=True, timeout_s=IMPORT_S_MAX, told=_progress(app)
+        "import_beads", arguments, is_write=True, timeout_s=IMPORT_S_MAX, on_item=_progress(app)
     )
     app.done(report, imported(report))
 
@@ -140,14 +140,16 @@ def _list_name(app: App, parsed: ParsedList, path: Path, under: str | None) -> s
         return parsed.name or "list"
     name = "/".join(path.parts[-2:])
     sample = parsed.items[:: len(parsed.items) // _SAMPLE_SIZE + 1]
-    content = base64.b64encode(pack(Item(one.id, one.title) for one in sample)).decode()
+    content = base64.b64encode(pack(Item(item.id, item.title) for item in sample)).decode()
     # An older node lacks the operation, and the import itself reports a wrong --under.
     with suppress(MeshError):
-        for former in app.call("import_known", {"content": content, "name": name, "under": under}):
-            folder, _, file = former.rpartition("/")
+        for previous in app.call(
+            "import_known", {"content": content, "name": name, "under": under}
+        ):
+            folder, _, file = previous.rpartition("/")
             if folder == path.parent.name and not path.with_name(file).exists():
-                app.note(f"treating this as {former}, renamed; for a separate list use --name")
-                return str(former)
+                app.note(f"treating this as {previous}, renamed; for a separate list use --name")
+                return str(previous)
     return name
 
 
@@ -207,7 +209,7 @@ def _send(app: App, items: list[Item], name: str, options: dict[str, Any]) -> di
         {"content": base64.b64encode(data).decode(), "name": name, **options},
         is_write=not options["dry_run"],
         timeout_s=IMPORT_S_MAX,
-        told=_progress(app),
+        on_item=_progress(app),
     )
     return {**report, "dry_run": options["dry_run"]}
 

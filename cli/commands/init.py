@@ -29,26 +29,26 @@ def init(app: App, name: str | None, node_name: str | None, region: str | None) 
     This creates the node's key and database in the home; `mesh up` then starts the node. Example:
     `mesh init --name acme`.
     """
-    from mesh.node.setup import init_mesh  # noqa: PLC0415 - the formats and their keys
+    from mesh.node.setup import init_mesh  # noqa: PLC0415 - slow to import
 
     name = name or host_name()
     now_ms = time.time_ns() // 1_000_000
-    made = init_mesh(app.home.path, name, now_ms, node_name=node_name or "")
+    created = init_mesh(app.home.path, name, now_ms, node_name=node_name or "")
     if region:
         settings.save(app.home.path, {**settings.load(app.home.path), "region": region})
     data = {
-        "mesh_id": made.mesh_id.hex(),
-        "node_id": made.node_key.hex(),
-        "name": made.name,
+        "mesh_id": created.mesh_id.hex(),
+        "node_id": created.node_key.hex(),
+        "name": created.name,
         "mesh_name": name,
-        "recovery_code": made.recovery_code,
+        "recovery_code": created.recovery_code,
     }
     app.done(
         data,
-        f"✓ mesh {name} ({data['mesh_id'][:8]}), this is its node {made.name} "
+        f"✓ mesh {name} ({data['mesh_id'][:8]}), this is its node {created.name} "
         f"({data['node_id'][:8]})\n"
-        f"  home: {made.home}\n"
-        f"  recovery code: {made.recovery_code}\n"
+        f"  home: {created.home}\n"
+        f"  recovery code: {created.recovery_code}\n"
         "    write it down, it is not shown again: if this machine is lost or stolen, another\n"
         "    member takes over with it (mesh recover)\n"
         "  next: mesh up, then mesh invite",

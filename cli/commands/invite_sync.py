@@ -7,7 +7,7 @@ from typing import Any, Final
 from cli.app import App
 from cli.output import cluster
 from cli.output.render import peer_name
-from cli.parsing.from_spec import by_hand
+from cli.parsing.from_spec import handwritten
 from mesh.core.errors import Unavailable
 from mesh.operations.spec import Operation
 from mesh.operations.specs.cluster import SYNC_S_DEFAULT
@@ -16,7 +16,7 @@ from mesh.operations.specs.cluster import SYNC_S_DEFAULT
 _SLACK_S: Final = 5.0
 
 
-@by_hand("invite")
+@handwritten("invite")
 def invite(app: App, operation: Operation, args: dict[str, Any]) -> int:
     data = app.call(operation.name, args, is_write=True)
     app.done(data, "\n".join(data["tickets"]))
@@ -25,7 +25,7 @@ def invite(app: App, operation: Operation, args: dict[str, Any]) -> int:
     return 0
 
 
-@by_hand("sync")
+@handwritten("sync")
 def sync(app: App, operation: Operation, args: dict[str, Any]) -> int:
     def show_progress(progress: dict[str, Any]) -> None:
         app.progress(f"in sync with {progress['in_sync']} of {progress['peers']} peers")
@@ -36,7 +36,7 @@ def sync(app: App, operation: Operation, args: dict[str, Any]) -> int:
         operation.name,
         args,
         timeout_s=timeout_s + _SLACK_S,
-        told=show_progress if is_waiting else None,
+        on_item=show_progress if is_waiting else None,
     )
     if is_waiting and not data["in_sync"]:
         raise _not_in_sync(data["peers"], timeout_s)

@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cli import interrupts
-from cli.app import App, in_words
+from cli.app import App, format_error
 from cli.commands.init import host_name
-from cli.commands.up_down import options_of, run_here, running_options
+from cli.commands.up_down import options_of, run_in_foreground, running_options
 from cli.output.cluster import join_progress
 from cli.parsing.addresses import Address
 from cli.parsing.options import command
@@ -39,7 +39,7 @@ _REFUSED_S_MIN: Final = 4.0
 #: The goodbye codes with which a member rejects a ticket.
 _REFUSALS: Final = frozenset({1, 2, 3, 4})
 #: Errors from binding the listener. That happens first, so no member has seen the node or ticket.
-_NOT_BEGUN: Final = frozenset({"address_in_use", "address_unusable"})
+_BIND_ERRORS: Final = frozenset({"address_in_use", "address_unusable"})
 _STDIN: Final = "-"
 #: How long to wait for a ticket on a pipe, which a parent process may have left open and silent.
 _PIPE_S: Final = 10.0
@@ -60,10 +60,10 @@ _NODE_FILES: Final = (
 #: The limit for a ticket file or standard input: the most tickets that one `invite` prints.
 _TICKET_CHARACTERS_MAX: Final = 4 * 1024 * 1024
 #: The start of a ticket. The same letters could occur inside one, but not after a separator.
-_BEGINNING: Final = re.compile(r'(?:^|[\s"])(?=wnjoin)', re.IGNORECASE)
+_TICKET_START: Final = re.compile(r'(?:^|[\s"])(?=wnjoin)', re.IGNORECASE)
 
 #: What follows a ticket in JSON, or in a file that also captured standard error.
-_END: Final = re.compile(r'"|\n\s*valid until')
+_TICKET_END: Final = re.compile(r'"|\n\s*valid until')
 
 
 @command("join")
@@ -115,7 +115,7 @@ def join(
         beat=beat,
         region=region,
     )
-    from mesh.node.setup import OtherTicket  # noqa: PLC0415 - the formats and their keys
+    from mesh.node.setup import OtherTicket  # noqa: PLC0415 - slow to import
 
     while True:
         try:
@@ -133,50 +133,50 @@ def _split_tickets(text: str) -> list[str]:
 
     They are shuffled, so that machines that share a file rarely try the same one at once.
     """
-    found = {_END.split(part)[0].strip() for part in _BEGINNING.split(text)[1:]}
+    found = {_TICKET_END.split(part)[0].strip() for part in _TICKET_START.split(text)[1:]}
     return random.sample(sorted(found), len(found)) or [text]
 
 
 def _join(
     app: App, ticket: str, name: str, options: Options, timeout_s: float, *, foreground: bool
 ) -> None:
-    from capability.errors import CapabilityError  # noqa: PLC0415 - the formats and their keys
+    from capability.errors import CapabilityError  # noqa: PLC0415 - slow to import
     from mesh.node.setup import prepare_join  # noqa: PLC0415 - as above
 
     home = app.home
-    was_there = home.exists
+    home_existed = home.exists
     existing = _existing_files(home.path)
     try:
-        made = prepare_join(home.path, ticket, name, time.time_ns() // 1_000_000)
+        prepared = prepare_join(home.path, ticket, name, time.time_ns() // 1_000_000)
     except (CapabilityError, Denied, Precondition):
-        if not was_there:
-            undo(home, existing)
+        if not home_existed:
+            delete_node_files(home, existing)
         raise
-    if made.replaced:
-        app.note(f"replaced the empty mesh {made.replaced} that was created here")
-        was_there, existing = False, frozenset()
+    if prepared.replaced:
+        app.note(f"replaced the empty mesh {prepared.replaced} that was created here")
+        home_existed, existing = False, frozenset()
     try:
         (_join_in_foreground if foreground else _join_in_background)(app, options, timeout_s)
     except MeshError as error:
-        if not was_there and (isinstance(error, Denied) or error.code in _NOT_BEGUN):
-            undo(home, existing)
+        if not home_existed and (isinstance(error, Denied) or error.code in _BIND_ERRORS):
+            delete_node_files(home, existing)
         raise
 
 
 def _join_in_foreground(app: App, options: Options, timeout_s: float) -> None:
     """Run the node in this process, while a thread waits for the copy."""
-    watch = _Watch(app, timeout_s)
-    watch.start()
-    run_here(_Quiet(app), options)
-    if watch.refusal is not None:
-        raise watch.refusal
-    with watch.reporting:
-        if watch.code is None:
+    waiter = _CopyWaiter(app, timeout_s)
+    waiter.start()
+    run_in_foreground(_QuietApp(app), options)
+    if waiter.refusal is not None:
+        raise waiter.refusal
+    with waiter.reporting:
+        if waiter.code is None:
             raise LocalError(
                 "stopped before the first copy was complete", hint="to continue: mesh up"
             )
-    if watch.code:
-        raise click.exceptions.Exit(watch.code)
+    if waiter.code:
+        raise click.exceptions.Exit(waiter.code)
 
 
 def _join_in_background(app: App, options: Options, timeout_s: float) -> None:
@@ -188,7 +188,7 @@ def _join_in_background(app: App, options: Options, timeout_s: float) -> None:
         hint="see `mesh status`, or stop it: mesh down",
     )
     try:
-        with interrupts.ending(interrupts.FAILED, *in_words(app, interrupted)):
+        with interrupts.exiting(interrupts.FAILED, *format_error(app, interrupted)):
             spawn.start(options, app.progress)
             data = wait_for_copy(app, timeout_s)
     except Denied:
@@ -219,8 +219,8 @@ def _piped() -> str:
     """Return the ticket from `mesh invite | mesh join`, which needs no `-` argument."""
     with suppress(OSError, ValueError):  # There may be no standard input.
         mode = os.fstat(sys.stdin.fileno()).st_mode
-        is_handed = stat.S_ISFIFO(mode) or stat.S_ISREG(mode)
-        if is_handed and select.select([sys.stdin], [], [], _PIPE_S)[0]:
+        is_redirected = stat.S_ISFIFO(mode) or stat.S_ISREG(mode)
+        if is_redirected and select.select([sys.stdin], [], [], _PIPE_S)[0]:
             return read_text(sys.stdin, characters_max=_TICKET_CHARACTERS_MAX)
     return ""
 
@@ -247,7 +247,7 @@ def wait_for_copy(app: App, timeout_s: float, *, began_s: float | None = None) -
         waited_s = time.monotonic() - began_s
         _raise_refusal(status, waited_s)
         if waited_s >= timeout_s:
-            raise _not_in_time(status, timeout_s)
+            raise _timeout_error(status, timeout_s)
         app.progress(join_progress(status, waited_s))
         # Poll quickly at first: usually only one message is outstanding.
         time.sleep(min(_POLL_S, waited_s / 10))
@@ -255,10 +255,10 @@ def wait_for_copy(app: App, timeout_s: float, *, began_s: float | None = None) -
 
 def _raise_refusal(status: dict[str, Any], waited_s: float) -> None:
     tried = (*status["peers"], *(status.get("dials") or ()))
-    if any(each["state"] == "connected" for each in tried):
+    if any(dial["state"] == "connected" for dial in tried):
         return
     # One member may be mistaken, for example by a wrong clock, so let the other dials finish.
-    if waited_s < _REFUSED_S_MIN and any(each["state"] == "dialing" for each in tried):
+    if waited_s < _REFUSED_S_MIN and any(dial["state"] == "dialing" for dial in tried):
         return
     for goodbye in status.get("goodbyes") or ():
         if goodbye["code"] in _REFUSALS:
@@ -268,7 +268,7 @@ def _raise_refusal(status: dict[str, Any], waited_s: float) -> None:
             )
 
 
-def _not_in_time(status: dict[str, Any], timeout_s: float) -> MeshError:
+def _timeout_error(status: dict[str, Any], timeout_s: float) -> MeshError:
     hint = (
         "the node keeps trying in the background: see `mesh status`, or name another address with "
         "--peer"
@@ -280,8 +280,8 @@ def _not_in_time(status: dict[str, Any], timeout_s: float) -> MeshError:
         for peer in (*status["peers"], *(status.get("dials") or ()))
         if peer.get("last_error") and peer.get("address")
     ]
-    whom = f": {'; '.join(tried[:3])}" if tried else ""
-    return Unavailable(f"no member could be reached within {timeout_s:g} s{whom}", hint=hint)
+    attempts = f": {'; '.join(tried[:3])}" if tried else ""
+    return Unavailable(f"no member could be reached within {timeout_s:g} s{attempts}", hint=hint)
 
 
 def _welcome(data: dict[str, Any]) -> str:
@@ -303,27 +303,27 @@ def _existing_files(path: Path) -> frozenset[str]:
     return frozenset(name for name in _NODE_FILES if os.path.lexists(path / name))
 
 
-def undo(home: Home, existing: frozenset[str] = frozenset()) -> None:
+def delete_node_files(home: Home, existing: frozenset[str] = frozenset()) -> None:
     """Delete the files that a node created in *home*, except those in *existing*."""
     path = home.path
-    if made := [name for name in _NODE_FILES if name in _existing_files(path) - existing]:
+    if created := [name for name in _NODE_FILES if name in _existing_files(path) - existing]:
         try:
             lock = home.lock()
         except HomeInUse:
             # Another process has started using the home.
             return
-        with lock, interrupts.held():
-            for name in made:
+        with lock, interrupts.deferred():
+            for name in created:
                 (path / name).unlink(missing_ok=True)
     # Keep an encrypted folder: the next attempt would recreate it unencrypted.
-    whole = [path] if fscrypt.state(path) == fscrypt.OFF else []
-    for folder in (path / "run", path / "processes", *whole):
+    home_folder = [path] if fscrypt.state(path) == fscrypt.OFF else []
+    for folder in (path / "run", path / "processes", *home_folder):
         # Ignore a folder that is missing or contains other files.
         with suppress(OSError):
             folder.rmdir()
 
 
-class _Quiet(App):
+class _QuietApp(App):
     """Suppresses the node's "up" message: the result of `join` is the copy."""
 
     def __init__(self, app: App) -> None:
@@ -333,9 +333,9 @@ class _Quiet(App):
     def done(self, data: object, text: str = "", *, code: int = 0) -> None: ...
 
 
-class _Watch(threading.Thread):
+class _CopyWaiter(threading.Thread):
     """
-    Waits for the copy while the node runs in the main thread.
+    Waits for the first full copy of the mesh while the node runs in the main thread.
 
     Attributes:
         refusal: Why the members refused this node, which is then asked to stop.
@@ -355,8 +355,8 @@ class _Watch(threading.Thread):
         from cli.app import print_error  # noqa: PLC0415 - beside its use
 
         began_s = time.monotonic()
-        until_s = began_s + self._timeout_s
-        while self._app.home.find_socket() is None and time.monotonic() < until_s:
+        deadline_s = began_s + self._timeout_s
+        while self._app.home.find_socket() is None and time.monotonic() < deadline_s:
             time.sleep(_POLL_S)
         try:
             data = wait_for_copy(self._app, self._timeout_s, began_s=began_s)

@@ -10,7 +10,7 @@ import click
 from attrs import evolve
 
 from cli.app import App
-from cli.client.link import LINK_FILE, blaming_link, linked_project
+from cli.client.link import LINK_FILE, explain_stale_link, linked_project
 from cli.commands.work import connect, stop_signals
 from cli.git.bundles import BundleRemote
 from cli.git.evidence import PATCH_OPTIONS
@@ -71,7 +71,7 @@ def land(
     settings, repository = GitOptions(**options), Repository.open(Path.cwd())
     connection = connect(app, "lander")
     if app.is_json:
-        connection = evolve(connection, say=connection.note)
+        connection = evolve(connection, echo=connection.note)
     with closing(settings.shell(connection.stopping)) as shell, stop_signals(connection.stopping):
         lander = settings.lander(repository, shell, under=under, instead_of=instead_of)
         lander.queue(connection)  # Report a mistake in an option before taking the role.
@@ -99,14 +99,18 @@ def _assume_role(
 ) -> RoleHolder:
     app.note("with --via mesh, every member of the mesh can read this repository's history")
     role = remote.assume_role(connection, take_over=take_over)
-    connection.say(
+    connection.echo(
         f"landing on {remote.branch}: epoch {role['epoch']}, from {role['handover']!s:.12}"
     )
     return RoleHolder(remote)
 
 
 def _land(connection: Connection, lander: Lander, holder: RoleHolder | None, *, watch: bool) -> int:
-    """Land until stopped or, without *watch*, until nothing more lands; return how many wait."""
+    """
+    Merge queued tasks until stopped; return how many still wait.
+
+    Without *watch*, also return once nothing more can be merged.
+    """
     waiting = 0
     while not connection.stopping.is_set():
         decided = lander.counts.total()
@@ -180,7 +184,7 @@ def link(app: App, *, item: str | None, remove: bool) -> int:
         try:
             project = app.call("show", {"node": linked})
         except MeshError as error:
-            raise blaming_link(error) from None
+            raise explain_stale_link(error) from None
     else:
         arguments = {"node": item, "repository": repository.full_identity()}
         project = app.call("link", arguments, is_write=True)

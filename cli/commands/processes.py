@@ -10,7 +10,7 @@ from typing import Any, Final
 from cli import interrupts
 from cli.app import App
 from cli.output.processes import spawn as shown
-from cli.parsing.from_spec import by_hand
+from cli.parsing.from_spec import handwritten
 from cli.worker.programs import find_program
 from mesh.core.errors import UsageError
 from mesh.operations.spec import Operation
@@ -24,15 +24,16 @@ _PASSED: Final = frozenset(
 _PASSED_PREFIXES: Final = ("LC_", "XDG_")
 
 
-@by_hand("spawn")
+@handwritten("spawn")
 def spawn(app: App, operation: Operation, args: dict[str, Any]) -> int:
     """Resolve the program on the caller's PATH, and pass on the caller's folder and variables."""
-    program, *words = args["command"]
-    args["command"] = [str(Path(find_program(program)).absolute()), *words]
+    program, *arguments = args["command"]
+    args["command"] = [str(Path(find_program(program)).absolute()), *arguments]
     args["folder"] = str(Path.cwd())
     own = (name for name in os.environ if name in _PASSED or name.startswith(_PASSED_PREFIXES))
     args["env"] = [f"{name}={os.environ[name]}" for name in own] + [
-        each if "=" in each else f"{each}={_variable(each)}" for each in args.get("env", ())
+        variable if "=" in variable else f"{variable}={_variable(variable)}"
+        for variable in args.get("env", ())
     ]
     data = app.call(operation.name, args)
     app.done(data, shown(data))
@@ -45,7 +46,7 @@ def _variable(name: str) -> str:
     return os.environ[name]
 
 
-@by_hand("logs")
+@handwritten("logs")
 def logs(app: App, operation: Operation, args: dict[str, Any]) -> int:
     """Print the output so far and, with --follow, new output."""
     is_followed = args.pop("follow", False)
@@ -53,7 +54,7 @@ def logs(app: App, operation: Operation, args: dict[str, Any]) -> int:
     if not is_followed:
         app.done(found, found["text"].rstrip("\n"))
         return 0
-    with interrupts.ending(0):
+    with interrupts.exiting(0):
         while True:
             if found["text"]:
                 app.line(found, found["text"].rstrip("\n"))

@@ -6,7 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from cli.client.invoke import ask
+from cli.client.invoke import execute
 from cli.git.process import Git
 from cli.output.render import one_line
 from mesh.core.errors import MeshError
@@ -34,7 +34,7 @@ def run(app: App, operation: Operation, args: dict[str, Any]) -> int:
         text = "\n".join([summary, *lines, text_of(briefing)])
         return {**briefing, "summary": summary, "files": files}, text
 
-    return ask(app, operation, args, present)
+    return execute(app, operation, args, present)
 
 
 def _files() -> dict[str, list[str]]:
@@ -54,6 +54,6 @@ def _summary(briefing: Briefing) -> str:
         ("Last finished:", briefing["ended"]),
         ("Next:", briefing["ready"]),
     )
-    parts = [f"{words} {tasks[0]['short']}." for words, tasks in sections if tasks]
+    parts = [f"{label} {tasks[0]['short']}." for label, tasks in sections if tasks]
     waiting = ", ".join(task["short"] for task in briefing["blocked"])
     return " ".join([*parts, f"Waiting: {waiting}." if waiting else "No blockers."])

@@ -19,11 +19,11 @@ from mesh.storage.home import Home
 
 #: How long a node may take to load its log before the service counts as started.
 MANAGER_S_MAX: Final = 600.0
-_PRINT: Final = "or run `mesh up --foreground` from this machine's service manager"
-_LINGERS: Final = Path("/var/lib/systemd/linger")
+_NO_MANAGER_HINT: Final = "or run `mesh up --foreground` from this machine's service manager"
+_LINGER_FOLDER: Final = Path("/var/lib/systemd/linger")
 
 
-def _of_system(function: Callable[..., Any]) -> Any:
+def _system_option(function: Callable[..., Any]) -> Any:
     return click.option(
         "--system", is_flag=True, help="Use the system service (as root), not the user's."
     )(function)
@@ -36,7 +36,7 @@ def service() -> None:
 
 
 @command("install")
-@_of_system
+@_system_option
 @click.option("--print", "is_printed", is_flag=True, help="Only print the service file.")
 def install(app: App, *, system: bool, is_printed: bool) -> None:
     """
@@ -60,8 +60,8 @@ def install(app: App, *, system: bool, is_printed: bool) -> None:
         hint = "run it as root" if system else f"check that {unit.path.parent} is writable"
         raise LocalError(f"{unit.path}: {error.strerror}", hint=hint) from error
     try:
-        for words in unit.install:
-            _run(words)
+        for argv in unit.install:
+            _run(argv)
     except BaseException:
         unit.path.unlink(missing_ok=True)
         raise
@@ -71,33 +71,33 @@ def install(app: App, *, system: bool, is_printed: bool) -> None:
 
 
 @command("status")
-@_of_system
+@_system_option
 def status(app: App, *, system: bool) -> int:
     """Show whether the service is installed and running. Exits with 1 if it is not running."""
     unit = service_of(_home(app).path, is_system=system)
-    is_there = unit.path.exists()
-    result = _execute(unit.status) if is_there else None
+    is_installed = unit.path.exists()
+    result = _execute(unit.status) if is_installed else None
     active = result is not None and unit.is_running(result.returncode, result.stdout)
-    words = "is running" if active else "is not running" if is_there else "is not installed"
-    app.done(_data(unit) | {"active": active}, f"{unit.name} {words}", code=int(not active))
+    state = "is running" if active else "is not running" if is_installed else "is not installed"
+    app.done(_data(unit) | {"active": active}, f"{unit.name} {state}", code=int(not active))
     return int(not active)
 
 
 @command("remove")
-@_of_system
+@_system_option
 def remove(app: App, *, system: bool) -> None:
     """Stop and uninstall the service. The home is kept."""
     unit = service_of(_home(app).path, is_system=system)
     if not unit.path.exists():
         raise NotFound(f"{unit.path} does not exist", hint="`mesh service install` writes it")
-    for words in unit.remove:
-        _execute(words)
+    for argv in unit.remove:
+        _execute(argv)
     try:
         unit.path.unlink()
     except OSError as error:
         raise LocalError(f"{unit.path}: {error.strerror}", hint="run it as root") from error
-    for words in unit.forget:
-        _execute(words)
+    for argv in unit.forget:
+        _execute(argv)
     app.done(_data(unit) | {"active": False}, f"✓ removed {unit.name}; the home is kept")
 
 
@@ -112,29 +112,31 @@ def _data(unit: Service) -> dict[str, Any]:
 
 
 def _lingers() -> bool:
-    return (_LINGERS / os.environ.get("USER", "root")).exists()
+    return (_LINGER_FOLDER / os.environ.get("USER", "root")).exists()
 
 
-def _execute(words: Sequence[str]) -> subprocess.CompletedProcess[str]:
+def _execute(argv: Sequence[str]) -> subprocess.CompletedProcess[str]:
     try:
         return subprocess.run(  # noqa: S603 - a fixed list, no shell
-            words, capture_output=True, text=True, timeout=MANAGER_S_MAX, check=False
+            argv, capture_output=True, text=True, timeout=MANAGER_S_MAX, check=False
         )
     except FileNotFoundError as error:
-        raise Unavailable(f"this machine has no {words[0]}", hint=_PRINT) from error
+        raise Unavailable(f"this machine has no {argv[0]}", hint=_NO_MANAGER_HINT) from error
     except subprocess.TimeoutExpired as error:
         raise Unavailable(
-            f"`{' '.join(words)}` did not finish within {MANAGER_S_MAX:g} s",
+            f"`{' '.join(argv)}` did not finish within {MANAGER_S_MAX:g} s",
             hint="see `mesh status`",
         ) from error
 
 
-def _run(words: Sequence[str]) -> None:
-    done = _execute(words)
+def _run(argv: Sequence[str]) -> None:
+    done = _execute(argv)
     if done.returncode:
         output = " ".join((done.stderr or done.stdout).split())
-        raise LocalError(f"`{' '.join(words)}` failed: {output or done.returncode}", hint=_PRINT)
+        raise LocalError(
+            f"`{' '.join(argv)}` failed: {output or done.returncode}", hint=_NO_MANAGER_HINT
+        )
 
 
-for each in (install, status, remove):
-    service.add_command(each)
+for subcommand in (install, status, remove):
+    service.add_command(subcommand)

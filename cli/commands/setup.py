@@ -11,7 +11,7 @@ import click
 
 from cli.app import App
 from cli.coding_agents import hook_activity
-from cli.coding_agents.agent_files import Part, is_set_up, parts_of, server_of
+from cli.coding_agents.agent_files import ConfigFile, config_files, is_set_up, mcp_config
 from cli.coding_agents.mesh_command import mesh_command
 from cli.parsing.options import command
 from mesh.core.errors import LocalError, UsageError
@@ -41,18 +41,18 @@ def setup(app: App, *, agent: str, check: bool, mcp: bool, remove: bool) -> int:
         raise UsageError("--check and --remove cannot be combined", hint="omit one of them")
     folder = _project(Path.cwd())
     call = mesh_command(app)
-    parts = parts_of(agent, folder, call)
+    configs = config_files(agent, folder, call)
     if remove and any(is_set_up(other, folder) for other in TOOLS if other != agent):
         # Keep the instruction line that all agents share.
-        parts = parts[1:]
+        configs = configs[1:]
     if mcp or remove:
-        parts.append(server_of(agent, folder, call))
-    changed = _changes(parts, remove=remove)
+        configs.append(mcp_config(agent, folder, call))
+    changed = _changes(configs, remove=remove)
     files = [str(part.path.relative_to(folder)) for part, _ in changed]
     data = {
         "agent": agent,
         "folder": str(folder),
-        "files": list(dict.fromkeys(str(part.path.relative_to(folder)) for part in parts)),
+        "files": list(dict.fromkeys(str(part.path.relative_to(folder)) for part in configs)),
         "changed": files,
         "is_set_up": not remove if not check else not changed,
     }
@@ -63,7 +63,9 @@ def setup(app: App, *, agent: str, check: bool, mcp: bool, remove: bool) -> int:
     for part, new in changed:
         _write(part, new)
     with suppress(HomeMissing):
-        hook_activity.set_up(app.home.open(app.home.path).path, agent, folder, is_there=not remove)
+        hook_activity.record_setup(
+            app.home.open(app.home.path).path, agent, folder, is_set_up=not remove
+        )
     names = ", ".join(files) or "nothing to change"
     lines = [f"✓ {agent} {'is disconnected' if remove else 'is connected to the mesh'}: {names}"]
     lines += [f"  {_NEXT[agent]}"] if agent in _NEXT and not remove else []
@@ -71,20 +73,20 @@ def setup(app: App, *, agent: str, check: bool, mcp: bool, remove: bool) -> int:
     return 0
 
 
-def _changes(parts: list[Part], *, remove: bool) -> list[tuple[Part, str]]:
+def _changes(configs: list[ConfigFile], *, remove: bool) -> list[tuple[ConfigFile, str]]:
     """Return the files that need to change, with their new contents. Writes nothing."""
-    found = {part.path: _read(part.path) for part in parts}
+    found = {part.path: _read(part.path) for part in configs}
     before = dict(found)
-    for part in parts:
+    for part in configs:
         # Hooks and MCP servers may share a file.
         found[part.path] = (part.drop if remove else part.add)(found[part.path])
-    last = {part.path: part for part in parts}
+    last = {part.path: part for part in configs}
     return [(last[path], text) for path, text in found.items() if text != before[path]]
 
 
-def _project(here: Path) -> Path:
+def _project(start: Path) -> Path:
     """Return the root of the git work tree, or else the folder itself."""
-    return next((place for place in (here, *here.parents) if (place / ".git").exists()), here)
+    return next((folder for folder in (start, *start.parents) if (folder / ".git").exists()), start)
 
 
 def _read(path: Path) -> str:
@@ -96,7 +98,7 @@ def _read(path: Path) -> str:
         raise LocalError(f"{path} cannot be read: {error}", hint="nothing was changed") from error
 
 
-def _write(part: Part, text: str) -> None:
+def _write(part: ConfigFile, text: str) -> None:
     """Replace the file with *text* atomically, or delete it if *text* is empty."""
     # Follow a symbolic link, so that the link itself is kept.
     path = part.path.resolve()

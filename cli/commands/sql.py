@@ -7,14 +7,14 @@ from typing import Any, Final
 
 from cli.app import App
 from cli.output.queries import sql as render
-from cli.parsing.from_spec import by_hand
+from cli.parsing.from_spec import handwritten
 from mesh.operations.spec import Operation
 
 #: Copying a large tree takes a while.
 SQL_S_MAX: Final = 600.0
 
 
-@by_hand("sql")
+@handwritten("sql")
 def sql(app: App, operation: Operation, args: dict[str, Any]) -> int:
     if "save" in args:
         # The node's working directory differs from the caller's.

@@ -11,7 +11,7 @@ from cli.output import status as screen
 from cli.output import tasks
 from cli.parsing.options import command
 from cli.parsing.parameter_types import SecondsType
-from cli.repeating import INTERVAL_S_MIN, ask, repeat
+from cli.repeating import INTERVAL_S_MIN, call_running, repeat
 
 _WATCH = click.option("--watch", is_flag=True, help="Refresh until interrupted.")
 _INTERVAL = click.option(
@@ -30,13 +30,13 @@ _INTERVAL = click.option(
 def status(app: App, *, watch: bool, interval: float) -> None:
     """Show the state of this node and its peers."""
 
-    def shown(data: Any) -> tuple[Any, str]:
+    def rendered(data: Any) -> tuple[Any, str]:
         return data, screen.status(data)
 
     if watch:
-        repeat(app, interval, lambda: shown(ask(app, "status")))
+        repeat(app, interval, lambda: rendered(call_running(app, "status")))
     else:
-        app.done(*shown(app.call("status")))
+        app.done(*rendered(app.call("status")))
 
 
 @command("agents")
@@ -45,13 +45,17 @@ def status(app: App, *, watch: bool, interval: float) -> None:
 def agents(app: App, *, watch: bool, interval: float) -> None:
     """Show what each agent is working on, and the size of the backlog."""
     if watch:
-        repeat(app, interval, lambda: _agents(ask(app, "agents"), ask(app, "backlog")))
+        repeat(
+            app,
+            interval,
+            lambda: _agents(call_running(app, "agents"), call_running(app, "backlog")),
+        )
     else:
         app.done(*_agents(app.call("agents"), app.call("backlog")))
 
 
-def _agents(found: list[dict[str, Any]], left: dict[str, int]) -> tuple[Any, str]:
-    lines = [tasks.backlog(left), "", tasks.agents(found)]
-    if left["stuck"]:
+def _agents(found: list[dict[str, Any]], backlog: dict[str, int]) -> tuple[Any, str]:
+    lines = [tasks.backlog(backlog), "", tasks.agents(found)]
+    if backlog["stuck"]:
         lines += ["", "stuck tasks need a person: mesh ready --explain"]
     return found, "\n".join(lines)

@@ -10,37 +10,37 @@ from urllib.parse import urlsplit
 from cli.app import App
 from cli.client.session import find_session
 from cli.daemon import settings
-from cli.parsing.from_spec import by_hand
+from cli.parsing.from_spec import handwritten
 from mesh.core.errors import UsageError
 from mesh.core.sessions import is_person
 from mesh.operations.spec import Operation
 
 
-@by_hand("ui")
+@handwritten("ui")
 def ui(app: App, operation: Operation, args: dict[str, Any]) -> int:
     if not app.session and is_person(found := find_session()[0]):
         app.session = found
     data = app.call(operation.name, args)
-    _keep_open(app, urlsplit(data["url"]).netloc)
+    _save_address(app, urlsplit(data["url"]).netloc)
     is_opened = not app.is_json and sys.stdout.isatty() and _open(data["url"])
     where = "✓ opened in your browser; if it does not show:" if is_opened else "open, once:"
     app.done(data, data["url"] if not sys.stdout.isatty() else f"{where} {data['url']}")
     return 0
 
 
-def _keep_open(app: App, address: str) -> None:
+def _save_address(app: App, address: str) -> None:
     """Save the address, so that an open page keeps working after the node restarts."""
     try:
-        kept = settings.load(app.home.path)
+        saved = settings.load(app.home.path)
     except UsageError:
         return
-    if not any(port for _, port in kept.get("http", ())):
-        settings.save(app.home.path, {**kept, "http": [address]})
+    if not any(port for _, port in saved.get("http", ())):
+        settings.save(app.home.path, {**saved, "http": [address]})
 
 
 def _open(url: str) -> bool:
     """Open *url* in a graphical browser, if any. A text browser would take over the terminal."""
-    import webbrowser  # noqa: PLC0415 - for people at a screen
+    import webbrowser  # noqa: PLC0415 - only for interactive use
 
     has_screen = sys.platform == "darwin" or any(
         map(os.environ.get, ("DISPLAY", "WAYLAND_DISPLAY"))

@@ -11,7 +11,7 @@ from typing import Any, Final
 import click
 
 from cli import interrupts
-from cli.app import App, in_words
+from cli.app import App, format_error
 from cli.parsing.addresses import ADDRESS, HTTP, HTTP_DEFAULT, LISTEN, LISTEN_DEFAULT, Address
 from cli.parsing.options import command
 from cli.parsing.parameter_types import RegionType, SecondsType
@@ -93,19 +93,19 @@ def options_of(
     lists = {"listen": listen, "peers": peers}
     flags |= {name: addresses for name, addresses in lists.items() if addresses}
     plain = {"mdns": mdns, "beat_s": beat, "region": region}
-    flags |= {name: one for name, one in plain.items() if one is not None}
+    flags |= {name: value for name, value in plain.items() if value is not None}
     if http is not None:
         flags["http"] = http
-    kept = settings.beside(app.home.path) if reset else settings.load(app.home.path)
+    saved = settings.without_up_options(app.home.path) if reset else settings.load(app.home.path)
     default: dict[str, Any] = {"listen": (LISTEN.convert(LISTEN_DEFAULT, None, None),)}
-    effective = default | settings.holding(kept) | flags
-    for lack in settings.lacking(effective):
-        app.note(f"{lack.message}; {lack.hint}")
+    effective = default | settings.effective_settings(saved) | flags
+    for problem in settings.missing_requirements(effective):
+        app.note(f"{problem.message}; {problem.hint}")
     return Options(
         home=str(app.home.path),
         record="" if record is None else str(record.absolute()),
-        said=None if settings.has(app.home.path, kept | flags) else kept | flags,
-        **{name: one for name, one in effective.items() if name in Options._fields},
+        unsaved_settings=None if settings.is_saved(app.home.path, saved | flags) else saved | flags,
+        **{name: value for name, value in effective.items() if name in Options._fields},
     )
 
 
@@ -158,7 +158,7 @@ def up(
         record=record,
     )
     if foreground:
-        run_here(app, options)
+        run_in_foreground(app, options)
         return
     from cli.daemon import spawn  # noqa: PLC0415 - beside its use
 
@@ -166,7 +166,7 @@ def up(
         f"{interrupts.INTERRUPTED}; the node continues starting in the background",
         hint="see `mesh status`, or stop it: mesh down",
     )
-    with interrupts.ending(interrupts.FAILED, *in_words(app, interrupted)):
+    with interrupts.exiting(interrupts.FAILED, *format_error(app, interrupted)):
         data = spawn.start(options, app.progress)
     web = f"\n  HTTP API at http://{data['http'][0]}" if data["http"] else ""
     app.done(data, f"✓ node {data['node_id'][:8]} is up at {', '.join(data['listen'])}{web}")
@@ -177,7 +177,7 @@ def up(
         )
 
 
-def run_here(app: App, options: Any) -> None:
+def run_in_foreground(app: App, options: Any) -> None:
     """Run the node in this process until it is interrupted."""
     from cli.daemon import main as daemon  # noqa: PLC0415 - beside their use
     from cli.daemon import spawn  # noqa: PLC0415 - beside their use
@@ -187,7 +187,7 @@ def run_here(app: App, options: Any) -> None:
         if sys.stdin.isatty():
             app.note("Ctrl-C stops it")
 
-    app.home.keep(spawn.take(app.home))
+    app.home.keep(spawn.lock_home(app.home))
     daemon.run(options, ready, app.progress)
     if sys.stdin.isatty():
         # Start a new line after the terminal's "^C".
@@ -203,7 +203,7 @@ def down(app: App) -> None:
     home = app.home.open(app.home.path)
     data: dict[str, Any] = {"was_running": False}
 
-    def ask(_: float = 0.0) -> bool:
+    def request_stop(_: float = 0.0) -> bool:
         """Ask the node to stop, and return whether it answered. A starting node cannot yet."""
         nonlocal data
         socket_path = home.find_socket()
@@ -212,16 +212,18 @@ def down(app: App) -> None:
                 data = client.call(socket_path, "down", {}, warn=app.note)
         return bool(data["was_running"])
 
-    if not ask() and spawn.wait_until_stopped(home, spawn.START_S_MAX, ask):
+    if not request_stop() and spawn.wait_until_stopped(home, spawn.START_S_MAX, request_stop):
         app.done(data, "the node was not running")
         return
 
-    def waits(since_s: float) -> None:
-        app.progress(f"the node is saving its state ({since_s:.0f} s)")
-        if since_s > spawn.STOP_S_MAX:
+    def show_progress(elapsed_s: float) -> None:
+        app.progress(f"the node is saving its state ({elapsed_s:.0f} s)")
+        if elapsed_s > spawn.STOP_S_MAX:
             app.note("the node is still stopping: it has a lot of state to save")
 
-    if not data["was_running"] or not spawn.wait_until_stopped(home, spawn.CLOSING_S_MAX, waits):
+    if not data["was_running"] or not spawn.wait_until_stopped(
+        home, spawn.CLOSING_S_MAX, show_progress
+    ):
         pid = home.lock_path.read_text().strip() or "(unknown)"
         what = (
             "has not stopped"

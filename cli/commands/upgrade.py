@@ -6,11 +6,11 @@ from typing import Any
 
 from cli.app import App
 from cli.output.cluster import upgrade as shown
-from cli.parsing.from_spec import by_hand
+from cli.parsing.from_spec import handwritten
 from mesh.operations.spec import Operation
 
 
-@by_hand("upgrade")
+@handwritten("upgrade")
 def upgrade(app: App, operation: Operation, args: dict[str, Any]) -> int:
     """Check the members' versions; exit with 1 if any are incompatible."""
     found = app.call(operation.name, args)

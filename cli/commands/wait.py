@@ -9,30 +9,32 @@ from typing import Any, Final
 from cli import interrupts
 from cli.app import App
 from cli.output.queue import wait as render
-from cli.output.render import known, short
-from cli.parsing.from_spec import by_hand
+from cli.output.render import or_dash, short
+from cli.parsing.from_spec import handwritten
 from mesh.core.errors import Unavailable
 from mesh.operations.spec import Operation
 from mesh.operations.specs.queue import WAIT_S_MAX
 
-_ENOUGH_S: Final = 0.05
+_TOLERANCE_S: Final = 0.05
 
 
-@by_hand("wait")
+@handwritten("wait")
 def wait(app: App, operation: Operation, args: dict[str, Any]) -> int:
     from mesh.worknode.text import parse_duration  # noqa: PLC0415 - beside its use
 
     limit = args.pop("timeout", None)
-    until = time.monotonic() + (inf if limit is None else parse_duration(limit))
-    with interrupts.ending(130):
+    deadline_s = time.monotonic() + (inf if limit is None else parse_duration(limit))
+    with interrupts.exiting(130):
         while True:
-            left = max(0.0, min(WAIT_S_MAX, until - time.monotonic()))
-            data = app.call(operation.name, {**args, "seconds": left}, timeout_s=2 * WAIT_S_MAX)
+            remaining_s = max(0.0, min(WAIT_S_MAX, deadline_s - time.monotonic()))
+            data = app.call(
+                operation.name, {**args, "seconds": remaining_s}, timeout_s=2 * WAIT_S_MAX
+            )
             if data["reached"]:
                 app.done(data, render(data))
                 return 0
-            if time.monotonic() >= until - _ENOUGH_S:
+            if time.monotonic() >= deadline_s - _TOLERANCE_S:
                 raise Unavailable(
-                    f"{short(data)} is still {known(data['status'])} after {limit}",
+                    f"{short(data)} is still {or_dash(data['status'])} after {limit}",
                     hint="wait longer, or see why: mesh show",
                 )

@@ -16,7 +16,7 @@ from typing import Any, Final
 import click
 
 from cli.app import App, OutputClosed, discard
-from cli.client.link import blaming_link, linked_project
+from cli.client.link import explain_stale_link, linked_project
 from cli.git.options import GitOptions, git_options
 from cli.git.workspace import GitWorkspace
 from cli.parsing.options import command
@@ -141,7 +141,7 @@ def connect(app: App, name: str = "worker") -> Connection:
         process,
         sessions.of_process(name, process),
         stopping=threading.Event(),
-        say=printer(lambda line: app.line({"said": line}, line)),
+        echo=printer(lambda line: app.line({"said": line}, line)),
         note=printer(app.note),
     )
     try:
@@ -162,7 +162,7 @@ def _accepted(
         connection.call("backlog", task_filter)
     except MeshError as error:
         if error.code != UsageError.code or not task_filter.get("repository"):
-            raise blaming_link(error) from None
+            raise explain_stale_link(error) from None
         task_filter = {**task_filter, "repository": None}
         connection.call("backlog", task_filter)
         if needs_git:
@@ -212,8 +212,8 @@ def stop_signals(stopping: threading.Event) -> Iterator[list[int]]:
             signal.signal(number, signal.SIG_DFL)
             signal.raise_signal(number)
 
-    heeded = [number for number in _STOP_SIGNALS if signal.getsignal(number) != signal.SIG_IGN]
-    previous = {number: signal.signal(number, handle) for number in heeded}
+    handled = [number for number in _STOP_SIGNALS if signal.getsignal(number) != signal.SIG_IGN]
+    previous = {number: signal.signal(number, handle) for number in handled}
     try:
         yield received
     finally:
@@ -230,11 +230,11 @@ def drain(app: App, *, wait: bool) -> int:
     Workers that are started later are not affected. The node need not be running.
     """
     home = app.home.open(app.home.path)
-    workers = [each for each in registrations(home.path) if lives(each.process)]
+    workers = [worker for worker in registrations(home.path) if lives(worker.process)]
     for worker in workers:
         worker.drain()
-    while wait and (left := sum(lives(worker.process) for worker in workers)):
-        app.progress(f"waiting for {left} of {len(workers)} workers")
+    while wait and (remaining := sum(lives(worker.process) for worker in workers)):
+        app.progress(f"waiting for {remaining} of {len(workers)} workers")
         time.sleep(0.2)
     subject = f"{len(workers)} worker{'' if len(workers) == 1 else 's'}"
     text = f"{subject} exited" if wait else f"{subject} will exit after the running tasks"

@@ -32,7 +32,7 @@ OnReady = Callable[[Mapping[str, Any]], None]
 #: here, because an embedded node does not own its interpreter.
 COLLECT_AFTER: Final = (50_000, 20, 100)
 #: How often the node checks that its home still exists.
-HOME_S: Final = 10.0
+HOME_CHECK_S: Final = 10.0
 
 
 class Options(NamedTuple):
@@ -55,7 +55,7 @@ class Options(NamedTuple):
     metrics: tuple[str, int] | None = None
     #: The explicit settings, from this or an earlier start, to save once the node is running. None
     #: if they are already saved.
-    said: dict[str, Any] | None = None
+    unsaved_settings: dict[str, Any] | None = None
 
     def encode(self) -> str:
         return json.dumps(self._asdict())
@@ -95,7 +95,7 @@ def run(options: Options, ready: OnReady, progress: Report = lambda _: None) -> 
     def report(text: str) -> None:
         # A running node may reread its log after a failure, but no one waits for that here.
         if is_starting:
-            supervisor.tell(f"STATUS={text}")
+            supervisor.notify(f"STATUS={text}")
             progress(text)
 
     def started(data: Mapping[str, Any]) -> None:
@@ -122,7 +122,7 @@ async def _run(options: Options, supervisor: Supervisor, ready: OnReady, report:
     from mesh.transport import tcp  # noqa: PLC0415 - as above
 
     stop = trio.Event()
-    await borrow(Path(options.home), options.peers, partial(_report_loan, report))
+    await borrow(Path(options.home), options.peers, partial(_report_bootstrap, report))
     async with open_node(
         options.home,
         listen=options.listen,
@@ -139,11 +139,11 @@ async def _run(options: Options, supervisor: Supervisor, ready: OnReady, report:
             async with trio.open_nursery() as nursery:
                 # Handle signals before reporting readiness: the caller may stop the node at once.
                 await nursery.start(_stop_on_signals, stop)
-                await nursery.start(stay_in, node.home.lock_path)
-                if options.said is not None:
-                    from cli.daemon import settings  # noqa: PLC0415 - it brings click along
+                await nursery.start(watch_home, node.home.lock_path)
+                if options.unsaved_settings is not None:
+                    from cli.daemon import settings  # noqa: PLC0415 - it imports click
 
-                    settings.save(node.home.path, options.said)
+                    settings.save(node.home.path, options.unsaved_settings)
                 if options.metrics is not None:
                     nursery.start_soon(_serve_metrics, node, options.metrics)
                 nursery.start_soon(_ping_watchdog, supervisor)
@@ -155,19 +155,19 @@ async def _run(options: Options, supervisor: Supervisor, ready: OnReady, report:
                         "pid": os.getpid(),
                     }
                 )
-                supervisor.tell("READY=1", f"STATUS=node {node.node_key.hex()[:8]} is up")
+                supervisor.notify("READY=1", f"STATUS=node {node.node_key.hex()[:8]} is up")
                 # Import these after reporting readiness; calls queue at the socket meanwhile.
-                for what, run in _beside(node, options).items():
-                    nursery.start_soon(lasting, node, what, run)
+                for name, run in _services(node, options).items():
+                    nursery.start_soon(lasting, node, name, run)
                 collect_garbage()
                 # Returns after `stop`, once the last responses are sent.
                 await serve(node, listener, stop, web)
-                supervisor.tell("STOPPING=1")
+                supervisor.notify("STOPPING=1")
                 nursery.cancel_scope.cancel()
 
 
-def _report_loan(report: Report, received: int) -> None:
-    from cli.output.processes import size  # noqa: PLC0415 - for a new member alone
+def _report_bootstrap(report: Report, received: int) -> None:
+    from cli.output.processes import size  # noqa: PLC0415 - only for a new member
 
     report(f"received {size(received)} of the log")
 
@@ -179,7 +179,7 @@ def collect_garbage() -> None:
     gc.enable()
 
 
-def _beside(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[None]]]:
+def _services(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[None]]]:
     """Return the node's background services by name."""
     from cli.daemon import settings  # noqa: PLC0415 - as above
     from mesh.features.automation.expiry import watch_expiry  # noqa: PLC0415 - as above
@@ -194,41 +194,46 @@ def _beside(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[Non
     from mesh.features.tasks.delegation import serve as delegate  # noqa: PLC0415 - as above
     from mesh.operations.access_log import AccessLog  # noqa: PLC0415 - as above
 
-    now = partial(settings.now, node.home.path)
-    if now().get("access_log"):
+    current_settings = partial(settings.current, node.home.path)
+    if current_settings().get("access_log"):
         node.services.add(AccessLog(node.home.path))
     found: dict[str, Callable[[], Awaitable[None]]] = {
         "sessions": partial(keep, node),
         "state": partial(keep_saved, node),
         "files": partial(
-            replicate, node, lambda: now().get("files_quota_mb", settings.FILES_QUOTA_MB) << 20
+            replicate,
+            node,
+            lambda: current_settings().get("files_quota_mb", settings.FILES_QUOTA_MB) << 20,
         ),
         "logs": partial(publish_logs, node),
         "triggers": partial(control, node),
         "helpers": partial(delegate, node),
         "expiry": partial(watch_expiry, node),
         "processes": partial(
-            supervise, node, lambda: now().get("programs", ()), partial(_setting, now, "spawn_user")
+            supervise,
+            node,
+            lambda: current_settings().get("programs", ()),
+            partial(_setting, current_settings, "spawn_user"),
         ),
-        "alerts": partial(watch_over, node, now, options.backup_folder),
+        "alerts": partial(watch_over, node, current_settings, options.backup_folder),
     }
     if options.backup_folder:
-        secret = partial(_setting, now, "backup_passphrase_file")
+        secret = partial(_setting, current_settings, "backup_passphrase_file")
         found["back-ups"] = partial(back_up_hourly, node, Path(options.backup_folder), secret)
     return found
 
 
-def _setting(now: Callable[[], Mapping[str, Any]], name: str) -> str:
-    return str(now().get(name, ""))
+def _setting(current_settings: Callable[[], Mapping[str, Any]], name: str) -> str:
+    return str(current_settings().get(name, ""))
 
 
 async def _serve_metrics(node: Any, address: tuple[str, int]) -> None:
-    from mesh.api.http.metrics import serve_metrics  # noqa: PLC0415 - only where it is asked for
+    from mesh.api.http.metrics import serve_metrics  # noqa: PLC0415 - only if metrics are enabled
 
     await serve_metrics(node, address)
 
 
-async def stay_in(lock: Path, task_status: Any) -> None:
+async def watch_home(lock: Path, task_status: Any) -> None:
     """
     Run forever, raising once the home of *lock* is deleted, moved or replaced.
 
@@ -238,11 +243,11 @@ async def stay_in(lock: Path, task_status: Any) -> None:
     import trio  # noqa: PLC0415 - as above
 
     # In a thread, so that a slow disk does not stall peer connections.
-    held = await trio.to_thread.run_sync(_file_at, lock)
+    inode = await trio.to_thread.run_sync(_file_at, lock)
     task_status.started()
     while True:
-        await trio.sleep(HOME_S)
-        if await trio.to_thread.run_sync(_file_at, lock) != held:
+        await trio.sleep(HOME_CHECK_S)
+        if await trio.to_thread.run_sync(_file_at, lock) != inode:
             raise Precondition(
                 f"the home {lock.parent} was removed while its node was running",
                 hint="put it back, or restore a backup, then: mesh up",
@@ -262,9 +267,9 @@ async def _ping_watchdog(supervisor: Supervisor) -> None:
     """Ping the service manager's watchdog, which shows that the event loop is running."""
     import trio  # noqa: PLC0415 - as above
 
-    while supervisor.beat_s:
-        supervisor.tell("WATCHDOG=1")
-        await trio.sleep(supervisor.beat_s)
+    while supervisor.ping_s:
+        supervisor.notify("WATCHDOG=1")
+        await trio.sleep(supervisor.ping_s)
 
 
 async def _stop_on_signals(stop: Any, task_status: Any) -> None:
@@ -287,7 +292,7 @@ def _first(group: BaseExceptionGroup[BaseException]) -> BaseException:
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the background process. The first argument is its socket's descriptor."""
     gc.disable()  # See `run`.
-    from mesh.storage.home import Home, HomeLock  # noqa: PLC0415 - for this process alone
+    from mesh.storage.home import Home, HomeLock  # noqa: PLC0415 - only in this process
 
     # Import while the parent does the same. A failure recurs in `run` and is reported there.
     with suppress(Exception):
@@ -301,27 +306,27 @@ def main(arguments: Sequence[str] | None = None) -> int:
     options, pipe = Options.decode(options_line), parent.detach()
     Home(Path(options.home)).keep(HomeLock(locks[0]))
 
-    def say(document: Mapping[str, Any]) -> None:
+    def send(document: Mapping[str, Any]) -> None:
         with suppress(ConnectionError):
             os.write(pipe, json.dumps(document).encode() + b"\n")
 
-    def tell(document: Mapping[str, Any]) -> None:
+    def send_last(document: Mapping[str, Any]) -> None:
         nonlocal pipe
         if pipe >= 0:
-            say(document)
+            send(document)
             os.close(pipe)
             pipe = -1
 
     try:
         # The node may outlive the caller's working directory.
         os.chdir("/")
-        run(options, lambda data: tell({"data": data}), lambda text: say({"progress": text}))
+        run(options, lambda data: send_last({"data": data}), lambda text: send({"progress": text}))
     except MeshError as error:
-        tell({"error": _described(error), "exit_code": error.exit_code})
+        send_last({"error": _described(error), "exit_code": error.exit_code})
         return error.exit_code
     except Exception as error:  # noqa: BLE001 - reported by the parent and in the log
         failure = LocalError(f"the node failed: {type(error).__name__}: {error}")
-        tell({"error": _described(failure), "exit_code": 1})
+        send_last({"error": _described(failure), "exit_code": 1})
         _log(options, error)
         return 1
     return 0

@@ -30,16 +30,16 @@ class Launched(NamedTuple):
     """The node's process, and this end of the socket to it."""
 
     process: subprocess.Popen[bytes]
-    line: socket.socket
+    channel: socket.socket
 
 
-_AHEAD: Final[list[Launched]] = []
+_PRELAUNCHED: Final[list[Launched]] = []
 
 
 def launch(home: str) -> Launched:
     """Return the prelaunched process, or start one. *home* is passed only so that `ps` shows it."""
-    if _AHEAD:
-        return _AHEAD.pop()
+    if _PRELAUNCHED:
+        return _PRELAUNCHED.pop()
     ours, theirs = socket.socketpair()
     with theirs:
         # A new session, so that the process survives the terminal.
@@ -55,24 +55,28 @@ def launch(home: str) -> Launched:
     return Launched(process, ours)
 
 
-def launch_ahead(words: Sequence[str]) -> None:
-    """Prelaunch if *words* look like a background start. A wrong guess only costs time."""
-    home, command, left = os.environ.get("MESH_HOME", ""), "", iter(words)
-    for word in left:
+def prelaunch(argv: Sequence[str]) -> None:
+    """
+    Start the node's process early if *argv* looks like `up` or `join` in the background.
+
+    A wrong guess only costs time.
+    """
+    home, command, remaining = os.environ.get("MESH_HOME", ""), "", iter(argv)
+    for word in remaining:
         name, sign, value = word.partition("=")
         if name in {"--foreground", "--help", "-h"}:
             return
         if name == "--home":
-            home = value if sign else next(left, "")
+            home = value if sign else next(remaining, "")
         elif not word.startswith("-"):
             command = command or word
     # If a standard stream were closed, the socket would take its descriptor.
     if command in {"up", "join"} and sys.stdin and sys.stdout and sys.stderr:
-        _AHEAD.append(launch(home and os.path.realpath(home)))
-        atexit.register(_dismiss)
+        _PRELAUNCHED.append(launch(home and os.path.realpath(home)))
+        atexit.register(_kill_unused)
 
 
-def _dismiss() -> None:
-    for process, line in _AHEAD:
-        with process, line:
+def _kill_unused() -> None:
+    for process, channel in _PRELAUNCHED:
+        with process, channel:
             process.kill()

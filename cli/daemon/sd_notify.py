@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple, Self
 
 #: Pings per watchdog timeout, as sd_watchdog_enabled(3) recommends.
-_BEATS: Final = 2
+_PINGS: Final = 2
 
 
 class Supervisor(NamedTuple):
@@ -22,17 +22,17 @@ class Supervisor(NamedTuple):
 
     address: str = ""
     #: The watchdog ping interval, or 0 for none.
-    beat_s: float = 0.0
+    ping_s: float = 0.0
 
     @classmethod
     def take(cls) -> Self:
         """Read and unset the manager's variables, so that children cannot notify it."""
         address = os.environ.pop("NOTIFY_SOCKET", "")
         usec, pid = os.environ.pop("WATCHDOG_USEC", ""), os.environ.pop("WATCHDOG_PID", "")
-        is_meant = usec.isdecimal() and pid in {"", str(os.getpid())}
-        return cls(address, int(usec) / 1e6 / _BEATS if is_meant and address else 0.0)
+        is_for_us = usec.isdecimal() and pid in {"", str(os.getpid())}
+        return cls(address, int(usec) / 1e6 / _PINGS if is_for_us and address else 0.0)
 
-    def tell(self, *lines: str) -> None:
+    def notify(self, *lines: str) -> None:
         """Send *lines*, ignoring errors: the node runs even if the manager is not listening."""
         if not self.address:
             return

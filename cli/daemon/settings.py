@@ -20,19 +20,19 @@ from typing import Any, Final, NamedTuple
 
 import click
 
-from cli.parsing.addresses import ADDRESS, HERE, LISTEN, LISTEN_DEFAULT, Address, AddressType
+from cli.parsing.addresses import ADDRESS, LISTEN, LISTEN_DEFAULT, LOOPBACK, Address, AddressType
 from cli.parsing.parameter_types import RegionType, SecondsType, read_text
 from mesh.core.errors import MeshError, UsageError
 from mesh.core.limits import BEAT_MS, BEAT_MS_MIN
 
 FILE: Final = "config.toml"
 #: The file of earlier versions, read until the settings are next written.
-FORMER: Final = "up.json"
+LEGACY_FILE: Final = "up.json"
 #: The size limit of the file; about a thousand times a typical one.
 _CHARACTERS_MAX: Final = 262_144
 FILES_QUOTA_MB: Final = 10 * 1024
-_NOTHING: Final = "none"
-_HEAD: Final = "This node's settings. `mesh config get` lists them all."
+_EMPTY_LIST: Final = "none"
+_HEADER: Final = "This node's settings. `mesh config get` lists them all."
 
 
 class Setting(NamedTuple):
@@ -43,7 +43,7 @@ class Setting(NamedTuple):
     help: str
     is_list: bool = False
     #: Whether it is an option of `mesh up`, which `--reset` discards.
-    is_of_up: bool = True
+    is_up_option: bool = True
     #: Whether a change applies to a running node, without a restart.
     is_live: bool = False
 
@@ -53,8 +53,8 @@ def _addresses(kind: AddressType) -> Callable[[Any], tuple[Address, ...]]:
         if not isinstance(value, list | tuple):
             raise TypeError('a list is expected, such as ["127.0.0.1:7340"]')
         # Pairs come from earlier versions, and from the command that starts the node.
-        pairs = [tuple(one) if isinstance(one, list) else one for one in value]
-        return tuple(kind.convert(one, None, None) for one in pairs)
+        pairs = [tuple(address) if isinstance(address, list) else address for address in value]
+        return tuple(kind.convert(address, None, None) for address in pairs)
 
     return read
 
@@ -73,34 +73,34 @@ def _programs(value: Any) -> tuple[str, ...]:
     if not isinstance(value, list | tuple):
         raise TypeError('a list is expected, such as ["/usr/bin/claude"]')
     found = []
-    for one in value:
-        path = Path(shutil.which(str(one)) or str(one))
+    for program in value:
+        path = Path(shutil.which(str(program)) or str(program))
         if not path.is_absolute() and not path.exists():
-            raise ValueError(f"no program {str(one)!r:.200} on your $PATH")
+            raise ValueError(f"no program {str(program)!r:.200} on your $PATH")
         found.append(str(path.absolute()))
     return tuple(found)
 
 
-def _own_address(value: Any) -> Address:
+def _loopback_address(value: Any) -> Address:
     """Require a loopback address, because the endpoint has no authentication."""
     host, port = ADDRESS.convert(tuple(value) if isinstance(value, list) else value, None, None)
     try:
-        is_own = host == "localhost" or ipaddress.ip_address(host).is_loopback
+        is_loopback = host == "localhost" or ipaddress.ip_address(host).is_loopback
     except ValueError:
-        is_own = False
-    if not is_own:
+        is_loopback = False
+    if not is_loopback:
         raise ValueError(f"{host} is not a loopback address; use 127.0.0.1:{port}")
     return host, port
 
 
 def _channels(value: Any) -> tuple[str, ...]:
-    from mesh.features.monitoring.channels import is_channel  # noqa: PLC0415 - only where there are alerts
+    from mesh.features.monitoring.channels import is_channel  # noqa: PLC0415 - only if alerts are set
 
     if not isinstance(value, list | tuple):
         raise TypeError('a list is expected, such as ["console"]')
-    for one in value:
-        if not is_channel(str(one)):
-            raise ValueError(f"{str(one)!r:.80} is not an alert channel")
+    for channel in value:
+        if not is_channel(str(channel)):
+            raise ValueError(f"{str(channel)!r:.80} is not an alert channel")
     return tuple(map(str, value))
 
 
@@ -117,7 +117,7 @@ PROFILES: Final[Mapping[str, Mapping[str, Any]]] = {
 
 SETTINGS: Final[Mapping[str, Setting]] = {
     "profile": Setting(
-        _profile, None, "A set of defaults: development, production.", is_of_up=False
+        _profile, None, "A set of defaults: development, production.", is_up_option=False
     ),
     "listen": Setting(
         _addresses(LISTEN), [LISTEN_DEFAULT], "Addresses to listen on.", is_list=True
@@ -138,61 +138,63 @@ SETTINGS: Final[Mapping[str, Setting]] = {
     "region": Setting(
         lambda value: RegionType().convert(value, None, None), "", "This node's region."
     ),
-    "http": Setting(_addresses(HERE), [], "Addresses of the web UI and HTTP API.", is_list=True),
+    "http": Setting(
+        _addresses(LOOPBACK), [], "Addresses of the web UI and HTTP API.", is_list=True
+    ),
     "programs": Setting(
         _programs,
         [],
         "Programs that `mesh spawn` may start.",
         is_list=True,
-        is_of_up=False,
+        is_up_option=False,
         is_live=True,
     ),
     "spawn_user": Setting(
         str,
         "",
         "The unprivileged user that spawned programs run as, if the node runs as root.",
-        is_of_up=False,
+        is_up_option=False,
         is_live=True,
     ),
     "access_log": Setting(
-        _yes_or_no, False, "Whether to record all calls in access.log.", is_of_up=False
+        _yes_or_no, False, "Whether to record all calls in access.log.", is_up_option=False
     ),
     "metrics": Setting(
-        _own_address,
+        _loopback_address,
         None,
         "The Prometheus metrics address: 127.0.0.1:9464.",
-        is_of_up=False,
+        is_up_option=False,
     ),
     "alerts": Setting(
         _channels,
         [],
         "Alert channels: console, file:/PATH, https://…, mailto:ADDRESS.",
         is_list=True,
-        is_of_up=False,
+        is_up_option=False,
         is_live=True,
     ),
     "mail_server": Setting(
         str,
         "localhost",
         "The mail server: smtp://USER:PASSWORD@HOST:587.",
-        is_of_up=False,
+        is_up_option=False,
         is_live=True,
     ),
     "files_quota_mb": Setting(
         lambda value: click.IntRange(min=0).convert(value, None, None),
         FILES_QUOTA_MB,
         "Disk space for attached files and logs, in MiB.",
-        is_of_up=False,
+        is_up_option=False,
         is_live=True,
     ),
     "backup_folder": Setting(
-        _folder, "", "The folder for hourly backups, which are kept for 7 days.", is_of_up=False
+        _folder, "", "The folder for hourly backups, which are kept for 7 days.", is_up_option=False
     ),
     "backup_passphrase_file": Setting(
         _folder,
         "",
         "The file with the backups' passphrase.",
-        is_of_up=False,
+        is_up_option=False,
         is_live=True,
     ),
 }
@@ -214,9 +216,9 @@ def load(home: Path) -> dict[str, Any]:
 def _read(home: Path) -> tuple[Path, dict[str, Any]]:
     """Return the settings file in use and its raw contents."""
     path = home / FILE
-    former = home / FORMER
+    legacy = home / LEGACY_FILE
     try:
-        has_either = path.exists() or former.exists()
+        has_either = path.exists() or legacy.exists()
     except PermissionError:
         return path, {}  # Opening the home reports this error.
     if not has_either:
@@ -224,7 +226,7 @@ def _read(home: Path) -> tuple[Path, dict[str, Any]]:
     try:
         if path.exists():
             return path, tomllib.loads(_text(path))
-        path = former
+        path = legacy
         found = json.loads(_text(path))
         return path, {name: value for name, value in found.items() if name in SETTINGS}
     except (OSError, ValueError, AttributeError, UsageError) as error:
@@ -237,19 +239,19 @@ def _text(path: Path) -> str:
         return read_text(file, characters_max=_CHARACTERS_MAX)
 
 
-def of_profile(values: Mapping[str, Any]) -> dict[str, Any]:
+def profile_defaults(values: Mapping[str, Any]) -> dict[str, Any]:
     """Return the defaults of the profile that *values* selects."""
     found = PROFILES.get(values.get("profile", ""), {})
     return {name: SETTINGS[name].read(value) for name, value in found.items()}
 
 
-def holding(kept: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the effective settings, given the file's values *kept*. Raises UsageError."""
-    values = {**kept, **environment()}
-    return of_profile(values) | values
+def effective_settings(saved: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the effective settings, given the file's values *saved*. Raises UsageError."""
+    values = {**saved, **environment()}
+    return profile_defaults(values) | values
 
 
-def lacking(effective: Mapping[str, Any]) -> list[UsageError]:
+def missing_requirements(effective: Mapping[str, Any]) -> list[UsageError]:
     """Return what the profile needs but has no default for. The node starts regardless."""
     if effective.get("profile") != PRODUCTION or effective.get("backup_folder"):
         return []
@@ -258,9 +260,9 @@ def lacking(effective: Mapping[str, Any]) -> list[UsageError]:
 
 
 def _invalid(
-    path: Path, why: str, hint: str = "fix it, or start over: mesh up --reset"
+    path: Path, reason: str, hint: str = "fix it, or start over: mesh up --reset"
 ) -> UsageError:
-    return UsageError(f"{path} is invalid: {why}", hint=hint)
+    return UsageError(f"{path} is invalid: {reason}", hint=hint)
 
 
 def problems(path: Path, found: Mapping[str, Any]) -> Iterator[UsageError]:
@@ -271,7 +273,7 @@ def problems(path: Path, found: Mapping[str, Any]) -> Iterator[UsageError]:
         except UsageError as error:
             yield _invalid(path, error.message, error.hint)
         except (click.ClickException, ValueError, TypeError) as error:
-            yield _invalid(path, f"{name}: {_words(error)}")
+            yield _invalid(path, f"{name}: {_message(error)}")
 
 
 def check(home: Path) -> list[UsageError]:
@@ -282,14 +284,14 @@ def check(home: Path) -> list[UsageError]:
     except UsageError as error:
         found, values = [error], {}
     try:
-        refuse_missing(str(values.get("backup_folder", "")))
+        require_backup_folder(str(values.get("backup_folder", "")))
         environment()
     except UsageError as error:
         found.append(error)
-    return found or lacking(now(home))
+    return found or missing_requirements(current(home))
 
 
-def refuse_missing(folder: str) -> None:
+def require_backup_folder(folder: str) -> None:
     """Raise UsageError if the backup folder does not exist."""
     if folder and not Path(folder).expanduser().is_dir():
         raise UsageError(
@@ -297,10 +299,10 @@ def refuse_missing(folder: str) -> None:
         )
 
 
-def now(home: Path) -> dict[str, Any]:
+def current(home: Path) -> dict[str, Any]:
     """Return the current settings for a running node; empty while the file is unreadable."""
     with suppress(UsageError):
-        return holding(load(home))
+        return effective_settings(load(home))
     return {}
 
 
@@ -310,27 +312,27 @@ def setting_of(name: str) -> Setting:
         return SETTINGS[name]
     from difflib import get_close_matches  # noqa: PLC0415 - rarely needed
 
-    near = get_close_matches(name, SETTINGS, n=1, cutoff=0.5)
-    hint = f"did you mean {near[0]}? " if near else ""
+    similar = get_close_matches(name, SETTINGS, n=1, cutoff=0.5)
+    hint = f"did you mean {similar[0]}? " if similar else ""
     raise UsageError(f"no setting {name!r:.60}", hint=f"{hint}`mesh config get` lists them")
 
 
-def from_words(name: str, words: Sequence[str]) -> Any:
+def parse(name: str, texts: Sequence[str]) -> Any:
     """Parse a value from the command line or the environment. Raises UsageError."""
     setting = setting_of(name)
-    if not setting.is_list and len(words) != 1:
+    if not setting.is_list and len(texts) != 1:
         raise UsageError(
-            f"{name} has one value, not {len(words)}", hint="quote it if it contains spaces"
+            f"{name} has one value, not {len(texts)}", hint="quote it if it contains spaces"
         )
     try:
         if setting.is_list:
-            return setting.read([] if list(words) == [_NOTHING] else list(words))
-        return setting.read(words[0])
+            return setting.read([] if list(texts) == [_EMPTY_LIST] else list(texts))
+        return setting.read(texts[0])
     except (click.ClickException, ValueError, TypeError) as error:
-        raise UsageError(f"{name}: {_words(error)}", hint=setting.help) from error
+        raise UsageError(f"{name}: {_message(error)}", hint=setting.help) from error
 
 
-def _words(error: Exception) -> str:
+def _message(error: Exception) -> str:
     return error.message if isinstance(error, click.ClickException | MeshError) else str(error)
 
 
@@ -345,20 +347,20 @@ def environment() -> dict[str, Any]:
     for name, setting in SETTINGS.items():
         if text := os.environ.get(variable_of(name), ""):
             try:
-                found[name] = from_words(name, text.split(",") if setting.is_list else [text])
+                found[name] = parse(name, text.split(",") if setting.is_list else [text])
             except UsageError as error:
                 error.message = f"{variable_of(name)}: {error.message}"
                 raise
     return found
 
 
-def shown(value: Any) -> Any:
+def to_file_format(value: Any) -> Any:
     """Return a value in the file's format, with addresses as text."""
     if not isinstance(value, tuple | list):
         return value
     if len(value) == 2 and isinstance(value[1], int):
         return _address(*value)
-    pairs = (one if isinstance(one, str) else _address(*one) for one in value)
+    pairs = (item if isinstance(item, str) else _address(*item) for item in value)
     return list(pairs)
 
 
@@ -366,14 +368,16 @@ def _address(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def beside(home: Path) -> dict[str, Any]:
+def without_up_options(home: Path) -> dict[str, Any]:
     """Return the saved settings that are not options of `up`; empty if the file is unreadable."""
     with suppress(UsageError):
-        return {name: one for name, one in load(home).items() if not SETTINGS[name].is_of_up}
+        return {
+            name: value for name, value in load(home).items() if not SETTINGS[name].is_up_option
+        }
     return {}
 
 
-def has(home: Path, values: Mapping[str, Any]) -> bool:
+def is_saved(home: Path, values: Mapping[str, Any]) -> bool:
     """Whether the file contains exactly *values*."""
     with suppress(UsageError, OSError):
         return load(home) == values and ((home / FILE).exists() or not values)
@@ -396,7 +400,7 @@ def write(home: Path, values: Mapping[str, Any]) -> None:
     path, new = home / FILE, home / f"{FILE}.new"
     # Values that reached the node as JSON contain lists instead of tuples.
     values = {name: SETTINGS[name].read(value) for name, value in values.items()}
-    if has(home, values):
+    if is_saved(home, values):
         return
     import tomlkit  # noqa: PLC0415 - writes are rare
     from tomlkit.exceptions import TOMLKitError  # noqa: PLC0415 - as above
@@ -405,12 +409,12 @@ def write(home: Path, values: Mapping[str, Any]) -> None:
         document = tomlkit.parse(_text(path))
     except (FileNotFoundError, UsageError, TOMLKitError):
         document = tomlkit.document()
-        document.add(tomlkit.comment(_HEAD))
+        document.add(tomlkit.comment(_HEADER))
     for name in [name for name in document if name not in values]:
         del document[name]
     for name, value in values.items():
-        if document.get(name) != shown(value):
-            document[name] = shown(value)
+        if document.get(name) != to_file_format(value):
+            document[name] = to_file_format(value)
     new.write_text(tomlkit.dumps(document), encoding="utf-8")
     new.replace(path)
-    (home / FORMER).unlink(missing_ok=True)
+    (home / LEGACY_FILE).unlink(missing_ok=True)

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from cli.client import socket as client
 from cli.client.dispatch import BUSY_S_MAX
-from cli.client.socket import Answered
+from cli.client.socket import NodeError
 from cli.daemon.main import Options
 from cli.daemon.prefork import launch
 from mesh.core.errors import LocalError, Unknown
@@ -30,19 +30,19 @@ CLOSING_S_MAX: Final = 300.0
 _POLL_S: Final = 0.02
 
 
-def take(home: Home) -> HomeLock:
+def lock_home(home: Home) -> HomeLock:
     """
     Lock *home* for a node, waiting for any command that holds it briefly.
 
     Raises:
         HomeInUse: A node is running there, or the lock was not released in time.
     """
-    until_s = time.monotonic() + BUSY_S_MAX
+    deadline_s = time.monotonic() + BUSY_S_MAX
     while True:
         try:
             return home.lock()
         except HomeInUse:
-            if time.monotonic() >= until_s or client.is_served(home.find_socket()):
+            if time.monotonic() >= deadline_s or client.is_served(home.find_socket()):
                 raise
         time.sleep(_POLL_S)
 
@@ -59,13 +59,13 @@ def start(options: Options, progress: Callable[[str], None] = lambda _: None) ->
         Its `node_id`, `listen` and `pid`.
 
     Raises:
-        HomeInUse: See `take`.
+        HomeInUse: See `lock_home`.
         MeshError: The node failed to start.
         Unknown: The node did not report in time.
     """
     # Hand the lock to the node, so that no command gets in between and `mesh down` sees it
     # starting.
-    with take(Home(Path(options.home))) as lock:
+    with lock_home(Home(Path(options.home))) as lock:
         process, node = launch(options.home)
         # If it has already exited, that is reported below.
         with suppress(ConnectionError):
@@ -82,18 +82,20 @@ def start(options: Options, progress: Callable[[str], None] = lambda _: None) ->
                 hint=f"it is still starting; see `mesh status` and {log}",
             )
         # It closed the socket by exiting.
-        raise LocalError(f"the node exited during its start ({_ended(process)})", hint=f"see {log}")
+        raise LocalError(
+            f"the node exited during its start ({_describe_exit(process)})", hint=f"see {log}"
+        )
     reply = json.loads(line)
     if "error" in reply:
-        _ended(process)
-        error = Answered(reply["error"], 500)
+        _describe_exit(process)
+        error = NodeError(reply["error"], 500)
         error.exit_code = reply["exit_code"]
         raise error
     data: dict[str, Any] = reply["data"]
     return data
 
 
-def _ended(process: subprocess.Popen[bytes]) -> str:
+def _describe_exit(process: subprocess.Popen[bytes]) -> str:
     """Describe how an exiting process ended, waiting briefly for its status."""
     try:
         return f"exit {process.wait(STOP_S_MAX)}"
@@ -103,9 +105,9 @@ def _ended(process: subprocess.Popen[bytes]) -> str:
 
 def _read_line(descriptor: int) -> bytes | None:
     """Return the last available line, waiting for one; None on timeout, empty at end of file."""
-    data, until_s = b"", time.monotonic() + START_S_MAX
+    data, deadline_s = b"", time.monotonic() + START_S_MAX
     while not data.endswith(b"\n"):
-        ready, _, _ = select.select([descriptor], [], [], max(0.0, until_s - time.monotonic()))
+        ready, _, _ = select.select([descriptor], [], [], max(0.0, deadline_s - time.monotonic()))
         if not ready:
             return None
         try:
@@ -119,19 +121,20 @@ def _read_line(descriptor: int) -> bytes | None:
 
 
 def wait_until_stopped(
-    home: Home, most_s: float = STOP_S_MAX, waits: Callable[[float], object] = lambda _: None
+    home: Home, timeout_s: float = STOP_S_MAX, on_poll: Callable[[float], object] = lambda _: None
 ) -> bool:
     """
-    Wait until the home's lock is free; return False if it is still held after *most_s*.
+    Wait until the home's lock is free; return False if it is still held after *timeout_s*.
 
-    *waits* is called at each poll with the elapsed seconds. A true result ends the wait with False.
+    *on_poll* is called at each poll with the elapsed seconds. A true result ends the wait with
+    False.
     """
     began_s = time.monotonic()
     while True:
         try:
             home.lock().release()
         except HomeInUse:
-            if (since_s := time.monotonic() - began_s) >= most_s or waits(since_s):
+            if (elapsed_s := time.monotonic() - began_s) >= timeout_s or on_poll(elapsed_s):
                 return False
             time.sleep(_POLL_S)
         else:

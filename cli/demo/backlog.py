@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from cli.demo.machines import PATIENCE_S, DemoFailed, Machine, heading, wait_until_equal
+from cli.demo.machines import STEP_TIMEOUT_S, DemoFailed, Machine, heading, wait_until_equal
 
 #: Workers on each node.
 JOBS: Final = 4
@@ -41,7 +41,7 @@ def run(machines: list[Machine], data: Path | None, folder: Path) -> None:
 
 
 def _exports(data: Path | None, folder: Path) -> list[Path]:
-    """The files to import: the user's own, or one that is made here."""
+    """Return the files to import: the user's own, or a generated sample."""
     if data is None:
         return [_sample(folder)]
     found = sorted(data.glob("*.jsonl")) if data.is_dir() else [data]
@@ -59,7 +59,7 @@ def _sample(folder: Path) -> Path:
 
 
 def _open_tasks(machine: Machine) -> list[str]:
-    """The backlog: tasks that are neither done nor called off."""
+    """Return the ids of the tasks that are neither completed nor cancelled."""
     return [
         item["id"]
         for item in machine.call("list", kind="task")
@@ -68,11 +68,11 @@ def _open_tasks(machine: Machine) -> list[str]:
 
 
 def _watch(machine: Machine, victim: Machine, todo: list[str]) -> float:
-    """Show how far the backlog is, and kill *victim* on the way; when that was."""
-    killed_s, until_s = 0.0, time.monotonic() + PATIENCE_S + len(todo)
-    for left in _backlogs(machine, until_s):
-        done = len(todo) - sum(left.values())
-        print(f"     {done:>3} of {len(todo)} done, {left['claimed']:>2} in work", flush=True)
+    """Print progress until the backlog is done, killing *victim* midway; return that time."""
+    killed_s, deadline_s = 0.0, time.monotonic() + STEP_TIMEOUT_S + len(todo)
+    for remaining in _backlogs(machine, deadline_s):
+        done = len(todo) - sum(remaining.values())
+        print(f"     {done:>3} of {len(todo)} done, {remaining['claimed']:>2} in work", flush=True)
         if not killed_s and done >= _KILL_AFTER * len(todo):
             heading(f"4. {victim.name}'s machine loses its power, with {JOBS} tasks in work.")
             victim.kill()
@@ -80,42 +80,42 @@ def _watch(machine: Machine, victim: Machine, todo: list[str]) -> float:
     return killed_s
 
 
-def _backlogs(machine: Machine, until_s: float) -> Iterator[dict[str, int]]:
-    """What is left to do, each time that it has changed, until nothing can go on."""
+def _backlogs(machine: Machine, deadline_s: float) -> Iterator[dict[str, int]]:
+    """Yield the counts of remaining tasks whenever they change, until none can progress."""
     before: dict[str, int] = {}
     while True:
-        left: dict[str, int] = machine.call("backlog")
-        if left != before:
-            yield left
-        before = left
-        if not (left["ready"] or left["claimed"] or left["later"]):
+        remaining: dict[str, int] = machine.call("backlog")
+        if remaining != before:
+            yield remaining
+        before = remaining
+        if not (remaining["ready"] or remaining["claimed"] or remaining["later"]):
             return
-        if time.monotonic() > until_s:
-            raise DemoFailed(f"the backlog does not end: {left}")
+        if time.monotonic() > deadline_s:
+            raise DemoFailed(f"the backlog does not end: {remaining}")
         time.sleep(_POLL_S)
 
 
 def _check(machine: Machine, todo: list[str], killed_s: float) -> None:
-    """The table at the end."""
+    """Print the final table, and raise DemoFailed unless every task was completed."""
     shown = [machine.call("show", node=node) for node in todo]
     done = [task for task in shown if task["status"] == "completed"]
-    by: dict[str, int] = {}
+    by_worker: dict[str, int] = {}
     for task in done:
         worker = task["result"]["by"].rpartition(" at ")[2]
-        by[worker] = by.get(worker, 0) + 1
+        by_worker[worker] = by_worker.get(worker, 0) + 1
     rows = {
         "tasks": len(todo),
         "done": len(done),
         "taken over from the dead machine": sum(t["result"]["attempt"] > 1 for t in done),
         "done twice": sum(len(task["alternates"]) for task in shown),
-        **{f"done by {name}": count for name, count in sorted(by.items())},
+        **{f"done by {name}": count for name, count in sorted(by_worker.items())},
     }
     for name, count in rows.items():
         print(f"     {name:<34} {count:>4}")
     if len(done) != len(todo):
-        left = [task for task in shown if task["status"] != "completed"]
-        for task in left[:5]:
+        remaining = [task for task in shown if task["status"] != "completed"]
+        for task in remaining[:5]:
             print(f"     left: {task['short']}  {task['title'][:40]}  {task['why']}")
-        raise DemoFailed(f"{len(left)} tasks are left")
+        raise DemoFailed(f"{len(remaining)} tasks are left")
     if not killed_s:
         raise DemoFailed("the backlog was done before anything could be killed")

@@ -13,7 +13,7 @@ from typing import Final
 from attrs import define, field
 
 from cli.demo import scripted_agent as agent
-from cli.demo.machines import PATIENCE_S, DemoFailed, Machine, heading, wait, wait_until_equal
+from cli.demo.machines import STEP_TIMEOUT_S, DemoFailed, Machine, heading, wait, wait_until_equal
 from cli.git.process import Git
 
 #: Each task with its prerequisites.
@@ -27,7 +27,7 @@ _PLAN: Final = {
     agent.DOCUMENT: (agent.COMMAND,),
 }
 _CHECK: Final = "./check"
-_LIMIT_S: Final = 4 * PATIENCE_S
+_LIMIT_S: Final = 4 * STEP_TIMEOUT_S
 
 
 @define
@@ -63,8 +63,8 @@ def run(machines: list[Machine], folder: Path) -> None:
     for machine in machines:
         # The lander's machine leaves the task alone during which a machine is killed.
         skills = ("--skills", "core") if machine is anna else ()
-        words = ("work", "--worktree", "--land", *options, *skills, "--", "./scripted-agent")
-        output.logs[machine.name] = machine.start(*words, folder=clones[machine])
+        arguments = ("work", "--worktree", "--land", *options, *skills, "--", "./scripted-agent")
+        output.logs[machine.name] = machine.start(*arguments, folder=clones[machine])
 
     def has_checkpoint() -> bool:
         output.show()
@@ -73,7 +73,7 @@ def run(machines: list[Machine], folder: Path) -> None:
 
     wait(has_checkpoint, "no checkpoint of the command line was published", _LIMIT_S)
     holder = anna.call("show", node=tasks[agent.COMMAND])["claim"]["node_id"]
-    victim = next(one for one in machines if one.call("status")["node_id"] == holder)
+    victim = next(machine for machine in machines if machine.call("status")["node_id"] == holder)
     heading(
         f"4. {victim.name} is killed halfway through '{agent.COMMAND}'; another machine continues."
     )

@@ -18,7 +18,7 @@ from cli.client import socket as client
 from mesh.storage.home import Home
 
 #: The limit for one step. None takes a tenth of this on an idle machine.
-PATIENCE_S: Final = 45.0
+STEP_TIMEOUT_S: Final = 45.0
 #: A heartbeat every second instead of every 15, so that a takeover can be watched.
 _LOOPBACK: Final = ("--listen", "127.0.0.1:0", "--no-mdns", "--beat", "1")
 
@@ -47,7 +47,7 @@ class Machine:
             [*self._command(*arguments), "--json"],
             capture_output=True,
             text=True,
-            timeout=PATIENCE_S,
+            timeout=STEP_TIMEOUT_S,
             check=False,
         )
         with suppress(OSError, ValueError):
@@ -99,15 +99,15 @@ class Machine:
         if self.pid is not None:
             with suppress(Exception):
                 self.call("down")
-            until_s = time.monotonic() + 5.0
-            while time.monotonic() < until_s and not self._is_stopped():
+            deadline_s = time.monotonic() + 5.0
+            while time.monotonic() < deadline_s and not self._is_stopped():
                 time.sleep(0.1)
         self.kill()
 
     def _is_stopped(self) -> bool:
         try:
             Home(self.home).lock().release()
-        except Exception:  # noqa: BLE001 - it still runs
+        except Exception:  # noqa: BLE001 - the node is still running
             return False
         self.pid = None
         return True
@@ -132,7 +132,7 @@ def wait_until_equal(machines: Sequence[Machine]) -> None:
     print(f"     {', '.join(machine.name for machine in machines)} have the same state")
 
 
-def wait(condition: Callable[[], bool], failure: str, limit_s: float = PATIENCE_S) -> None:
+def wait(condition: Callable[[], bool], failure: str, limit_s: float = STEP_TIMEOUT_S) -> None:
     deadline_s = time.monotonic() + limit_s
     while not condition():
         if time.monotonic() > deadline_s:

@@ -34,7 +34,7 @@ _ROLE: Final = "bundle"
 
 @define
 class BundleRemote:
-    """A `Remote` that needs only the mesh."""
+    """Exchanges commits as git bundles stored in the mesh, so that no git server is needed."""
 
     repository: Repository
     branch: str
@@ -50,7 +50,7 @@ class BundleRemote:
         return f"refs/remotes/{VIA_MESH}/{self.branch}"
 
     def call(self, client: Client, operation: str, **arguments: Any) -> Any:
-        """Perform an operation on the lander's role for this repository and branch."""
+        """Call an operation about which machine merges into this repository's target branch."""
         return client.call(
             operation, {"repository": self._identity, "branch": self.branch, **arguments}
         )
@@ -94,7 +94,7 @@ class BundleRemote:
         return True
 
     def assume_role(self, client: Client, *, take_over: bool) -> RoleView:
-        """Become the lander, starting from the last tip that this clone can obtain."""
+        """Become the one machine that merges into the branch, from the last tip available here."""
         role: RoleView = self.call(client, "lander_assume", take_over=take_over)
         if role["is_mine"]:
             return role
@@ -104,7 +104,7 @@ class BundleRemote:
         try:
             file = self._attach(client, role["folder"], tip, None, pin=True)
         except MeshError as error:
-            client.say(
+            client.echo(
                 f"the history is not shared, so every clone needs {tip[:12]}: {error.message}"
             )
         self.call(client, "lander_assume", take_over=take_over, commit=tip, file=file)
@@ -133,7 +133,8 @@ class BundleRemote:
             return True
         files = self._bundles(client, task)
         file = next(
-            (one["id"] for one in reversed(files) if one["meta"].get("tip") == commit), None
+            (bundle["id"] for bundle in reversed(files) if bundle["meta"].get("tip") == commit),
+            None,
         )
         if file is None:
             return False
@@ -152,7 +153,9 @@ class BundleRemote:
         if base is not None and self.repository.contains(base, commit):
             return
         is_snapshot = self.repository.resolve(f"refs/heads/{branch}") != commit
-        earlier = [one["id"] for one in self._bundles(client, task) if one["meta"].get("snapshot")]
+        earlier = [
+            bundle["id"] for bundle in self._bundles(client, task) if bundle["meta"].get("snapshot")
+        ]
         file = self._attach(
             client, task, commit, base, meta={"snapshot": "yes"} if is_snapshot else {}
         )
@@ -161,7 +164,7 @@ class BundleRemote:
                 client.call("file_delete", {"file": replaced})
 
     def clean_up(self, task: str, tip: str) -> None:
-        """Keep the task's bundle until it expires: after a handover it may have to land again."""
+        """Keep the task's bundle until it expires: a new lander may have to merge it again."""
 
     def _bundles(self, client: Client, task: str) -> list[Any]:
         files = client.call("file_list", {"node": task, "role": _ROLE})

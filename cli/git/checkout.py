@@ -29,7 +29,7 @@ _NOTES_CHARACTERS_MAX: Final = 3_000
 @define
 class GitCheckout:
     """
-    A `Checkout` in a worktree.
+    The git worktree in which one attempt at a task runs; implements `Checkout`.
 
     Attributes:
         base: The commit against which the change is measured.
@@ -121,7 +121,7 @@ class GitCheckout:
                 )
         notes = "\n".join(branch.notes)
         for note in branch.notes:
-            self.assignment.client.say(f"{self.assignment.task['short']}: {note}")
+            self.assignment.client.echo(f"{self.assignment.task['short']}: {note}")
         record = Call("change_record", {**self._record(commit, notes), "base": common})
         if report.outcome is Outcome.DONE:
             report = evolve(report, text="\n\n".join(filter(None, (report.text.rstrip(), notes))))
@@ -156,4 +156,4 @@ class GitCheckout:
     def _report(self, what: str, error: MeshError) -> None:
         if self._reported != what:
             self._reported = what
-            self.assignment.client.say(f"{self.assignment.task['short']}: {what}: {error.message}")
+            self.assignment.client.echo(f"{self.assignment.task['short']}: {what}: {error.message}")

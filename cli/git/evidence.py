@@ -63,4 +63,4 @@ def _attach(
         try:
             client.call_once("attach", {"node": task, **arguments, "meta": pairs})
         except MeshError as error:
-            client.say(f"could not attach {name} to {task[:8]}: {error.message}")
+            client.echo(f"could not attach {name} to {task[:8]}: {error.message}")

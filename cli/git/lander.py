@@ -1,4 +1,4 @@
-"""The lander: takes approved deliveries, and merges, checks and pushes them one at a time."""
+"""The lander: it merges, checks and pushes the commits of approved tasks, one at a time."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class _Obstacle:
 @define
 class Lander:
     """
-    Lands deliveries on one target branch.
+    Merges finished tasks' commits (deliveries) into one target branch.
 
     Attributes:
         selection: Arguments of `landing_queue` that select this lander's deliveries.
@@ -57,17 +57,19 @@ class Lander:
 
     @property
     def obstacles(self) -> dict[str, MeshError]:
-        """Why this lander could not land them, by the ids of waiting tasks."""
+        """The errors that keep waiting tasks from being merged here, by task id."""
         return {task: obstacle.error for task, obstacle in self._obstacles.items()}
 
     def queue(self, client: Client) -> list[QueuedDelivery]:
         queue: list[QueuedDelivery] = client.call("landing_queue", self.selection)
         waiting = {delivery["id"] for delivery in queue}
-        self._obstacles = {task: one for task, one in self._obstacles.items() if task in waiting}
+        self._obstacles = {
+            task: obstacle for task, obstacle in self._obstacles.items() if task in waiting
+        }
         return queue
 
     def land_all(self, client: Client) -> list[QueuedDelivery]:
-        """Make one pass over the queue, unless another lander is at work; return the rest."""
+        """Try to merge each queued task once, unless another process is; return those left."""
         queue, tried = self.queue(client), set[str]()
         if self._next(queue, tried) is None:
             return queue
@@ -86,7 +88,11 @@ class Lander:
         # Of two concurrent merges only one can be pushed, so the other's check would be wasted.
         if self.merger.shell.stopping.is_set() or any(delivery["is_held"] for delivery in queue):
             return None
-        due = (one for one in queue if one["id"] not in tried and self._is_due(one["id"]))
+        due = (
+            delivery
+            for delivery in queue
+            if delivery["id"] not in tried and self._is_due(delivery["id"])
+        )
         return next(due, None)
 
     def _is_due(self, task: str) -> bool:
@@ -104,7 +110,7 @@ class Lander:
             self._obstacles[task] = _Obstacle(error, pause_s, time.monotonic() + pause_s)
             if last is None or last.error.code != error.code:
                 hint = f" — {error.hint}" if error.hint else ""
-                client.say(f"waiting {delivery['short']}  {error.message}{hint}")
+                client.echo(f"waiting {delivery['short']}  {error.message}{hint}")
                 if not error.retryable:
                     # Only a person can remove this obstacle, and may not be watching the output.
                     text = mask(f"Waiting to land: {error.message}{hint}")
@@ -142,7 +148,7 @@ class Lander:
             raise
 
     def _merge_and_push(self, client: Client, delivery: QueuedDelivery, tip: str) -> bool:
-        """Decide the delivery against *tip*; return false if another push came first."""
+        """Merge and push a task's commit, or reject it; false if another push came first."""
         task, commit = delivery["id"], delivery["commit"]
         if commit is None:
             self._reject(client, delivery, "it was delivered without a commit")
@@ -175,9 +181,9 @@ class Lander:
         client.call("landing_accept", arguments)
         self.counts["unchanged" if merged is None else "landed"] += 1
         if merged is None:
-            client.say(f"✓ no changes {_named(delivery)}  (nothing to merge into {branch})")
+            client.echo(f"✓ no changes {_named(delivery)}  (nothing to merge into {branch})")
         else:
-            client.say(f"✓ landed {_named(delivery)}  ({tip[:12]} on {branch})")
+            client.echo(f"✓ landed {_named(delivery)}  ({tip[:12]} on {branch})")
 
     def _reject(self, client: Client, delivery: QueuedDelivery, reason: str) -> None:
         client.call(
@@ -185,7 +191,7 @@ class Lander:
             {"node": delivery["id"], "commit": delivery["commit"], "reason": reason},
         )
         self.counts["returned"] += 1
-        client.say(f"returned {_named(delivery)}  {reason.splitlines()[0].rstrip(':')}")
+        client.echo(f"returned {_named(delivery)}  {reason.splitlines()[0].rstrip(':')}")
 
 
 def _named(delivery: QueuedDelivery) -> str:

@@ -138,7 +138,7 @@ class Repository:
 
     def commit_tree(self, tree: str, parents: list[str], message: str) -> str:
         """Create a commit without running hooks, signed if the user signs commits and git can."""
-        arguments = ("commit-tree", tree, *(word for one in parents for word in ("-p", one)))
+        arguments = ("commit-tree", tree, *(word for parent in parents for word in ("-p", parent)))
         if self.git.run("config", "--type=bool", "commit.gpgSign").output.strip() == "true":
             try:
                 return self.git(*arguments, "-S", stdin=message)
@@ -162,7 +162,12 @@ class Repository:
         """Return the worktree in which *branch* is checked out."""
         reference = f"refs/heads/{branch}"
         return next(
-            (at for at, one in self.worktrees().items() if one.get("branch") == reference), None
+            (
+                path
+                for path, attributes in self.worktrees().items()
+                if attributes.get("branch") == reference
+            ),
+            None,
         )
 
     def worktree_folder(self, name: str) -> Path:

@@ -1,4 +1,4 @@
-"""The duties of the one machine that lands with `--via mesh`, besides landing itself."""
+"""Housekeeping of the one machine that merges into the target branch with `--via mesh`."""
 
 from __future__ import annotations
 
@@ -12,14 +12,19 @@ from mesh.core.errors import Conflict
 
 @define
 class RoleHolder:
-    """Keeps the local branch and the target in step, and takes back a predecessor's landings."""
+    """Keeps the local branch in step with the target, and requeues a predecessor's late merges."""
 
     remote: BundleRemote
     _audited: int | None = None
     _followed: tuple[str | None, str] | None = None
 
     def maintain(self, client: Client) -> None:
-        """Call this between passes over the queue. Raises Conflict if the role has moved."""
+        """
+        Update the local branch between passes over the merge queue.
+
+        Raises:
+            Conflict: Another machine has taken over the target branch.
+        """
         remote, role = self.remote, self.remote.role(client)
         if not role["is_mine"]:
             raise Conflict(
@@ -36,7 +41,7 @@ class RoleHolder:
             self._audited = role["superseded_writes"]
 
     def _audit(self, client: Client) -> None:
-        """Return tasks to `landing` if an earlier lander put them on a history that is not ours."""
+        """Requeue tasks that the previous lander merged into a history that is not ours."""
         landings = self.remote.call(client, "lander_audit")
         if not landings:
             return
@@ -44,7 +49,7 @@ class RoleHolder:
         for landing in landings:
             if landing["commit"] not in history:
                 client.call("landing_reopen", {"node": landing["id"], "commit": landing["commit"]})
-                client.say(f"reopened {landing['short']}  it was landed after the handover")
+                client.echo(f"reopened {landing['short']}  it was landed after the handover")
 
     def _follow(self, client: Client, local: str | None, tip: str) -> None:
         """Fast-forward the local branch to the target, or the target to a person's own commits."""
@@ -53,18 +58,18 @@ class RoleHolder:
             return
         if local is not None and repository.contains(local, tip):
             if self.remote.push(client, local, onto=tip):
-                client.say(f"published {local[:12]}, which was committed to {branch} here")
+                client.echo(f"published {local[:12]}, which was committed to {branch} here")
             return
         checkout = repository.checkout_of(branch)
         if local is not None and not repository.contains(tip, local):
-            client.say(f"the local {branch} has diverged; to publish it: git merge mesh/{branch}")
+            client.echo(f"the local {branch} has diverged; to publish it: git merge mesh/{branch}")
         elif checkout is None:
             repository.git(*MECHANICAL, "update-ref", f"refs/heads/{branch}", tip, local or "")
         else:
             git = repository.git.inside(checkout)
             update = ("merge", "--quiet", "--ff-only", "--no-overwrite-ignore", tip)
             if git("status", "--porcelain", "-uno") or not git.succeeds(*MECHANICAL, *update):
-                client.say(
+                client.echo(
                     f"{checkout} has uncommitted changes and was left alone; to update it: "
                     f"git merge --ff-only mesh/{branch}"
                 )

@@ -131,7 +131,9 @@ class ServerRemote:
 
 
 def _refusal(result: Result) -> str:
-    """Return the server's own words, and git's summary of them."""
-    said = [line[7:].strip() for line in result.errors.splitlines() if line.startswith("remote:")]
+    """Return the git server's reason for refusing a push, and git's summary of it."""
+    messages = [
+        line[7:].strip() for line in result.errors.splitlines() if line.startswith("remote:")
+    ]
     summary = [line.split("\t")[-1] for line in result.output.splitlines() if line.startswith("!")]
-    return " ".join(filter(None, [*said, *summary]))[:600]
+    return " ".join(filter(None, [*messages, *summary]))[:600]

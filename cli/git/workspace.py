@@ -29,13 +29,13 @@ if TYPE_CHECKING:
 SKIP_S: Final = 5.0
 SKIP_S_MAX: Final = 300.0
 #: How long `--until-empty` waits for other machines while nothing changes in the landing queue.
-PATIENCE_S: Final = 30.0
+STALL_S: Final = 30.0
 
 
 @define
 class GitWorkspace:
     """
-    A `Workspace` in a git repository.
+    Gives each attempt at a task its own git worktree; implements `Workspace`.
 
     Attributes:
         identity: The repository's first commit, if known.
@@ -51,7 +51,7 @@ class GitWorkspace:
     #: The tasks that could not be started here, and for how long each was last passed over.
     _skipped: dict[str, float] = field(factory=dict)
     _queue: list[str] = field(factory=list)
-    _patience_ends_s: float = 0.0
+    _stall_deadline_s: float = 0.0
     _swept: str | None = None
 
     @property
@@ -79,7 +79,7 @@ class GitWorkspace:
     def _wait(self, task: str, error: Unavailable) -> Report:
         """Leave the task to workers that can start it, without using an attempt."""
         if task not in self._skipped:
-            self._patience_ends_s = time.monotonic() + PATIENCE_S
+            self._stall_deadline_s = time.monotonic() + STALL_S
         pause_s = self._skipped[task] = min(SKIP_S_MAX, 2 * self._skipped.get(task, SKIP_S / 2))
         text = f"{error.message} — {error.hint}" if error.hint else error.message
         return Report(Outcome.DEFERRED, text, retry_after_s=0, skip_s=pause_s)
@@ -144,12 +144,12 @@ class GitWorkspace:
         queue = lander.land_all(client) if is_lander else lander.queue(client)
         now_s, waiting = time.monotonic(), [delivery["id"] for delivery in queue]
         if waiting != self._queue:
-            self._queue, self._patience_ends_s = waiting, now_s + PATIENCE_S
+            self._queue, self._stall_deadline_s = waiting, now_s + STALL_S
         self._delete_landed_branches(client, lander.remote)
         if any(delivery["is_held"] for delivery in queue):
-            self._patience_ends_s = now_s + PATIENCE_S
-        is_hopeful = set(waiting) - set(lander.obstacles) or self._skipped
-        return bool(is_hopeful) and now_s < self._patience_ends_s
+            self._stall_deadline_s = now_s + STALL_S
+        may_progress = set(waiting) - set(lander.obstacles) or self._skipped
+        return bool(may_progress) and now_s < self._stall_deadline_s
 
     def _publish_pending(self, client: Client, remote: Remote) -> None:
         """Publish what was finished while offline."""

@@ -16,9 +16,9 @@ from mesh.operations.specs import FAMILIES
 
 def renderer_of(operation: Operation) -> Callable[[Any], str]:
     """Return the function that renders the result of *operation*, or each item of its stream."""
-    (family,) = (family.name for family in FAMILIES if operation in family.operations)
-    module = import_module(f"cli.output.{family}")
+    (group,) = (group.name for group in FAMILIES if operation in group.operations)
+    module = import_module(f"cli.output.{group}")
     # A trailing underscore avoids builtins and keywords, as in `list_`.
     found = getattr(module, operation.name, None) or getattr(module, f"{operation.name}_")
     assert callable(found)
-    return found  # type: ignore[no-any-return] # the tests call each
+    return found  # type: ignore[no-any-return] # the tests call every renderer

@@ -5,18 +5,18 @@ from __future__ import annotations
 from typing import Any, Final
 
 from cli.output.diagnostics import count
-from cli.output.render import UNKNOWN, fits, known, one_line, peer_name, short, table
+from cli.output.render import UNKNOWN, fits, one_line, or_dash, peer_name, short, table
 from cli.output.worknodes import author
 
 #: The width of the audit table's action column.
-_DID_CHARACTERS: Final = 48
+_ACTION_CHARACTERS: Final = 48
 
 
 def roles(found: list[dict[str, Any]]) -> str:
     """Render a table, or two lines per role if the table would be truncated."""
     rows = [
-        (each["name"], known(each["model"]), each["help"], ", ".join(each["allows"]))
-        for each in found
+        (spec["name"], or_dash(spec["model"]), spec["help"], ", ".join(spec["allows"]))
+        for spec in found
     ]
     if fits(rows, ("ROLE", "MODEL", "DESCRIPTION", "MAY")):
         return table(rows, ("ROLE", "MODEL", "DESCRIPTION", "MAY"))
@@ -53,12 +53,12 @@ def plan(data: dict[str, Any]) -> str:
     elif data["since"]:
         lines[0] = f"{one_line(data['name'])}: its writes since {data['since']} "
         lines[0] += "and its future writes will be rejected"
-    others = [peer_name({**each, "address": ""}) for each in data["out"]]
+    others = [peer_name({**member, "address": ""}) for member in data["out"]]
     others = [name for name in others if name != data["name"]]
     if others:
         lines.append(f"  also revoked, because it admitted them: {', '.join(others)}")
     if data["entries"]:
-        authors = ", ".join(peer_name({**each, "address": ""}) for each in data["authors"])
+        authors = ", ".join(peer_name({**member, "address": ""}) for member in data["authors"])
         entries = count(data["entries"], "entry", "entries")
         lines += [f"  will become invalid: {entries} by {authors}, on", *_worknodes(data)]
     else:
@@ -68,19 +68,19 @@ def plan(data: dict[str, Any]) -> str:
             f"  it remains a member through a grant that only others can revoke: {data['remains']}"
         )
     if data["outdated"]:
-        names = ", ".join(peer_name({**each, "address": ""}) for each in data["outdated"])
+        names = ", ".join(peer_name({**member, "address": ""}) for member in data["outdated"])
         lines.append(f"  too old to apply revocations: {names}; upgrade them")
     return "\n".join(lines)
 
 
 def _worknodes(data: dict[str, Any]) -> list[str]:
-    lines = [f"    {short(each)}  {one_line(each['title'])}" for each in data["named"]]
+    lines = [f"    {short(item)}  {one_line(item['title'])}" for item in data["named"]]
     more = data["worknodes"] - len(data["named"])
     return [*lines, f"    and {more} more"] if more > 0 else lines
 
 
 def adoption(data: dict[str, Any]) -> str:
-    """Render the preview of an adoption."""
+    """Render the preview of restoring a revoked member's writes (`mesh adopt`)."""
     entries = count(data["entries"], "entry", "entries")
     return "\n".join(
         [f"{one_line(data['name'])}: {entries} will be restored, on", *_worknodes(data)]
@@ -93,8 +93,8 @@ def adopt(data: dict[str, Any]) -> str:
 
 
 def takeover(data: dict[str, Any]) -> str:
-    """Render the preview of a takeover."""
-    names = ", ".join(peer_name({**each, "address": ""}) for each in data["out"])
+    """Render the preview of taking over a mesh with the recovery code."""
+    names = ", ".join(peer_name({**member, "address": ""}) for member in data["out"])
     lines = [
         f"{one_line(data['name'])} takes over {one_line(data['mesh'])} with every permission",
         f"  revoked, with all future writes: {names or 'nobody'}",
@@ -122,43 +122,43 @@ def revoke(data: dict[str, Any]) -> str:
 
 def audit(data: dict[str, Any]) -> str:
     """Render the entries, followed by each chain of grants that they refer to."""
-    letters = {leaf: f"[{at}]" for at, leaf in enumerate(data["chains"], 1)}
+    labels = {leaf: f"[{at}]" for at, leaf in enumerate(data["chains"], 1)}
     rows = [
         (
             entry["at"],
             author(entry["by"], entry["session_name"]),
-            _did(each),
-            _where(each),
-            letters.get(entry["grant"], "[founder]"),
-            _refusal(entry, each),
+            _action(action),
+            _target(action),
+            labels.get(entry["grant"], "[founder]"),
+            _refusal(entry, action),
         )
         for entry in data["entries"]
-        for each in entry["did"] or [{"did": "unknown operation", "worknode": None}]
+        for action in entry["did"] or [{"did": "unknown operation", "worknode": None}]
     ]
     lines = [table(rows, ("AT", "BY", "DID", "ON", "GRANT", "")) or "nothing was written"]
     for leaf, links in data["chains"].items():
-        lines += ["", f"{letters[leaf]} by these grants:", *map(_link, links)]
+        lines += ["", f"{labels[leaf]} by these grants:", *map(_link, links)]
     if data["file"]:
         lines += ["", f"✓ {data['file']}", "  to verify: python tools/verify_audit.py FILE"]
     return "\n".join(lines)
 
 
-def _did(each: dict[str, Any]) -> str:
-    value = each.get("value")
+def _action(action: dict[str, Any]) -> str:
+    value = action.get("value")
     if isinstance(value, dict):
         value = value.get("text", "…")
-    words = (each["did"], each.get("field") or "", "" if value is None else str(value))
-    return one_line(" ".join(word for word in words if word))[:_DID_CHARACTERS]
+    parts = (action["did"], action.get("field") or "", "" if value is None else str(value))
+    return one_line(" ".join(word for word in parts if word))[:_ACTION_CHARACTERS]
 
 
-def _where(each: dict[str, Any]) -> str:
-    place = each["worknode"]
-    return f"{short(place)}  {one_line(place['title'])}".strip() if place else ""
+def _target(action: dict[str, Any]) -> str:
+    item = action["worknode"]
+    return f"{short(item)}  {one_line(item['title'])}".strip() if item else ""
 
 
-def _refusal(entry: dict[str, Any], each: dict[str, Any]) -> str:
-    reason = entry["reason"] or each.get("reason")
-    if not entry["counts"] or not each.get("counts", True):
+def _refusal(entry: dict[str, Any], action: dict[str, Any]) -> str:
+    reason = entry["reason"] or action.get("reason")
+    if not entry["counts"] or not action.get("counts", True):
         return f"invalid: {reason}"
     return str(reason or "")
 
@@ -167,10 +167,10 @@ def _link(link: dict[str, Any]) -> str:
     by = link["by_name"] or link["by"][:8]
     to = link["to_name"] or link["to"][:8]
     what = f"a {link['kind']}" if link["kind"] != "member" else to
-    where = ", ".join(one_line(place["title"]) or short(place) for place in link["on"])
+    where = ", ".join(one_line(item["title"]) or short(item) for item in link["on"])
     until = f"until {link['expires_at']}" if link["expires_at"] else "permanently"
     lines = [f"{link['at']}  {by} let {what} {', '.join(link['allows'])} {until}, on {where}"]
     lines += [f"    {caveat}" for caveat in link["caveats"]]
-    lines += [f"    {one_line(each)}" for each in link["revoked"]]
+    lines += [f"    {one_line(revocation)}" for revocation in link["revoked"]]
     lines += [] if link["counts"] else [f"    invalid: {link['reason']}"]
     return "\n".join(f"  {line}" for line in lines)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from cli.output.render import cut, done, one_line, short, span
+from cli.output.render import done, one_line, short, span, truncate
 
 _REASON_CHARACTERS_MAX: Final = 200
 
@@ -86,7 +86,7 @@ def history_lines(item: Mapping[str, Any]) -> list[str]:
     # A single plain attempt is already described by "held by" or "done by".
     is_plain = len(attempts) == 1 and attempts[0]["outcome"] in {"running", "done"}
     if attempts and not (is_plain and attempts[0]["agent"] is None):
-        lines += ["  attempts", *(line for each in attempts for line in _attempt_lines(each))]
+        lines += ["  attempts", *(line for attempt in attempts for line in _attempt_lines(attempt))]
     usage = item.get("usage")
     if usage and usage["runs"] and not (is_plain and usage["tokens"] is usage["cost_usd"] is None):
         lines.append(f"  usage     {usage_line(usage)}")
@@ -101,7 +101,7 @@ def _attempt_lines(attempt: Mapping[str, Any]) -> list[str]:
     amounts = "" if attempt["outcome"] == "running" else f"  {_amounts(attempt['usage'])}"
     lines = [f"    {head}  {one_line(attempt['by'])}{amounts}"]
     if attempt["reason"] and attempt["outcome"] not in {"done", "duplicate"}:
-        lines.append(f"       {cut(one_line(attempt['reason']), _REASON_CHARACTERS_MAX)}")
+        lines.append(f"       {truncate(one_line(attempt['reason']), _REASON_CHARACTERS_MAX)}")
     if attempt["agent"] and attempt["agent_session"]:
         lines.append(
             f"       {one_line(attempt['agent'])} session {one_line(attempt['agent_session'])}"

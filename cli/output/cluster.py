@@ -11,7 +11,7 @@ __all__ = [
     "forget",
     "join_progress",
     "leave",
-    "leaving",
+    "leave_preview",
     "peers",
     "rename",
     "status",
@@ -29,8 +29,8 @@ def rename(data: dict[str, Any]) -> str:
     return f"✓ renamed {one_line(data['was'])} to {one_line(data['name'])}"
 
 
-def leaving(data: dict[str, Any]) -> str:
-    """Render the preview of leaving."""
+def leave_preview(data: dict[str, Any]) -> str:
+    """Render the preview of what `mesh leave` will delete."""
     keep = "1 member keeps" if data["members"] == 1 else f"{data['members']} members keep"
     # A node that still runs an earlier version does not send this key.
     sole = data.get("sole_copies")
@@ -73,6 +73,6 @@ def sync(data: dict[str, Any]) -> str:
 def join_progress(data: dict[str, Any], seconds: float) -> str:
     """Render the progress line of `join`."""
     connected = sum(1 for peer in data["peers"] if peer["state"] == "connected")
-    whom = f"{connected} connected" if connected else "looking for a member"
+    state = f"{connected} connected" if connected else "looking for a member"
     count = data.get("entries")
-    return f"joining: {whom}, {count} entries, {seconds:.0f} s"
+    return f"joining: {state}, {count} entries, {seconds:.0f} s"

@@ -16,7 +16,7 @@ from mesh.core.limits import SKEW_MS_MAX
 
 #: Prefixes of `status["blocked"]`: a home that waits for its peers, and logs that cannot continue.
 RECOVERING: Final = "this home is being repaired"
-PARTED: Final = "this home and its peers hold different entries"
+DIVERGED: Final = "this home and its peers hold different entries"
 ENDED: Final = "this node's own log has ended"
 #: The remedy for a key that can no longer write.
 REKEY: Final = (
@@ -32,7 +32,7 @@ REVOKED: Final = (
 _FORKED: Final = (
     "tell its operator to stop both copies; `mesh doctor` on each explains how to get a new key"
 )
-_WITHOUT_THEM: Final = (
+_IF_PEERS_GONE: Final = (
     "if they never return: mesh down, mesh doctor --repair --accept-absent (--alone if none is "
     "left), mesh up"
 )
@@ -49,13 +49,13 @@ class Finding(NamedTuple):
     remedy: str = ""
 
 
-def of_node(status: dict[str, Any]) -> Iterator[Finding]:
+def check_node(status: dict[str, Any]) -> Iterator[Finding]:
     """Yield the findings about this node and its data."""
     blocked = status.get("blocked") or ""
     remedy = "stop every other copy of this home, mesh down, then mesh doctor --repair and mesh up"
     if blocked.startswith(RECOVERING):
-        remedy = f"start them (mesh up --peer); {_WITHOUT_THEM}"
-    elif blocked.startswith((PARTED, ENDED)):
+        remedy = f"start them (mesh up --peer); {_IF_PEERS_GONE}"
+    elif blocked.startswith((DIVERGED, ENDED)):
         remedy = REKEY
     yield Finding(
         "log", not blocked, blocked or "this node's log matches its peers' copies", remedy
@@ -67,9 +67,9 @@ def of_node(status: dict[str, Any]) -> Iterator[Finding]:
         f"writing: {writing}",
         "free space, or repair the disk; writing resumes automatically",
     )
-    if (astray := status.get("astray") or {"count": 0})["count"]:
-        named = ", ".join(f"{one_line(w['title'])} ({w['short']})" for w in astray["worknodes"])
-        more = astray["count"] - len(astray["worknodes"])
+    if (orphans := status.get("astray") or {"count": 0})["count"]:
+        named = ", ".join(f"{one_line(w['title'])} ({w['short']})" for w in orphans["worknodes"])
+        more = orphans["count"] - len(orphans["worknodes"])
         yield Finding(
             "astray",
             False,
@@ -86,15 +86,15 @@ def of_node(status: dict[str, Any]) -> Iterator[Finding]:
             "no member has admitted this node yet",
             "start the node that invited it, or name another member: mesh up --peer",
         )
-    yield from _of_waiting(status)
+    yield from _check_pending(status)
     retired = _retired(status)
     for fork in status.get("forks") or ():
         is_own = fork["node_id"] == status["node_id"]
         remedy = REKEY if is_own else _FORKED
         # The fork proof is permanent, but a rekeyed home never reconnects with its old key.
-        is_over = fork["node_id"] in retired
-        found = _of_fork(fork) + ("; that key is not connected" if is_over else "")
-        yield Finding("forks", is_over, found, remedy)
+        is_retired = fork["node_id"] in retired
+        found = _describe_fork(fork) + ("; that key is not connected" if is_retired else "")
+        yield Finding("forks", is_retired, found, remedy)
     if status.get("forks") and status.get("undecided"):
         # Without a fork, the missing creation is simply still in transit.
         waiting = count(status["undecided"], "operation waits", "operations wait")
@@ -104,14 +104,14 @@ def of_node(status: dict[str, Any]) -> Iterator[Finding]:
             f"{waiting} for an item whose creation is invalid or missing",
             "it may be in a forked log; its author rewrites it after getting a new key",
         )
-    yield from _of_keys(status)
+    yield from _check_keys(status)
 
 
-def _of_waiting(status: dict[str, Any]) -> Iterator[Finding]:
+def _check_pending(status: dict[str, Any]) -> Iterator[Finding]:
     """Yield the findings about data that has not arrived or cannot be applied yet."""
-    if (lender := status.get("lent_by")) and status["running"]:
-        known = (peer for peer in status["peers"] or () if peer["node_id"] == lender)
-        peer = next(known, {"node_id": lender, "name": "", "state": "unknown"})
+    if (source := status.get("lent_by")) and status["running"]:
+        known = (peer for peer in status["peers"] or () if peer["node_id"] == source)
+        peer = next(known, {"node_id": source, "name": "", "state": "unknown"})
         yield Finding(
             "lent",
             peer["state"] == "connected",
@@ -135,7 +135,7 @@ def _retired(status: dict[str, Any]) -> set[str]:
     return forked - connected - {status["node_id"]}
 
 
-def _of_keys(status: dict[str, Any]) -> Iterator[Finding]:
+def _check_keys(status: dict[str, Any]) -> Iterator[Finding]:
     """Yield the findings about problems that need a new key, or that remain after rekeying."""
     ahead_ms = (status["clock"] or {}).get("ahead_ms", 0)
     if ahead_ms > SKEW_MS_MAX and not status.get("revoked"):
@@ -149,55 +149,57 @@ def _of_keys(status: dict[str, Any]) -> Iterator[Finding]:
             "old key",
             False,
             f"{entries} of the old key cannot be rewritten before a sync with {names}",
-            f"start those members; {_WITHOUT_THEM}",
+            f"start those members; {_IF_PEERS_GONE}",
         )
 
 
-def _of_fork(fork: dict[str, Any]) -> str:
+def _describe_fork(fork: dict[str, Any]) -> str:
     # The new key keeps the old name, so the id is shown too.
     who = peer_name({**fork, "address": ""})
-    void = count(fork["void"], "entry is", "entries are")
-    return f"two machines have written as {who}, from a copied home or a stolen key: {void} invalid"
+    invalid = count(fork["void"], "entry is", "entries are")
+    return (
+        f"two machines have written as {who}, from a copied home or a stolen key: {invalid} invalid"
+    )
 
 
-def count(number: int, one: str, many: str) -> str:
+def count(number: int, singular: str, plural: str) -> str:
     """Return *number* with the singular or plural noun."""
-    return f"{number} {one if number == 1 else many}"
+    return f"{number} {singular if number == 1 else plural}"
 
 
-def of_network(status: dict[str, Any]) -> Iterator[Finding]:
+def check_network(status: dict[str, Any]) -> Iterator[Finding]:
     """Yield the findings about peers and connections."""
     found = clock(status)
     if found is not None:
         yield found
-    for peer in away(status):
+    for peer in missing_peers(status):
         where = peer["address"] or "(no address)"
-        who = f"{peer_name(peer)} at {where}{why_away(peer)}"
-        if is_trouble(peer):
-            yield Finding("peer", False, who, LOOK_THERE)
+        who = f"{peer_name(peer)} at {where}{absence_reason(peer)}"
+        if is_refused(peer):
+            yield Finding("peer", False, who, RUN_DOCTOR_THERE)
         else:
             yield Finding("peer", True, f"away: {who}. {_IF_AWAY} {peer['node_id'][:8]}")
     connected = sum(peer["state"] == "connected" for peer in status["peers"])
-    if connected and not away(status):
+    if connected and not missing_peers(status):
         yield Finding("peers", True, f"{connected} connected")
-    yield from of_addresses(status)
+    yield from check_addresses(status)
 
 
 #: The prefix of the reason for a connection that the peer closed.
 _CLOSED_BY_PEER: Final = "closed by the peer: "
 #: Must match the text in `mesh.node.handshake`.
 _COPY: Final = "a copy of this home runs there"
-LOOK_THERE: Final = "run mesh doctor on that machine"
+RUN_DOCTOR_THERE: Final = "run mesh doctor on that machine"
 _IF_AWAY: Final = (
     "If it is running, check the firewall or try another address with mesh up --peer; if it is "
     "permanently gone: mesh forget"
 )
 
 
-def away(status: dict[str, Any]) -> list[dict[str, Any]]:
+def missing_peers(status: dict[str, Any]) -> list[dict[str, Any]]:
     """Return the missing peers, except retired keys and those that this blocked node dropped."""
     blocked, retired = status.get("blocked") or None, _retired(status)
-    is_out = bool(status.get("revoked"))
+    is_revoked = bool(status.get("revoked"))
     return [
         peer
         for peer in status["peers"]
@@ -205,11 +207,11 @@ def away(status: dict[str, Any]) -> list[dict[str, Any]]:
         and peer["node_id"] not in retired
         and (blocked is None or peer.get("last_error") != blocked)
         # Every peer refuses a revoked node for the same reason, which is reported once.
-        and not (is_out and peer.get("refused"))
+        and not (is_revoked and peer.get("refused"))
     ]
 
 
-def why_away(peer: dict[str, Any]) -> str:
+def absence_reason(peer: dict[str, Any]) -> str:
     """Return the reason to append to a peer's name, quoted if the words are the peer's own."""
     reason = peer.get("last_error") or ""
     if reason.startswith(_CLOSED_BY_PEER):
@@ -217,21 +219,21 @@ def why_away(peer: dict[str, Any]) -> str:
     return f": {reason}" if reason else ""
 
 
-def is_trouble(peer: dict[str, Any]) -> bool:
+def is_refused(peer: dict[str, Any]) -> bool:
     """Whether the peer is reachable but one side refuses the other. Being offline is normal."""
     return bool(peer.get("refused"))
 
 
-def of_addresses(status: dict[str, Any]) -> Iterator[Finding]:
+def check_addresses(status: dict[str, Any]) -> Iterator[Finding]:
     """Yield the findings about unreachable addresses and mDNS."""
     # Addresses from a ticket or mDNS matter only until the first member is reached, because members
     # advertise their own. A stranger found by mDNS is not a problem.
-    has_met = any(peer["state"] == "connected" for peer in status["peers"])
+    is_connected = any(peer["state"] == "connected" for peer in status["peers"])
     for dial in status.get("dials") or ():
         if dial["last_error"] == _COPY:
             yield Finding("copy", False, f"{dial['address']}: {_COPY}", "stop one of the two")
             continue
-        is_wanted = dial.get("asked", True) or not has_met
+        is_wanted = dial.get("asked", True) or not is_connected
         if dial["last_error"] and not dial.get("node_id") and is_wanted:
             yield Finding(
                 "address",
@@ -270,19 +272,19 @@ def clock(status: dict[str, Any]) -> Finding | None:
     behind = [peer for peer in peers if peer["skew_ms"] > SKEW_MS_MAX]
     ahead = [peer for peer in peers if peer["skew_ms"] < -SKEW_MS_MAX]
     off = behind + ahead
-    set_it = f"set the clock ({'chronyc tracking' if sys.platform == 'linux' else 'sntp'})"
+    remedy = f"set the clock ({'chronyc tracking' if sys.platform == 'linux' else 'sntp'})"
     if not off:
         return Finding("clock", True, measured)
     majority = max(behind, ahead, key=len)
     if len(peers) > 1 and len(majority) * 2 > len(peers):
-        way = "behind" if majority is behind else "ahead, so peers defer its writes"
-        return Finding("clock", False, f"{measured}: this clock is {way}", set_it)
+        direction = "behind" if majority is behind else "ahead, so peers defer its writes"
+        return Finding("clock", False, f"{measured}: this clock is {direction}", remedy)
     names = ", ".join(peer_name(peer) for peer in off)
     if len(peers) > 1 and len(off) * 2 < len(peers):
-        return Finding("clock", False, f"the clock of {names} differs from all others", set_it)
+        return Finding("clock", False, f"the clock of {names} differs from all others", remedy)
     return Finding(
         "clock",
         False,
         f"{measured}: either this clock or that of {names} is wrong",
-        f"check both (date -u), and {set_it}",
+        f"check both (date -u), and {remedy}",
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.output.render import done, known, one_line, short, span
+from cli.output.render import done, one_line, or_dash, short, span
 
 
 def escalate(data: dict[str, Any]) -> str:
@@ -18,14 +18,15 @@ def escalation_end(data: dict[str, Any]) -> str:
 def escalation_show(data: dict[str, Any]) -> str:
     """Render the escalation path on one line, then the open escalations."""
     contacts = [
-        one_line(one["whom"]) + (f" after {span(one['after_s'])}" if one["after_s"] else "")
-        for one in data["path"]
+        one_line(contact["whom"])
+        + (f" after {span(contact['after_s'])}" if contact["after_s"] else "")
+        for contact in data["path"]
     ]
     lines = [" → ".join(contacts) or "no contacts are set: mesh escalation set WHOM… @PERSON"]
-    for one in data["open"]:
-        called = ", ".join(map(known, one["called"])) or "nobody yet"
+    for alert in data["open"]:
+        notified = ", ".join(map(or_dash, alert["called"])) or "nobody yet"
         lines.append(
-            f"{short(one)}  {one_line(one['title'])}  since {one['since'][:16]}Z: {called}"
+            f"{short(alert)}  {one_line(alert['title'])}  since {alert['since'][:16]}Z: {notified}"
         )
     return "\n".join(lines)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from cli.output.processes import size
-from cli.output.render import lasted, one_line, table
+from cli.output.render import elapsed, one_line, table
 
 
 def _done(verb: str, files: list[dict[str, Any]]) -> str:
@@ -52,6 +52,6 @@ def file_delete(data: list[dict[str, Any]]) -> str:
 
 def file_keep(data: dict[str, Any]) -> str:
     return (
-        f"files in {one_line(data['path'])} are kept for {lasted(data['keep_s'])} after their task "
-        f"ends ({lasted(data['keep_failed_s'])} if it failed)"
+        f"files in {one_line(data['path'])} are kept for {elapsed(data['keep_s'])} after their "
+        f"task ends ({elapsed(data['keep_failed_s'])} if it failed)"
     )

@@ -32,14 +32,14 @@ def gate_remove(data: dict[str, Any]) -> str:
 
 def gate_list(data: dict[str, Any]) -> str:
     lines = [gate_add(gate) for gate in data["gates"]] or ["no gates"]
-    lines += [f"completed without them: {done('', one)[3:]}" for one in data["unattested"]]
+    lines += [f"completed without them: {done('', task)[3:]}" for task in data["unattested"]]
     return "\n".join(lines)
 
 
 def gate_check(data: dict[str, Any]) -> str:
     if not data["findings"]:
         return f"✓ all gates pass  {one_line(data['title'])}"
-    lines = "\n".join(f"- {one_line(one)}" for one in data["findings"])
+    lines = "\n".join(f"- {one_line(finding)}" for finding in data["findings"])
     return f"{len(data['findings'])} findings  {one_line(data['title'])}\n{lines}"
 
 

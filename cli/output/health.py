@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from cli.output.processes import size
-from cli.output.render import known, one_line, table
+from cli.output.render import one_line, or_dash, table
 
 
 def stats(data: dict[str, Any]) -> str:
@@ -28,7 +28,7 @@ def stats(data: dict[str, Any]) -> str:
         ),
         f"disk      {size(disk['bytes'])}, {size(disk['free_bytes'])} free",
         (
-            f"commits   {store['count']}, {known(store['mean_ms'], ' ms')} each, "
+            f"commits   {store['count']}, {or_dash(store['mean_ms'], ' ms')} each, "
             f"{store['failures']} failed"
         ),
         f"requests  {count}, {each_ms:.1f} ms each, {failures} refused or failed",
@@ -37,8 +37,13 @@ def stats(data: dict[str, Any]) -> str:
     if data.get("duplicates"):
         lines.append(f"twice     {data['duplicates']} worked on more than once: see mesh report")
     rows = [
-        (one["name"], one["completed"], known(one["mean_s"], " s"), f"{100 * one['busy']:.0f} %")
-        for one in data["agents"]
+        (
+            agent["name"],
+            agent["completed"],
+            or_dash(agent["mean_s"], " s"),
+            f"{100 * agent['busy']:.0f} %",
+        )
+        for agent in data["agents"]
     ]
     if rows:
         lines += ["", table(rows, ("AGENT", "DONE IN 1 H", "EACH", "BUSY"))]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from cli.output.render import done, known, one_line, short
+from cli.output.render import done, one_line, or_dash, short
 from mesh.features.coding_agents.briefing import text_of
 
 if TYPE_CHECKING:
@@ -40,11 +40,11 @@ def error_add(data: dict[str, Any]) -> str:
 
 def known_fixes(found: list[dict[str, Any]]) -> list[str]:
     """Render the known fixes of an error. Older nodes do not send any."""
-    return [f"  solved before: {one_line(one['fix'])}  ({short(one)})" for one in found]
+    return [f"  solved before: {one_line(error['fix'])}  ({short(error)})" for error in found]
 
 
-def _remembered(one: dict[str, Any]) -> str:
-    lines = [f"{short(one)}  {one_line(one['title'])}  [{one['status'] or 'note'}]"]
+def _remembered(item: dict[str, Any]) -> str:
+    lines = [f"{short(item)}  {one_line(item['title'])}  [{item['status'] or 'note'}]"]
     labels = (
         ("choice", "choice"),
         ("because", "rationale"),
@@ -52,11 +52,11 @@ def _remembered(one: dict[str, Any]) -> str:
         ("cause", "root_cause"),
         ("", "body"),
     )
-    for word, name in labels:
-        if text := one.get(name):
-            shown = f"{word} {text}".strip()
+    for label, name in labels:
+        if text := item.get(name):
+            shown = f"{label} {text}".strip()
             lines += (f"  {line}" for line in shown.splitlines())
-    return "\n".join([*lines, f"  by {known(one['by'])} at {known(one['at'])}"])
+    return "\n".join([*lines, f"  by {or_dash(item['by'])} at {or_dash(item['at'])}"])
 
 
 def tell(data: dict[str, Any]) -> str:
@@ -71,7 +71,7 @@ def inbox(found: list[dict[str, Any]]) -> str:
     return "\n".join(map(_message, found)) or "no messages"
 
 
-def _message(one: dict[str, Any]) -> str:
-    read = f", read by {', '.join(one['read_by'])}" if one["read_by"] else ""
-    head = f"{one['from']} to {', '.join(one['to'])} at {one['at']}{read}"
-    return "\n".join([one_line(head), *(f"  {line}" for line in one["text"].splitlines())])
+def _message(message: dict[str, Any]) -> str:
+    read = f", read by {', '.join(message['read_by'])}" if message["read_by"] else ""
+    head = f"{message['from']} to {', '.join(message['to'])} at {message['at']}{read}"
+    return "\n".join([one_line(head), *(f"  {line}" for line in message["text"].splitlines())])

@@ -12,12 +12,12 @@ def plan_add(data: dict[str, Any]) -> str:
     lines = [f"{short(data)}  {one_line(data['title'])}  of {one_line(data['of'])}"]
     if data["phase"] is None:
         lines[0] += "  (ended)"
-    for one in data["phases"]:
-        mark = "→" if one["name"] == data["phase"] else " "
-        lines.append(f"  {mark} {one_line(one['name'])}: {one_line(', '.join(one['files']))}")
+    for phase in data["phases"]:
+        mark = "→" if phase["name"] == data["phase"] else " "
+        lines.append(f"  {mark} {one_line(phase['name'])}: {one_line(', '.join(phase['files']))}")
     lines += [
-        f"    {one_line(one['name'])} may change {one_line(', '.join(one['files']))}"
-        for one in data["agents"]
+        f"    {one_line(agent['name'])} may change {one_line(', '.join(agent['files']))}"
+        for agent in data["agents"]
     ]
     if data["files_max"] is not None:
         lines.append(f"    a task may change {data['files_max']} files")
@@ -32,4 +32,4 @@ def plan_show(data: list[dict[str, Any]]) -> str:
 
 
 def plan_check(data: list[dict[str, Any]]) -> str:
-    return "\n".join(f"✓ {one_line(one['path'])} may be changed" for one in data)
+    return "\n".join(f"✓ {one_line(item['path'])} may be changed" for item in data)

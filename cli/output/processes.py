@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.output.render import UNKNOWN, known, one_line, table
+from cli.output.render import UNKNOWN, one_line, or_dash, table
 
 
 def spawn(data: dict[str, Any]) -> str:
@@ -26,29 +26,29 @@ def logs(data: dict[str, Any]) -> str:
 def ps(data: list[dict[str, Any]]) -> str:
     rows = [
         (
-            one["name"],
-            known(one["node"]),
-            known(one["pid"]),
-            _state(one),
-            known(one["started_at"]).replace("T", " ")[:16],
-            size(one["memory_bytes"]),
-            UNKNOWN if one["cpu_s"] is None else f"{one['cpu_s']:.0f} s",
-            one_line(one["command"]),
+            process["name"],
+            or_dash(process["node"]),
+            or_dash(process["pid"]),
+            _state(process),
+            or_dash(process["started_at"]).replace("T", " ")[:16],
+            size(process["memory_bytes"]),
+            UNKNOWN if process["cpu_s"] is None else f"{process['cpu_s']:.0f} s",
+            one_line(process["command"]),
         )
-        for one in data
+        for process in data
     ]
     header = ("NAME", "NODE", "PID", "STATE", "STARTED", "MEMORY", "CPU", "COMMAND")
     return table(rows, header) or "no processes are running"
 
 
-def _state(one: dict[str, Any]) -> str:
+def _state(process: dict[str, Any]) -> str:
     """Render a process's status, with its failed health check or the reason it ended."""
-    status = str(one["status"])
-    if one["healthy"] is False:
+    status = str(process["status"])
+    if process["healthy"] is False:
         return f"{status}, not responding"
-    if one["exit_code"]:
-        status += f" ({one['exit_code']})"
-    return f"{status}: {one_line(one['reason'])}" if one["reason"] else status
+    if process["exit_code"]:
+        status += f" ({process['exit_code']})"
+    return f"{status}: {one_line(process['reason'])}" if process["reason"] else status
 
 
 def size(count: int | None) -> str:

@@ -6,7 +6,7 @@ import shlex
 from typing import Any, Final
 
 from cli.output.budgets import usage_line
-from cli.output.render import known, one_line, span, table
+from cli.output.render import one_line, or_dash, span, table
 from cli.output.worknodes import list_
 
 #: The length of the longest bar, in characters.
@@ -25,16 +25,16 @@ def report(data: dict[str, Any]) -> str:
     counts = data.get("by_stage") or data["by_status"]
     most = max(counts.values(), default=1)
     for status, count in counts.items():
-        lines.append(f"  {known(status):<12} {count:>6}  {'█' * max(1, _BAR * count // most)}")
+        lines.append(f"  {or_dash(status):<12} {count:>6}  {'█' * max(1, _BAR * count // most)}")
     when = f" since {data['since'][:10]}" if data["since"] else ""
     lines += ["", f"finished{when}: {data['finished']}"]
-    for one in data["by"]:
-        who = f"{one_line(one['who'])}{' (agent)' if one['is_agent'] else ''}"
-        lines.append(f"  {one['finished']:>6}  {who:<30} {span(one['took_s'])}")
+    for row in data["by"]:
+        who = f"{one_line(row['who'])}{' (agent)' if row['is_agent'] else ''}"
+        lines.append(f"  {row['finished']:>6}  {who:<30} {span(row['took_s'])}")
     if data.get("duplicates"):
         lines += ["", f"worked on more than once{when}: {data['duplicates']}"]
-        for one in data["duplicated"][:_DUPLICATES_SHOWN]:
-            lines.append(f"  {one['short']}  {one['why']:<20}  {one_line(one['title'])}")
+        for row in data["duplicated"][:_DUPLICATES_SHOWN]:
+            lines.append(f"  {row['short']}  {row['why']:<20}  {one_line(row['title'])}")
     if data.get("usage", {}).get("runs"):
         lines += ["", f"usage{when}: {usage_line(data['usage'])}"]
     if data["estimate_s"]:
@@ -48,7 +48,7 @@ def view_save(data: dict[str, Any]) -> str:
 
 
 def view_list(data: list[dict[str, Any]]) -> str:
-    rows = [[known(one[name]) for name in ("name", "where", "sort", "fields")] for one in data]
+    rows = [[or_dash(item[name]) for name in ("name", "where", "sort", "fields")] for item in data]
     return table(rows, ("NAME", "WHERE", "SORT", "FIELDS")) or "no saved views"
 
 
@@ -58,5 +58,5 @@ view_show = list_
 def sql(data: dict[str, Any]) -> str:
     if "file" in data:
         return f"✓ {data['file']}: {data['worknodes']} items"
-    rows = [[known(cell) for cell in row] for row in data["rows"]]
+    rows = [[or_dash(cell) for cell in row] for row in data["rows"]]
     return table(rows, data["columns"]) or "no rows"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.output.render import done, lasted, one_line, seconds_since, short
+from cli.output.render import done, elapsed, one_line, seconds_since, short
 
 
 def ask(data: dict[str, Any]) -> str:
@@ -19,7 +19,7 @@ def questions(data: list[dict[str, Any]]) -> str:
     """Each question in full, below its task."""
     lines = []
     for question in data:
-        task, age = question["task"], lasted(seconds_since(question["at"]))
+        task, age = question["task"], elapsed(seconds_since(question["at"]))
         asked = f"asked {age} ago by {one_line(question['by'])}"
         lines.append(f"{short(task)}  {one_line(task['title'])}  ({asked})")
         lines += [f"    {line}" for line in question["text"].splitlines()]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.output.render import done, known, one_line, short
+from cli.output.render import done, one_line, or_dash, short
 
 
 def assign(data: dict[str, Any]) -> str:
@@ -17,11 +17,11 @@ def handoff(data: dict[str, Any]) -> str:
 
 
 def redrive(data: list[dict[str, Any]]) -> str:
-    return "\n".join(done("requeued", one) for one in data) or "nothing has failed"
+    return "\n".join(done("requeued", item) for item in data) or "nothing has failed"
 
 
 def wait(data: dict[str, Any]) -> str:
-    return f"{short(data)} is {known(data['status'])}"
+    return f"{short(data)} is {or_dash(data['status'])}"
 
 
 def dep_add(data: dict[str, Any]) -> str:
@@ -35,12 +35,13 @@ dep_remove = dep_waive = dep_add
 def dep_tree(data: list[dict[str, Any]]) -> str:
     """Render the dependencies indented by depth, marking those that are done."""
     lines = []
-    for one in data:
-        mark = " " if one["is_open"] else "✓"
-        waived = "  (waived)" if one["waived"] else ""
-        title = one_line(one["title"])
+    for item in data:
+        mark = " " if item["is_open"] else "✓"
+        waived = "  (waived)" if item["waived"] else ""
+        title = one_line(item["title"])
         lines.append(
-            f"{mark} {'  ' * one['depth']}{short(one)}  {title}  [{known(one['status'])}]{waived}"
+            f"{mark} {'  ' * item['depth']}{short(item)}  {title}  "
+            f"[{or_dash(item['status'])}]{waived}"
         )
     return "\n".join(lines)
 
@@ -48,10 +49,10 @@ def dep_tree(data: list[dict[str, Any]]) -> str:
 def artifacts(data: list[dict[str, Any]]) -> str:
     """Render each artifact's text below the task that produced it."""
     lines = []
-    for one in data:
-        of, branch = one["task"], f", branch {one['branch']}" if one["branch"] else ""
-        lines.append(f"{short(of)} {one_line(of['title'])}: {one['kind']} by {one['by']}{branch}")
-        lines += [f"    {line}" for line in _artifact_text(one).splitlines()]
+    for item in data:
+        of, branch = item["task"], f", branch {item['branch']}" if item["branch"] else ""
+        lines.append(f"{short(of)} {one_line(of['title'])}: {item['kind']} by {item['by']}{branch}")
+        lines += [f"    {line}" for line in _artifact_text(item).splitlines()]
     return "\n".join(lines) or "no results or files"
 
 

@@ -49,12 +49,12 @@ def table(rows: Iterable[Sequence[object]], header: Sequence[str]) -> str:
     cells = [[one_line(cell) for cell in row] for row in rows]
     if not cells:
         return ""
-    every = [list(header), *cells]
-    widths, width = _widths(every), _terminal_width()
+    all_rows = [list(header), *cells]
+    widths, width = _widths(all_rows), _terminal_width()
     lines = []
-    for row in every:
+    for row in all_rows:
         line = "  ".join(pad(cell, widths[i]) for i, cell in enumerate(row)).rstrip()
-        lines.append(cut(line, width))
+        lines.append(truncate(line, width))
     return "\n".join(lines)
 
 
@@ -80,20 +80,20 @@ def _terminal_width() -> int:
         return sys.maxsize
 
 
-def known(value: object, unit: str = "") -> str:
+def or_dash(value: object, unit: str = "") -> str:
     """Format *value* with its unit, or a dash if it is unknown."""
     return UNKNOWN if value is None or value == "" else f"{one_line(value)}{unit}"
 
 
-def cut(text: str, most: int = _TITLE_CHARACTERS) -> str:
-    """Shorten *text* to at most *most* terminal cells, never within a character."""
-    if cell_width(text) <= most:
+def truncate(text: str, width_max: int = _TITLE_CHARACTERS) -> str:
+    """Shorten *text* to at most *width_max* terminal cells, never within a character."""
+    if cell_width(text) <= width_max:
         return text
     if not re.search(_MAYBE_WIDE, text):
-        return text[: most - 1] + "…"
+        return text[: width_max - 1] + "…"
     import wcwidth  # noqa: PLC0415 - slow to import
 
-    head, room = "", most - 1
+    head, room = "", width_max - 1
     for grapheme in wcwidth.iter_graphemes(text):
         room -= cell_width(grapheme)
         if room < 0:
@@ -102,7 +102,7 @@ def cut(text: str, most: int = _TITLE_CHARACTERS) -> str:
     return head + "…"
 
 
-def lasted(seconds: float) -> str:
+def elapsed(seconds: float) -> str:
     """Format an elapsed time in the largest unit that fits twice: `3 days`, `45 min`."""
     size, unit = next(((s, u) for s, u in _UNITS if seconds >= 2 * s), _UNITS[-1])
     return f"{max(0.0, seconds) / size:.0f} {unit}"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from cli.output.render import done, known, one_line, short, table
+from cli.output.render import done, one_line, or_dash, short, table
 
 _COMMIT_CHARACTERS: Final = 10
 _OUTCOMES: Final = {
@@ -23,8 +23,8 @@ def review(data: list[dict[str, Any]] | dict[str, Any]) -> str:
         (
             short(item),
             " and ".join(item["awaits"]),
-            known(item["by"]),
-            known(item["commit"])[:_COMMIT_CHARACTERS],
+            or_dash(item["by"]),
+            or_dash(item["commit"])[:_COMMIT_CHARACTERS],
             one_line(item["title"]),
         )
         for item in data

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from cli.output import tasks, worknodes
-from cli.output.render import cut, done, known, one_line, short, table
+from cli.output.render import done, one_line, or_dash, short, table, truncate
 
 edit = worknodes.update
 
@@ -37,8 +37,9 @@ def unarchive(data: dict[str, Any]) -> str:
 
 def why(causes: list[dict[str, Any]]) -> str:
     return "\n".join(
-        f"{'  ' * one['depth']}{short(one)}  {one_line(one['title'])}: {one['why'] or 'is ready'}"
-        for one in causes
+        f"{'  ' * item['depth']}{short(item)}  {one_line(item['title'])}: "
+        f"{item['why'] or 'is ready'}"
+        for item in causes
     )
 
 
@@ -46,10 +47,10 @@ def log(rows: list[dict[str, Any]]) -> str:
     lines = [
         (
             f"{row['at'][:19]}Z",
-            known(row["by"]),
-            cut(one_line(" ".join([row["action"], ", ".join(row["fields"])]))),
+            or_dash(row["by"]),
+            truncate(one_line(" ".join([row["action"], ", ".join(row["fields"])]))),
             short(row),
-            cut(one_line(row["title"])),
+            truncate(one_line(row["title"])),
         )
         for row in rows
     ]
@@ -57,5 +58,5 @@ def log(rows: list[dict[str, Any]]) -> str:
 
 
 def batch(created: list[dict[str, Any]]) -> str:
-    lines = [f"{'  ' * one['depth']}{short(one)}  {one_line(one['title'])}" for one in created]
+    lines = [f"{'  ' * item['depth']}{short(item)}  {one_line(item['title'])}" for item in created]
     return "\n".join([f"✓ created {len(created)}", *lines])

@@ -16,7 +16,7 @@ from typing import Any, Final
 from cli.output import diagnostics
 from cli.output.diagnostics import Finding, count
 from cli.output.processes import size
-from cli.output.render import UNKNOWN, known, one_line, peer_name, table
+from cli.output.render import UNKNOWN, one_line, or_dash, peer_name, table
 
 _SIZE: Final = (80, 24)
 #: On a smaller terminal, the output overflows.
@@ -31,7 +31,7 @@ _BLANK_LINES: Final = 2
 _PEERS_MIN: Final = 4
 _NAME_CHARACTERS: Final = 24
 #: Addresses shown while they are dialled for the first time.
-_TRIES_MAX: Final = 2
+_DIALS_MAX: Final = 2
 #: Categories shown in the disk usage.
 _PARTS_MAX: Final = 3
 #: Recent revocations shown, and the length of a timestamp cut to the minute.
@@ -39,7 +39,7 @@ _REVOCATIONS_MAX: Final = 2
 _MINUTE_CHARACTERS: Final = 16
 _INDENT: Final = " " * 7
 #: Hints about revoked nodes. No node is above the founder, so its writes cannot be adopted.
-_IF_OUT: Final = "its new writes are rejected; "
+_IF_REVOKED: Final = "its new writes are rejected; "
 _ADOPT: Final = "to restore writes: mesh adopt {}; "
 _MAY_RETURN: Final = "to readmit it: mesh invite"
 
@@ -59,39 +59,39 @@ def status(data: dict[str, Any]) -> str:
     """Render the status on one screen, leaving a line for the prompt."""
     columns, lines = shutil.get_terminal_size(_SIZE)
     columns, lines = max(columns, _COLUMNS_MIN), max(lines, _LINES_MIN) - 1
-    head = list(_head(data, columns))
-    wrong = [_wrapped(finding, columns) for finding in _wrong(data)]
-    if not wrong:
-        wrong = [["wrong  nothing"]]
-    shown = _fit(wrong, lines - len(head) - _PEERS_MIN - _BLANK_LINES)
+    head = list(_summary(data, columns))
+    problems = [_wrapped(finding, columns) for finding in _problems(data)]
+    if not problems:
+        problems = [["wrong  nothing"]]
+    shown = _fit(problems, lines - len(head) - _PEERS_MIN - _BLANK_LINES)
     if not data["running"]:
         return _cut([*head, "", *shown], columns)
     room = lines - len(head) - len(shown) - _BLANK_LINES
-    tries = [
+    dials = [
         f"tries {dial['address']}  {dial['state']}"
         for dial in data.get("dials") or ()
         if not dial["last_error"] and not dial.get("node_id")
     ]
-    peers = _peers(data["peers"], room - min(len(tries), _TRIES_MAX))
-    return _cut([*head, "", *peers, *tries[:_TRIES_MAX], "", *shown], columns)
+    peers = _peers(data["peers"], room - min(len(dials), _DIALS_MAX))
+    return _cut([*head, "", *peers, *dials[:_DIALS_MAX], "", *shown], columns)
 
 
 def _cut(lines: list[str], columns: int) -> str:
     return "\n".join(line if len(line) <= columns else f"{line[: columns - 1]}…" for line in lines)
 
 
-def _head(data: dict[str, Any], columns: int) -> Iterator[str]:
+def _summary(data: dict[str, Any], columns: int) -> Iterator[str]:
     running = f"up at {', '.join(data['listen'] or [])}" if data["running"] else "not running"
-    yield f"node   {known(data['name'])} ({data['node_id'][:8]})  {running}"
-    yield f"mesh   {known(data['mesh_name'])} ({data['mesh_id'][:8]})"
+    yield f"node   {or_dash(data['name'])} ({data['node_id'][:8]})  {running}"
+    yield f"mesh   {or_dash(data['mesh_name'])} ({data['mesh_id'][:8]})"
     worknodes = count(data["worknodes"], "item", "items")
     yield f"holds  {worknodes} in {count(data['entries'], 'entry', 'entries')}"
     if disk := data.get("disk"):
         yield from _wrap("disk   ", _disk(disk), columns, 1)
     yield f"state  {data['state_hash'][:32]}"
     yield f"front  {data['frontier_hash']}"
-    waits = [f"{data[key]} {what}" for key, what in _WAITING if data.get(key)]
-    yield from _wrap("waits  ", ", ".join(waits) or "nothing", columns, _FOUND_LINES_MAX)
+    pending = [f"{data[key]} {what}" for key, what in _WAITING if data.get(key)]
+    yield from _wrap("waits  ", ", ".join(pending) or "nothing", columns, _FOUND_LINES_MAX)
     if duplicates := data.get("duplicates"):
         yield f"twice  {count(duplicates, 'task', 'tasks')} worked on more than once: mesh report"
     if data.get("provisional"):
@@ -99,30 +99,32 @@ def _head(data: dict[str, Any], columns: int) -> Iterator[str]:
     if old := data.get("outdated"):
         names = ", ".join(map(peer_name, old))
         yield from _wrap("older  ", f"to see claims and revocations, upgrade {names}", columns, 1)
-    if asking := data.get("requests"):
-        yield from _wrap("asks   ", _join_requests(asking), columns, _REMEDY_LINES_MAX)
+    if requests := data.get("requests"):
+        yield from _wrap("asks   ", _join_requests(requests), columns, _REMEDY_LINES_MAX)
     # A revoked node reports its own revocation as a problem instead.
-    out = [] if data.get("revoked") else list(data.get("revocations") or ())[:_REVOCATIONS_MAX]
-    if out:
-        called = {each["node_id"]: each["name"] for each in (*(data["peers"] or ()), data)}
-        for each in out:
-            described = each | {"by_name": called.get(each["by"]) or each["by_name"]}
+    revoked = [] if data.get("revoked") else list(data.get("revocations") or ())[:_REVOCATIONS_MAX]
+    if revoked:
+        names_by_id = {node["node_id"]: node["name"] for node in (*(data["peers"] or ()), data)}
+        for node in revoked:
+            described = node | {"by_name": names_by_id.get(node["by"]) or node["by_name"]}
             yield from _wrap("out    ", _revocation(described), columns, _REMEDY_LINES_MAX)
-        yield from _wrap(f"{_INDENT}→ ", _revocation_hint(out), columns, _REMEDY_LINES_MAX)
+        yield from _wrap(f"{_INDENT}→ ", _revocation_hint(revoked), columns, _REMEDY_LINES_MAX)
     clock = diagnostics.clock(data)
     if clock is not None and clock.ok:
         yield f"clock  {clock.found}"
-    gone = [peer for peer in diagnostics.away(data) if not diagnostics.is_trouble(peer)]
-    if data["running"] and gone:
-        yield from _wrap("away   ", _these(data, "peers", gone), columns, _REMEDY_LINES_MAX)
+    offline = [peer for peer in diagnostics.missing_peers(data) if not diagnostics.is_refused(peer)]
+    if data["running"] and offline:
+        yield from _wrap(
+            "away   ", _describe_peers(data, "peers", offline), columns, _REMEDY_LINES_MAX
+        )
 
 
-def _revocation_hint(out: list[dict[str, Any]]) -> str:
+def _revocation_hint(revoked: list[dict[str, Any]]) -> str:
     """Return the hint for revoked nodes."""
-    below = [each for each in out if not each.get("was_founder")]
-    is_one_of_some = len(below) == 1 < len(out)
-    who = below[0]["node_id"][:8] if is_one_of_some else "NAME"
-    return _IF_OUT + (_ADOPT.format(who) if below else "") + _MAY_RETURN
+    adoptable = [node for node in revoked if not node.get("was_founder")]
+    needs_id = len(adoptable) == 1 < len(revoked)
+    who = adoptable[0]["node_id"][:8] if needs_id else "NAME"
+    return _IF_REVOKED + (_ADOPT.format(who) if adoptable else "") + _MAY_RETURN
 
 
 def _disk(disk: dict[str, Any]) -> str:
@@ -152,10 +154,10 @@ def _revocation(revocation: dict[str, Any]) -> str:
     return f"{who}, revoked by {by} {revocation['at'][:_MINUTE_CHARACTERS]}{why}"
 
 
-def _wrong(data: dict[str, Any]) -> Iterator[Finding]:
+def _problems(data: dict[str, Any]) -> Iterator[Finding]:
     if not data["running"]:
         yield Finding("node", False, "the node is not running", "start it: mesh up")
-    yield from (finding for finding in diagnostics.of_node(data) if not finding.ok)
+    yield from (finding for finding in diagnostics.check_node(data) if not finding.ok)
     # Nodes of the first release do not send this key.
     if (
         "free_bytes" in data
@@ -167,15 +169,20 @@ def _wrong(data: dict[str, Any]) -> Iterator[Finding]:
     clock = diagnostics.clock(data)
     if clock is not None and not clock.ok:
         yield clock
-    refused = [peer for peer in diagnostics.away(data) if diagnostics.is_trouble(peer)]
+    refused = [peer for peer in diagnostics.missing_peers(data) if diagnostics.is_refused(peer)]
     if refused:
-        yield Finding("peers", False, _these(data, "peers away", refused), diagnostics.LOOK_THERE)
-    yield from diagnostics.of_addresses(data)
+        yield Finding(
+            "peers",
+            False,
+            _describe_peers(data, "peers away", refused),
+            diagnostics.RUN_DOCTOR_THERE,
+        )
+    yield from diagnostics.check_addresses(data)
 
 
-def _these(data: dict[str, Any], what: str, some: list[dict[str, Any]]) -> str:
-    described = ", ".join(peer_name(peer) + diagnostics.why_away(peer) for peer in some)
-    return f"{len(some)} of {len(data['peers'])} {what}: {described}"
+def _describe_peers(data: dict[str, Any], what: str, selected: list[dict[str, Any]]) -> str:
+    described = ", ".join(peer_name(peer) + diagnostics.absence_reason(peer) for peer in selected)
+    return f"{len(selected)} of {len(data['peers'])} {what}: {described}"
 
 
 def _wrapped(finding: Finding, columns: int) -> list[str]:
@@ -207,15 +214,15 @@ def _fit(blocks: list[list[str]], room: int) -> list[str]:
 
 def _peers(found: list[dict[str, Any]], room: int) -> list[str]:
     """Render a table of at most *room* lines, peers with problems first."""
-    places = {"connected": 1, "spare": 2}
-    ordered = sorted(found, key=lambda peer: (places.get(peer["state"], 0), bool(peer["in_sync"])))
+    rank = {"connected": 1, "spare": 2}
+    ordered = sorted(found, key=lambda peer: (rank.get(peer["state"], 0), bool(peer["in_sync"])))
     lines = peers([_short(peer) for peer in ordered]).split("\n")
     if len(lines) <= room:
         return lines
     kept = max(room - 1, 2)
     rest = ordered[kept - 1 :]
-    agree = sum(1 for peer in rest if peer["state"] == "connected" and peer["in_sync"])
-    return [*lines[:kept], f"… and {len(rest)} more, {agree} of them in sync: mesh peers"]
+    in_sync = sum(1 for peer in rest if peer["state"] == "connected" and peer["in_sync"])
+    return [*lines[:kept], f"… and {len(rest)} more, {in_sync} of them in sync: mesh peers"]
 
 
 def _short(peer: dict[str, Any]) -> dict[str, Any]:
@@ -228,11 +235,11 @@ def peers(found: list[dict[str, Any]]) -> str:
     rows = [
         (
             peer_name(peer),
-            known(peer["address"]),
+            or_dash(peer["address"]),
             peer["state"],
             {True: "yes", False: "no", None: UNKNOWN}[peer["in_sync"]],
-            known(_rounded(peer["rtt_ms"]), " ms"),
-            known(_rounded(peer["last_heard_s"]), " s ago"),
+            or_dash(_rounded(peer["rtt_ms"]), " ms"),
+            or_dash(_rounded(peer["last_heard_s"]), " s ago"),
             peer.get("last_error") or "",
         )
         for peer in found

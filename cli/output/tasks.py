@@ -6,7 +6,7 @@ from typing import Any
 
 from cli.output.memory import known_fixes
 from cli.output.render import done as confirmation
-from cli.output.render import known, lasted, one_line, seconds_since, short, table
+from cli.output.render import elapsed, one_line, or_dash, seconds_since, short, table
 from cli.output.worknodes import list_
 
 
@@ -17,7 +17,7 @@ def ready(data: list[dict[str, Any]] | dict[str, Any] | None) -> str:
     if isinstance(data, dict):
         return list_(data) if "more" in data else claim(data)
     if data and "why" in data[0]:
-        rows = [(short(one), one["title"], one["why"] or "ready") for one in data]
+        rows = [(short(item), item["title"], item["why"] or "ready") for item in data]
         return table(rows, ("ID", "TITLE", ""))
     return list_(data) if data else "nothing is ready"
 
@@ -34,11 +34,11 @@ def claim(data: dict[str, Any]) -> str:
 
 
 def renew(data: dict[str, Any]) -> str:
-    held = data["claim"]
-    if held is None:
+    holder = data["claim"]
+    if holder is None:
         return f"{short(data)} is not claimed"
-    whose = "you hold" if held["won"] else f"{one_line(held['name'])} holds"
-    return f"{whose} {short(data)} since {held['since']}"
+    whose = "you hold" if holder["won"] else f"{one_line(holder['name'])} holds"
+    return f"{whose} {short(data)} since {holder['since']}"
 
 
 def release(data: dict[str, Any]) -> str:
@@ -46,12 +46,12 @@ def release(data: dict[str, Any]) -> str:
 
 
 def progress(data: dict[str, Any]) -> str:
-    return f"{confirmation('noted', data)}  {known(data['fields'].get('progress'), ' %')}"
+    return f"{confirmation('noted', data)}  {or_dash(data['fields'].get('progress'), ' %')}"
 
 
 def done(data: dict[str, Any]) -> str:
     """Render the outcome, any earlier result, and the next task."""
-    is_double = data["alternates"] and (data["claim"] or {}).get("told") != "completed"
+    is_duplicate = data["alternates"] and (data["claim"] or {}).get("told") != "completed"
     lines = [confirmation("completed", data)]
     if "checked_by" in data:
         lines = [
@@ -62,7 +62,7 @@ def done(data: dict[str, Any]) -> str:
         lines = [confirmation("delivered", data), f"  in review: mesh review {short(data)}"]
     elif data.get("stage") == "landing":
         lines = [confirmation("delivered", data), "  it is completed when it has landed"]
-    if is_double:
+    if is_duplicate:
         lines.append(
             f"  {one_line(data['result']['by'])} completed it first; your result is kept too"
         )
@@ -84,14 +84,14 @@ def backlog(data: dict[str, int]) -> str:
 def agents(data: list[dict[str, Any]]) -> str:
     rows = [
         (
-            known(one["name"]),
-            known(one["node"]),
-            one["state"],
-            known(one["progress"], " %"),
-            lasted(seconds_since(one["since"])),
-            f"{short(one['task'])}  {one_line(one['task']['title'])}",
+            or_dash(item["name"]),
+            or_dash(item["node"]),
+            item["state"],
+            or_dash(item["progress"], " %"),
+            elapsed(seconds_since(item["since"])),
+            f"{short(item['task'])}  {one_line(item['task']['title'])}",
         )
-        for one in data
+        for item in data
     ]
     return table(rows, ("AGENT", "NODE", "STATE", "DONE", "FOR", "TASK")) or "no agent is working"
 
@@ -100,11 +100,11 @@ def regions(data: list[dict[str, Any]]) -> str:
     keys = ("nodes", "agents", "ready", "running", "idle")
     rows = [
         (
-            one_line(one["region"]) or "(none)",
-            *(str(one[key]) for key in keys),
-            known(one["heard_s"], " s ago"),
-            ", ".join(f"{one_line(name)} {count}" for name, count in one["helped"].items()),
+            one_line(item["region"]) or "(none)",
+            *(str(item[key]) for key in keys),
+            or_dash(item["heard_s"], " s ago"),
+            ", ".join(f"{one_line(name)} {count}" for name, count in item["helped"].items()),
         )
-        for one in data
+        for item in data
     ]
     return table(rows, ("REGION", *(key.upper() for key in keys), "HEARD", "HELPED"))

@@ -15,8 +15,8 @@ def token_create(token: dict[str, Any]) -> str:
 
 def token_list(found: list[dict[str, Any]]) -> str:
     rows = [
-        (one["name"], label(one["session"]), ", ".join(one["may"]), one["expires_at"])
-        for one in found
+        (item["name"], label(item["session"]), ", ".join(item["may"]), item["expires_at"])
+        for item in found
     ]
     return table(rows, ("TOKEN", "SESSION", "MAY", "UNTIL")) or "no tokens"
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.output.render import known, one_line, short, span, table
+from cli.output.render import one_line, or_dash, short, span, table
 
 
 def trigger_add(data: dict[str, Any] | list[dict[str, Any]]) -> str:
@@ -31,28 +31,29 @@ def _next(data: dict[str, Any]) -> str:
 def trigger_list(data: list[dict[str, Any]]) -> str:
     rows = [
         (
-            short(one),
-            one["status"],
-            one["type"],
-            _when(one),
-            one["problem"] or known(one["next"]).replace("T", " ")[:16],
-            one_line(one["title"]),
+            short(item),
+            item["status"],
+            item["type"],
+            _when(item),
+            item["problem"] or or_dash(item["next"]).replace("T", " ")[:16],
+            one_line(item["title"]),
         )
-        for one in data
+        for item in data
     ]
     return table(rows, ("ID", "STATUS", "TYPE", "WHEN", "NEXT (UTC)", "TITLE")) or "no triggers"
 
 
-def _when(one: dict[str, Any]) -> str:
-    if one["type"] == "cron":
-        return f"{one['when']} {one['zone']}"
-    time = span(one["span_s"]) if one["span_s"] else ""
-    return " ".join(filter(None, [time, one_line(one["when"] or "")]))
+def _when(trigger: dict[str, Any]) -> str:
+    if trigger["type"] == "cron":
+        return f"{trigger['when']} {trigger['zone']}"
+    time = span(trigger["span_s"]) if trigger["span_s"] else ""
+    return " ".join(filter(None, [time, one_line(trigger["when"] or "")]))
 
 
 def trigger_test(data: dict[str, Any]) -> str:
     head = f"{short(data)}  {one_line(data['title'])}: dry run"
     lines = [
-        f"  {one['at'][:16]}Z  {'; '.join(map(one_line, one['makes']))}" for one in data["firings"]
+        f"  {firing['at'][:16]}Z  {'; '.join(map(one_line, firing['makes']))}"
+        for firing in data["firings"]
     ]
     return "\n".join([head, *(lines or ["  nothing would make it fire now"])])

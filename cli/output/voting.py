@@ -14,11 +14,11 @@ def voters_list(data: dict[str, Any]) -> str:
         return "\n".join(["no voters are configured: mesh voters add NODE", *_stuck(data)])
     rows = [
         (
-            f"{one_line(one['name'])} ({one['node_id'][:8]})",
-            "here" if one["heard"] else "away",
-            _voter_note(one),
+            f"{one_line(voter['name'])} ({voter['node_id'][:8]})",
+            "here" if voter["heard"] else "away",
+            _voter_note(voter),
         )
-        for one in data["voters"]
+        for voter in data["voters"]
     ]
     if not data["can_decide"]:
         last = "no majority is reachable: only exclusive tasks and consensus fields have to wait"
@@ -33,7 +33,7 @@ def voters_list(data: dict[str, Any]) -> str:
             "reachable: repeat the command later"
         )
     for field in data.get("fields", ()):
-        last += f"\n{_again(field)}"
+        last += f"\n{_new_voters_hint(field)}"
     return "\n".join([table(rows, ("VOTER", "IS", "")), last, *_stuck(data)])
 
 
@@ -83,13 +83,13 @@ def levels_list(found: list[dict[str, Any]]) -> str:
     """Render each field's level, and whether its voters are reachable."""
     if not found:
         return "all fields have the default level: mesh levels set FIELD LEVEL"
-    rows = [(one["field"], one["level"], _deciders(one)) for one in found]
+    rows = [(item["field"], item["level"], _deciders(item)) for item in found]
     lines = [table(rows, ("FIELD", "LEVEL", "DECIDED BY"))]
-    lines += [_again(one) for one in found if not one["as_named"]]
+    lines += [_new_voters_hint(item) for item in found if not item["as_named"]]
     return "\n".join(lines)
 
 
-def _again(level: dict[str, Any]) -> str:
+def _new_voters_hint(level: dict[str, Any]) -> str:
     """Return the hint for moving a field to the current voters."""
     command = f"mesh levels set {one_line(level['field'])} {level['level']}"
     return f"the voters have changed; to use the new ones: {command}"

@@ -8,7 +8,7 @@ from itertools import groupby
 from typing import Any, Final
 
 from cli.output.budgets import history_lines
-from cli.output.render import cut, done, fits, known, one_line, short, span, table
+from cli.output.render import done, fits, one_line, or_dash, short, span, table, truncate
 from mesh.core.limits import SKEW_MS_MAX
 
 _EVENT_CHARACTERS: Final = 30
@@ -16,9 +16,9 @@ _ID_CHARACTERS: Final = 8
 #: The length of a timestamp cut to the second: `2026-11-20T13:29:08`.
 _SECONDS_CHARACTERS: Final = 19
 #: Fields that hold a duration in seconds.
-SPANS: Final = frozenset({"actual", "estimate", "expires_after", "max_duration", "span"})
+DURATION_FIELDS: Final = frozenset({"actual", "estimate", "expires_after", "max_duration", "span"})
 #: Fields that hold a time, which is shown in the local time zone.
-_MOMENTS: Final = frozenset({"due", "not_before"})
+_TIME_FIELDS: Final = frozenset({"due", "not_before"})
 _REVIEW_FIELDS: Final = frozenset({"delivered", "attested", "reviewed", "override"})
 
 
@@ -51,31 +51,31 @@ def archive(data: dict[str, Any]) -> str:
     return done("archived", data)
 
 
-def show(found: dict[str, Any]) -> str:
+def show(item: dict[str, Any]) -> str:
     """Render one item in full."""
-    created, updated = found["created"], found["updated"]
+    created, updated = item["created"], item["updated"]
     lines = [
-        one_line(found["title"] or "(no title)"),
-        f"  id        {found['id']}",
-        f"  kind      {one_line(found['kind'])}",
-        f"  path      {one_line(found['path'])}",
-        f"  status    {known(found['status'])}",
-        *([f"  stage     {found['stage']}"] if found.get("stage") else []),
-        f"  priority  {known(found['priority'])}",
-        f"  created   {known(created['at'])} by {known(created['by'])}",
-        f"  updated   {known(updated['at'])} by {known(updated['by'])}",
-        f"  children  {found['children']}",
+        one_line(item["title"] or "(no title)"),
+        f"  id        {item['id']}",
+        f"  kind      {one_line(item['kind'])}",
+        f"  path      {one_line(item['path'])}",
+        f"  status    {or_dash(item['status'])}",
+        *([f"  stage     {item['stage']}"] if item.get("stage") else []),
+        f"  priority  {or_dash(item['priority'])}",
+        f"  created   {or_dash(created['at'])} by {or_dash(created['by'])}",
+        f"  updated   {or_dash(updated['at'])} by {or_dash(updated['by'])}",
+        f"  children  {item['children']}",
     ]
-    lines += _task_state(found) + history_lines(found)
-    for name, value in found["fields"].items():
+    lines += _task_state(item) + history_lines(item)
+    for name, value in item["fields"].items():
         if name not in {"title", "status", "priority"}:
             lines += _field(one_line(name), _readable(name, value))
-    for name, level in found.get("levels", {}).items():
-        lines.append(f"  {one_line(name)} is {how_written(level)}")
+    for name, level in item.get("levels", {}).items():
+        lines.append(f"  {one_line(name)} is {describe_level(level)}")
     return "\n".join(lines)
 
 
-def how_written(level: dict[str, Any]) -> str:
+def describe_level(level: dict[str, Any]) -> str:
     """Describe what a field's consistency level means for writers."""
     if level["now"] == "local":
         text = "visible here at once, and elsewhere after a few seconds"
@@ -87,25 +87,25 @@ def how_written(level: dict[str, Any]) -> str:
     return f"{text}: {level['why']}" if level["level"] == "auto" else text
 
 
-def _task_state(found: dict[str, Any]) -> list[str]:
+def _task_state(task: dict[str, Any]) -> list[str]:
     """Render who has claimed or completed a task, or why it cannot start."""
-    lines, claim, result = [], found.get("claim"), found.get("result")
+    lines, claim, result = [], task.get("claim"), task.get("result")
     if claim is not None and claim["lease"] != "over":
         # Older nodes do not send this key.
         away = ", whose machine is unreachable" if claim.get("away") else ""
         lines.append(f"  held by   {one_line(claim['name'])} since {claim['since']}{away}")
     if result is not None:
-        lines.append(f"  done by   {one_line(result['by'])} in {span(found['took_s'] or 0)}")
+        lines.append(f"  done by   {one_line(result['by'])} in {span(task['took_s'] or 0)}")
         lines += _result("result", result)
-        for other in found.get("alternates", ()):
+        for other in task.get("alternates", ()):
             lines.append(f"  also by   {one_line(other['by'])} at {other['at']}")
             lines += _result("its result", other)
-    elif found.get("why") and found["why"] != "is claimed":
-        lines.append(f"  why       {found['why']}")
-    if found.get("decided_by") is not None:
-        lines.append(f"  decided   by a majority of {one_line(', '.join(found['decided_by']))}")
-    if found.get("expected_s") is not None:
-        lines.append(f"  takes     {span(found['expected_s'])}, estimated from its siblings")
+    elif task.get("why") and task["why"] != "is claimed":
+        lines.append(f"  why       {task['why']}")
+    if task.get("decided_by") is not None:
+        lines.append(f"  decided   by a majority of {one_line(', '.join(task['decided_by']))}")
+    if task.get("expected_s") is not None:
+        lines.append(f"  takes     {span(task['expected_s'])}, estimated from its siblings")
     return lines
 
 
@@ -117,21 +117,23 @@ def _result(name: str, result: dict[str, Any]) -> list[str]:
 
 def _readable(name: str, value: Any) -> Any:
     """Format a duration as it is typed, a time in the local zone, or an object as key: value."""
-    if name in SPANS and isinstance(value, int):
+    if name in DURATION_FIELDS and isinstance(value, int):
         return span(value)
-    if name in _MOMENTS and isinstance(value, str):
+    if name in _TIME_FIELDS and isinstance(value, str):
         from datetime import datetime  # noqa: PLC0415 - most answers have no such field
 
         return f"{datetime.fromisoformat(value).astimezone():%a %Y-%m-%d %H:%M}"
     if name in _REVIEW_FIELDS and isinstance(value, dict) and "by" in value:
         return _review_record(name, value)
     if isinstance(value, dict):
-        return ", ".join(f"{key}: {known(one)}" for key, one in value.items() if one != [])
+        return ", ".join(
+            f"{key}: {or_dash(member)}" for key, member in value.items() if member != []
+        )
     return value
 
 
 def _review_record(name: str, record: dict[str, Any]) -> str:
-    """A delivery, or a verdict on one, in a line."""
+    """Format a task's submitted result, or a review verdict on it, as one line."""
     delivery = record if name == "delivered" else record.get("delivered")
     commit = delivery.get("commit") if isinstance(delivery, dict) else None
     what = f"commit {str(commit)[:12]} " if commit else ""
@@ -158,7 +160,7 @@ def _item(item: Any) -> str:
 
 #: Stages that the status does not reveal; a listing shows them in its place.
 _NOTABLE: Final = frozenset({"review", "landing", "needs_answer", "paused"})
-_LINE: Final = frozenset({"kind", "path", "priority", "status", "title"})
+_ROW_FIELDS: Final = frozenset({"kind", "path", "priority", "status", "title"})
 #: Kinds that accumulate faster than tasks do, and would crowd a listing.
 _AUXILIARY: Final = frozenset({"agent", "alert", "artefact", "message", "result"})
 
@@ -166,8 +168,8 @@ _AUXILIARY: Final = frozenset({"agent", "alert", "artefact", "message", "result"
 def brief(found: dict[str, Any]) -> str:
     """The rows of a `--brief` listing, and a count of the rest."""
     lines = [
-        (one["short"], known(one["priority"]), one["stage"], one_line(one["title"]))
-        for one in found["items"]
+        (item["short"], or_dash(item["priority"]), item["stage"], one_line(item["title"]))
+        for item in found["items"]
     ]
     more = f"\nand {found['more']} more: filter, or raise --limit" if found["more"] else ""
     return (table(lines, ("ID", "P", "STAGE", "TITLE")) or "nothing found") + more
@@ -177,7 +179,7 @@ def list_(found: list[dict[str, Any]] | dict[str, Any]) -> str:
     """Render a table. Auxiliary items are only counted, unless there is nothing else."""
     if isinstance(found, dict):
         return brief(found)
-    if found and not found[0].keys() >= _LINE:
+    if found and not found[0].keys() >= _ROW_FIELDS:
         return _columns(found)
     auxiliary = Counter(item["kind"] for item in found if item["kind"] in _AUXILIARY)
     if not auxiliary or auxiliary.total() == len(found):
@@ -193,11 +195,11 @@ def rows(found: list[dict[str, Any]]) -> str:
     lines = [
         (
             short(item),
-            known(item["priority"]),
-            known(item["stage"] if item.get("stage") in _NOTABLE else item["status"]),
+            or_dash(item["priority"]),
+            or_dash(item["stage"] if item.get("stage") in _NOTABLE else item["status"]),
             one_line(item["kind"]),
-            cut(one_line(item["title"])),
-            cut(one_line(item["path"].rpartition("/")[0])),
+            truncate(one_line(item["title"])),
+            truncate(one_line(item["path"].rpartition("/")[0])),
         )
         for item in found
     ]
@@ -209,23 +211,23 @@ def rows(found: list[dict[str, Any]]) -> str:
 def _columns(found: list[dict[str, Any]]) -> str:
     """Render only the requested fields."""
     names = [name for name in found[0] if name not in {"id", "short"}]
-    rows = [(short(one), *(_word(name, one[name]) for name in names)) for one in found]
+    rows = [(short(item), *(_cell(name, item[name]) for name in names)) for item in found]
     return table(rows, ("ID", *(name.upper() for name in names)))
 
 
-def _word(name: str, value: Any) -> str:
+def _cell(name: str, value: Any) -> str:
     if isinstance(value, list):
         return ", ".join(
             str(item.get("text") if isinstance(item, dict) else item) for item in value
         )
-    return known(_readable(name, value))
+    return or_dash(_readable(name, value))
 
 
 def search(found: list[dict[str, Any]] | dict[str, Any]) -> str:
     """Render every match, including the auxiliary items that `list` only counts."""
     if isinstance(found, dict):
         return brief(found)
-    return _columns(found) if found and not found[0].keys() >= _LINE else rows(found)
+    return _columns(found) if found and not found[0].keys() >= _ROW_FIELDS else rows(found)
 
 
 def tree(found: list[dict[str, Any]]) -> str:
@@ -246,7 +248,7 @@ def history(rows: list[dict[str, Any]]) -> str:
             author(row["by"], row.get("session_name")),
             row["did"],
             row["field"] or "",
-            cut(_written(row["value"], row.get("text"))),
+            truncate(_written(row["value"], row.get("text"))),
             "" if row["counts"] and not row["reason"] else f"({row['reason'] or 'parked'})",
         )
         for row in rows
@@ -276,22 +278,22 @@ def _written(value: Any, result: str | None) -> str:
     return "" if value is None else " ".join(str(value).split())
 
 
-def watch(found: dict[str, Any]) -> str:
+def watch(event: dict[str, Any]) -> str:
     """Render one event: its time, item, change and author."""
-    if found["type"] == "reset":
+    if event["type"] == "reset":
         return "… events were missed; read the state again"
-    verb = one_line(found["type"]).removeprefix("node.")
-    what = found.get("data") or ""
+    verb = one_line(event["type"]).removeprefix("node.")
+    what = event.get("data") or ""
     if isinstance(what, list):
-        what = ", ".join(str(one) for one in what if not _is_internal(str(one)))
+        what = ", ".join(str(field) for field in what if not _is_internal(str(field)))
     elif verb in {"moved", "archived"}:
         what = f"to {str(what)[:_ID_CHARACTERS]}"
-    which = found.get("short") or (found.get("node") or "")[:_ID_CHARACTERS]
-    title = cut(one_line(found.get("title") or ""), _EVENT_CHARACTERS)
+    short_id = event.get("short") or (event.get("node") or "")[:_ID_CHARACTERS]
+    title = truncate(one_line(event.get("title") or ""), _EVENT_CHARACTERS)
     # Cut to the second, so that the line fits a terminal.
-    at = str(found["at"])[:_SECONDS_CHARACTERS]
-    who = author(known(found["by"]), found.get("session"))
-    return f"{at}  {which}  {verb} {one_line(what)}  {title}  ({who})"
+    at = str(event["at"])[:_SECONDS_CHARACTERS]
+    who = author(or_dash(event["by"]), event.get("session"))
+    return f"{at}  {short_id}  {verb} {one_line(what)}  {title}  ({who})"
 
 
 def author(member: str, session: str | None) -> str:
@@ -300,12 +302,12 @@ def author(member: str, session: str | None) -> str:
 
 
 def order(data: dict[str, Any]) -> str:
-    words = {
+    meanings = {
         "before": "the author of the second write had received the first",
         "after": "the author of the first write had received the second",
         "same": "they are the same write",
         "concurrent": "neither author had received the other's write",
     }
-    lines = [f"{data['order']}: {words[data['order']]}"]
-    lines += [f"  {one['at']}  {one['by']}" for one in (data["first"], data["second"])]
+    lines = [f"{data['order']}: {meanings[data['order']]}"]
+    lines += [f"  {write['at']}  {write['by']}" for write in (data["first"], data["second"])]
     return "\n".join(lines)

@@ -19,8 +19,8 @@ class AddressType(click.ParamType[Address]):
 
     name = "HOST:PORT"
 
-    def __init__(self, anywhere: str) -> None:
-        self._anywhere = anywhere
+    def __init__(self, default_host: str) -> None:
+        self._default_host = default_host
 
     def convert(
         self, value: object, param: click.Parameter | None, ctx: click.Context | None
@@ -36,7 +36,7 @@ class AddressType(click.ParamType[Address]):
             host = host[1:-1]
         elif ":" in host:
             self.fail(f"{text!r}: put an IPv6 host in brackets, as in [::1]:{port}", param, ctx)
-        return host or self._anywhere, int(port)
+        return host or self._default_host, int(port)
 
 
 #: The default address of the web UI and the HTTP API.
@@ -49,7 +49,7 @@ ADDRESS: Final = AddressType("0.0.0.0")  # noqa: S104 - not bound to
 LISTEN: Final = AddressType("::")
 
 
-class HereType(AddressType):
+class LoopbackType(AddressType):
     """A loopback HOST:PORT."""
 
     def convert(
@@ -76,7 +76,7 @@ def _is_loopback(host: str) -> bool:
         return False
 
 
-HERE: Final = HereType("127.0.0.1")
+LOOPBACK: Final = LoopbackType("127.0.0.1")
 
 
 class HttpType(click.ParamType[tuple[Address, ...]]):
@@ -87,7 +87,7 @@ class HttpType(click.ParamType[tuple[Address, ...]]):
     def convert(
         self, value: object, param: click.Parameter | None, ctx: click.Context | None
     ) -> tuple[Address, ...]:
-        return () if value == "none" else (HERE.convert(value, param, ctx),)
+        return () if value == "none" else (LOOPBACK.convert(value, param, ctx),)
 
 
 HTTP: Final = HttpType()

@@ -15,12 +15,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from cli.app import App
-from cli.client.invoke import arguments_of, ask
+from cli.client.invoke import arguments_of, execute
 from mesh.operations.spec import Argument, Operation
 from mesh.operations.specs import GROUPS, OPERATIONS
 
 #: Commands that have their own function but must start just as fast.
-RUNS: Final = {
+RUNNERS: Final = {
     "hook": "cli.coding_agents.hook:run",
     "edit": "cli.commands.edit:run",
     "continue": "cli.commands.resume_work:run",
@@ -42,46 +42,46 @@ _COMMON: Final = (
 _PLAIN: Final = frozenset({"status"})
 
 
-class _NotPlain(Exception):
+class _NeedsClick(Exception):
     """The command line needs click."""
 
 
-def parse(app: App, words: Sequence[str]) -> tuple[Operation, dict[str, Any]] | None:
-    """Return the operation and arguments that *words* request, or None if click must parse them."""
+def parse(app: App, argv: Sequence[str]) -> tuple[Operation, dict[str, Any]] | None:
+    """Return the operation and arguments that *argv* request, or None if click must parse them."""
     if "_MESH_COMPLETE" in os.environ:
         return None
     try:
-        operation, typed = _read(words)
-    except _NotPlain:
+        operation, parsed = _read(argv)
+    except _NeedsClick:
         return None
-    if "home" in typed:
-        app.set_home(Path(typed["home"]))
-    app.session = typed.get("session", app.session)
-    return operation, arguments_of(operation, typed)
+    if "home" in parsed:
+        app.set_home(Path(parsed["home"]))
+    app.session = parsed.get("session", app.session)
+    return operation, arguments_of(operation, parsed)
 
 
 def run_of(operation: Operation) -> Callable[[App, Operation, dict[str, Any]], int]:
     """Return the function that executes the command of *operation*."""
-    if operation.name not in RUNS:
-        return ask
-    module, _, name = RUNS[operation.name].partition(":")
+    if operation.name not in RUNNERS:
+        return execute
+    module, _, name = RUNNERS[operation.name].partition(":")
     found: Callable[[App, Operation, dict[str, Any]], int] = getattr(import_module(module), name)
     return found
 
 
-def _read(words: Sequence[str]) -> tuple[Operation, dict[str, Any]]:
+def _read(argv: Sequence[str]) -> tuple[Operation, dict[str, Any]]:
     operation, group = None, ""
     options = _by_option(_COMMON)
-    typed: dict[str, Any] = {}
-    places: list[str] = []
-    left = iter(words)
-    for word in left:
+    parsed: dict[str, Any] = {}
+    positionals: list[str] = []
+    remaining = iter(argv)
+    for word in remaining:
         if word.startswith("-"):
             name, sign, value = word.partition("=")
             argument = options.get(name)
             if argument is None or (sign and (argument.type == "flag" or name[1] != "-")):
-                raise _NotPlain
-            _take(argument, value if sign else left, typed)
+                raise _NeedsClick
+            _store_option(argument, value if sign else remaining, parsed)
         elif operation is None:
             name = f"{group}_{word}" if group else word
             if name in GROUPS:
@@ -90,19 +90,19 @@ def _read(words: Sequence[str]) -> tuple[Operation, dict[str, Any]]:
             operation = _operation(name)
             options |= _by_option(operation.arguments)
         else:
-            places.append(word)
+            positionals.append(word)
     if operation is None:
-        raise _NotPlain
-    _place(operation, places, typed)
-    return operation, typed
+        raise _NeedsClick
+    _assign_positionals(operation, positionals, parsed)
+    return operation, parsed
 
 
 def _operation(name: str) -> Operation:
     operation = OPERATIONS.get(name)
     if operation is None or not operation.is_command:
-        raise _NotPlain
+        raise _NeedsClick
     if operation.is_by_hand and name not in _PLAIN:
-        raise _NotPlain
+        raise _NeedsClick
     return operation
 
 
@@ -115,42 +115,44 @@ def _by_option(arguments: Sequence[Argument]) -> dict[str, Argument]:
     }
 
 
-def _take(argument: Argument, source: str | Iterator[str], typed: dict[str, Any]) -> None:
+def _store_option(argument: Argument, source: str | Iterator[str], parsed: dict[str, Any]) -> None:
     """Store an option's value: the text after its `=`, or the next word."""
     if argument.type == "flag":
-        typed[argument.name] = True
+        parsed[argument.name] = True
         return
     text = source if isinstance(source, str) else next(source, "-")
     if text.startswith("-"):
-        raise _NotPlain
+        raise _NeedsClick
     if argument.type in {"texts", "pairs"}:
-        typed.setdefault(argument.name, []).append(_converted(argument, text))
+        parsed.setdefault(argument.name, []).append(_converted(argument, text))
     else:
-        typed[argument.name] = _converted(argument, text)
+        parsed[argument.name] = _converted(argument, text)
 
 
-def _place(operation: Operation, places: list[str], typed: dict[str, Any]) -> None:
+def _assign_positionals(
+    operation: Operation, positionals: list[str], parsed: dict[str, Any]
+) -> None:
     """Assign the positional words to the positional arguments."""
     for argument in operation.arguments:
-        if argument.place and places:
+        if argument.place and positionals:
             if argument.takes_all:
-                typed[argument.name], places = places, []
+                parsed[argument.name], positionals = positionals, []
             else:
-                typed[argument.name] = _converted(argument, places.pop(0))
-        if argument.required and argument.is_typed and argument.name not in typed:
-            raise _NotPlain
-    if places:
-        raise _NotPlain
+                parsed[argument.name] = _converted(argument, positionals.pop(0))
+        if argument.required and argument.is_typed and argument.name not in parsed:
+            raise _NeedsClick
+    if positionals:
+        raise _NeedsClick
 
 
 def _converted(argument: Argument, text: str) -> Any:
     if argument.type == "number" or (argument.choices and text not in argument.choices):
-        raise _NotPlain
+        raise _NeedsClick
     if argument.type != "int":
         return text
     if not text.isascii() or not text.isdecimal():
-        raise _NotPlain
+        raise _NeedsClick
     number, (low, high) = int(text), (argument.least, argument.most)
     if (low is not None and number < low) or (high is not None and number > high):
-        raise _NotPlain
+        raise _NeedsClick
     return number

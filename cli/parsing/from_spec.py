@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from cli.app import App
-from cli.client.invoke import arguments_of, ask
+from cli.client.invoke import arguments_of, execute
 from cli.parsing.options import command, global_options
 from cli.parsing.parameter_types import PercentType, SecondsType, read_text
 from mesh.operations.spec import Argument, Operation
@@ -26,14 +26,14 @@ class _Option(click.Option):
         return record and (record[0].replace(sorted_names, ", ".join(self.opts), 1), record[1])
 
 
-def command_of(operation: Operation, run: Run = ask) -> click.Command:
+def command_of(operation: Operation, run: Run = execute) -> click.Command:
     """Build the command for *operation*. *run* executes it; by default it just calls the node."""
 
-    def call(app: App, **typed: Any) -> int:
+    def call(app: App, **parsed: Any) -> int:
         for argument in operation.arguments:
-            if (file := typed.get(key := f"{argument.name}_file")) is not None:
-                typed[key] = read_text(file, characters_max=argument.bytes_max)
-        return run(app, operation, arguments_of(operation, typed))
+            if (file := parsed.get(key := f"{argument.name}_file")) is not None:
+                parsed[key] = read_text(file, characters_max=argument.bytes_max)
+        return run(app, operation, arguments_of(operation, parsed))
 
     return command(
         operation.words[-1],
@@ -50,26 +50,32 @@ def command_of(operation: Operation, run: Run = ask) -> click.Command:
 
 def group_of(word: str, run_of: Callable[[Operation], Run]) -> click.Group:
     """Build the command group *word*. *run_of* returns the function that executes each command."""
-    rows = [row for row in OPERATIONS.values() if row.is_command and row.words[0] == word]
-    commands = {row.words[1]: command_of(row, run_of(row)) for row in rows}
+    operations = [
+        operation
+        for operation in OPERATIONS.values()
+        if operation.is_command and operation.words[0] == word
+    ]
+    commands = {
+        operation.words[1]: command_of(operation, run_of(operation)) for operation in operations
+    }
     group = click.Group(word, commands, help=GROUPS[word])
-    made: click.Group = global_options(group)
-    return made
+    decorated: click.Group = global_options(group)
+    return decorated
 
 
-def by_hand(name: str) -> Callable[[Run], click.Command]:
+def handwritten(name: str) -> Callable[[Run], click.Command]:
     """Return a decorator that gives a hand-written function the options and help of *name*."""
     return lambda run: command_of(OPERATIONS[name], run)
 
 
 def _parameters(argument: Argument) -> Iterator[click.Parameter]:
     if argument.place:
-        place = f"{argument.place}…" if argument.is_several else argument.place
+        metavar = f"{argument.place}…" if argument.is_several else argument.place
         yield click.Argument(
             [argument.name],
             type=_type_of(argument),
             required=argument.required,
-            metavar=place if argument.required else f"[{place}]",
+            metavar=metavar if argument.required else f"[{metavar}]",
             nargs=-1 if argument.takes_all else 1,
         )
     else:

@@ -20,8 +20,8 @@ class SecondsType(click.ParamType[float]):
 
     name = "S"
 
-    def __init__(self, least: float, unit: str = "seconds") -> None:
-        self._least, self._unit = least, unit
+    def __init__(self, minimum: float, unit: str = "seconds") -> None:
+        self._minimum, self._unit = minimum, unit
 
     def convert(
         self, value: object, param: click.Parameter | None, ctx: click.Context | None
@@ -30,8 +30,8 @@ class SecondsType(click.ParamType[float]):
             seconds = float(str(value))
         except ValueError:
             seconds = math.nan
-        if not (math.isfinite(seconds) and seconds >= self._least):
-            expected = f"a number of {self._unit}, {self._least:g} or more"
+        if not (math.isfinite(seconds) and seconds >= self._minimum):
+            expected = f"a number of {self._unit}, {self._minimum:g} or more"
             self.fail(f"{str(value)!r:.60} is not {expected}", param, ctx)
         return seconds
 

@@ -55,7 +55,7 @@ _DESTRUCTIVE: Final = frozenset(
 #: Free-text arguments, which need quotes if they contain spaces.
 _TEXTS: Final = frozenset({"question", "text", "title"})
 #: Hints for finding a task when a command was given none.
-_WHICH: Final = {
+_TASK_HINTS: Final = {
     "claim": "to take the most urgent: mesh ready --claim",
     **dict.fromkeys(("done", "fail", "handoff", "progress", "release"), "yours: mesh list --mine"),
 }
@@ -65,15 +65,15 @@ _OPTIONS: Final = {"depends_on": "--after", "parent": "--under"}
 
 def no_command(name: str, known: Sequence[str]) -> UsageError:
     """Return the error for an unknown command, suggesting the closest one."""
-    safe = [one for one in known if one not in _DESTRUCTIVE]
-    near = (
+    safe = [command for command in known if command not in _DESTRUCTIVE]
+    similar = (
         [_SYNONYMS[name]] if name in _SYNONYMS else get_close_matches(name, safe, n=1, cutoff=0.6)
     )
-    hint = f"did you mean `mesh {near[0]}`? " if near else ""
+    hint = f"did you mean `mesh {similar[0]}`? " if similar else ""
     return UsageError(f"no command {name!r:.60}", hint=f"{hint}`mesh help --all` lists them")
 
 
-def explained(error: click.ClickException) -> UsageError:
+def to_usage_error(error: click.ClickException) -> UsageError:
     """Convert a click error to ours, with a suggestion if there is one."""
     context = getattr(error, "ctx", None)
     message = error.format_message().rstrip(".")
@@ -84,21 +84,21 @@ def explained(error: click.ClickException) -> UsageError:
     if context is None:
         return UsageError(message, hint=hint)
     if isinstance(error, click.NoSuchOption):
-        if instead := _instead(error.option_name, context.command):
+        if instead := _alternative(error.option_name, context.command):
             return UsageError(f"no option {error.option_name!r:.60}", hint=f"{instead}; {hint}")
-    elif isinstance(error, click.MissingParameter) and context.info_name in _WHICH:
-        hint = f"{_WHICH[context.info_name]}; {hint}"
+    elif isinstance(error, click.MissingParameter) and context.info_name in _TASK_HINTS:
+        hint = f"{_TASK_HINTS[context.info_name]}; {hint}"
     elif "extra argument" in message and _ends_with_text(context.command):
         hint = f"put a text with spaces into quotes; {hint}"
     return UsageError(message, hint=hint)
 
 
-def _instead(option: str, command: click.Command) -> str:
+def _alternative(option: str, command: click.Command) -> str:
     """Return how to pass *command* the field that *option* names; empty if there is none."""
     from mesh.worknode.fuzzy_match import nearest  # noqa: PLC0415 - as above
     from mesh.worknode.kinds import SHIPPED  # noqa: PLC0415 - only after an error
 
-    options = {each for parameter in command.params for each in parameter.opts}
+    options = {name for parameter in command.params for name in parameter.opts}
     fields = [field.name for field in SHIPPED["task"].fields]
     if option == "--title" and command.name == "create":
         return "the title needs no option: mesh create TITLE"
@@ -110,5 +110,5 @@ def _instead(option: str, command: click.Command) -> str:
 
 
 def _ends_with_text(command: click.Command) -> bool:
-    places = [one.name for one in command.params if isinstance(one, click.Argument)]
-    return bool(places) and places[-1] in _TEXTS
+    positionals = [param.name for param in command.params if isinstance(param, click.Argument)]
+    return bool(positionals) and positionals[-1] in _TEXTS

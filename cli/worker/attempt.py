@@ -74,7 +74,7 @@ Event = Stop | ClaimChanged | Aborted | Output | Tick | Exited
 
 @define
 class Attempt:
-    """One attempt. Times are monotonic seconds."""
+    """The state machine of one run of a command for a task. Times are monotonic seconds."""
 
     last_output_s: float
     stall_s: float | None = None

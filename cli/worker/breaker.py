@@ -97,7 +97,11 @@ class Breaker:
         return evolve(report, outcome=Outcome.WORKER_FAILED if is_excused else Outcome.TASK_FAILED)
 
     def _has_known_fault(self) -> bool:
-        """Attempts that began before a quota or login error say nothing about its end."""
+        """
+        Whether a quota or login error opened the breaker.
+
+        Attempts that began before that error do not show whether it has ended.
+        """
         return self.cause is not None and self.cause.fault is not None
 
     def _open(self, cause: Report, now_s: float, *, backs_off: bool) -> None:

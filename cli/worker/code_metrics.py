@@ -58,10 +58,16 @@ def functions_of(top: Path, files: Iterable[str]) -> list[Function]:
             continue
         code = (top / file).read_text(encoding="utf-8", errors="replace")
         found += [
-            Function(file, one.name, one.start_line, one.end_line, one.cyclomatic_complexity)
-            for one in lizard.analyze_file.analyze_source_code(file, code).function_list
+            Function(
+                file,
+                function.name,
+                function.start_line,
+                function.end_line,
+                function.cyclomatic_complexity,
+            )
+            for function in lizard.analyze_file.analyze_source_code(file, code).function_list
         ]
-    return sorted(found, key=lambda one: (one.file, one.first))
+    return sorted(found, key=lambda function: (function.file, function.first))
 
 
 def findings(top: Path, gates: Sequence[Mapping[str, Any]], files: list[str]) -> Iterator[str]:
@@ -69,9 +75,9 @@ def findings(top: Path, gates: Sequence[Mapping[str, Any]], files: list[str]) ->
     # Run all commands first: one may write the report that another gate reads.
     for gate in gates:
         if gate.get("run"):
-            yield from (f"{gate['name']}: {one}" for one in _run(top, str(gate["run"])))
+            yield from (f"{gate['name']}: {finding}" for finding in _run(top, str(gate["run"])))
     for gate in gates:
-        yield from (f"{gate['name']}: {one}" for one in _measured(top, gate, files))
+        yield from (f"{gate['name']}: {finding}" for finding in _measured(top, gate, files))
 
 
 def is_measured(gate: Mapping[str, Any]) -> bool:
@@ -83,12 +89,13 @@ def _measured(top: Path, gate: Mapping[str, Any], files: list[str]) -> Iterator[
     if not is_measured(gate):
         return
     functions = functions_of(top, files)
-    for one in functions:
-        if one.complexity > gate.get("complexity", one.complexity):
-            yield f"{one} has a complexity of {one.complexity}, at most {gate['complexity']}"
-        length = one.last - one.first + 1
+    for function in functions:
+        if function.complexity > gate.get("complexity", function.complexity):
+            limit = gate["complexity"]
+            yield f"{function} has a complexity of {function.complexity}, at most {limit}"
+        length = function.last - function.first + 1
         if length > gate.get("lines", length):
-            yield f"{one} has {length} lines, at most {gate['lines']}"
+            yield f"{function} has {length} lines, at most {gate['lines']}"
     if gate.get("documented"):
         yield from _undocumented(top, functions)
     if gate.get("coverage"):
@@ -120,15 +127,15 @@ def _run(top: Path, command: str) -> Iterator[str]:
 def _undocumented(top: Path, functions: list[Function]) -> Iterator[str]:
     """Yield public functions with no docstring, or in other languages no comment above."""
     by_file: defaultdict[str, list[Function]] = defaultdict(list)
-    for one in functions:
-        by_file[one.file].append(one)
+    for function in functions:
+        by_file[function.file].append(function)
     for file, members in by_file.items():
         code = (top / file).read_text(encoding="utf-8", errors="replace")
         documented = _docstrings(code) if file.endswith(".py") else _commented(code, members)
-        for one in members:
-            is_public = not one.name.rpartition(".")[2].rpartition("::")[2].startswith("_")
-            if is_public and one.first not in documented:
-                yield f"{one} is not documented"
+        for function in members:
+            is_public = not function.name.rpartition(".")[2].rpartition("::")[2].startswith("_")
+            if is_public and function.first not in documented:
+                yield f"{function} is not documented"
 
 
 def _docstrings(code: str) -> set[int]:
@@ -140,8 +147,8 @@ def _docstrings(code: str) -> set[int]:
     found = set()
     for node in ast.walk(tree):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            inner = (one for one in ast.walk(node) if one is not node)
-            found |= {one.lineno for one in inner if isinstance(one, type(node))}
+            inner = (child for child in ast.walk(node) if child is not node)
+            found |= {child.lineno for child in inner if isinstance(child, type(node))}
             if ast.get_docstring(node):
                 found.add(node.lineno)
     return found
@@ -149,7 +156,10 @@ def _docstrings(code: str) -> set[int]:
 
 def _commented(code: str, functions: list[Function]) -> set[int]:
     lines = [line.strip() for line in code.splitlines()]
-    above = {one.first: lines[one.first - 2] if one.first > 1 else "" for one in functions}
+    above = {
+        function.first: lines[function.first - 2] if function.first > 1 else ""
+        for function in functions
+    }
     return {
         first
         for first, line in above.items()
@@ -163,18 +173,20 @@ def _uncovered(top: Path, report: Path, percent: int, functions: list[Function])
         yield f"there is no report of covered lines at {report.relative_to(top)}"
         return
     covered = read_lcov(report.read_text(encoding="utf-8", errors="replace"), top)
-    of_file: defaultdict[str, list[Function]] = defaultdict(list)
-    for one in functions:
-        of_file[one.file].append(one)
-    for file, members in of_file.items():
+    by_file: defaultdict[str, list[Function]] = defaultdict(list)
+    for function in functions:
+        by_file[function.file].append(function)
+    for file, members in by_file.items():
         hits = covered.get(file)
         if hits is None:
             yield f"{file} is not in {report.name}: no test loads it"
             continue
-        for one in members:
-            inside = [count for line, count in hits.items() if one.first < line <= one.last]
+        for function in members:
+            inside = [
+                count for line, count in hits.items() if function.first < line <= function.last
+            ]
             if inside and not any(inside):
-                yield f"{one} is not covered: no test runs it"
+                yield f"{function} is not covered: no test runs it"
         share = 100 * sum(map(bool, hits.values())) / len(hits) if hits else 100
         if share < percent:
             yield f"{file}: {share:.0f} % of the lines are covered, at least {percent} %"
@@ -185,13 +197,13 @@ def read_lcov(text: str, top: Path) -> dict[str, dict[int, int]]:
     found: defaultdict[str, dict[int, int]] = defaultdict(dict)
     file = ""
     for line in text.splitlines():
-        mark, _, value = line.partition(":")
-        if mark == "SF":
+        tag, _, value = line.partition(":")
+        if tag == "SF":
             path = Path(value)
             is_inside = path.is_absolute() and path.is_relative_to(top)
             file = (path.relative_to(top) if is_inside else path).as_posix()
             found[file]
-        elif mark == "DA":
+        elif tag == "DA":
             number, _, count = value.partition(",")
             if number.isdecimal() and (count := count.partition(",")[0]).isdecimal():
                 lines = found[file]

@@ -34,13 +34,13 @@ def is_transient(error: MeshError) -> bool:
 
 @frozen
 class Connection:
-    """Implements `cli.worker.protocols.Client` for one session."""
+    """A worker job's connection to its node, with retries; implements `protocols.Client`."""
 
     home: Home
     process: Process
     session: str
     stopping: threading.Event
-    say: Callable[[str], None]
+    echo: Callable[[str], None]
     #: Prints a message on standard error, once.
     note: Callable[[str], None]
 
@@ -77,7 +77,7 @@ class Connection:
         """Return the arguments as they are sent: without None, and with the caller's identity."""
         sent = {name: value for name, value in arguments.items() if value is not None}
         spec = OPERATIONS.get(operation)
-        if spec is not None and any(each.name == "process" for each in spec.arguments):
+        if spec is not None and any(argument.name == "process" for argument in spec.arguments):
             sent["process"] = self.process.text()
         return {**sent, "session": self.session}
 
@@ -92,7 +92,7 @@ class Connection:
                     operation,
                     self.complete(operation, arguments),
                     timeout_s=timeout_s,
-                    told=(lambda _: None) if is_long_poll else None,
+                    on_item=(lambda _: None) if is_long_poll else None,
                     warn=self.note,
                 )
         except client.NotRunning:

@@ -17,7 +17,7 @@ from mesh.storage import spool
 
 @define(eq=False)
 class Delivery:
-    """Delivers one report. It retries until the node has answered, or the worker is stopping."""
+    """Sends an attempt's outcome to the node, retrying until it answers or the worker stops."""
 
     connection: Connection
     assignment: Assignment
@@ -31,9 +31,9 @@ class Delivery:
     _records_sent: int = 0
 
     def run(self) -> bool:
-        """Return whether the node has the report. If not, it is left in the spool."""
+        """Return whether the node has the report. If not, it stays in the on-disk spool."""
         try:
-            self.connection.retry(self._try, until=self._may_leave)
+            self.connection.retry(self._try, until=self._may_give_up)
         except MeshError:
             return False
         if self._file is not None:
@@ -41,8 +41,8 @@ class Delivery:
                 self._file.unlink()
         return True
 
-    def _may_leave(self) -> bool:
-        """A finished result that could not be spooled exists only in this process."""
+    def _may_give_up(self) -> bool:
+        """Whether to stop retrying: only at shutdown, and never with an unsaved result."""
         if not self.connection.stopping.is_set():
             return False
         if self._file is None and self.report.outcome is Outcome.DONE:
@@ -119,6 +119,6 @@ class Delivery:
         except MeshError as error:
             if is_transient(error):
                 raise
-            self.connection.say(f"{self.assignment.task['short']}: {error.message}")
+            self.connection.echo(f"{self.assignment.task['short']}: {error.message}")
             return error
         return None

@@ -73,7 +73,7 @@ class Toolkit:
 
 @define(eq=False)
 class Execution:
-    """One attempt, from preparing the workspace to the masked report."""
+    """Runs one attempt at a task, from preparing its folder to a report with secrets masked."""
 
     toolkit: Toolkit
     connection: Connection
@@ -249,7 +249,7 @@ class Execution:
                 progress_at_s = time.monotonic() + PROGRESS_S
 
     def _check_claim(self, *, finished: bool) -> None:
-        """An unreachable node changes nothing: the claim is checked again when it is back."""
+        """Check that this job still holds its task; do nothing while the node is unreachable."""
         task, attempt = self.assignment.task["id"], self.assignment.attempt
         arguments = {"node": task, "attempt": attempt, "finished": finished}
         with suppress(MeshError):

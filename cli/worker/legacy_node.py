@@ -24,8 +24,8 @@ def _claim(send: Send, arguments: Mapping[str, Any]) -> dict[str, Any]:
     if task is not None:
         releases = min(task["claim"]["attempt"] - 1, FREE_RELEASES_MAX)
         return {"task": task, "empty": False, "releases": releases, "exclusive": False}
-    left = send("backlog", task_filter)
-    is_empty = not (left["ready"] or left["claimed"] or left["later"])
+    backlog = send("backlog", task_filter)
+    is_empty = not (backlog["ready"] or backlog["claimed"] or backlog["later"])
     time.sleep(min(_POLL_S, arguments["seconds"]))
     return {"task": None, "empty": is_empty and arguments["until_empty"]}
 

@@ -29,17 +29,17 @@ def find_program(name: str) -> str:
     raise NotFound(f"{name!r:.200} may not be run", hint="make it executable: chmod +x")
 
 
-def git(*words: str) -> str:
+def git(*arguments: str) -> str:
     """
     Run git with these arguments and return its output.
 
     Raises:
         Precondition: Git failed, for example outside a repository.
     """
-    done = subprocess.run(  # noqa: S603 - git, and words of ours
-        (GIT, *words), capture_output=True, text=True, errors="replace", check=False
+    done = subprocess.run(  # noqa: S603 - git, with our own arguments
+        (GIT, *arguments), capture_output=True, text=True, errors="replace", check=False
     )
     if done.returncode:
         errors = done.stderr.strip().splitlines() or ["it failed"]
-        raise Precondition(f"git {words[0]}: {errors[-1]}", hint="do this in a git repository")
+        raise Precondition(f"git {arguments[0]}: {errors[-1]}", hint="do this in a git repository")
     return done.stdout.strip()

@@ -31,7 +31,7 @@ Stream = Literal["stdout", "stderr"]
 
 
 class Outcome(Enum):
-    """What an attempt amounts to."""
+    """The outcome of one attempt at a task."""
 
     DONE = auto()
     #: The task is at fault. This uses one of its attempts.
@@ -118,7 +118,7 @@ class Client(Protocol):
     ) -> Any:
         """Perform an operation without retrying, for those that may stay unavailable for long."""
 
-    def say(self, line: str) -> None:
+    def echo(self, line: str) -> None:
         """Print a line of the worker's output."""
 
 

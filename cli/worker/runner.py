@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from attrs import define, evolve, field
 
-from cli.client.socket import ANSWER_S
+from cli.client.socket import RESPONSE_TIMEOUT_S
 from cli.worker.breaker import Breaker
 from cli.worker.connection import Connection, is_transient
 from cli.worker.delivery import Delivery
@@ -130,7 +130,7 @@ class Worker:
         published = None
         while not self._closing.is_set() and not self.connection.stopping.is_set():
             if registration.is_draining():
-                self.connection.say("draining: finishing the running tasks")
+                self.connection.echo("draining: finishing the running tasks")
                 break
             cause = self.breaker.cause
             reason = "" if cause is None else _last_line(cause.text) or "no reason given"
@@ -214,7 +214,9 @@ class Worker:
     def _claim(self, job: Connection, skip: list[str], wait_s: float) -> Mapping[str, Any]:
         options = {"seconds": wait_s, "until_empty": self.until_empty, "skip": skip}
         arguments = {**self.task_filter, **options}
-        call = partial(job.call_once, "worker_claim", arguments, timeout_s=wait_s + ANSWER_S)
+        call = partial(
+            job.call_once, "worker_claim", arguments, timeout_s=wait_s + RESPONSE_TIMEOUT_S
+        )
         try:
             claim: Mapping[str, Any] = job.retry(call, until=self._closing.is_set)
         except MeshError as error:
@@ -250,7 +252,7 @@ class Worker:
         delivery = Delivery(job, assignment, final, self._folder, execution.has_run)
         self._announce(delivery, is_delivered=delivery.run(), began_s=began_s)
         if is_open != was_open and self.failure is None:
-            job.say(self._pause_notice(report) if is_open else "resumed")
+            job.echo(self._pause_notice(report) if is_open else "resumed")
         self._attempt_ended.set()
 
     def _announce(self, delivery: Delivery, *, is_delivered: bool, began_s: float) -> None:
@@ -263,7 +265,7 @@ class Worker:
         label, seconds = "✓ done" if name == "done" else name, time.monotonic() - began_s
         reason = "" if report.outcome is Outcome.DONE else _last_line(report.text)[:80]
         line = f"{label:<7} {task['short']}  {task['title'][:50]}  ({seconds:.1f} s)  {reason}"
-        delivery.connection.say(line.rstrip())
+        delivery.connection.echo(line.rstrip())
 
     def _pause_notice(self, report: Report) -> str:
         resume_at = datetime.fromtimestamp(self.breaker.resume_at_s).astimezone()
@@ -274,8 +276,8 @@ class Worker:
     # -- between tasks --------------------------------------------------------------------------
 
     def _is_empty(self, job: Connection) -> bool:
-        left = job.call("backlog", self.task_filter)
-        return not (left["ready"] or left["claimed"] or left["later"])
+        backlog = job.call("backlog", self.task_filter)
+        return not (backlog["ready"] or backlog["claimed"] or backlog["later"])
 
     def _is_finished(self, job: Connection) -> bool:
         """Whether `--until-empty` is over. Landing may complete a task and so free others."""

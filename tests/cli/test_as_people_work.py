@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.client.session import _reads
+from cli.client.session import _shell_mode
 from cli.worker.programs import find_program
 from mesh.core.errors import NotFound
 from tests.cli.machine import Machine
@@ -80,4 +80,4 @@ def test_program_that_cannot_run_is_reported_with_the_cause(
     ],
 )
 def test_one_shot_shell_is_not_a_session(words: tuple[str, ...], what: str) -> None:
-    assert _reads(words) == what
+    assert _shell_mode(words) == what

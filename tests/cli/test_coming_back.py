@@ -36,7 +36,7 @@ def test_title_is_accepted_at_a_terminal(
     assert "Build it" in claim("build it", 0)
     assert "did you mean" in claim("paint", 3)
     given = {"title": "House", "under": "house", "after": ["Paint it", "build it"]}
-    invoke.ask(app, OPERATIONS["create"], given)
+    invoke.execute(app, OPERATIONS["create"], given)
     (made,) = app.call("search", {"text": "House", "kind": "task"})
     assert made["path"].endswith("/House/House") and len(made["fields"]["depends_on"]) == 2
 

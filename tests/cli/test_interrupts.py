@@ -161,17 +161,17 @@ SAID = "mesh: interrupted\n"
             f"import trio\nasync def f(): {INTERRUPT}\ntrio.run(f)", 1, "", SAID, id="in trio"
         ),
         pytest.param(
-            f"with interrupts.ending(3, 'said', '{{}}'): {INTERRUPT}",
+            f"with interrupts.exiting(3, 'said', '{{}}'): {INTERRUPT}",
             3,
             "{}\n",
             "said\n",
             id="ending",
         ),
         pytest.param(
-            f"with interrupts.ending(3, 'said'): pass\n{INTERRUPT}", 1, "", SAID, id="after ending"
+            f"with interrupts.exiting(3, 'said'): pass\n{INTERRUPT}", 1, "", SAID, id="after ending"
         ),
         pytest.param(
-            f"with interrupts.ending(3, 'said'): interrupts.decided(5)\n{INTERRUPT}",
+            f"with interrupts.exiting(3, 'said'): interrupts.set_exit_code(5)\n{INTERRUPT}",
             5,
             "",
             "",
@@ -186,14 +186,16 @@ SAID = "mesh: interrupted\n"
         ),
         pytest.param(f"interrupts.ignore()\n{INTERRUPT}", 0, "", "", id="done"),
         pytest.param(
-            f"interrupts.answering()\nwith interrupts.ending(3, 'said', '{{}}'): {INTERRUPT}",
+            f"interrupts.mark_output_started()\n"
+            f"with interrupts.exiting(3, 'said', '{{}}'): {INTERRUPT}",
             3,
             "",
             "said\n",
             id="while it answers",
         ),
         pytest.param(
-            f"with interrupts.held():\n {INTERRUPT}\n print('whole', flush=True)\nprint('more')",
+            f"with interrupts.deferred():\n {INTERRUPT}\n"
+            " print('whole', flush=True)\nprint('more')",
             1,
             "whole\n",
             SAID,
@@ -208,7 +210,7 @@ def test_interrupt_handler_behaviour(program: str, code: int, out: str, err: str
 
 
 def test_python_handles_interrupts_until_the_handler_is_installed() -> None:
-    run = execute(f"{BEGIN}\nwith interrupts.ending(0): {INTERRUPT}")
+    run = execute(f"{BEGIN}\nwith interrupts.exiting(0): {INTERRUPT}")
     assert run.returncode == -signal.SIGINT
     assert "KeyboardInterrupt" in run.stderr
 

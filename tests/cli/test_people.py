@@ -12,7 +12,7 @@ import pytest
 from cli.app import App
 from cli.client import legacy_claims, session
 from cli.client.session import find_session
-from cli.client.socket import Answered
+from cli.client.socket import NodeError
 from mesh.core import sessions
 from mesh.core.errors import MeshError
 from mesh.core.sessions import Process
@@ -92,7 +92,7 @@ def test_user_keeps_claims_that_an_earlier_version_gave_to_the_shell() -> None:
     def ask(given: dict[str, Any]) -> Any:
         asked.append((app.session, given["node"]))
         if app.session == "@ana" and given["node"] == "old":
-            raise Answered({"code": "conflict", "message": "held by bash 4711"}, 409)
+            raise NodeError({"code": "conflict", "message": "held by bash 4711"}, 409)
         if isinstance(given["node"], list):
             return [{"id": "new"}, {"node": "old", "error": {"code": "conflict"}, "status": 409}]
         return {"id": given["node"]}
@@ -104,7 +104,7 @@ def test_user_keeps_claims_that_an_earlier_version_gave_to_the_shell() -> None:
     assert app.session == "@ana"
 
     def refuse(_: dict[str, Any]) -> Any:
-        raise Answered({"code": "conflict", "message": f"refused to {app.session}"}, 409)
+        raise NodeError({"code": "conflict", "message": f"refused to {app.session}"}, 409)
 
     with pytest.raises(MeshError, match="refused to @ana"):
         legacy_claims.call(app, refuse, {"node": "other"})

@@ -130,10 +130,10 @@ def test_start_waits_for_a_command_that_has_locked_the_home(
     home = Home.create(tmp_path / "home")
     command = home.lock()
     monkeypatch.setattr(spawn.time, "sleep", lambda _: command.release())
-    with spawn.take(home):
+    with spawn.lock_home(home):
         monkeypatch.setattr(spawn, "BUSY_S_MAX", 0)
         with pytest.raises(HomeInUse):
-            spawn.take(home)
+            spawn.lock_home(home)
 
 
 def test_waiting_for_a_stop_is_reported_and_then_continues(tmp_path: Path) -> None:

@@ -89,7 +89,7 @@ def test_prompt_starts_on_a_new_line_after_an_interrupt() -> None:
     near, far = pty.openpty()
     program = (
         "import os, signal\nfrom cli import interrupts\ninterrupts.install()\n"
-        "with interrupts.ending(0): os.kill(os.getpid(), signal.SIGINT)"
+        "with interrupts.exiting(0): os.kill(os.getpid(), signal.SIGINT)"
     )
     run = subprocess.run([sys.executable, "-c", program], cwd=ROOT, stderr=far, check=False)
     assert (run.returncode, os.read(near, 100)) == (0, b"\r\n")

@@ -31,7 +31,7 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
         case {"type": "system", "subtype": "api_retry", "error_status": 401 | 403 as status}:
             if count(event, "attempt") >= _LOGIN_TRIES_MAX:
                 transcript.error = AgentError(f"{event.get('error')} (status {status})", status)
-                transcript.is_hopeless = True
+                transcript.is_fatal = True
         case {"type": "rate_limit_event", "rate_limit_info": {"status": status} as limit}:
             transcript.reset_at_s = number(limit, "resetsAt") if status == "rejected" else None
         case {"type": "assistant", "message": {"id": str(message), "usage": usage}}:
@@ -47,13 +47,13 @@ def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:
     text, models = result.get("result"), result.get("modelUsage")
     if isinstance(models, dict) and models:
         # Unlike `usage`, this includes subagents.
-        transcript.forget_tokens()
+        transcript.reset_tokens()
         for usage in models.values():
             fresh = count(usage, "inputTokens") + count(usage, "cacheCreationInputTokens")
             cached, output = count(usage, "cacheReadInputTokens"), count(usage, "outputTokens")
             transcript.add_tokens(fresh=fresh, cached=cached, output=output)
     elif "usage" in result:
-        transcript.forget_tokens()
+        transcript.reset_tokens()
         _add_usage(transcript, result["usage"])
     transcript.cost_usd = number(result, "total_cost_usd")
     denials = result.get("permission_denials")
@@ -64,7 +64,7 @@ def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:
         message = text or result.get("errors") or result.get("subtype") or "unknown error"
         transcript.error = AgentError(str(message), count(result, "api_error_status") or None)
     else:
-        transcript.say(text if isinstance(text, str) else "")
+        transcript.set_answer(text if isinstance(text, str) else "")
         transcript.has_ended, transcript.error = True, None
 
 

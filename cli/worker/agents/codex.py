@@ -41,7 +41,7 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
         case {"type": "thread.started", "thread_id": str(thread)}:
             transcript.session = thread
         case {"type": "item.completed", "item": {"type": "agent_message", "text": str(text)}}:
-            transcript.say(text)
+            transcript.set_answer(text)
         case {"type": "item.completed", "item": {"type": "file_change", "status": "failed"}}:
             transcript.refuse("apply_patch")
         case {"type": "item.completed", "item": {"type": str(tool), "status": "declined"}}:
@@ -51,7 +51,7 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
             cached = count(event, "usage", "cached_input_tokens")
             fresh = count(event, "usage", "input_tokens") - cached
             output = count(event, "usage", "output_tokens")
-            transcript.forget_tokens()
+            transcript.reset_tokens()
             transcript.add_tokens(fresh=fresh, cached=cached, output=output)
             transcript.has_ended = True
         case {"type": "turn.failed", "error": {"message": str(message)}}:

@@ -76,10 +76,10 @@ class AgentDriver:
 
 
 def _git_folders(folder: Path) -> tuple[Path, ...]:
-    words = ("git", "rev-parse", "--git-common-dir", "--git-dir")
+    argv = ("git", "rev-parse", "--git-common-dir", "--git-dir")
     with suppress(OSError, subprocess.SubprocessError):
         output = subprocess.check_output(  # noqa: S603 - fixed arguments
-            words, cwd=folder, text=True, stderr=subprocess.DEVNULL, timeout=30
+            argv, cwd=folder, text=True, stderr=subprocess.DEVNULL, timeout=30
         )
         return tuple(dict.fromkeys((folder / line).resolve() for line in output.splitlines()))
     return ()
@@ -118,7 +118,7 @@ class AgentRun:
     _stdout: _Lines = field(factory=_Lines, init=False)
     _stderr: _Lines = field(factory=_Lines, init=False)
     #: The end of whatever was not an event.
-    _noise: Tail = field(factory=lambda: Tail(_REASON_CHARACTERS_MAX), init=False)
+    _other_output: Tail = field(factory=lambda: Tail(_REASON_CHARACTERS_MAX), init=False)
     _started_s: float = field(init=False)
     _retrying_since_s: float | None = field(default=None, init=False)
 
@@ -128,7 +128,7 @@ class AgentRun:
     def feed(self, stream: Stream, text: str) -> None:
         self._read(stream, text)
         transcript = self.transcript
-        if transcript.is_hopeless and transcript.error is not None:
+        if transcript.is_fatal and transcript.error is not None:
             raise Abort(self._error_report(transcript.error))
         if transcript.retrying is None:
             self._retrying_since_s = None
@@ -148,7 +148,7 @@ class AgentRun:
             elif (event := _event(line)) is not None:
                 self.profile.read_event(self.transcript, event)
                 continue
-            self._noise.add(f"{line}\n")
+            self._other_output.add(f"{line}\n")
 
     def finish(self, exit_code: int) -> Report:
         self._read("stdout", "\n")
@@ -175,12 +175,12 @@ class AgentRun:
             return _verdict(name, transcript)
         if transcript.refusals and exit_code == 0:
             return _refused(name, transcript)
-        noise = self._noise.text().strip()
+        other_output = self._other_output.text().strip()
         reason = f"{name} exited with code {exit_code} before the end of its turn"
-        reason += f": {noise}" if noise else ""
+        reason += f": {other_output}" if other_output else ""
         if transcript.session is None and exit_code >= 0:
             # It has not begun, so the cause is its login, its settings or its arguments.
-            return Report(Outcome.WORKER_FAILED, reason, AgentError(noise).fault)
+            return Report(Outcome.WORKER_FAILED, reason, AgentError(other_output).fault)
         return Report(Outcome.TASK_FAILED, reason)
 
     def _error_report(self, error: AgentError) -> Report:

@@ -25,10 +25,10 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
             transcript.session = session
             transcript.model = model if isinstance(model := event.get("model"), str) else None
         case {"type": "message", "role": "assistant", "content": str(text)}:
-            transcript.say(transcript.answer + text)
+            transcript.set_answer(transcript.answer + text)
         case {"type": "tool_use"}:
             # What it said before using a tool is not its final answer.
-            transcript.say("")
+            transcript.set_answer("")
         case {"type": "tool_result", "tool_id": str(call), "error": {"message": str(message)}}:
             if event["error"].get("type") in _REFUSALS or "Path not in workspace" in message:
                 transcript.refuse(call.partition("__")[0])
@@ -41,7 +41,7 @@ def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:
     # Only the total includes the reasoning.
     output = max(count(result, "stats", "total_tokens") - prompt, 0)
     output = output or count(result, "stats", "output_tokens")
-    transcript.forget_tokens()
+    transcript.reset_tokens()
     transcript.add_tokens(fresh=prompt - cached, cached=cached, output=output)
     match result:
         case {"status": "success"}:

@@ -27,7 +27,7 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
     transcript.retrying = None
     match event:
         case {"type": "text", "part": {"text": str(text)}}:
-            transcript.say(text)
+            transcript.set_answer(text)
         case {"type": "tool_use", "part": {"tool": str(tool), "state": {"error": str(error)}}}:
             if _REFUSAL.search(error):
                 transcript.refuse(tool)

@@ -62,7 +62,7 @@ def agent_options(command: _Command) -> _Command:
 
 @frozen(kw_only=True)
 class AgentOptions:
-    """What the user has chosen."""
+    """The parsed options of `mesh work` that select and configure a coding agent."""
 
     agent: str | None
     model: str | None
@@ -81,40 +81,40 @@ class AgentOptions:
             return STALL_S_DEFAULT if self.agent else None
         return parse_duration(self.stall) or None
 
-    def check(self, app: App, words: Sequence[str]) -> None:
+    def check(self, app: App, arguments: Sequence[str]) -> None:
         """Refuse what cannot run, and warn of an agent that is run as a plain command."""
         if self.agent is not None:
-            if words and Path(words[0]).name in PROFILES:
+            if arguments and Path(arguments[0]).name in PROFILES:
                 raise UsageError(
                     f"--agent {self.agent} already names the program",
-                    hint=f"leave out {words[0]!r:.60}; what follows -- is passed to the agent",
+                    hint=f"leave out {arguments[0]!r:.60}; what follows -- is passed to the agent",
                 )
             if not self.dry_run:
                 find_program(self.agent)
             return
-        if not words:
+        if not arguments:
             raise UsageError("no command was given", hint="add --agent NAME, or -- COMMAND")
         if self.model or self.prompt or self.dry_run:
             raise UsageError(
                 "--model, --prompt and --dry-run need --agent",
                 hint=f"add --agent {'|'.join(PROFILES)}",
             )
-        find_program(words[0])
-        if (name := Path(words[0]).name) in PROFILES:
+        find_program(arguments[0])
+        if (name := Path(arguments[0]).name) in PROFILES:
             app.note(
                 f"warning: {name} exits with 0 even if it has no permission to edit, and as a "
                 f"plain command that completes the task. Use `mesh work --agent {name}`, which "
                 "grants the permissions, writes a prompt and reads the outcome"
             )
 
-    def driver(self, app: App, words: Sequence[str], role_model: str | None) -> AgentDriver:
-        """Return the driver for the chosen agent, which passes *words* on to it."""
+    def driver(self, app: App, arguments: Sequence[str], role_model: str | None) -> AgentDriver:
+        """Return the driver for the chosen agent, which passes *arguments* on to it."""
         assert self.agent is not None
         launch = Launch(self.model or role_model, (*shlex.split(mesh_command(app)), "mcp"))
         template = load_template(self.prompt, Path.cwd())
         task_filter = {"respect_assignees": True}
         return AgentDriver(
-            PROFILES[self.agent], launch, template, tuple(words), self.stall_s, task_filter
+            PROFILES[self.agent], launch, template, tuple(arguments), self.stall_s, task_filter
         )
 
 

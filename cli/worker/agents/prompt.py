@@ -44,7 +44,9 @@ You may instead run `mesh done {id} --result TEXT`, `mesh fail {id} --reason TEX
 
 def load_template(named: Path | None, folder: Path) -> Template:
     """Return the *named* template, else that of the repository around *folder*, else ours."""
-    top = next((place for place in (folder, *folder.parents) if (place / ".git").exists()), folder)
+    top = next(
+        (ancestor for ancestor in (folder, *folder.parents) if (ancestor / ".git").exists()), folder
+    )
     path = named or top / TEMPLATE_PATH
     if named is None and not path.exists():
         return Template(DEFAULT_TEMPLATE)

@@ -61,7 +61,7 @@ class AgentError:
 @define
 class Transcript:
     """
-    What is known of a run so far.
+    A summary of a coding agent's run so far, built from its JSON events.
 
     Attributes:
         answer: The agent's latest message.
@@ -69,7 +69,7 @@ class Transcript:
         reset_at_s: When its exhausted quota resets, in Unix seconds.
         retrying: The error of a request that it is silently waiting to repeat.
         has_ended: Whether it has reported the regular end of its turn.
-        is_hopeless: Whether it keeps retrying `error`, which will not go away soon.
+        is_fatal: Whether it keeps retrying `error`, which will not go away soon.
     """
 
     answer: str = ""
@@ -84,11 +84,11 @@ class Transcript:
     reset_at_s: float | None = None
     retrying: str | None = None
     has_ended: bool = False
-    is_hopeless: bool = False
+    is_fatal: bool = False
     #: The message or step that was counted last, for agents that repeat its usage.
     counted: str | None = None
 
-    def say(self, text: str) -> None:
+    def set_answer(self, text: str) -> None:
         self.answer = text[-ANSWER_CHARACTERS_MAX:]
 
     def refuse(self, tool: str) -> None:
@@ -100,7 +100,7 @@ class Transcript:
         self.cached_tokens = (self.cached_tokens or 0) + cached
         self.output_tokens = (self.output_tokens or 0) + output
 
-    def forget_tokens(self) -> None:
+    def reset_tokens(self) -> None:
         """Drop the running counts, before the agent's own totals are added."""
         self.input_tokens = self.cached_tokens = self.output_tokens = None
 
@@ -108,7 +108,7 @@ class Transcript:
 @frozen
 class Launch:
     """
-    What a profile needs in order to build a command line.
+    The settings from which an agent's profile builds its command line.
 
     Attributes:
         mcp_server: The command that serves the mesh's tools.

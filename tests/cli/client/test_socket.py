@@ -68,7 +68,7 @@ def nobody_warns(text: str) -> None:
 def test_result_follows_notifications(serve: Serve) -> None:
     told: list[Any] = []
     path = serve(line({"told": 1}) + line({"told": 2}) + line({"data": [3], "version": VERSION}))
-    assert client.call(path, "sync", {}, told=told.append, warn=nobody_warns) == [3]
+    assert client.call(path, "sync", {}, on_item=told.append, warn=nobody_warns) == [3]
     assert told == [1, 2]
 
 
@@ -87,7 +87,7 @@ def test_an_error_keeps_its_code_and_gets_its_exit_code(serve: Serve, is_old: bo
     answer = line({"error": ERROR, "status": 404, "version": VERSION})
     if is_old:
         answer = by_http({"schema_version": 1, "error": ERROR}, status="404 Not Found")
-    with pytest.raises(client.Answered) as caught:
+    with pytest.raises(client.NodeError) as caught:
         client.call(serve(answer, is_old=is_old), "show", {}, warn=nobody_warns)
     assert (caught.value.code, caught.value.exit_code) == ("no_such", 3)
 
@@ -110,7 +110,7 @@ def test_truncated_response_is_an_unknown_outcome(
 ) -> None:
     with pytest.raises(Unknown) as caught:
         path = serve(broken, is_old=is_old)
-        client.call(path, "create", {}, warn=lambda _: None, told=lambda _: None)
+        client.call(path, "create", {}, warn=lambda _: None, on_item=lambda _: None)
     assert caught.value.exit_code == 7 and "may or may not" in caught.value.message
 
 

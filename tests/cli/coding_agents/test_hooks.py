@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from cli.coding_agents.agent_files import EVENTS
-from cli.coding_agents.hook import ANSWER_S
+from cli.coding_agents.hook import RESPONSE_TIMEOUT_S
 from mesh.operations.specs.memory import TOOLS
 from tests.cli.machine import ROOT, Machine
 from tests.mesh.features.documented import read
@@ -150,8 +150,8 @@ def test_unresponsive_node_is_awaited_only_once(running: Machine) -> None:
     assert running.pid is not None
     os.kill(running.pid, signal.SIGSTOP)
     try:
-        assert wait_s() >= ANSWER_S
-        assert min(wait_s() for _ in range(3)) < ANSWER_S
+        assert wait_s() >= RESPONSE_TIMEOUT_S
+        assert min(wait_s() for _ in range(3)) < RESPONSE_TIMEOUT_S
     finally:
         os.kill(running.pid, signal.SIGCONT)
     said = running.run("hook", "SessionStart", "--for", "claude", stdin="{}").stdout

@@ -15,7 +15,7 @@ import pytest
 from cli.client import session_records
 from cli.client import socket as client
 from cli.client.session import find_session
-from cli.coding_agents.agent_files import UNSANDBOXED, parts_of, server_of
+from cli.coding_agents.agent_files import UNSANDBOXED, config_files, mcp_config
 from mesh.core import sessions
 from mesh.core.errors import Denied
 from mesh.features.tasks.claim_reaper import release_dead_claims
@@ -163,7 +163,7 @@ def test_only_subcommands_that_start_no_programs_leave_the_sandbox(tmp_path: Pat
     assert set(UNSANDBOXED) <= {*OPERATIONS, *GROUPS}
     assert not {"work", "spawn", "gate", "trigger", "land", "create", "update"} & set(UNSANDBOXED)
     settings = ""
-    for part in parts_of("claude", tmp_path, "mesh")[1:]:
+    for part in config_files("claude", tmp_path, "mesh")[1:]:
         settings = part.add(settings)
     excluded = json.loads(settings)["sandbox"]["excludedCommands"]
     assert excluded == [f"mesh {name} *" for name in UNSANDBOXED]
@@ -171,7 +171,7 @@ def test_only_subcommands_that_start_no_programs_leave_the_sandbox(tmp_path: Pat
 
 def test_setup_upgrades_and_removes_an_earlier_codex_server(tmp_path: Path):
     earlier = 'model = "x"\n\n[mcp_servers.mesh]\ncommand = "mesh"\nargs = ["mcp"]\n'
-    part = server_of("codex", tmp_path, "mesh")
+    part = mcp_config("codex", tmp_path, "mesh")
     upgraded = part.add(earlier)
     assert "MESH_SESSION" in tomllib.loads(upgraded)["mcp_servers"]["mesh"]["env_vars"]
     assert part.add(upgraded) == upgraded

@@ -8,7 +8,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from cli.daemon.main import HOME_S, stay_in
+from cli.daemon.main import HOME_CHECK_S, watch_home
 from mesh.core.errors import Precondition
 
 
@@ -18,12 +18,12 @@ async def test_node_exits_when_its_home_is_removed(
 ) -> None:
     lock = tmp_path / "node.lock"
     with lock.open("w"):
-        with trio.move_on_after(3 * HOME_S) as scope:
-            await stay_in(lock, trio.TASK_STATUS_IGNORED)
+        with trio.move_on_after(3 * HOME_CHECK_S) as scope:
+            await watch_home(lock, trio.TASK_STATUS_IGNORED)
         assert scope.cancelled_caught, "it is there"
         with pytest.raises(ExceptionGroup) as caught:
             async with trio.open_nursery() as nursery:
-                await nursery.start(stay_in, lock)
+                await nursery.start(watch_home, lock)
                 await trio.Path(lock).unlink()
                 if is_replaced:
                     await trio.Path(lock).touch()

@@ -152,7 +152,7 @@ class Client:
     def call_once(self, operation: str, arguments: Mapping[str, Any], **_: Any) -> Any:
         return self.call(operation, arguments)
 
-    def say(self, line: str) -> None:
+    def echo(self, line: str) -> None:
         self.lines.append(line)
 
     def new(self, title: str, **arguments: Any) -> str:

@@ -9,18 +9,18 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cli.group import BY_HAND
+from cli.group import HANDWRITTEN
 from cli.output import cluster, render, renderer_of, status, worknodes
-from cli.parsing.fast_path import RUNS
+from cli.parsing.fast_path import RUNNERS
 from mesh.operations.specs import OPERATIONS
 from mesh.worknode.kinds import SHIPPED
 from mesh.worknode.text import parse_duration
 
 
 def test_every_command_has_a_renderer() -> None:
-    by_hand = {name for section in BY_HAND.values() for name in section}
+    by_hand = {name for section in HANDWRITTEN.values() for name in section}
     for operation in OPERATIONS.values():
-        if operation.is_command and operation.name not in {*by_hand, *RUNS}:
+        if operation.is_command and operation.name not in {*by_hand, *RUNNERS}:
             assert callable(renderer_of(operation))
 
 
@@ -48,7 +48,9 @@ def test_duration_is_rendered_in_input_syntax(seconds: int) -> None:
 
 def test_the_estimate_of_a_worknode_has_a_unit() -> None:
     fields = (field for kind in SHIPPED.values() for field in kind.fields)
-    assert {field.name for field in fields if field.value == "duration"} == worknodes.SPANS
+    assert {
+        field.name for field in fields if field.value == "duration"
+    } == worknodes.DURATION_FIELDS
     shown = worknodes.show({**WORKNODE, "fields": {"estimate": 5_400}})
     assert "estimate  1h 30m" in shown
 
@@ -143,4 +145,4 @@ def test_tables_are_measured_in_terminal_cells(monkeypatch: pytest.MonkeyPatch) 
         "cafe\u0301   b",
         "👩\u200d🚀     登录错…",
     ]
-    assert render.cut("👩\u200d🚀" * 3, 4) == "👩\u200d🚀…"
+    assert render.truncate("👩\u200d🚀" * 3, 4) == "👩\u200d🚀…"

@@ -149,7 +149,7 @@ def test_peer_fork_is_a_problem_while_that_key_is_connected() -> None:
     # Its home has a new key by now, or says itself what is wrong when it is back.
     old = STATUS | {"peers": [eve | {"state": "waiting"}, peer("new")], "forks": [fork]}
     assert screen.status(old).endswith("wrong  nothing")
-    every = [*diagnostics.of_node(old), *diagnostics.of_network(old)]
+    every = [*diagnostics.check_node(old), *diagnostics.check_network(old)]
     assert all(found.ok for found in every)
     assert any("entries are invalid; that key is not connected" in f.found for f in every)
 
@@ -219,7 +219,7 @@ def test_peer_self_report_is_not_attributed_to_this_node() -> None:
     assert text.count("WRONG") == 1
     here = STATUS | {"blocked": old, "peers": [peer("other", state="waiting", last_error=old)]}
     assert screen.status(here).count("WRONG") == 1
-    assert [found.check for found in diagnostics.of_network(here)] == []
+    assert [found.check for found in diagnostics.check_network(here)] == []
 
 
 @pytest.mark.parametrize("reason", ["No route to host", "closed by the peer: the node stops", ""])
@@ -227,7 +227,7 @@ def test_sleeping_laptop_is_away_and_not_a_problem(reason: str) -> None:
     status = STATUS | {"peers": [peer("ann"), peer("bob", state="waiting", last_error=reason)]}
     text = words(screen.status(status))
     assert "away 1 of 2 peers: bob (626f6200)" in text and text.endswith("wrong nothing")
-    (found,) = (found for found in diagnostics.of_network(status) if found.check == "peer")
+    (found,) = (found for found in diagnostics.check_network(status) if found.check == "peer")
     assert found.ok and "bob" in found.found and "mesh forget" in found.found
 
 
@@ -258,7 +258,7 @@ def test_every_unhealthy_finding_has_a_hint() -> None:
     }
     old = peer("old", state="waiting", skew_ms=None, last_error="too old", refused=True)
     status["peers"].append(old)
-    every = [*diagnostics.of_node(status), *diagnostics.of_network(status)]
+    every = [*diagnostics.check_node(status), *diagnostics.check_network(status)]
     assert {found.check for found in every if not found.ok} == {
         "log",
         "disk",
@@ -275,13 +275,13 @@ def test_every_unhealthy_finding_has_a_hint() -> None:
 
 @pytest.mark.parametrize("sentence", [PARTED, ENDED])
 def test_unusable_log_needs_a_new_key(sentence: str) -> None:
-    (log,) = (f for f in diagnostics.of_node(STATUS | {"blocked": sentence}) if f.check == "log")
+    (log,) = (f for f in diagnostics.check_node(STATUS | {"blocked": sentence}) if f.check == "log")
     assert (log.ok, log.found, log.remedy) == (False, sentence, diagnostics.REKEY)
 
 
 def test_writes_awaiting_a_creation_are_a_problem_only_after_a_fork() -> None:
     fork = {"node_id": "ab" * 32, "name": "", "lane": 1, "seq": 1, "void": 1}
     waits = STATUS | {"undecided": 2}
-    assert all(found.ok for found in diagnostics.of_node(waits))
-    (found,) = (f for f in diagnostics.of_node(waits | {"forks": [fork]}) if f.check == "births")
+    assert all(found.ok for found in diagnostics.check_node(waits))
+    (found,) = (f for f in diagnostics.check_node(waits | {"forks": [fork]}) if f.check == "births")
     assert not found.ok and found.found.startswith("2 operations wait for an item")
