@@ -26,7 +26,16 @@ _HEADER: Final = """\
 This page lists each command's synopsis, required permission, JSON keys and exit codes.
 `mesh COMMAND --help` has the full description and explains each option. See also the
 [conventions](conventions.md) that all commands share and the [JSON objects](json.md) they return.
+Three exit codes are not repeated below: 3 if a named item does not exist, 5 if the command needs a
+running node and there is none, and 6 if permission is denied.
 """
+#: The failures that the header describes.
+_COMMON_ERRORS: Final = {
+    (3, "no such item"),
+    (3, "no such task"),
+    (5, "the node is not running"),
+    (6, "permission denied"),
+}
 
 
 def leaves(name: str, command: click.Command | None) -> Iterator[tuple[str, click.Command]]:
@@ -65,9 +74,9 @@ def _entry(name: str, command: click.Command, operation: Operation | None) -> st
     if operation is not None:
         parts += [f"Needs {operation.needs}."] if operation.needs else []
         parts += [f"*JSON:* {operation.answer.rstrip('.')}."] if operation.answer else []
-        if operation.errors:
-            codes = "; ".join(f"{code} {cause}" for code, cause in operation.errors)
-            parts.append(f"*Exit codes:* {codes}.")
+        if errors := [error for error in operation.errors if error not in _COMMON_ERRORS]:
+            codes = "; ".join(f"{code} {cause}" for code, cause in errors)
+            parts.append(f"*Exit:* {codes}.")
     return f"- `{usage(name, command)}`\n  {' '.join(parts)}"
 
 

@@ -97,8 +97,7 @@ def revoked_by(ledger: Ledger, revocation: Act) -> str:
         revoker = "the holder of this mesh's recovery code"
     why = revocation.cut.text.replace("\n", " ") if revocation.cut is not None else ""
     summary = (
-        f"{revoker} revoked the permission to write here at "
-        f"{iso(milliseconds(revocation.header.hlc))}"
+        f"{revoker} took back the right to write here, {iso(milliseconds(revocation.header.hlc))}"
     )
     return f"{summary}: {why}" if why else summary
 

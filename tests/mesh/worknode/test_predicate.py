@@ -80,7 +80,7 @@ def test_conditions_evaluate_as_written(text: str, expected: bool) -> None:
         ("prioritty < 2", "no field 'prioritty'"),
         ("due < 3 apples", "not a date"),
         ("priority = urgentish", "not a whole number"),
-        ('title = "x', "cannot be read from"),
+        ('title = "x', "cannot be read starting at"),
         ("(" * 100 + "due", "brackets are nested"),
         ("a" * (CONDITION_CHARACTERS_MAX + 1), "characters"),
     ],

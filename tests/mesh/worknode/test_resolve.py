@@ -68,7 +68,7 @@ def test_the_case_of_a_name_matters_only_where_two_differ_in_it() -> None:
     assert resolve(node.replica, "/ACME/größe") == resolve(node.replica, "GRÖSSE") == one
     two = made(node, "größe")
     assert [resolve(node.replica, text) for text in ("Größe", "größe")] == [one, two]
-    with pytest.raises(UsageError, match="2 Worknodes"):
+    with pytest.raises(UsageError, match="2 items"):
         resolve(node.replica, "GRÖSSE")
 
 
