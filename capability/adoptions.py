@@ -1,5 +1,5 @@
 """
-Adoptions: validating another author's data entries under the adopter's authority.
+Adoptions: restoring another author's invalid data entries under the adopter's authority.
 
 An adoption names a range of a data lane by its seqs and the id of its last entry. It is binding if
 it is valid and its author is above a valid grant to the lane's author, as for a pin. The covered
@@ -24,7 +24,7 @@ __all__ = ["Adopted", "Adoptions"]
 
 @frozen(eq=False)
 class Adopted:
-    """One range of a stored adoption."""
+    """A range of an author's log entries that another member has adopted to make them valid."""
 
     by: Act
     first: int
@@ -40,7 +40,7 @@ class Adopted:
 
 @define(eq=False)
 class Adoptions:
-    """A ledger's adoptions, indexed by the author of the adopted entries."""
+    """The index of adoptions, which make invalid entries valid again, by the entries' author."""
 
     links: Links
     _rows: dict[NodeKey, list[Adopted]] = field(factory=dict)
@@ -54,14 +54,14 @@ class Adoptions:
         return bool(self._rows)
 
     def add(self, act: Act) -> None:
-        """Index an adoption, valid or not."""
+        """Add an adoption entry to the index, whether or not it is valid."""
         for row in act.adopt.ranges if act.adopt is not None else ():
             found = Adopted(act, row.first_seq, row.last_seq, row.tip)
             self._rows.setdefault(row.author, []).append(found)
             self._tips.add(row.tip)
 
     def look(self, act: Act) -> None:
-        """Handle a changed authority entry: an adoption, or a grant that may enable one."""
+        """Invalidate cached ranges after an adoption, or a grant that enables one, has changed."""
         if act.adopt is not None:
             for row in act.adopt.ranges:
                 self.touch(row.author)
@@ -75,11 +75,11 @@ class Adoptions:
             self.moved.add(author)
 
     def names(self, entry_id: bytes) -> bool:
-        """Whether a range ends with this entry."""
+        """Whether this entry is the last of some adopted range."""
         return entry_id in self._tips
 
     def of(self, author: NodeKey) -> list[Adopted]:
-        """Return the binding ranges of *author*. Cost: O(ranges naming it), then cached."""
+        """Return the validly adopted ranges of an author's log. Cost: O(ranges), then cached."""
         if author not in self._rows:
             return []
         found = self._binding.get(author)
@@ -97,7 +97,7 @@ class Adoptions:
         return found
 
     def covering(self, author: NodeKey, seq: int) -> Iterator[Adopted]:
-        """Yield the binding ranges that contain *seq* of the author's data lane."""
+        """Yield the validly adopted ranges that contain entry *seq* of the author's data log."""
         return (row for row in self.of(author) if row.first <= seq <= row.last)
 
     def span(self, author: NodeKey) -> tuple[int, int]:
@@ -106,6 +106,6 @@ class Adoptions:
         return min(row.first for row in rows) - 1, max(row.last for row in rows)
 
     def taken(self) -> set[NodeKey]:
-        """Return and reset `moved`."""
+        """Return the authors whose adopted ranges may have changed since the last call."""
         moved, self.moved = self.moved, set()
         return moved

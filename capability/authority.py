@@ -74,7 +74,7 @@ class Authority:
 
     def denies(self, *, op_code: int, field: str | None, session: bytes, seq: int) -> Reason | None:
         """
-        Return the caveat that forbids an op, or None. Cost: O(caveats of the chain).
+        Return the grant condition (caveat) that forbids an operation, or None. Cost: O(caveats).
 
         Args:
             op_code: The op's code.
@@ -97,14 +97,14 @@ class Authority:
         return None
 
     def bars_acts(self) -> Reason | None:
-        """Return the caveat, if any, that forbids authority entries, which have no session."""
+        """Return the condition, if any, that forbids issuing or revoking under this grant."""
         if self.denied is None and any(key == CAVEAT_SESSION for key, _ in self.caveats):
             return Reason.CAVEAT_SESSION
         return self.denied
 
 
 def _is_readable(key: int, value: Value) -> bool:
-    """Whether a caveat is known and its value is well-formed."""
+    """Whether a grant's condition (caveat) is of a known type and has a well-formed value."""
     if key in _NUMBERS:
         return type(value) is int and value >= 0
     if key == CAVEAT_SESSION:
@@ -170,7 +170,7 @@ def derive(
 
 def widens(parent: Authority, child: Grant, header: Header) -> Reason | None:
     """
-    Return why *child* is not an attenuation of *parent*, or None if it is one.
+    Return why the grant *child* allows more than its *parent*, or None if it does not.
 
     *header* belongs to the entry that issued *child*. The caller must check that the issuer is the
     parent's audience.
@@ -210,7 +210,7 @@ def _wider(parent: Authority, child: Grant) -> Reason | None:
 
 
 def _breaks_issuing(parent: Authority, child: Grant, header: Header) -> Reason | None:
-    """Check the parent's caveats on directly issued grants; return the violated one."""
+    """Return the parent grant's condition on issuing that *child* violates, if any."""
     for key, value in parent.grant.caveats if parent.grant is not None else ():
         if key not in _NOT_INHERITED:
             continue

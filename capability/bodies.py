@@ -1,5 +1,5 @@
 """
-Bodies of the genesis, grant and pin entries.
+Encoding of the log entries that found a mesh, grant permissions and confirm log heads.
 
 Each `decode_x` takes the body's bytes and raises only FormError. Each `encode` raises the same
 error for a value that could not be decoded again. Rows and pairs are strictly ascending, so every
@@ -151,7 +151,7 @@ def _genesis(value: tuple[Value, ...]) -> Genesis:
 
 
 def decode_genesis(body: bytes) -> Genesis:
-    """Decode a body of kind 0."""
+    """Decode the body of a mesh's first entry, the genesis (kind 0)."""
     return _genesis(open_body(body, 10, "genesis"))
 
 
@@ -179,7 +179,7 @@ class Scope:
     id: WorknodeId
 
     def reached_from(self, start: WorknodeId) -> bool:
-        """Whether *steps* lead from the Worknode *start* to *id*."""
+        """Whether following the creation keys in *steps* leads from *start* down to *id*."""
         here = start
         for key_class, key in self.steps:
             here = worknode_id(here, key_class, key)
@@ -209,7 +209,7 @@ def _scope(value: Value) -> Scope:
 @frozen
 class Grant:
     """
-    One link of a chain: the part of its own authority that an author gives to *audience*.
+    A signed permission: the part of its own authority that an author gives to *audience*.
 
     Scopes are strictly ascending by id. The parent link is the entry's own leaf. *caveats* narrow
     the grant: each must hold for an op, and an unknown one denies it.
@@ -242,7 +242,7 @@ class Grant:
         return close_body(value, "grant")
 
     def caveat(self, key: int) -> Value:
-        """Return the value of a caveat, or None if this link does not have it."""
+        """Return the value of one of this grant's conditions (caveats), or None if it is absent."""
         return next((value for known, value in self.caveats if known == key), None)
 
 
@@ -271,14 +271,14 @@ def _grant(value: tuple[Value, ...]) -> Grant:
 
 
 def decode_grant(body: bytes) -> Grant:
-    """Decode a body of kind 1, preserving unknown caveat keys and permission bits."""
+    """Decode a grant's body (kind 1), preserving unknown conditions and permission bits."""
     return _grant(open_body(body, 9, "grant"))
 
 
 @frozen
 class PinRow:
     """
-    The tips of one author's two lanes, as seen by the issuer.
+    The last entries of one author's authority log and data log, as seen by the issuer.
 
     None makes no statement in a pin, and means a cutoff at 0 in a revocation or seal.
     """
@@ -293,7 +293,7 @@ class PinRow:
 
 
 def read_rows(value: Value, what: str) -> tuple[PinRow, ...]:
-    """Decode the rows of a pin or cut, which are strictly ascending by author."""
+    """Decode the log heads listed in a pin or revocation, strictly ascending by author."""
     rows = tuple(_row(row, what) for row in array(value, f"{what} rows", most=PIN_ROWS_MAX))
     ascending((row.author for row in rows), f"{what} rows")
     return rows
@@ -315,7 +315,7 @@ def _tip(value: Value, what: str) -> Tip | None:
 
 @frozen
 class Pin:
-    """The tips that the issuer has seen. A pin resolves forks at or before those tips."""
+    """A confirmation of other authors' log heads, which selects a branch if such a log forks."""
 
     rows: tuple[PinRow, ...]
     flags: int
@@ -332,5 +332,5 @@ def _pin(value: tuple[Value, ...]) -> Pin:
 
 
 def decode_pin(body: bytes) -> Pin:
-    """Decode a body of kind 3."""
+    """Decode the body of a pin (kind 3), which confirms other authors' log heads."""
     return _pin(open_body(body, 2, "pin"))

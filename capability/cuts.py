@@ -1,5 +1,5 @@
 """
-Cuts: the cutoffs that apply after a grant was revoked or sealed.
+Cuts: revocations of grants, and the cutoffs after which entries under them are invalid.
 
 A cut names a grant and, for each author, the last valid entries written under that grant or its
 descendants. An author that is not named is cut off at 0. A cut is binding if it is valid, has a
@@ -29,14 +29,14 @@ __all__ = ["Cuts", "may_cut"]
 
 
 def may_cut(by: Authority, target: Authority) -> bool:
-    """Whether a cut by *by* binds entries written under *target*. Cost: O(scope steps)."""
+    """Whether the holder of *by* may revoke the grant *target*. Cost: O(scope steps)."""
     # A ticket's key only admits a member; its bearer must not be able to revoke others.
     return by.akind != JOIN and is_above(by, target)
 
 
 @define(eq=False)
 class Cuts:
-    """A ledger's cuts, indexed by target grant."""
+    """The index of revocations (cuts), by the grant that each revokes."""
 
     links: Links
     #: Grants whose binding cuts changed since the last call of `taken`.
@@ -52,12 +52,12 @@ class Cuts:
         return bool(self._said)
 
     def add(self, act: Act) -> None:
-        """Index a cut, valid or not."""
+        """Add a revocation to the index, whether or not it is valid."""
         if act.cut is not None:
             self._said.setdefault(act.cut.target, []).append(act)
 
     def look(self, act: Act) -> bool:
-        """Handle a changed cut or grant; return whether the binding cuts changed."""
+        """Handle a changed revocation or grant; return whether those in force have changed."""
         if act.cut is not None:
             return self._settle(act.cut.target, act)
         said = self._said.get(act.id, ()) if act.grant is not None else ()
@@ -82,12 +82,12 @@ class Cuts:
         return True
 
     def taken(self) -> set[bytes]:
-        """Return and reset `moved`."""
+        """Return the grants whose effective revocations have changed since the last call."""
         moved, self.moved = self.moved, set()
         return moved
 
     def of(self, under: Authority) -> tuple[Act, ...]:
-        """Return the cuts binding entries under *under*. Cost: O(chain), then cached."""
+        """Return the revocations in force on a grant or its ancestors. Cost: O(chain), cached."""
         if not self._binding:
             return ()
         found = self._above.get(under.leaf)
@@ -97,14 +97,14 @@ class Cuts:
         return found
 
     def members(self) -> Iterator[NodeKey]:
-        """Yield the audiences of valid member grants that have no cut. Cost: O(grants)."""
+        """Yield the keys that have a valid, unrevoked member grant. Cost: O(grants)."""
         for author in self.links.audiences():
             held = self.links.held_by(author)
             if any(a.counts and under.akind == MEMBER and not self.of(under) for a, under in held):
                 yield author
 
     def is_beyond(self, under: Authority, seq: int) -> bool:
-        """Whether this seq of the data lane is past a cutoff, on any branch."""
+        """Whether entry *seq* of the grantee's data log is after a revocation's cutoff."""
         if not (cuts := self.of(under)):
             return False
         last = self._last.get(under.leaf)
@@ -114,5 +114,5 @@ class Cuts:
         return seq > last
 
     def binds(self, act: Act) -> bool:
-        """Whether this entry is currently a binding cut."""
+        """Whether this entry is a revocation that is currently in force."""
         return act.cut is not None and act.id in self._binding.get(act.cut.target, {})

@@ -101,7 +101,7 @@ class Data:
 
 def decode_data(body: bytes) -> Data:
     """
-    Decode a body of kind 16 without parsing its ops. Cost: one msgpack decode.
+    Decode a data entry's body without parsing its operations. Cost: one msgpack decode.
 
     Raises:
         FormError: The body is not canonical or a table is invalid. The entry has no effect.

@@ -39,7 +39,7 @@ _CHECKED_MAX: Final = 4_096
 
 @frozen
 class Decision:
-    """The *value* of a Worknode's register from decision *index* on."""
+    """The voters' signed decision number *index*, which sets a Worknode's field to *value*."""
 
     ns: int
     name: str
@@ -66,7 +66,7 @@ class Decision:
 
 
 def register_id(lot: bytes, node: WorknodeId, ns: int, name: str) -> bytes:
-    """Return the id under which the voters of *lot* know one field of one Worknode."""
+    """Return the id of one Worknode's field within the group of voters keyed by *lot*."""
     return digest(DOMAIN_REGISTER, lot + node + bytes((ns,)) + name.encode(), WORKNODE_BYTES)
 
 

@@ -85,7 +85,7 @@ class Header:
 
 @frozen
 class SignedHeader:
-    """A header with its signature: evidence of a head, or one half of a fork proof."""
+    """A log entry's header and signature, which prove without the body that it was written."""
 
     id: bytes
     header: Header

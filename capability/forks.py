@@ -1,5 +1,5 @@
 """
-Fork resolution: how pins select one branch of a forked lane.
+Fork resolution: how confirmations of a log's head (pins) select one of its branches.
 
 A pin is *effective* on an entry if the pin is valid, has a lower rank, and its author issued a link
 of the entry's chain or holds REVOKE over its scopes.
@@ -51,7 +51,7 @@ __all__ = [
 
 @frozen(eq=False)
 class Statement:
-    """The tip that one pin names for one lane."""
+    """One pin's confirmation that an author's log (lane) has the entry *tip* at *seq*."""
 
     pin: Act
     seq: int
@@ -59,7 +59,7 @@ class Statement:
 
 
 class Pins:
-    """Stored pins, indexed by the lanes that they name."""
+    """The index of pins, the entries that confirm other authors' log heads, by confirmed log."""
 
     __slots__ = ("_rows", "_tips")
 
@@ -69,31 +69,31 @@ class Pins:
         self._tips: dict[bytes, list[Act]] = {}
 
     def add(self, act: Act) -> None:
-        """Index a pin's rows. Cost: O(rows)."""
+        """Index the log heads that a pin confirms. Cost: O(heads)."""
         for key, seq, tip in lanes_named(act.pin):
             statements = self._rows.setdefault(key, {}).setdefault(act.header.author, [])
             statements.append(Statement(act, seq, tip))
             self._tips.setdefault(tip, []).append(act)
 
     def naming(self, entry_id: bytes) -> Sequence[Act]:
-        """Return the pins, valid or not, that name this entry as a tip."""
+        """Return the pins, valid or not, that confirm this entry as the head of its log."""
         return self._tips.get(entry_id, ())
 
     def of(self, key: LaneKey) -> Iterable[Statement]:
-        """Return all statements about a lane, from valid and invalid pins."""
+        """Return all confirmations of the head of one author's log, valid or not."""
         return chain.from_iterable(self._rows.get(key, {}).values())
 
     def by(self, author: NodeKey, key: LaneKey) -> Sequence[Statement]:
-        """Return one author's statements about a lane. Cost: O(1)."""
+        """Return *author*'s confirmations of the head of the log *key*. Cost: O(1)."""
         return self._rows.get(key, {}).get(author, ())
 
     def counted(self, key: LaneKey, fork_seq: int) -> list[Statement]:
-        """Return valid statements about tips at or after the fork, stored or not."""
+        """Return the valid confirmations of a log's head at or after its fork, stored or not."""
         return [row for row in self.of(key) if row.seq >= fork_seq and row.pin.counts]
 
 
 def lanes_named(pin: Pin | None) -> list[tuple[LaneKey, int, bytes]]:
-    """Return (lane, seq, id) for each tip that a pin names."""
+    """Return (log, seq, entry id) for each log head that a pin confirms."""
     found = []
     for row in pin.rows if pin is not None else ():
         for lane, tip in ((LANE_AUTHORITY, row.auth), (LANE_DATA, row.data)):
@@ -103,12 +103,12 @@ def lanes_named(pin: Pin | None) -> list[tuple[LaneKey, int, bytes]]:
 
 
 def is_effective(pin: Act, target: Authority) -> bool:
-    """Whether a valid pin is effective on entries written under *target*."""
+    """Whether a pin's author may resolve forks for entries written under the grant *target*."""
     return pin.under is not None and is_above(pin.under, target)
 
 
 def is_above(by: Authority, target: Authority) -> bool:
-    """Whether *by* can bind entries under *target*, as an ancestor or through REVOKE."""
+    """Whether the grant *by* outranks *target*: it is an ancestor, or has REVOKE over it."""
     if by.rank >= target.rank:
         return False
     if target.chain[: by.rank] == by.chain:
@@ -117,7 +117,7 @@ def is_above(by: Authority, target: Authority) -> bool:
 
 
 def binds(pin: Act, links: Links, author: NodeKey) -> bool:
-    """Whether a pin, if valid, is effective on entries under some stored grant to *author*."""
+    """Whether a pin's author outranks some grant to *author*, and so can resolve its forks."""
     if pin.under is None:
         return False
     # Anyone can sign grants to a key, so avoid scanning them for each pin.
@@ -128,7 +128,7 @@ def binds(pin: Act, links: Links, author: NodeKey) -> bool:
 
 def any_binds(pins: Iterable[Act], links: Links, author: NodeKey) -> bool:
     """
-    Whether any of *pins* can select a branch for entries under a grant to *author*.
+    Whether any of *pins* can select a branch of *author*'s forked log.
 
     Anyone can sign a pin, so ineffective pins must not trigger a full revalidation.
     """
@@ -141,7 +141,7 @@ def any_binds(pins: Iterable[Act], links: Links, author: NodeKey) -> bool:
 
 @define
 class Choice:
-    """The resolution of a forked lane: the selected branch and the pins that support it."""
+    """The resolution of a forked log: the selected branch and the pins that confirm it."""
 
     path: Path | None = None
     #: Statements that name a tip on the path.
@@ -155,7 +155,7 @@ class Choice:
 
     def reach(self, under: Authority) -> int:
         """
-        Return the last valid seq on the path for entries under *under*, or 0 for none.
+        Return the last valid seq on the selected branch for entries under a grant, or 0.
 
         Cost: O(pins) on the first call, then O(chain + grants with REVOKE that issued pins).
         """
@@ -183,7 +183,7 @@ def _has_revoke(pin: Act) -> bool:
 
 def levels(grants: Sequence[Authority]) -> Callable[[Act], int | None]:
     """
-    Return a function that gives a pin's level among *grants*, or None if it binds none.
+    Return a function that gives the lowest rank among *grants* that a pin affects, or None.
 
     A pin's effect depends on the grant under which it was issued, and both those grants and
     *grants* may number thousands. Cost: O(grants) once, and again for each scope and rank of pins
@@ -217,7 +217,7 @@ def choose(
     covers: Callable[[Path], bool],
 ) -> Choice:
     """
-    Select the branch of a forked lane.
+    Select the valid branch of an author's forked log (lane).
 
     Cost: O(pins + grants + their branches), plus O(grants) for each scope and rank of pins issued
     with REVOKE.
@@ -253,7 +253,7 @@ def choose(
 
 
 def is_covered(act: Act, lane: Lane, statements: Iterable[Statement]) -> bool:
-    """Whether an effective pin names this entry or a later one on its branch of *lane*."""
+    """Whether an authorized pin confirms this entry, or a later one on the same branch."""
     for statement in statements:
         if statement.seq < act.header.seq or not statement.pin.counts or act.under is None:
             continue

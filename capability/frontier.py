@@ -1,5 +1,5 @@
 """
-The frontier: how much of each lane is stored, summarized by a two-level Merkle tree.
+The frontier: how much of each author's log (lane) is stored, as a two-level Merkle tree.
 
 Each lane number has its own tree of 256 buckets, chosen by the author's first byte. A bucket holds
 encoded rows sorted by author. Equal roots imply equal rows. A changed row marks its bucket dirty,
@@ -32,7 +32,7 @@ RowValue: TypeAlias = tuple[NodeKey, int, bytes, bytes]
 @frozen
 class FrontierRow:
     """
-    The required prefix of a lane: up to *seq*, with id *head*, and its fork proof if any.
+    The head of one author's log (lane): its *seq*, entry id, and fork evidence if any.
 
     A forked lane is covered up to the pinned tip, or else up to the last entry before the fork.
     """
@@ -49,12 +49,12 @@ class FrontierRow:
 
     @property
     def is_empty(self) -> bool:
-        """Whether nothing is required. Empty rows are excluded from the root."""
+        """Whether the log has nothing to replicate. Such rows are left out of the root hash."""
         return not self.seq and not self.proof
 
 
 def proof_digest(proof: tuple[bytes, ...]) -> bytes:
-    """Return the 32-byte digest of a fork proof (two ascending ids), or b"" for no proof."""
+    """Return a 32-byte hash of the two entry ids that prove a fork, or b"" if there are none."""
     if not proof:
         return b""
     assert len(proof) == 2, "a proof has two halves"
@@ -63,7 +63,7 @@ def proof_digest(proof: tuple[bytes, ...]) -> bytes:
 
 
 def row_of(ledger: Ledger, author: NodeKey, lane: int) -> FrontierRow:
-    """Return a lane's row, which is empty if nothing of it is required. Cost: O(1)."""
+    """Return the head of one author's log; empty if there is nothing to replicate. Cost: O(1)."""
     covered = ledger.covered(author, lane)
     if covered is None:
         return FrontierRow(author, lane, 0, ledger.mesh_id, b"")
@@ -72,7 +72,7 @@ def row_of(ledger: Ledger, author: NodeKey, lane: int) -> FrontierRow:
 
 
 class _Tree:
-    """The rows of one lane number."""
+    """A Merkle tree over the heads of all authority logs, or of all data logs."""
 
     __slots__ = ("_buckets", "_dirty", "_hashes", "_root")
 
@@ -115,7 +115,7 @@ class _Tree:
 
 class Frontier:
     """
-    All rows, their two roots, and the version at which each row last changed.
+    The heads of all stored logs, their two Merkle roots, and when each head last changed.
 
     `version` counts local changes and is meaningless to a peer.
     """
@@ -134,7 +134,7 @@ class Frontier:
         return len(self._moved) - len(self._gone)
 
     def update(self, row: FrontierRow) -> bool:
-        """Replace a lane's row and return whether it changed. Cost: O(1)."""
+        """Replace the head of one author's log, and return whether it changed. Cost: O(1)."""
         before = self.row(row.author, row.lane)
         if before == row or (before is None and row.is_empty):
             return False
@@ -150,16 +150,16 @@ class Frontier:
         return True
 
     def row(self, author: NodeKey, lane: int) -> FrontierRow | None:
-        """The row of one lane."""
+        """Return the head of one author's log (lane), or None if it is empty."""
         return self._trees[lane].get(author)
 
     def rows(self, lane: int) -> Iterator[FrontierRow]:
-        """The rows of one lane number, ascending by author."""
+        """Yield the heads of all authority logs (*lane* 0) or data logs (1), by author."""
         return self._trees[lane].rows()
 
     def rows_since(self, version: int) -> list[FrontierRow]:
         """
-        Return the rows changed after *version*, newest first; removed rows are empty.
+        Return the log heads changed after *version*, newest first; removed ones are empty.
 
         Cost: O(rows returned).
         """
@@ -178,10 +178,10 @@ class Frontier:
 
     @property
     def auth_root(self) -> bytes:
-        """The root over the authority lanes."""
+        """The Merkle root over the heads of all authority logs (grants and revocations)."""
         return self._trees[LANE_AUTHORITY].root()
 
     @property
     def data_root(self) -> bytes:
-        """The root over the data lanes."""
+        """The Merkle root over the heads of all data logs (writes to Worknodes)."""
         return self._trees[LANE_DATA].root()

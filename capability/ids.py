@@ -80,10 +80,10 @@ def own_key(author: NodeKey, nonce: bytes) -> bytes:
 
 
 def names_author(key_class: int, key: bytes, author: NodeKey) -> bool:
-    """Whether an origin key is of class own and belongs to *author*."""
+    """Whether a Worknode's creation key contains *author*, so only that node can use it."""
     return key_class == CLASS_OWN and len(key) == 32 + NONCE_BYTES and key.startswith(author)
 
 
 def session_id(name: str) -> bytes:
-    """The 16-byte id of a local session; the empty name is the node's default session."""
+    """Hash a local agent's name to 16 bytes. The empty name, the node itself, gives b""."""
     return digest(DOMAIN_SESSION, name.encode(), WORKNODE_BYTES) if name else b""

@@ -20,7 +20,7 @@ __all__ = ["JoinKeys"]
 
 @frozen
 class JoinKeys:
-    """Queries about the join keys in one ledger."""
+    """Queries about invitation tickets' keys, and whether their use has been confirmed."""
 
     links: Links
     pins: Pins
@@ -28,7 +28,7 @@ class JoinKeys:
 
     def pins_wanted(self, me: NodeKey) -> tuple[PinRow, ...]:
         """
-        Return the rows that *me* should pin: the authority tips of the join keys it invited.
+        Return the uses of its own tickets that *me* should confirm, as the keys' log heads.
 
         For a forked lane this is the branch that arrived first. Tips that *me* has already pinned
         are omitted, as are tips beyond the ticket's number of uses: a join key that keeps writing
@@ -47,7 +47,7 @@ class JoinKeys:
 
     def invited_under(self, me: NodeKey, key: NodeKey) -> bytes:
         """
-        Return the leaf under which *me* invited a join key from `pins_wanted`.
+        Return the id of the grant under which *me* issued the ticket with this key.
 
         Others may have issued grants to the same key, but a pin by *me* has no effect on those.
         """
@@ -73,7 +73,7 @@ class JoinKeys:
         return found
 
     def confirmation(self, grant_id: bytes) -> bytes | None:
-        """Return the id of a pin whose tip is this grant, which a join key issued."""
+        """Return the id of the entry (pin) that confirms a grant issued with a ticket, if any."""
         act = self.links.acts.get(grant_id)
         if act is None or act.under is None or act.under.akind != JOIN:
             return None

@@ -36,7 +36,7 @@ _COUNTS = (Verdict.COUNTS, Reason.COUNTS)
 
 @define(eq=False)
 class Judging:
-    """The validator of one ledger."""
+    """Decides whether a stored log entry is valid, given the grants, revocations and forks."""
 
     mesh_id: bytes
     links: Links
@@ -74,20 +74,20 @@ class Judging:
         return author in self.counting or self.links.is_root(author)
 
     def taken(self) -> tuple[set[NodeKey], set[NodeKey]]:
-        """Return the authors introduced and dropped since the last call."""
+        """Return the authors that gained, and that lost, all access since the last call."""
         found = self.gained, self.lost
         self.gained, self.lost = set(), set()
         return found
 
     def fork(self, key: LaneKey, lane: Lane) -> int | None:
-        """Return the seq of the lane's fork; None if it has none or ended before the fork."""
+        """Return the seq at which an author's log forks; None if it does not, or ended earlier."""
         if lane.fork_seq is None:
             return None
         end = self.end(key, lane)
         return lane.fork_seq if end is None or lane.fork_seq <= end else None
 
     def end(self, key: LaneKey, lane: Lane) -> int | None:
-        """Return the last seq of the main chain, or None if the lane has not ended."""
+        """Return the seq at which a data log ended after too many invalid entries, or None."""
         return self.ends.of(key[0], lane) if key[1] == LANE_DATA else None
 
     def _is_dead(self, author: NodeKey, hlc: int, leaf: bytes, seq: int) -> bool:
@@ -98,7 +98,7 @@ class Judging:
         return is_dead and not any(self.adoptions.covering(author, seq))
 
     def granted(self, author: NodeKey, hlc: int, leaf: bytes) -> Authority | tuple[Verdict, Reason]:
-        """Return the valid authority that *leaf* gives at time *hlc*, or else a verdict."""
+        """Return what the grant *leaf* allows *author* at time *hlc*, or why it is invalid."""
         under = self.links.standing(author, leaf)
         if isinstance(under, Reason):
             return (Verdict.UNDECIDED if is_missing(under) else Verdict.VOID), under
@@ -110,7 +110,7 @@ class Judging:
         return (Verdict.VOID, Reason.EXPIRED) if stamp_ms >= under.exp_ms else under
 
     def judge(self, header: Header, entry_id: bytes, lane: Lane) -> tuple[Verdict, Reason]:
-        """Validate a stored entry of *lane*, other than an already validated `Act`."""
+        """Validate a stored entry of an author's log, unless its result is already cached."""
         found = self.by_rights(header, entry_id, lane)
         if found[0] is Verdict.COUNTS or not self.adopter(header, entry_id, lane):
             return found
@@ -152,7 +152,7 @@ class Judging:
         return _COUNTS
 
     def _reach(self, cuts: Iterable[Act], under: Authority, key: LaneKey, lane: Lane) -> int:
-        """Return the last valid seq of a lane for entries under a grant that was cut."""
+        """Return the last valid seq of an author's log for entries under a revoked grant."""
         at = under.leaf, key[1]
         if (found := self.reaches.get(at)) is None:
             tips = (cut.tip(*key) for cut in cuts)
@@ -162,7 +162,7 @@ class Judging:
 
     def _up_to(self, tip: Tip, key: LaneKey, lane: Lane, rank: int) -> int:
         """
-        Return the last seq that a lane shares with the branch that ends at *tip*.
+        Return the last seq that an author's log shares with the branch that ends at *tip*.
 
         Only the required part of the lane is used, so a replica that stores more gets the same
         result.
@@ -180,7 +180,7 @@ class Judging:
         return seq if is_on else fork_seq - 1
 
     def choice(self, key: LaneKey, lane: Lane, rank: int = CHAIN_DEPTH_MAX) -> Choice:
-        """Return the branch selected by the pins and grants that rank below *rank*."""
+        """Return a forked log's selected branch, using only pins and grants below *rank*."""
         memo = self.choices.setdefault(key, {})
         found = memo.get(rank)
         if found is None and self.rotation.retires(key[0]):
@@ -232,13 +232,13 @@ class Judging:
         return key[1] == LANE_AUTHORITY or self.ends.covers(key[0], lane, path)
 
     def cut_of(self, author: NodeKey) -> list[Act]:
-        """Return the grants to *author* that are subject to a binding cut."""
+        """Return the grants to *author* that have been revoked."""
         if not self.cuts:
             return []
         return [act for act, passes in self.links.held_by(author) if self.cuts.of(passes)]
 
     def note(self, act: Act, resolved: Iterable[Act]) -> None:
-        """Index a new authority entry and the entries that it has *resolved*."""
+        """Index a new authority entry, and the entries whose missing grant it supplies."""
         self.cuts.add(act)
         self.adoptions.add(act)
         self.rotation.add(act)
@@ -246,7 +246,7 @@ class Judging:
             self.adoptions.look(each)
 
     def ends_cut(self, entry: Entry, lane: Lane) -> bool:
-        """Whether a cut was waiting for this entry, or it is the last before a cutoff."""
+        """Whether this entry completes the log up to a revocation's or an adoption's cutoff."""
         if self.rotation.names(entry.id):
             return True
         if not (self.cuts or self.adoptions):
@@ -262,14 +262,14 @@ class Judging:
     # The required part of each lane.
 
     def pinned(self, key: LaneKey) -> Path | None:
-        """Return the selected branch of a forked lane."""
+        """Return the selected branch of an author's forked log, or None."""
         held = self.lanes.get(key)
         if held is None or self.fork(key, held) is None:
             return None
         return self.choice(key, held).path
 
     def covered(self, key: LaneKey) -> tuple[int, bytes, tuple[bytes, ...]] | None:
-        """Return the seq, id and canonical proof up to which a lane is required, or None."""
+        """Return the seq, id and fork evidence up to which a log must be replicated, or None."""
         held = self.lanes.get(key)
         if held is None or held.is_empty or not self.introduced(key[0]):
             return None
@@ -284,7 +284,7 @@ class Judging:
         return fork_seq - 1, held.at(fork_seq - 1), held.proof
 
     def requires(self, header: Header, entry_id: bytes) -> bool:
-        """Whether a stored entry is within the range that `covered` returns."""
+        """Whether a stored entry is in the part of its log that every replica must have."""
         key = (header.author, header.lane)
         held = self.lanes[key]
         if not self.introduced(header.author):
@@ -297,12 +297,12 @@ class Judging:
         return end is None or header.seq <= end
 
     def ended(self, key: LaneKey) -> int | None:
-        """Return the last seq of an ended lane; None if it is open or forked earlier."""
+        """Return the seq at which a log stopped accepting entries; None if open or forked."""
         held = self.lanes.get(key)
         return None if held is None or self.fork(key, held) is not None else self.end(key, held)
 
     def awaits(self, key: LaneKey, seq: int, tip: bytes) -> bool:
-        """Whether this tip is missing and an effective pin names it."""
+        """Whether a pin selects this head of a forked log, but the entry is not stored yet."""
         held = self.lanes.get(key)
         if held is None or self.fork(key, held) is None or held.holds(seq, tip):
             return False
@@ -346,7 +346,7 @@ class Judging:
         return known
 
     def judge_act(self, act: Act) -> bool:
-        """Validate a grant or pin and return whether its verdict changed."""
+        """Validate a grant, revocation or pin, and return whether the result changed."""
         did, was = act.counts, act.verdict
         if act.flaw is not None:
             act.verdict, act.reason = Verdict.VOID, act.flaw

@@ -1,5 +1,5 @@
 """
-Lanes: one author's hash chain, its branches, and its fork proof.
+Lanes: one author's hash-chained log, with its branches and the evidence of any fork.
 
 The branch that arrived first is the main chain and takes 44 bytes per entry. All other entries are
 branch entries. Which branch is the main chain depends on arrival order, so no input to a verdict
@@ -46,7 +46,7 @@ _BEFORE_ALL: Final = -1
 
 
 class Place(Enum):
-    """How an entry relates to the stored part of its lane."""
+    """How a new entry relates to the stored part of its author's log (lane)."""
 
     #: It continues the main chain.
     NEXT = auto()
@@ -84,17 +84,17 @@ class Path:
 
 
 class Earlier(Protocol):
-    """A prefix of a main chain that is stored elsewhere."""
+    """Access to the earlier entries of an author's log, which are stored elsewhere."""
 
     def entry(self, seq: int) -> tuple[bytes, int, bytes]:
-        """Return the id, hlc and leaf of the entry at *seq*."""
+        """Return the id, timestamp and cited grant of the log entry at *seq*."""
 
     def citing(self, leaf: bytes) -> Iterable[int]:
         """Return the seqs of the entries that cite a grant, ascending."""
 
 
 class Lane:
-    """The stored entries of one lane. They must be added in chain order."""
+    """The stored entries of one author's log, which must be added in chain order."""
 
     __slots__ = (
         "_base",
@@ -148,7 +148,7 @@ class Lane:
 
     @classmethod
     def of_genesis(cls, mesh_id: bytes, hlc: int) -> Lane:
-        """Return the lane that starts with the genesis; nothing else can be at its seq 1."""
+        """Return the founder's log, whose first entry can only be the mesh's genesis."""
         # No prev is empty, so the same key's genesis for another mesh is not a fork.
         lane = cls(b"")
         lane._append(mesh_id, hlc, b"")
@@ -156,7 +156,7 @@ class Lane:
 
     @classmethod
     def ending_with(cls, base: bytes, tip: Entry, earlier: Earlier) -> Lane:
-        """Restore an unbranched lane from *earlier*, as if each entry had been added."""
+        """Restore an unforked log from its last entry, reading older ones from *earlier*."""
         lane = cls(base)
         lane._earlier = earlier
         lane._length = lane._before = tip.header.seq - 1
@@ -165,11 +165,11 @@ class Lane:
 
     @property
     def is_plain(self) -> bool:
-        """Whether the lane is a single chain with no known fork."""
+        """Whether this author's log is a single chain with no known fork."""
         return self.fork_seq is None and not self.branches and not self._waiting
 
     def cited_earlier(self, leaf: bytes) -> Iterable[int]:
-        """Return the seqs that cite *leaf* among those restored by `ending_with`."""
+        """Return the seqs of the restored (not re-added) entries that cite the grant *leaf*."""
         return () if self._earlier is None else self._earlier.citing(leaf)
 
     def __len__(self) -> int:
@@ -197,7 +197,7 @@ class Lane:
         return self._earlier.entry(seq)[0]
 
     def facts(self, seq: int) -> tuple[int, bytes]:
-        """Return (hlc, leaf) of the main chain's entry at *seq*."""
+        """Return the timestamp and cited grant of the main chain's entry at *seq*."""
         if (at := seq - self._before) > 0:
             return self._hlcs[at - 1], self._leaves_known[self._leaves[at - 1]]
         assert self._earlier is not None
@@ -222,7 +222,7 @@ class Lane:
             yield from ((here, entry_id) for entry_id in sorted(ids))
 
     def place(self, header: Header, entry_id: bytes) -> Place:
-        """Classify an entry without storing it. Cost: O(1)."""
+        """Return whether an entry would extend, fork or not fit this log. Cost: O(1)."""
         if header.prev == self._tip and header.seq == self._length + 1:
             return Place.NEXT if header.hlc > self._tip_hlc else Place.STALE
         if self.holds(header.seq, entry_id):
@@ -233,14 +233,14 @@ class Lane:
         return Place.STALE if header.hlc <= before else Place.BRANCH
 
     def stray(self, path: Path | None) -> int:
-        """Count the entries at or after the fork that are not on *path*. Cost: O(1)."""
+        """Count a forked log's entries that are not on the selected branch *path*. Cost: O(1)."""
         if self.fork_seq is None:
             return 0
         held = len(self.branches) + max(self._length - self.fork_seq + 1, 0)
         return held if path is None else held - (path.seq - self.fork_seq + 1)
 
     def lacks(self, seq: int) -> bool:
-        """Whether the lane is stored only up to some seq below *seq*."""
+        """Whether this author's log is stored only up to some entry before *seq*."""
         return seq > self.height
 
     def add(self, header: Header, entry_id: bytes) -> None:
@@ -261,7 +261,7 @@ class Lane:
 
     def add_proof(self, first: SignedHeader, second: SignedHeader) -> bool:
         """
-        Store a fork proof: two different headers with the same seq and prev.
+        Store evidence that this log has forked: two different headers with one seq and prev.
 
         The entries themselves need not be stored. If their prev is missing, the proof waits for it.
 
@@ -284,7 +284,7 @@ class Lane:
         return True
 
     def witness(self, entry_id: bytes) -> SignedHeader | None:
-        """Return one half of the proof, if its entry is known only from the proof."""
+        """Return a header that proves this log's fork, if its entry is not itself stored."""
         return self._witnesses.get(entry_id)
 
     def path(self, seq: int, entry_id: bytes) -> Path | None:

@@ -1,5 +1,5 @@
 """
-Lane ends: a data lane ends after `void_suffix_max` dead entries.
+Log ends: an author's data log accepts no more entries after `void_suffix_max` invalid ones.
 
 An entry is *dead* if its grant is missing, invalid or issued to another author, if its timestamp is
 outside the grant's validity period, or if its seq is past a cutoff. Scopes and origin paths never
@@ -29,7 +29,7 @@ IsDead: TypeAlias = Callable[[NodeKey, int, bytes, int], bool]
 
 @define
 class _Tally:
-    """The dead entries of a main chain, scanned at least up to the lane's end."""
+    """The unauthorized (dead) entries of one data log, scanned at least up to the log's end."""
 
     seen: int = 0
     dead: list[int] = field(factory=list)
@@ -41,7 +41,7 @@ class _Tally:
     listed: set[bytes] = field(factory=set)
 
     def take_alive(self, lane: Lane, leaf: bytes) -> set[int]:
-        """Remove and return the possibly live seqs that cite *leaf*, for rechecking."""
+        """Remove and return the seqs of possibly valid entries that cite the grant *leaf*."""
         found = set(self.alive_by.pop(leaf, ()))
         if leaf not in self.listed:
             found.update(seq for seq in lane.cited_earlier(leaf) if seq <= self.seen)
@@ -51,21 +51,21 @@ class _Tally:
 
 @define
 class Ends:
-    """The ends of all data lanes, by author. Cost: each entry is checked once."""
+    """Finds where each data log ends after too many unauthorized entries, checking each once."""
 
     is_dead: IsDead
     dead_max: int
     _tallies: dict[NodeKey, _Tally] = field(factory=dict)
 
     def of(self, author: NodeKey, lane: Lane) -> int | None:
-        """Return the last seq of the main chain, or None if the lane has not ended."""
+        """Return the seq at which an author's data log has ended, or None if it is open."""
         # Most lanes take this fast path.
         if len(lane) < self.dead_max:
             return None
         return self._end(self._tally(author, lane))
 
     def known(self, author: NodeKey) -> int | None:
-        """Return the cached end."""
+        """Return the last computed end of an author's data log, without scanning new entries."""
         tally = self._tallies.get(author)
         return None if tally is None else self._end(tally)
 
@@ -103,7 +103,7 @@ class Ends:
         return self.of(author, lane) != was
 
     def restore(self, author: NodeKey, lane: Lane, doubted: Sequence[int]) -> None:
-        """Restore a lane whose entries are all known to be live, except the seqs *doubted*."""
+        """Restore a data log whose entries are all known to be authorized, except *doubted*."""
         dead = [seq for seq in doubted if self.is_dead(author, *lane.facts(seq), seq)]
         if len(dead) >= self.dead_max:
             return  # It is scanned up to its end on demand.
@@ -112,7 +112,7 @@ class Ends:
             tally.dead_by.setdefault(lane.facts(seq)[1], array("I")).append(seq)
 
     def refresh(self, author: NodeKey, lane: Lane, first: int, last: int) -> None:
-        """Recheck the entries *first* to *last*. Cost: O(entries)."""
+        """Recheck whether the entries *first* to *last* are authorized. Cost: O(entries)."""
         if (tally := self._tallies.get(author)) is not None:
             self._look_again(author, lane, tally, range(first, min(last, tally.seen) + 1))
 
@@ -127,7 +127,7 @@ class Ends:
                 del tally.dead[at]
 
     def covers(self, author: NodeKey, lane: Lane, path: Path) -> bool:
-        """Whether the tip of *path* is within the limit. Cost: O(its branch)."""
+        """Whether a branch has few enough unauthorized entries to be valid. Cost: O(branch)."""
         if path.seq <= self.dead_max:
             return True
         tally = self._tally(author, lane)
@@ -146,7 +146,7 @@ class Ends:
         return tally
 
     def _look(self, author: NodeKey, lane: Lane, tally: _Tally, seq: int) -> bool:
-        """Return whether an entry is dead, and index it by its leaf."""
+        """Return whether an entry is unauthorized, and index it by the grant that it cites."""
         hlc, leaf = lane.facts(seq)
         is_dead = self.is_dead(author, hlc, leaf, seq)
         cited = tally.dead_by if is_dead else tally.alive_by

@@ -57,7 +57,7 @@ _COUNTS = (Verdict.COUNTS, Reason.COUNTS)
 
 
 class Ledger:
-    """The part of a replica's logs that determines verdicts. It never reads data bodies."""
+    """Tracks all logs' headers, grants and revocations, and decides which entries are valid."""
 
     def __init__(self, mesh_id: bytes, *, branch_entries_max: int = BRANCH_ENTRIES_MAX) -> None:
         self.mesh_id = mesh_id
@@ -73,7 +73,7 @@ class Ledger:
     # Stored entries.
 
     def place(self, header: Header, entry_id: bytes) -> Place:
-        """Classify an entry with a valid signature, without storing it. Cost: O(1)."""
+        """Return how a verified entry fits its author's log, without storing it. Cost: O(1)."""
         if header.kind == KIND_GENESIS:
             if entry_id != self.mesh_id or header.prev != ZERO_ID or header.seq != 1:
                 return Place.FOREIGN
@@ -88,12 +88,12 @@ class Ledger:
         return place
 
     def continues(self, header: Header, entry_id: bytes) -> Place:
-        """Like `place`, but ignore the author's standing and the lane's limits."""
+        """Return how an entry fits its author's log, ignoring permissions and size limits."""
         lane = self._lanes.get((header.author, header.lane))
         return (self._new_lane() if lane is None else lane).place(header, entry_id)
 
     def _is_beyond(self, header: Header, place: Place) -> bool:
-        """Whether the lane ended before this entry or is full of stray entries."""
+        """Whether an author's log ended before this entry, or has too many forked entries."""
         if header.lane == LANE_AUTHORITY and header.seq > self.authority_seq_max:
             return True
         key = (header.author, header.lane)
@@ -123,7 +123,7 @@ class Ledger:
         self, first: SignedHeader, second: SignedHeader, *, was_held: bool = False
     ) -> Change | None:
         """
-        Store a fork proof whose two signatures the caller has verified.
+        Store evidence that a log has forked: two headers whose signatures are verified.
 
         Args:
             first: One header.
@@ -153,16 +153,16 @@ class Ledger:
         return self._settle(key, before, resolved=[], named=False)
 
     def introduced(self, author: NodeKey) -> bool:
-        """Whether *author* is a root key or has a valid grant, so its lanes are required."""
+        """Whether *author* is a root key or has a valid grant, so its logs are replicated."""
         return self._judging.introduced(author)
 
     def lane(self, author: NodeKey, lane: int) -> Lane | None:
-        """Return a lane, or None if nothing of it is stored."""
+        """Return an author's authority log (*lane* 0) or data log (1); None if it is empty."""
         held = self._lanes.get((author, lane))
         return None if held is None or held.is_empty else held
 
     def lanes(self) -> tuple[LaneKey, ...]:
-        """Return the keys of all non-empty lanes, sorted."""
+        """Return (author, lane number) of every non-empty log, sorted."""
         return tuple(sorted(key for key, lane in self._lanes.items() if not lane.is_empty))
 
     # Validity.
@@ -173,7 +173,7 @@ class Ledger:
         return self.links.genesis
 
     def judge(self, header: Header, entry_id: bytes) -> tuple[Verdict, Reason]:
-        """Validate a stored entry. Cost: O(1), except for a leaf's first in a forked lane."""
+        """Return whether a stored entry is valid, and why. Cost: O(1) unless its log forked."""
         lane = self._lanes.get((header.author, header.lane))
         if lane is None or not lane.holds(header.seq, entry_id):
             return Verdict.UNDECIDED, Reason.NOT_HELD
@@ -183,7 +183,7 @@ class Ledger:
         return self._judging.judge(header, entry_id, lane)
 
     def authority(self, leaf: bytes, author: NodeKey) -> Authority | None:
-        """Return the authority of *author* under *leaf*; None unless that is its valid grant."""
+        """Return what *author* may do under the grant *leaf*; None if it is not its valid grant."""
         if not leaf:
             single = self.links.is_root(author) and not self.links.needs_quorum
             return self.links.root if single else None
@@ -220,7 +220,7 @@ class Ledger:
         return self.links.granted_to(author)
 
     def members(self) -> tuple[NodeKey, ...]:
-        """Return the root keys and valid member grants' audiences, sorted. Cost: O(grants)."""
+        """Return the sorted keys of the founders and all unrevoked members. Cost: O(grants)."""
         roots = filter(self.leads, self.links.roots)
         return tuple(sorted({*roots, *self._judging.cuts.members()}))
 
@@ -234,38 +234,38 @@ class Ledger:
 
     @property
     def rotation(self) -> Act | None:
-        """The rotation that replaced the root keys, if any."""
+        """The entry by which the recovery key replaced the founder's keys, if any."""
         return self._judging.rotation.act
 
     def cuts_of(self, leaf: bytes) -> tuple[Act, ...]:
-        """Return the revocations and seals that cut off this grant. Cost: O(1)."""
+        """Return the revocations in force on this grant or its ancestors. Cost: O(1)."""
         act = self.links.acts.get(leaf)
         return () if act is None or act.passes is None else self._judging.cuts.of(act.passes)
 
     # The required part of each lane.
 
     def pinned(self, author: NodeKey, lane: int) -> Path | None:
-        """Return the selected branch of a lane; None if it has no fork or no pin."""
+        """Return the selected branch of an author's forked log; None if there is none."""
         return self._judging.pinned((author, lane))
 
     def covered(self, author: NodeKey, lane: int) -> tuple[int, bytes, tuple[bytes, ...]] | None:
         """
-        Return the seq, id and canonical fork proof up to which a lane is required, or None.
+        Return the seq, id and fork evidence up to which a log must be replicated, or None.
 
         Cost: O(1); O(pins) on the first call for a forked lane.
         """
         return self._judging.covered((author, lane))
 
     def requires(self, header: Header, entry_id: bytes) -> bool:
-        """Whether a stored entry is within the range that `covered` returns. Cost: O(1)."""
+        """Whether a stored entry is in the part of its log that every replica must have."""
         return self._judging.requires(header, entry_id)
 
     def end(self, author: NodeKey, lane: int) -> int | None:
-        """Return the last seq of an ended lane; None if it is open or forked earlier."""
+        """Return the seq at which a log stopped accepting entries; None if open or forked."""
         return self._judging.ended((author, lane))
 
     def awaits(self, author: NodeKey, lane: int, seq: int, tip: bytes) -> bool:
-        """Whether this tip is missing and an effective pin names it. Cost: O(its pins)."""
+        """Whether a pin selects this head of a forked log, but the entry is not stored yet."""
         return self._judging.awaits((author, lane), seq, tip)
 
     @property
@@ -276,7 +276,7 @@ class Ledger:
     # Internal bookkeeping.
 
     def restore(self, author: NodeKey, lane: Lane, doubted: Sequence[int]) -> None:
-        """Restore a data lane after all authority entries; only *doubted* may be invalid."""
+        """Restore a data log after all authority entries; only *doubted* may be invalid."""
         self._lanes[author, LANE_DATA] = lane
         self._judging.reaches.clear()
         self._judging.ends.restore(author, lane, doubted)
@@ -323,7 +323,7 @@ class Ledger:
         resolved: list[Act],
         named: bool,
     ) -> Change:
-        """Update all cached verdicts after lane *key* grew. No other method does this."""
+        """Update all cached validation results after the log *key* grew. Nothing else does."""
         lane = self._lanes[key]
         is_new_fork = lane.fork_seq != before[0]
         leaves = {act.id for act in resolved if act.header.kind == KIND_GRANT}
@@ -368,7 +368,7 @@ class Ledger:
         )
 
     def _forks_touched(self, act: Act) -> list[LaneKey]:
-        """Return the forked lanes whose branch a revalidated entry may change."""
+        """Return the forked logs whose selected branch a revalidated entry may change."""
         if not act.counts:
             return []
         if act.passes is not None:
@@ -378,7 +378,7 @@ class Ledger:
         return [key for key in named if any_binds((act,), self.links, key[0])]
 
     def _has_moved(self, key: LaneKey) -> bool:
-        """Whether the inputs to a fork's resolution have changed."""
+        """Whether the pins or position that decide a forked log's branch have changed."""
         lane = self._lanes[key]
         fork_seq = self._judging.fork(key, lane)
         situation: tuple[object, ...] = (None,)

@@ -61,7 +61,7 @@ USES_UNBOUNDED_MAX: Final = 1_000
 @define(eq=False)
 class Act:
     """
-    A stored authority entry: a grant, pin, cut, adoption or rotation. A cut is also a pin.
+    A stored entry that changes authority: a grant, revocation, pin, adoption or rotation.
 
     `under` is the authority under which it was written; None if it has none or a link is missing.
     `passes` is the authority that a grant confers, judging by its bytes alone, and `flaw` is why it
@@ -87,7 +87,7 @@ class Act:
 
     @property
     def rank(self) -> int:
-        """The entry's rank. Entries without authority rank last, as nothing depends on them."""
+        """The length of the entry's grant chain. Entries without a valid chain rank last."""
         if self.rotates:
             return ROTATION_RANK
         return self.under.rank if self.under is not None else _LAST
@@ -99,18 +99,18 @@ class Act:
 
     @property
     def uses(self) -> int:
-        """How many grants a join key may issue under this one, according to its caveat."""
+        """How many members the ticket with this grant may admit."""
         said = self.grant.caveat(CAVEAT_GRANTS) if self.grant is not None else None
         return said if type(said) is int else USES_UNBOUNDED_MAX
 
     @property
     def is_settled(self) -> bool:
-        """Whether no missing link can change its meaning."""
+        """Whether the entry's grant chain is complete or known to be invalid."""
         return self.under is not None or self.flaw is not None
 
     @property
     def counts(self) -> bool:
-        """Whether the ledger has found it valid."""
+        """Whether the ledger has found this entry valid."""
         return self.verdict is Verdict.COUNTS
 
 
@@ -121,7 +121,7 @@ def note_above(least: dict[bytes, int], grant: Authority) -> None:
 
 
 def is_missing(reason: Reason) -> bool:
-    """Whether a link that arrives later can resolve this reason."""
+    """Whether this reason means only that a grant in the chain has not arrived yet."""
     return reason is Reason.NO_SUCH_GRANT or reason is Reason.LINK_MISSING
 
 
@@ -208,7 +208,7 @@ class Links:
         return self._above.get(author, {})
 
     def ranks_of(self, author: NodeKey) -> list[int]:
-        """Return the ranks that entries of *author* can have, ascending, ignoring validity."""
+        """Return the lengths of the grant chains that *author* can write under, ascending."""
         ranks = self._ranks.get(author, set())
         if author in self.roots:
             return sorted({0, *ranks})
@@ -219,7 +219,7 @@ class Links:
         return [act for act in self._cuts if act.counts]
 
     def made_by(self, grant_id: bytes) -> Sequence[Act]:
-        """Return the stored grants, pins and cuts that cite this grant."""
+        """Return the stored grants, pins and revocations that were issued under this grant."""
         return self._made.get(grant_id, ())
 
     def invited_by(self, author: NodeKey) -> list[tuple[NodeKey, list[Act]]]:
@@ -235,7 +235,7 @@ class Links:
         return tuple(sorted(self._to))
 
     def standing(self, author: NodeKey, leaf: bytes) -> Authority | Reason:
-        """Return the authority of *author* under *leaf*, ignoring validity, or why it has none."""
+        """Return what the grant *leaf* allows *author*, ignoring revocation, or why nothing."""
         if not leaf:
             if not self.is_root(author):
                 return Reason.NOT_A_ROOT
@@ -251,7 +251,7 @@ class Links:
 
     @property
     def needs_quorum(self) -> bool:
-        """Whether a single root key is insufficient for rank 0."""
+        """Whether the mesh requires several root keys to sign, so one alone has no authority."""
         return self.genesis is not None and self.genesis.m > 1
 
     def _stand(self, act: Act) -> None:

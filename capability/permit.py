@@ -77,7 +77,7 @@ class Voters:
 
 @frozen
 class Permit:
-    """The voters' signatures for one decision."""
+    """A quorum certificate: the voters' signatures on who gets an exclusive task."""
 
     index: int
     signatures: tuple[tuple[NodeKey, bytes], ...]
@@ -109,14 +109,14 @@ def read_signatures(pairs: Value) -> tuple[tuple[NodeKey, bytes], ...]:
 
 
 def statement(lot: bytes, holder: NodeKey, session: bytes, index: int) -> bytes:
-    """Return the bytes that voters sign: decision *index* gives the task to *session*."""
+    """Return the bytes that voters sign: decision *index* gives the task to one agent."""
     return DOMAIN_PERMIT + lot + holder + session + index.to_bytes(8, "big")
 
 
 @lru_cache(maxsize=_CHECKED_MAX)
 def allowed(voters: bytes, permit: bytes, holder: NodeKey, session: bytes) -> int | None:
     """
-    Return the index of a permit that a majority signed for *holder*, or None if invalid.
+    Return the index of a certificate that a majority signed for *holder*, else None.
 
     Never raises. Cost: 55 µs per signature, then cached.
     """

@@ -1,5 +1,5 @@
 """
-Incremental revalidation after a fork's resolution or a binding cut has changed.
+Incremental revalidation of entries after a fork's selected branch or a revocation changed.
 
 Work proceeds by rank. At each rank, a fork is resolved by pins and grants of lower rank, and a
 change affects only higher ranks. So each authority entry is validated once, after everything that
@@ -43,7 +43,7 @@ class Rejudgement:
 
     def run(self, keys: Iterable[LaneKey], acts: Iterable[Act]) -> None:
         """
-        Revalidate the dependents of these forks, and *acts*, which were validated too early.
+        Revalidate the entries that depend on these forked logs, and the entries *acts*.
 
         Also revalidates the entries under grants whose cuts have changed since the last pass. Cost:
         O(entries after a re-resolved fork + entries under those grants + their dependents).
@@ -70,7 +70,7 @@ class Rejudgement:
             heappush(self._due, (rank, isinstance(what, bytes), what))
 
     def _touch(self, key: LaneKey, *, above: int) -> None:
-        """Schedule a fork to be resolved again for the ranks above *above*."""
+        """Schedule a forked log's branch to be selected again for longer grant chains."""
         self.touched.add(key)
         self.judging.forget_beyond(key, above)
         # How far a cut extends past a fork depends on the selected branch.
@@ -100,7 +100,7 @@ class Rejudgement:
                 self._touch(key, above=act.rank)
 
     def _turn(self) -> None:
-        """Revalidate all entries of the root keys if the effective rotation has changed."""
+        """Revalidate all entries of the root keys if their replacement has changed."""
         judging = self.judging
         if not judging.rotation.taken():
             return
@@ -119,7 +119,7 @@ class Rejudgement:
                 judging.ends.refresh(root, log, 1, log.height)
 
     def _recut(self) -> None:
-        """Revalidate the entries under grants whose cuts changed, and their descendants."""
+        """Revalidate the entries under grants whose revocations changed, and their children."""
         acts = self.judging.links.acts
         queue = [acts[target] for target in sorted(self.judging.cuts.taken())]
         for act in queue:
@@ -160,7 +160,7 @@ class Rejudgement:
     def _between(
         self, key: LaneKey, lane: Lane, was: Choice, now: Choice, rank: int
     ) -> Iterator[bytes]:
-        """Yield the ids that only one of the two resolutions reaches. Cost: O(ids + branch)."""
+        """Yield the entries that only the old or new branch validates. Cost: O(ids + branch)."""
         assert lane.fork_seq is not None
         common = _common(lane, was, now, lane.fork_seq - 1)
         low, high = common, 0
@@ -178,7 +178,7 @@ def find_ends(
     judging: Judging, leaves: Iterable[bytes], settled: Iterable[LaneKey]
 ) -> dict[LaneKey, tuple[int, int]]:
     """
-    Return the data lanes whose end moved because these grants changed.
+    Return the data logs whose last accepted entry moved because these grants changed.
 
     Each comes with the seqs of the earlier and the later end; entries outside that range keep their
     verdict. Also includes lanes with newly adopted entries, and lanes with adopted entries whose
@@ -212,7 +212,7 @@ def find_ends(
 
 
 def _common(lane: Lane, was: Choice, now: Choice, below: int) -> int:
-    """Return a seq up to which both paths agree; they always do *below* the fork."""
+    """Return a seq up to which two branches of a forked log agree; at least *below*."""
     one, two = was.path, now.path
     if one is None or two is None:
         return below

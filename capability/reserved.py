@@ -69,7 +69,7 @@ __all__ = [
 @frozen
 class Cut:
     """
-    A revocation or seal, depending on the entry's kind: the cutoffs for the grant *target*.
+    The body of a revocation: the last entry of each log that stays valid under *target*.
 
     *rows* supplement the rows of the pins *base_pins*. An author named in neither is cut off at 0.
     """
@@ -103,13 +103,13 @@ def _cut(value: tuple[Value, ...]) -> Cut:
 
 
 def decode_cut(body: bytes) -> Cut:
-    """Decode a body of kind 2 (revoke) or 4 (seal)."""
+    """Decode the body of a revocation (kind 2) or of a seal (kind 4), which has the same format."""
     return _cut(open_body(body, 5, "cut"))
 
 
 @frozen
 class Adoption:
-    """Entries first_seq to last_seq of *author*'s data lane, on the branch ending at *tip*."""
+    """A range of *author*'s data log to make valid again, on the branch that ends at *tip*."""
 
     author: NodeKey
     first_seq: int
@@ -119,7 +119,7 @@ class Adoption:
 
 @frozen
 class Adopt:
-    """Ranges to validate under the adopter's chain, ascending by (author, first_seq)."""
+    """The body of an adoption: ranges of invalid entries to validate under the adopter's grant."""
 
     ranges: tuple[Adoption, ...]
 
@@ -147,7 +147,7 @@ def _adopt(value: Value) -> Adopt:
 
 
 def decode_adopt(body: bytes) -> Adopt:
-    """Decode a body of kind 5."""
+    """Decode the body of an adoption (kind 5), which makes invalid entries valid again."""
     return _adopt(open_body(body, None, "adopt"))
 
 
@@ -177,7 +177,7 @@ def _rotate(value: tuple[Value, ...]) -> Rotate:
 
 
 def decode_rotate(body: bytes) -> Rotate:
-    """Decode a body of kind 6."""
+    """Decode the body of a rotation (kind 6), which replaces the mesh's root keys."""
     return _rotate(open_body(body, 4, "rotate"))
 
 
@@ -192,7 +192,7 @@ class Rules:
 
 
 def decode_rules(body: bytes) -> Rules:
-    """Decode a body of kind 7."""
+    """Decode the body of an entry that announces a rules version (kind 7, reserved)."""
     return Rules(unsigned(open_body(body, 1, "rules")[0], "rules version"))
 
 
@@ -231,13 +231,13 @@ def _quorum(value: tuple[Value, ...]) -> Quorum:
 
 
 def decode_quorum(body: bytes) -> Quorum:
-    """Decode a body of kind 8, leaving the inner body undecoded."""
+    """Decode an entry signed by several root keys (kind 8), except for its inner body."""
     return _quorum(open_body(body, 3, "quorum"))
 
 
 @frozen
 class Checkpoint:
-    """A state that the issuer vouches for at the tips *rows*, computed by version *fold*."""
+    """Reserved: a signed state hash at the log heads *rows*, computed by version *fold*."""
 
     rows: tuple[PinRow, ...]
     state_hash: bytes
@@ -258,7 +258,7 @@ def _checkpoint(value: tuple[Value, ...]) -> Checkpoint:
 
 
 def decode_checkpoint(body: bytes) -> Checkpoint:
-    """Decode a body of kind 9."""
+    """Decode the body of a checkpoint (kind 9, reserved), a signed hash of the state."""
     return _checkpoint(open_body(body, 3, "checkpoint"))
 
 

@@ -26,7 +26,7 @@ __all__ = ["Rotation"]
 
 @define(eq=False)
 class Rotation:
-    """The effective rotation of one ledger, if any."""
+    """Tracks whether the recovery key has replaced the mesh's root keys, and by which entry."""
 
     links: Links
     act: Act | None = None
@@ -36,14 +36,14 @@ class Rotation:
     _tips: set[bytes] = field(factory=set)
 
     def add(self, act: Act) -> None:
-        """Index a rotation, valid or not."""
+        """Index an entry that replaces the root keys, whether or not it is valid."""
         if act.rotate is not None:
             self._said.append(act)
             ends = (tip for row in act.rows.values() for tip in (row.auth, row.data))
             self._tips.update(tip[1] for tip in ends if tip is not None)
 
     def look(self, act: Act) -> None:
-        """Handle a change to an authority entry."""
+        """Recompute which key rotation is in force after an entry's validity has changed."""
         if not act.rotates:
             return
         counting = (each for each in self._said if each.rotates and each.counts)
@@ -52,7 +52,7 @@ class Rotation:
             self.act, self.has_turned = found, True
 
     def taken(self) -> bool:
-        """Return and reset `has_turned`."""
+        """Return whether the key rotation in force has changed since the last call."""
         has_turned, self.has_turned = self.has_turned, False
         return has_turned
 
@@ -61,15 +61,15 @@ class Rotation:
         return self.act is not None and author in self.links.roots
 
     def names(self, entry_id: bytes) -> bool:
-        """Whether a rotation names this entry as a cutoff."""
+        """Whether a key rotation names this entry as the last valid one of a replaced key."""
         return entry_id in self._tips
 
     def tip(self, key: LaneKey) -> Tip | None:
-        """Return the last valid entry in a replaced root key's lane, or None."""
+        """Return the last valid entry in a replaced root key's log, or None."""
         return None if self.act is None else self.act.tip(*key)
 
     def is_beyond(self, key: LaneKey, seq: int) -> bool:
-        """Whether this seq of a lane is past the rotation's cutoff."""
+        """Whether entry *seq* of a replaced root key's log is after the last valid one."""
         if not self.retires(key[0]):
             return False
         tip = self.tip(key)

@@ -29,7 +29,7 @@ _SEATS_MAX: Final = 4_096
 
 @frozen
 class Succession:
-    """Decision *index* about a task, which makes *keys* its voters."""
+    """The voters' signed decision, number *index*, to hand a task over to the voters *keys*."""
 
     index: int
     keys: tuple[NodeKey, ...]
@@ -59,7 +59,7 @@ def read_voters(value: Value) -> tuple[NodeKey, ...]:
 
 
 def statement(lot: bytes, index: int, keys: Iterable[NodeKey]) -> bytes:
-    """Return the bytes that voters sign: *keys* take over *lot* after decision *index*."""
+    """Return the bytes that voters sign to hand a task (keyed by *lot*) over to *keys*."""
     return DOMAIN_SUCCESSION + _change(lot, index, keys)
 
 
@@ -88,7 +88,7 @@ class Seat:
             return ()
 
     def allows(self, permit: bytes, holder: NodeKey, session: bytes) -> int | None:
-        """Return the attempt number that *permit* grants *holder*, or None if it is invalid."""
+        """Return the attempt number that a quorum certificate gives *holder*; None if invalid."""
         index = allowed(self.voters, permit, holder, session)
         return None if index is None else self.base + index
 
@@ -117,7 +117,7 @@ def seats(voters: bytes, successions: tuple[bytes, ...]) -> tuple[Seat, ...]:
 
 
 def _next(seat: Seat, data: bytes) -> Seat | None:
-    """Return the successors of *seat*, if *data* is a succession that it signed."""
+    """Return the next group of voters, if *data* is a handover that this group has signed."""
     try:
         group, found = Voters.decode(seat.voters), Succession.decode(data)
     except FormError:

@@ -22,7 +22,7 @@ __all__ = ["CausalContext", "Dot"]
 
 @frozen(order=True)
 class Dot:
-    """One event: the *counter*-th of *replica*, counted from 1."""
+    """The unique id of one write: the *counter*-th of *replica*, counted from 1."""
 
     replica: bytes
     counter: int
@@ -30,34 +30,34 @@ class Dot:
 
 @frozen
 class CausalContext:
-    """An immutable set of dots. Create one with `of`, `join` or `CausalContext()`."""
+    """The immutable set of write ids (dots) that a replica has seen, stored compactly."""
 
     vector: Mapping[bytes, int] = field(factory=dict)
     cloud: frozenset[Dot] = frozenset()
 
     @classmethod
     def of(cls, dots: "Iterable[Dot]") -> "CausalContext":
-        """The context of exactly *dots*."""
+        """Return the set that contains exactly the write ids *dots*."""
         return _compacted({}, dots)
 
     def __contains__(self, dot: Dot) -> bool:
         return dot.counter <= self.vector.get(dot.replica, 0) or dot in self.cloud
 
     def __iter__(self) -> "Iterator[Dot]":
-        """Every dot, ascending. Cost: O(events), not O(size of the context)."""
+        """Yield every write id, ascending. Cost: O(writes), not O(size of the context)."""
         return iter(self.difference(CausalContext()))
 
     def __bool__(self) -> bool:
         return bool(self.vector or self.cloud)
 
     def next_dot(self, replica: bytes) -> Dot:
-        """Return the next dot of *replica*. Only that replica may use it."""
+        """Return the id for the next write of *replica*. Only that replica may use it."""
         seen = self.vector.get(replica, 0)
         ahead = (dot.counter for dot in self.cloud if dot.replica == replica)
         return Dot(replica, max(ahead, default=seen) + 1)
 
     def join(self, other: "CausalContext") -> "CausalContext":
-        """The union. Cost: O(replicas + clouds)."""
+        """Return the union of two sets of write ids. Cost: O(replicas + clouds)."""
         vector = dict(self.vector)
         for replica, counter in other.vector.items():
             if counter > vector.get(replica, 0):
@@ -65,14 +65,14 @@ class CausalContext:
         return _compacted(vector, self.cloud | other.cloud)
 
     def leq(self, other: "CausalContext") -> bool:
-        """Whether every dot here is in *other*. Cost: O(replicas + cloud)."""
+        """Whether every write id here is also in *other*. Cost: O(replicas + cloud)."""
         # A canonical context stores 1 .. n in its vector, so the other cloud can be ignored.
         return all(
             counter <= other.vector.get(replica, 0) for replica, counter in self.vector.items()
         ) and all(dot in other for dot in self.cloud)
 
     def difference(self, other: "CausalContext") -> "list[Dot]":
-        """The dots here that are not in *other*, ascending. Cost: O(their number + clouds)."""
+        """Return the write ids that are here but not in *other*. Cost: O(result + clouds)."""
         missing = [dot for dot in self.cloud if dot not in other]
         for replica, counter in self.vector.items():
             for number in range(other.vector.get(replica, 0) + 1, counter + 1):

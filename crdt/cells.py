@@ -36,22 +36,22 @@ Order = Callable[[int], tuple[bytes, int, bytes]]
 
 
 def dot(n: int, index: int) -> Dot:
-    """The local dot of operation *index* of entry *n*."""
+    """Return the local id (dot) of operation *index* in log entry number *n*."""
     return n << DOT_INDEX_BITS | index
 
 
 def dot_entry(value: Dot) -> int:
-    """The local number of the entry that made this dot."""
+    """Return the number of the log entry that contains the operation with this id (dot)."""
     return value >> DOT_INDEX_BITS
 
 
 def dot_index(value: Dot) -> int:
-    """The operation's index in its entry."""
+    """Return the position within its log entry of the operation with this id (dot)."""
     return value & DOT_INDEX_MASK
 
 
 def later(a: tuple[int, Dot], b: tuple[int, Dot], order: Order) -> bool:
-    """Whether (stamp, dot) *a* comes after *b* in the total order (hlc, author, seq, id, index)."""
+    """Whether the write *a* comes after *b*, by (timestamp, author, seq, entry id, index)."""
     if a[0] != b[0]:
         return a[0] > b[0]
     first, second = order(dot_entry(a[1])), order(dot_entry(b[1]))
@@ -60,7 +60,7 @@ def later(a: tuple[int, Dot], b: tuple[int, Dot], order: Order) -> bool:
 
 @define
 class RegisterCell:
-    """A last-writer-wins register: the value, timestamp and dot of the latest write."""
+    """A last-writer-wins register: the value, timestamp and id (dot) of the latest write."""
 
     hlc: int = -1
     dot: Dot = -1
@@ -81,7 +81,7 @@ class RegisterCell:
 
 @define
 class DotCell:
-    """A multi-value register, add-wins set or append log: (timestamp, value) by live dot."""
+    """A multi-value register, add-wins set or log: (timestamp, value) by write id (dot)."""
 
     dots: dict[Dot, tuple[int, Value]] = field(factory=dict)
     #: Tombstones: global ids of dots that were removed while absent, since a removal can arrive
@@ -89,7 +89,7 @@ class DotCell:
     dead: set[bytes] | None = None
 
     def add(self, hlc: int, at: Dot, value: Value, name: Callable[[Dot], bytes]) -> bool:
-        """Add a value, or return False if it is already removed. *name* gives global dot ids."""
+        """Add a value, unless its removal arrived first. *name* gives a write's global id."""
         if self.dead:
             key = name(at)
             if key in self.dead:
@@ -99,7 +99,7 @@ class DotCell:
         return True
 
     def kill(self, at: Dot | None, key: bytes) -> bool:
-        """Remove the dot with global id *key* and local id *at*; return whether it was live."""
+        """Remove the write with global id *key* and local id *at*; return whether it was here."""
         if at is not None and self.dots.pop(at, None) is not None:
             return True
         if self.dead is None:

@@ -32,7 +32,7 @@ class Counter(CausalLattice[DotFun]):
 
     @property
     def value(self) -> int:
-        """The sum."""
+        """The sum of the increments that have not been reset."""
         total = 0
         for data in self.store.cells.values():
             amount = decoded(data)
@@ -79,7 +79,7 @@ class PNCounter:
         return PNCounter()
 
     def join(self, other: "PNCounter") -> "PNCounter":
-        """The greater total of each replica and sign."""
+        """Merge two counters, keeping each replica's greater total of each sign."""
         totals = dict(self.totals)
         for replica, (up, down) in other.totals.items():
             my_up, my_down = totals.get(replica, (0, 0))
@@ -95,7 +95,7 @@ class PNCounter:
         return True
 
     def decompose(self) -> "Iterator[PNCounter]":
-        """One part for each replica and sign."""
+        """Split the counter into minimal states, one for each replica and sign."""
         for replica, (up, down) in sorted(self.totals.items()):
             if up:
                 yield PNCounter({replica: (up, 0)})

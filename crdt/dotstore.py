@@ -1,5 +1,5 @@
 """
-Dot stores: sets and maps whose contents are tagged with the dots that added them.
+Dot stores: sets and maps whose contents are tagged with the ids (dots) of their writes.
 
 Together with a causal context, a store needs no tombstones: a dot that is in the context but not in
 the store was removed. Every join in this module applies that rule. Values and keys are stored in
@@ -28,29 +28,29 @@ __all__ = ["CausalLattice", "DotFun", "DotMap", "DotSet", "DotStore"]
 
 
 class DotStore(Protocol):
-    """The contents of a causal type, apart from its context. An empty store is falsy."""
+    """A CRDT's contents, tagged with the ids (dots) of their writes. An empty store is falsy."""
 
     def __bool__(self) -> bool: ...
 
     def bottom(self) -> Self:
-        """The store without dots."""
+        """Return the empty store."""
 
     def dots(self) -> "Iterator[Dot]":
-        """Yield every live dot; a dot stored under several keys is repeated."""
+        """Yield the id of every live write; one stored under several keys is repeated."""
 
     def join(self, other: Self, context: CausalContext, other_context: CausalContext) -> Self:
-        """The store of the join of (self, context) and (other, other_context)."""
+        """Merge two stores, given the set of write ids that each has seen."""
 
     def leq(self, other: Self, context: CausalContext) -> bool:
-        """Whether *other* has no dot that was removed here, and no smaller value."""
+        """Whether *other* has no write that was removed here, and no smaller value."""
 
     def only(self, dots: "Container[Dot]") -> Self:
-        """Return the part of this store that is tagged with *dots*."""
+        """Return the part of this store that the writes with the ids *dots* added."""
 
 
 @frozen
 class DotSet:
-    """A set of live dots without values, which represents presence."""
+    """A set of ids (dots) of live writes, without values. Non-empty means "present"."""
 
     members: frozenset[Dot] = frozenset()
 
@@ -58,17 +58,17 @@ class DotSet:
         return bool(self.members)
 
     def bottom(self) -> "DotSet":
-        """No dots."""
+        """Return the empty set."""
         return DotSet()
 
     def dots(self) -> "Iterator[Dot]":
-        """The members, in no order."""
+        """Yield the ids of the live writes, in no particular order."""
         return iter(self.members)
 
     def join(
         self, other: "DotSet", context: CausalContext, other_context: CausalContext
     ) -> "DotSet":
-        """Dots live on both sides, and those that the other side has not seen."""
+        """Merge two sets, keeping a write if both have it or the other side has not seen it."""
         mine, theirs = self.members, other.members
         return DotSet(
             (mine & theirs)
@@ -77,17 +77,17 @@ class DotSet:
         )
 
     def leq(self, other: "DotSet", context: CausalContext) -> bool:
-        """Whether *other* has no dot that was removed here."""
+        """Whether *other* has no write that was removed here."""
         return all(dot not in context for dot in other.members - self.members)
 
     def only(self, dots: "Container[Dot]") -> "DotSet":
-        """The members that are in *dots*."""
+        """Return the subset of the write ids that are in *dots*."""
         return DotSet(frozenset(dot for dot in self.members if dot in dots))
 
 
 @frozen
 class DotFun:
-    """Live dots, each with an encoded value."""
+    """A map from the ids (dots) of live writes to their encoded values."""
 
     cells: Mapping[Dot, bytes] = field(factory=dict)
 
@@ -95,17 +95,17 @@ class DotFun:
         return bool(self.cells)
 
     def bottom(self) -> "DotFun":
-        """No cells."""
+        """Return the empty map."""
         return DotFun()
 
     def dots(self) -> "Iterator[Dot]":
-        """The dots of the cells."""
+        """Yield the ids of the live writes."""
         return iter(self.cells)
 
     def join(
         self, other: "DotFun", context: CausalContext, other_context: CausalContext
     ) -> "DotFun":
-        """Cells live on both sides, and those that the other side has not seen."""
+        """Merge two maps, keeping a write if both have it or the other side has not seen it."""
         cells = {
             dot: value
             for dot, value in other.cells.items()
@@ -119,14 +119,14 @@ class DotFun:
         return DotFun(cells)
 
     def leq(self, other: "DotFun", context: CausalContext) -> bool:
-        """Whether *other* has no cell that was removed here, and no lesser value."""
+        """Whether *other* has no write that was removed here, and no smaller value."""
         return all(
             self.cells[dot] <= value if dot in self.cells else dot not in context
             for dot, value in other.cells.items()
         )
 
     def only(self, dots: "Container[Dot]") -> "DotFun":
-        """The cells whose dots are in *dots*."""
+        """Return the part of the map whose write ids are in *dots*."""
         return DotFun({dot: value for dot, value in self.cells.items() if dot in dots})
 
 
@@ -135,7 +135,7 @@ S = TypeVar("S", bound=DotStore)
 
 @frozen
 class DotMap(Generic[S]):
-    """A map from encoded keys to non-empty stores. A key disappears with its last dot."""
+    """A map from encoded keys to non-empty stores. A key disappears with its last write."""
 
     stores: Mapping[bytes, S] = field(factory=dict)
 
@@ -143,18 +143,18 @@ class DotMap(Generic[S]):
         return bool(self.stores)
 
     def bottom(self) -> "DotMap[S]":
-        """No keys."""
+        """Return the empty map."""
         return DotMap()
 
     def dots(self) -> "Iterator[Dot]":
-        """The dots of all stores."""
+        """Yield the ids of the live writes under all keys."""
         for store in self.stores.values():
             yield from store.dots()
 
     def join(
         self, other: "DotMap[S]", context: CausalContext, other_context: CausalContext
     ) -> "DotMap[S]":
-        """Join the stores key by key, using the same two contexts."""
+        """Merge two maps key by key, given the set of write ids that each has seen."""
         stores = {}
         for key in sorted(self.stores.keys() | other.stores.keys()):
             mine, theirs = self.stores.get(key), other.stores.get(key)
@@ -168,21 +168,21 @@ class DotMap(Generic[S]):
         return DotMap(stores)
 
     def leq(self, other: "DotMap[S]", context: CausalContext) -> bool:
-        """Whether `leq` holds for the store of each key of *other*."""
+        """Whether no key of *other* has a write that was removed here, or a smaller value."""
         return all(
             self.stores.get(key, store.bottom()).leq(store, context)
             for key, store in other.stores.items()
         )
 
     def only(self, dots: "Container[Dot]") -> "DotMap[S]":
-        """Restrict each store to *dots*, dropping the keys that become empty."""
+        """Keep only the writes with the ids *dots*, dropping the keys that become empty."""
         kept = ((key, store.only(dots)) for key, store in self.stores.items())
         return DotMap({key: store for key, store in kept if store})
 
 
 class CausalLattice(Generic[S]):
     """
-    The lattice operations on a (dot store, causal context) pair, for all causal types.
+    Merge operations for CRDTs that consist of live writes and the set of write ids seen.
 
     This mixin has no state. Each subclass is an attrs class that declares `store` and `context`.
     """
@@ -202,18 +202,18 @@ class CausalLattice(Generic[S]):
         return self.holding(self.store.bottom(), CausalContext())
 
     def join(self, other: Self) -> Self:
-        """Keep the dots that are live on one side and not removed on the other."""
+        """Merge two states, keeping the writes that neither side has removed."""
         return self.holding(
             self.store.join(other.store, self.context, other.context),
             self.context.join(other.context),
         )
 
     def leq(self, other: Self) -> bool:
-        """Whether *other* has seen every dot seen here and keeps none that was removed here."""
+        """Whether *other* has seen every write seen here, and keeps none that was removed here."""
         return self.context.leq(other.context) and self.store.leq(other.store, self.context)
 
     def decompose(self) -> "Iterator[Self]":
-        """One part for each dot ever seen: its live cell, or its removal."""
+        """Split the state into minimal states, one per write ever seen: its value or removal."""
         for dot in self.context:
             yield self.holding(self.store.only((dot,)), CausalContext.of((dot,)))
 

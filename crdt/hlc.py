@@ -37,7 +37,7 @@ STAMP_MAX: Final = 2**63 - 1
 
 def pack(ms: int, counter: int) -> int:
     """
-    The stamp of the *counter*-th event of the millisecond *ms* since 1970.
+    Return the timestamp of the *counter*-th event in the millisecond *ms* since 1970.
 
     Raises:
         StampError: A part is negative or too large for its bits.
@@ -49,12 +49,12 @@ def pack(ms: int, counter: int) -> int:
 
 
 def milliseconds(stamp: int) -> int:
-    """The wall part of *stamp*, in milliseconds since 1970."""
+    """Return the wall-clock part of a timestamp, in milliseconds since 1970."""
     return stamp >> COUNTER_BITS
 
 
 def counter(stamp: int) -> int:
-    """The logical part of *stamp*, 0 .. 65535."""
+    """Return the logical counter of a timestamp, 0 .. 65535."""
     return stamp & COUNTER_MAX
 
 

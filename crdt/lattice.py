@@ -32,7 +32,7 @@ class Lattice(Protocol):
 
     def decompose(self) -> "Iterable[Self]":
         """
-        The join-irreducible parts, in a fixed order.
+        Split the state into minimal (join-irreducible) states, in a fixed order.
 
         Their join is this state, none of them is the join of others, and bottom has none.
         """
@@ -42,7 +42,7 @@ L = TypeVar("L", bound=Lattice)
 
 
 def join_all(states: "Iterable[L]", bottom: L) -> L:
-    """The join of *states*, *bottom* if there are none."""
+    """Merge all *states* into one. Return the empty state *bottom* if there are none."""
     joined = bottom
     for state in states:
         joined = joined.join(state)
@@ -51,7 +51,7 @@ def join_all(states: "Iterable[L]", bottom: L) -> L:
 
 def delta(a: L, b: L) -> L:
     """
-    Return the least state whose join with *b* is `a.join(b)`.
+    Return the smallest state that, merged into *b*, has the same effect as merging *a*.
 
     Cost: O(parts of a) comparisons and joins, which suits small states. The `delta_since` methods
     of the larger types are tested against this definition.

@@ -24,12 +24,12 @@ __all__ = ["AppendLog"]
 
 @frozen
 class AppendLog:
-    """Appends by dot: (stamp, encoded value)."""
+    """An append-only log CRDT: (timestamp, encoded value) by the id (dot) of each append."""
 
     appends: Mapping[Dot, tuple[int, bytes]] = field(factory=dict)
 
     def values(self) -> tuple[Value, ...]:
-        """The values by (stamp, replica, counter)."""
+        """Return the values in order of (timestamp, replica, counter)."""
         ordered = sorted((stamp, dot, data) for dot, (stamp, data) in self.appends.items())
         return tuple(decoded(data) for _, _, data in ordered)
 
@@ -47,7 +47,7 @@ class AppendLog:
         return AppendLog()
 
     def join(self, other: "AppendLog") -> "AppendLog":
-        """The union. If a faulty author reused a dot, the greater append wins."""
+        """Merge two logs. If a faulty author reused a write id, the greater append wins."""
         appends = dict(self.appends)
         for dot, append in other.appends.items():
             appends[dot] = max(append, appends.get(dot, append))
@@ -61,6 +61,6 @@ class AppendLog:
         )
 
     def decompose(self) -> "Iterator[AppendLog]":
-        """One part for each append."""
+        """Split the log into minimal states, one for each append."""
         for dot in sorted(self.appends):
             yield AppendLog({dot: self.appends[dot]})

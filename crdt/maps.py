@@ -58,7 +58,7 @@ class GMap(Generic[L]):
         return self._of({} if change.leq(self.empty) else {encode(key): change})
 
     def bottom(self) -> "GMap[L]":
-        """No keys."""
+        """Return the empty map."""
         return self._of({})
 
     def join(self, other: "GMap[L]") -> "GMap[L]":
@@ -79,7 +79,7 @@ class GMap(Generic[L]):
         )
 
     def decompose(self) -> "Iterator[GMap[L]]":
-        """One part for each part of each value."""
+        """Split the map into minimal states, one for each minimal part of each value."""
         for key, value in sorted(self.cells.items(), key=lambda cell: cell[0]):
             for part in value.decompose():
                 yield self._of({key: part})
@@ -102,7 +102,7 @@ class GMap(Generic[L]):
 @frozen
 class ORMap(CausalLattice[DotMap[Any]], Generic[V]):
     """
-    A map whose values share its context, so a removed key leaves no tombstone.
+    A map whose values share one set of seen write ids, so a removed key leaves no tombstone.
 
     A removal deletes the writes that it has seen under the key. Concurrent writes survive and keep
     the key alive. Values may themselves be maps.

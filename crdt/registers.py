@@ -49,18 +49,18 @@ class LWWRegister:
         return LWWRegister()
 
     def join(self, other: "LWWRegister") -> "LWWRegister":
-        """The later write."""
+        """Merge two registers by keeping the later write."""
         # The stamps nearly always differ, and comparing only them is ten times faster.
         if self.stamp != other.stamp:
             return self if self.stamp > other.stamp else other
         return max(self, other)
 
     def leq(self, other: "LWWRegister") -> bool:
-        """Whether *other* is not earlier."""
+        """Whether the write in *other* is the same as this one or later."""
         return self.stamp < other.stamp or (self.stamp == other.stamp and self <= other)
 
     def decompose(self) -> "Iterator[LWWRegister]":
-        """Yield the state itself: in a total order, every state but bottom is irreducible."""
+        """Split the register into minimal states: itself, or nothing if it was never written."""
         if self.stamp:
             yield self
 

@@ -41,7 +41,7 @@ class GSet:
         return GSet()
 
     def join(self, other: "GSet") -> "GSet":
-        """The union."""
+        """Merge two sets by taking their union."""
         return GSet(self.members | other.members)
 
     def leq(self, other: "GSet") -> bool:
@@ -49,7 +49,7 @@ class GSet:
         return self.members <= other.members
 
     def decompose(self) -> "Iterator[GSet]":
-        """One singleton for each value."""
+        """Split the set into minimal states, one for each value."""
         for member in sorted(self.members):
             yield GSet(frozenset((member,)))
 

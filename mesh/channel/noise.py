@@ -83,7 +83,7 @@ class CipherState:
 
     def encrypt(self, associated: bytes, plaintext: bytes) -> bytes:
         """
-        EncryptWithAd.
+        Encrypt one message and advance the nonce (Noise's EncryptWithAd).
 
         Raises:
             NoiseError: All nonces are used up.
@@ -97,7 +97,7 @@ class CipherState:
 
     def decrypt(self, associated: bytes, ciphertext: bytes) -> bytes:
         """
-        DecryptWithAd; a failure does not advance the nonce.
+        Decrypt one message (Noise's DecryptWithAd); a failure does not advance the nonce.
 
         Raises:
             NoiseError: The tag is wrong or missing, or all nonces are used up.

@@ -10,7 +10,7 @@ from mesh.consensus.log import Entry, Snapshot
 @frozen
 class AskVote:
     """
-    RequestVote: the sender wants to lead `term`, and its log ends at `index` in `log_term`.
+    Raft's RequestVote: the sender wants to lead `term`; its log ends at `index`, `log_term`.
 
     A trial (PreVote) only asks whether the vote would be granted. A candidate that the leader has
     handed over to gets votes even though that leader is alive.
@@ -134,7 +134,7 @@ class Decided:
 
 @frozen
 class Restored:
-    """Reset the state machine to this state."""
+    """Tells the caller to replace its state machine's state with this snapshot."""
 
     snapshot: Snapshot
 

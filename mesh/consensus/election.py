@@ -51,7 +51,7 @@ class Election:
         self.due_ms = now_ms + self._rng.randint(ELECTION_MS_MIN, ELECTION_MS_MAX)
 
     def see(self, term: int) -> None:
-        """Forget the leader. In a later term, also reset the vote."""
+        """Move to *term* as a follower: forget the leader and, in a later term, the vote."""
         if term > self.term:
             self.term, self.vote = term, NO_KEY
         self.leader = self.ballot = None
@@ -63,7 +63,7 @@ class Election:
         self.wait(now_ms)
 
     def call(self, now_ms: int, *, is_trial: bool, is_handed: bool = False) -> list[Tell]:
-        """Start a ballot, with this node's own vote."""
+        """Start an election or a trial election (PreVote), counting this node's own vote."""
         self.see(self.term if is_trial else self.term + 1)
         self.ballot = Ballot(is_trial, {self._own})
         if not is_trial:

@@ -1,5 +1,5 @@
 """
-One voter's view of a group: Raft, the decided state, and signatures on the outcomes.
+One voter's view of its group: Raft, the decided state, and signatures on the outcomes.
 
 A voter signs an entry's outcome as soon as it has persisted the entry, so the leader has a majority
 of signatures by the time the entry commits. The leader releases them only then, so signatures on an
@@ -76,7 +76,7 @@ class MeshLog:
 
 @frozen
 class Says:
-    """A message for a node, which may be this one."""
+    """A consensus message and its recipient, which may be this node."""
 
     to: NodeKey
     said: Said
@@ -185,7 +185,7 @@ class Group:
         return [] if self._is_under_way(asker, ask.number) else None
 
     def _over(self, lot: bytes) -> int:
-        """Return the decision that assigned a task if that claim has ended; else 0."""
+        """Return the index of the decision that assigned a task if that claim has ended, or 0."""
         known = self.state.holdings.held.get(lot)
         return known.index if known is not None and self.log.is_over(known) else 0
 
@@ -208,7 +208,7 @@ class Group:
         return self._propose(command_of_change(change), request, now_ms)
 
     def _published(self) -> Iterator[Ended]:
-        """Yield the least recently changed fields whose values are in the mesh's log."""
+        """Yield the oldest decided fields whose values are in the mesh's log, to forget them."""
         known = self.state.registers.known
         if len(known) < FADING_FROM:
             return

@@ -38,7 +38,7 @@ class Held:
 @frozen
 class Claim:
     """
-    A command: *session* of the node *holder* requests the task *node*, identified by *lot*.
+    A Raft command: an agent (*session*) of the node *holder* requests the task *node*.
 
     `over` is a decision known to have ended, or 0. With `is_alone`, no other session of that node
     holds the task or may still get it. Without `wants`, the command withdraws the timed-out request
@@ -58,7 +58,7 @@ class Claim:
 
 @frozen
 class Ended:
-    """A lot whose decision *index* has ended and can be forgotten."""
+    """A task or field (keyed by *lot*) whose decision *index* the voters can now forget."""
 
     lot: bytes
     index: int
@@ -66,7 +66,7 @@ class Ended:
 
 @frozen
 class Leaving:
-    """A command: hand the task with this *lot* over to the voters *keys*. `over` as in a claim."""
+    """A Raft command that hands decisions about a task (keyed by *lot*) to the voters *keys*."""
 
     lot: bytes
     over: int
@@ -75,7 +75,7 @@ class Leaving:
 
 @frozen
 class Left:
-    """Since decision *index*, the voters *keys* decide the task with this *lot*."""
+    """Records that the voters *keys* decide a task (keyed by *lot*) since decision *index*."""
 
     lot: bytes
     index: int
@@ -93,7 +93,7 @@ class Holdings:
         return Holdings(dict(self.held), dict(self.left))
 
     def leave(self, index: int, leaving: Leaving) -> Left | Held | None:
-        """Apply handover *index*. Return the successors or the holder; None if there is no room."""
+        """Hand a task to new voters. Return the handover, a blocking claim, or None if full."""
         lot = leaving.lot
         if lot in self.left:
             return self.left[lot]

@@ -18,7 +18,7 @@ SAID_MAX: Final = 16
 
 @frozen
 class Ask:
-    """A request for the task *node* by the sender's *session*; without `wants`, a withdrawal."""
+    """A request to the voters for the exclusive task *node*; without `wants`, a withdrawal."""
 
     number: int
     lot: bytes
@@ -85,7 +85,7 @@ class Vouched:
 
 @frozen
 class Rest:
-    """The leader makes the idle group dormant. The next request wakes it."""
+    """A message by which the leader suspends an idle Raft group. The next request resumes it."""
 
 
 @frozen

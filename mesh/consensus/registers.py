@@ -39,7 +39,7 @@ _MARK_BYTES: Final = 8
 
 @frozen
 class Mark:
-    """Records that decision *index* was the change with this *digest*."""
+    """Identifies the change that decision *index* applied, so that its retry is recognized."""
 
     index: int
     digest: bytes
@@ -56,7 +56,7 @@ class Register:
 
     @property
     def key(self) -> bytes:
-        """The key that identifies the field among the voters."""
+        """The key by which the voters identify this field."""
         return key_of(self.ask)
 
 
@@ -135,7 +135,7 @@ class Registers:
 
     @staticmethod
     def _is_forgotten(known: Register, after: int) -> bool:
-        """Whether a change that saw *after* may have been made too long ago to have a mark."""
+        """Whether a retried change is too old to tell if it was already applied."""
         return len(known.marks) == MARKS_MAX and after < known.marks[0].index
 
 

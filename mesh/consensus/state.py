@@ -53,7 +53,7 @@ Signatures: TypeAlias = tuple[tuple[NodeKey, bytes], ...]
 @frozen
 class Came:
     """
-    The outcome of a decision. Each voter signs it, and a majority forms a `permit`.
+    The outcome of a decision. Each voter signs it; a majority forms a certificate (`permit`).
 
     *holder* is the current owner if the requester did not get what it asked for.
     """
@@ -65,7 +65,7 @@ class Came:
 
 @frozen
 class Refused:
-    """An unsigned refusal. *holder* has the task."""
+    """The outcome of a request that was refused because the node *holder* has the task."""
 
     holder: NodeKey
 

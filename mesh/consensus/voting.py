@@ -127,7 +127,7 @@ class Passing:
 
 @define
 class _Request:
-    """A local session's pending request or, without an `item`, its withdrawal."""
+    """A local agent's pending request to the voters or, without an `item`, its withdrawal."""
 
     voters: tuple[NodeKey, ...]
     ask: Question
@@ -272,7 +272,7 @@ class Voting:
         return group.hear(sender, said, now.mono_ms)
 
     def _wake(self, voters: tuple[NodeKey, ...], now: Now) -> Group | None:
-        """Restore a group. Return None if this node is not a voter in it or must abstain."""
+        """Load a dormant Raft group. Return None if this node may not vote in it."""
         if self.signer.public not in voters or abstains(self.meta, self.signer.public):
             return None
         if voters not in self.kept and len(self.kept) >= GROUPS_MAX:

@@ -46,7 +46,7 @@ class Connect:
 
 @frozen
 class Disconnect:
-    """Close a link with an authenticated reason."""
+    """Close the connection to a peer, and send it the reason over the encrypted channel."""
 
     link: int
     reason: str

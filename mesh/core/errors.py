@@ -106,7 +106,7 @@ class StorageError(MeshError):
 
 
 class DamagedRecord(StorageError):
-    """A Worknode's materialized state is unreadable. Reapplying the log restores it."""
+    """A Worknode's stored state is unreadable. Replaying the log rebuilds it."""
 
     @classmethod
     def of(cls, what: str, why: object) -> DamagedRecord:
@@ -118,7 +118,7 @@ class DamagedRecord(StorageError):
 
 
 class NotHereYet(StorageError):
-    """An old entry has not been backfilled yet (`mesh.replica.bootstrap.backfill`)."""
+    """An old log entry is missing because this new member is still downloading the log."""
 
     code = "unavailable"
     exit_code = 7

@@ -45,7 +45,7 @@ class LinkOpened:
 
 @frozen
 class LinkClosed:
-    """The link was closed by either side."""
+    """A connection to a peer was closed by either side."""
 
     link: int
     reason: str
@@ -61,7 +61,7 @@ class Received:
 
 @frozen
 class Measured:
-    """A keepalive was answered."""
+    """A peer answered a keepalive; carries the measured round-trip time."""
 
     link: int
     rtt_ms: float
@@ -114,7 +114,7 @@ class Forget:
 
 @frozen
 class Submit:
-    """A local session's writes, applied atomically in one batch."""
+    """A request to apply a local agent's writes atomically, in one batch."""
 
     request: int
     writes: tuple[Write, ...]
@@ -153,7 +153,7 @@ class Revoke:
 
 @frozen
 class Adopt:
-    """Adopt an author's invalid *entries*, given as ascending local numbers."""
+    """A request to make an author's invalid log *entries* valid under this node's authority."""
 
     request: int
     author: NodeKey
@@ -177,7 +177,7 @@ class SyncNow:
 
 @frozen
 class Seal:
-    """Sign and append all pending rows now (shutdown, `mesh sync`)."""
+    """A request to sign all buffered local writes and append them to the log now."""
 
     request: int
 
@@ -191,14 +191,14 @@ class Leave:
 
 @frozen
 class Idle:
-    """The number of local agents waiting for work, announced in the next heartbeat."""
+    """The number of local agents waiting for work, to be announced in the next heartbeat."""
 
     agents: int
 
 
 @frozen
 class Confirm:
-    """Reply when the connected peers have seen this node's claims, or after a short timeout."""
+    """A request that waits, briefly, until the connected peers have seen this node's claims."""
 
     request: int
 
@@ -255,7 +255,7 @@ class PassOn:
 
 @frozen
 class Stands:
-    """A field's current *decision*. *by* is its author, or empty if it is the requested one."""
+    """The voters' current *decision* on a field. *by* is its author, or empty if ours won."""
 
     decision: bytes
     by: NodeKey

@@ -22,7 +22,7 @@ from mesh.core.inputs import Address, Now
 
 @frozen
 class StoredEntry:
-    """An entry and its local number."""
+    """A log entry and its sequence number in this node's database."""
 
     n: int
     entry: Entry
@@ -63,10 +63,10 @@ class LogReader(Protocol):
         """Return the numbers of the entries that affect *node*, ascending."""
 
     def pending(self) -> list[tuple[int, bytes]]:
-        """Return the pending LOCAL rows as (slot, data), ascending."""
+        """Return the buffered local writes that are not in the log yet, as (slot, data)."""
 
     def proofs(self) -> list[bytes]:
-        """Return the encoded fork proofs."""
+        """Return the stored evidence that authors signed conflicting log entries, encoded."""
 
     def meta(self, key: str) -> bytes | None:
         """Return one of the home's metadata values."""
@@ -88,7 +88,7 @@ class LogReader(Protocol):
 
 
 class ReplicaPort(Protocol):
-    """Gossip's view of the replica."""
+    """The interface through which the gossip protocols read this node's copy of the logs."""
 
     @property
     def mesh_id(self) -> bytes:
@@ -96,45 +96,45 @@ class ReplicaPort(Protocol):
 
     @property
     def version(self) -> int:
-        """A counter that increases with each stored entry or proof."""
+        """A counter that increases whenever a log entry or evidence of a fork is stored."""
 
     def roots(self) -> tuple[bytes, bytes]:
-        """Return the frontier roots of the authority and data lanes."""
+        """Return the Merkle roots that summarize all stored authority logs and data logs."""
 
     def rows(self, lane: int) -> Sequence[FrontierRow]:
-        """Return all frontier rows of one lane number, ascending by author."""
+        """Return the head of each author's authority log (*lane* 0) or data log (1), sorted."""
 
     def rows_since(self, version: int) -> Sequence[FrontierRow]:
-        """Return the rows that changed after *version*, ascending by (lane, author)."""
+        """Return the log heads that changed after *version*, ascending by (lane, author)."""
 
     def row(self, author: NodeKey, lane: int) -> FrontierRow:
-        """Return one row. Its seq is 0 if no entry is stored."""
+        """Return the head of one author's log. Its seq is 0 if no entry is stored."""
 
     def read_range(
         self, author: NodeKey, lane: int, first: int, last: int, bytes_max: int
     ) -> Sequence[bytes]:
-        """Return one or more encoded entries of first..last on the frontier, within budget."""
+        """Return an author's encoded entries first..last, up to *bytes_max* but at least one."""
 
     def header_at(self, author: NodeKey, lane: int, seq: int) -> SignedHeader | None:
-        """Return the signed header at *seq* on the frontier's branch, or else the first stored."""
+        """Return the signed header at *seq* of an author's log, preferring the selected branch."""
 
     def entries_by_id(self, ids: Sequence[bytes], bytes_max: int) -> Sequence[bytes]:
         """Return the stored entries among *ids*, encoded and in order, within the budget."""
 
     def fork_proof(self, author: NodeKey, lane: int) -> tuple[SignedHeader, SignedHeader] | None:
-        """Return the canonical proof that the lane is forked."""
+        """Return the two conflicting headers that prove that an author's log has forked."""
 
     def end(self, author: NodeKey, lane: int) -> int | None:
-        """Return the last seq of a lane that has ended, or None if it is open."""
+        """Return the last seq of an author's log that accepts no more entries, else None."""
 
     def holds(self, author: NodeKey, lane: int, seq: int, entry_id: bytes) -> bool:
         """Whether this exact entry is stored on any branch. True for the predecessor of seq 1."""
 
     def awaits(self, row: FrontierRow) -> bool:
-        """Whether the row's tip is pinned but not stored yet."""
+        """Whether a pin selected this head of a forked log, but the entry is not stored yet."""
 
     def expect(self, ids: Sequence[bytes]) -> None:
-        """Accept these pinned entries even though their lane is full."""
+        """Accept these entries of a forked log's selected branch, even beyond its size limit."""
 
 
 @frozen

@@ -25,7 +25,7 @@ class PutEntry:
 
 @frozen
 class PutPending:
-    """Store a pending LOCAL write. A write that coalesces with it replaces the same slot."""
+    """Store a buffered local write. A later write to the same field replaces the same slot."""
 
     slot: int
     data: bytes
@@ -33,7 +33,7 @@ class PutPending:
 
 @frozen
 class DeletePending:
-    """Delete pending rows that were sealed in the same transaction."""
+    """Delete buffered local writes that were appended to the log in the same transaction."""
 
     slots: tuple[int, ...]
 

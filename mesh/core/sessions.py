@@ -33,27 +33,27 @@ def read_process(text: str) -> Process | None:
 
 
 def is_found(session: str) -> bool:
-    """Whether the name was detected rather than chosen."""
+    """Whether an agent's session name was detected automatically, not chosen by the user."""
     return session.startswith(FOUND)
 
 
 def of_process(program: str, process: Process) -> str:
-    """Return the session name for a single process."""
+    """Return the name under which an agent that is a single process claims tasks."""
     return f"{FOUND}{_plain(program)}:{process.text()}"
 
 
 def of_program(program: str, session_id: str) -> str:
-    """Return the session name for a program's own session id."""
+    """Return the agent name for a program that has its own session id, such as Claude Code."""
     return f"{FOUND}{_plain(program)}={session_id[:64]}"
 
 
 def of_person(user: str) -> str:
-    """Return the session name of an OS user, which is the same in every terminal."""
+    """Return the agent name of an OS user, which is the same in every terminal."""
     return f"{FOUND}{_plain(user)}"
 
 
 def is_person(session: str) -> bool:
-    """Whether the name is that of a detected person, who outlives any process."""
+    """Whether a session name was derived from an OS user, who outlives any process."""
     return is_found(session) and not {":", "="} & set(session)
 
 

@@ -52,7 +52,7 @@ class ClaimState(StrEnum):
         return self in {ClaimState.SUPERSEDED, ClaimState.WITHDRAWN}
 
     def accepts(self, operation: str) -> bool:
-        """Whether *operation* can still conclude the attempt. This makes redelivery safe."""
+        """Whether *operation* may still end an attempt in this state, so resending is safe."""
         if operation == "done":
             return self in {ClaimState.HELD, ClaimState.SUPERSEDED}
         return self is ClaimState.HELD or (self is ClaimState.BLOCKED and operation == "release")

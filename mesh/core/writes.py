@@ -109,7 +109,7 @@ class Append:
 @frozen
 class ClaimTask:
     """
-    Claim *node* for the session. Has no effect if the session already holds it.
+    Claim the task *node* for the calling agent. Has no effect if it already holds it.
 
     *lease_ms* is how long the claim lasts without heartbeats; 0 means indefinitely. *over* is the
     local dot of an unresponsive holder's claim that this one takes over.
@@ -125,7 +125,7 @@ class ClaimTask:
 @frozen
 class ReleaseTask:
     """
-    Release the session's claim on *node*, if it has one.
+    Release the calling agent's claim on the task *node*, if it has one.
 
     With *by_right*, a caller with the APPROVE permission releases another holder's claim.
     """
@@ -136,7 +136,7 @@ class ReleaseTask:
 
 @frozen
 class FinishTask:
-    """Record the outcome of the session's work on *node*. *account* is a short result, or nil."""
+    """Record the outcome of an agent's work on a task. *account* is a short result, or nil."""
 
     node: WorknodeId
     ok: bool

@@ -165,7 +165,7 @@ class Engine:
                 return self.machines.do(item, now)
 
     def flush(self, now: Now) -> list[Effect]:
-        """End a batch: seal the open group, broadcast new entries, run anti-entropy if idle."""
+        """End a batch of inputs: sign the pending writes, broadcast them, and run what is due."""
         again = self.replica.say_again(self.reconcile.equal_peers, now)
         effects = again + self.replica.seal() + self._push(now)
         if self.replica.held.has_cut:
@@ -377,7 +377,7 @@ class Engine:
         return outcome, effects + self._let_go(outcome.settled, now)
 
     def _let_go(self, settled: Collection[tuple[NodeKey, int]], now: Now) -> list[Effect]:
-        """Close links whose membership ended through an authority fork, revocation or expiry."""
+        """Disconnect peers that are no longer members after a revocation, expiry or log fork."""
         effects: list[Effect] = []
         for link, void in peer_exchange.departed(self.links, self.replica, settled, now):
             effects += self._refuse(link, GoodbyeCode.NOT_A_MEMBER, void)

@@ -138,7 +138,7 @@ class Caller:
 
 @frozen
 class Evidence:
-    """What a chain proves on its own: its holder, and its join grant if it has one."""
+    """What a peer's grant chain proves by itself: its member grant, and any ticket it used."""
 
     entries: tuple[Entry, ...]
     member: Entry | None
@@ -154,7 +154,7 @@ def say(
     config: EngineConfig,
     now: Now,
 ) -> Hello:
-    """Build this node's hello for an incoming or outgoing link."""
+    """Build the first message that this node sends on a connection, proving its membership."""
     signature = b""
     join = join_signer(reader)
     if join is not None:
@@ -184,7 +184,7 @@ def say(
 
 
 def chain_of(replica: Replica, reader: LogReader) -> tuple[bytes, ...]:
-    """Return the chain to this node's key: from the ledger if stored, else from the ticket."""
+    """Return the grants that prove this node's membership, from its log or else its ticket."""
     held = replica.own_chain()
     if held:
         return held if _fits(held) else _shorter(replica)
@@ -201,7 +201,7 @@ def _fits(chain: tuple[bytes, ...]) -> bool:
 
 
 def _shorter(replica: Replica) -> tuple[bytes, ...]:
-    """Return a chain that fits a hello. Grants can be long, and a pin can cover many members."""
+    """Return another grant chain for this node that is short enough for a hello message."""
     leaves = replica.writer.standing.memberships()
     return next(filter(_fits, map(replica.port.chain_of, leaves)), ())
 
@@ -287,7 +287,7 @@ def why_void(hello: Hello, replica: Replica, key: NodeKey, now: Now) -> str:
 
 
 def _void_link(entries: tuple[Entry, ...], replica: Replica) -> str:
-    """Return why the ledger rejects a grant in the chain, however well-formed; empty if none."""
+    """Return why a grant in a peer's chain is invalid or revoked; empty if none is."""
     for entry in entries:
         if replica.held.ledger.grant(entry.id) is not None:
             verdict, reason = replica.held.ledger.judge(entry.header, entry.id)
@@ -300,7 +300,7 @@ def _void_link(entries: tuple[Entry, ...], replica: Replica) -> str:
 
 def read_chain(chain: tuple[bytes, ...], replica: Replica, peer: NodeKey) -> Evidence:
     """
-    Verify a chain on its own: signatures, attenuation and audience. Cost: 55 µs per entry.
+    Verify a peer's grant chain: signatures, permissions and recipient. Cost: 55 µs per entry.
 
     Raises:
         Refused: The chain does not lead from this mesh's genesis to *peer*.
@@ -377,7 +377,7 @@ def _check_use(
 
 
 def _is_pinned(evidence: Evidence) -> bool:
-    """Whether the chain ends with the inviter's pin of this use of the ticket."""
+    """Whether a grant chain ends with the inviter's confirmation (pin) of the ticket's use."""
     last, member, join_grant = evidence.entries[-1], evidence.member, evidence.join_grant
     assert member is not None
     assert join_grant is not None

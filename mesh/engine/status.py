@@ -107,7 +107,7 @@ def heard_at(links: Mapping[int, LinkState], heard_ms: Mapping[int, int]) -> dic
 
 
 def able_alone(syncs: Iterable[LinkSync], owed: Collection[NodeKey]) -> tuple[LinkSync, ...]:
-    """Adjust the sync states: a peer still *owed* the log reports all entries but lacks them."""
+    """Report a new member that is still downloading the log as not in sync."""
     return tuple(evolve(each, in_sync=each.in_sync and each.peer not in owed) for each in syncs)
 
 

@@ -28,7 +28,7 @@ class _Announcer:
     hops: int
 
     def moved(self, seq: int) -> None:
-        """Note that the lane is now stored up to *seq*."""
+        """Record that this node now has the announced log up to entry *seq*."""
         if self.first <= seq:
             self.first, self.since_ms = self.last, self.last_ms
 
@@ -54,7 +54,7 @@ class _Awaited:
 
 @frozen
 class Ask:
-    """A decision to graft this lane from this link."""
+    """A decision to ask one peer for the announced entries of an author's log (lane)."""
 
     link: int
     lane: Lane
@@ -64,7 +64,7 @@ class Ask:
 
 
 class Awaited:
-    """The awaited lanes of all links."""
+    """The entries that peers have announced but that have not arrived, by author's log."""
 
     __slots__ = ("_due_ms", "_lanes", "_of_link")
 
@@ -115,7 +115,7 @@ class Awaited:
 
     def arrived(self, lane: Lane, seq: int) -> tuple[int, int] | None:
         """
-        Record that an entry is now stored.
+        Record that an announced log entry has arrived, and stop waiting for it.
 
         Returns:
             (hops, link) of its nearest announcer, or None if it was not announced.
@@ -160,7 +160,7 @@ class Awaited:
         self, now_ms: int, held: Callable[[Lane], int], rank: Callable[[int], tuple[bool, int]]
     ) -> tuple[list[Ask], list[int]]:
         """
-        Choose the peers to ask now.
+        Choose the peers to ask for announced log entries that are overdue.
 
         Args:
             now_ms: The monotonic time.

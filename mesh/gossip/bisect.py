@@ -41,7 +41,7 @@ def _as_fork(mine: SignedHeader, theirs: SignedHeader) -> ForkFound:
 
 @define
 class Bisection:
-    """One search on one link. The copies agree at *low* and differ at *high*."""
+    """A search for where a log differs from a peer's copy: equal at *low*, not at *high*."""
 
     key: LaneKey
     high: int

@@ -1,5 +1,5 @@
 """
-Fetching a pinned branch: headers from the tip downwards, then entries upwards.
+Fetching the selected (pinned) branch of a forked log: headers first, then entries.
 
 A forked lane's row covers one branch. A node that followed another branch lacks it from an unknown
 position, so it requests headers from the tip down. The pin names the tip and each header names its
@@ -25,7 +25,7 @@ from mesh.gossip.ranges import LaneKey
 @define
 class BranchFetch:
     """
-    The fetch of one branch from one link. The tip's seq bounds the number of requests.
+    The download of one branch of a forked log from one peer.
 
     The downward walk is abandoned if it is incomplete at *until_ms*. Only the lowest
     `BRANCH_IDS_MAX` ids are kept; once those are stored, the walk restarts from the tip. These

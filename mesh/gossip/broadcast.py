@@ -112,7 +112,7 @@ class Broadcast:
         self._links[link] = Link()
 
     def ready(self, link: int, peer: NodeKey) -> None:
-        """Make *link* a neighbour, opening it first if necessary."""
+        """Start broadcasting to the peer on *link*, registering the link first if necessary."""
         state = self._links.setdefault(link, Link())
         state.peer = peer
         state.ready = True
@@ -134,7 +134,7 @@ class Broadcast:
                 self._announce_soon(now)
 
     def heard(self, link: int, shown: Iterable[Place]) -> None:
-        """Record that the peer has each (author, lane) up to seq."""
+        """Record that the peer on *link* has each author's log up to the given entry."""
         state = self._links.get(link)
         if state is not None:
             for author, lane, seq in shown:
@@ -268,7 +268,7 @@ class Broadcast:
         return effects + self._prune(link, spare, rest=state.barren >= BARREN_MAX)
 
     def _loser(self, link: int, peer: NodeKey, author: NodeKey) -> int | None:
-        """Choose which link to prune after *link* delivered a duplicate."""
+        """Choose which of two links should stop pushing an author's entries after a duplicate."""
         origin = self._origins.get(author)
         first = self._links.get(origin.link) if origin is not None else None
         if origin is None or first is None or origin.link == link or author in first.refused:
@@ -288,7 +288,7 @@ class Broadcast:
         return [Send(link, self._encode(Prune(tuple(part), rest))) for part in parts]
 
     def _graft(self, asks: Sequence[Ask]) -> list[Effect]:
-        """Request missing entries and make their links eager; at most GRAFTS_MAX."""
+        """Ask peers to push missing entries now and in future (a Plumtree graft)."""
         missed: dict[int, list[Missed]] = {}
         for ask in asks:
             author, lane = ask.lane
@@ -300,7 +300,7 @@ class Broadcast:
     # Messages
 
     def handle(self, link: int, message: TreeMessage, now: Now) -> list[Effect]:
-        """Handle one tree message. Messages on unready links are ignored."""
+        """Handle a broadcast control message. Those from unverified peers are ignored."""
         state = self._links.get(link)
         if state is None or not state.ready:
             return []

@@ -1,5 +1,5 @@
 """
-Comparison with one peer: roots first, then rows.
+Log comparison with one peer: summary hashes (roots) first, then each log's head (rows).
 
 Missing entries become the session's wants. An exchange that gains nothing is followed by a pause,
 so two nodes that cannot agree (one withholds entries or lies) only compare roots periodically.
@@ -22,7 +22,7 @@ from mesh.gossip.session import Asked, Session
 
 
 class Comparison:
-    """The comparing half of anti-entropy. It owns the common roots shared by all links."""
+    """The part of anti-entropy that finds out which logs differ between this node and a peer."""
 
     __slots__ = ("_common", "_encode", "_replica")
 
@@ -35,7 +35,7 @@ class Comparison:
         return Send(session.link, self._encode(message))
 
     def ask(self, session: Session, now: Now) -> list[Effect]:
-        """Ask whether the peer has the same roots."""
+        """Ask a peer whether the hashes that summarize its logs equal this node's."""
         session.compare_later(now.mono_ms)
         if session.blocked:
             return []
@@ -45,7 +45,7 @@ class Comparison:
         return [self._send(session, Roots(*roots, nonce))]
 
     def on_roots(self, session: Session, message: Roots, now: Now) -> list[Effect]:
-        """Respond to `Roots`. If they are equal, postpone this node's own comparison."""
+        """Answer a peer's summary hashes. If they match ours, postpone our own comparison."""
         if session.blocked:
             return []
         roots = self._replica.roots()
@@ -58,7 +58,7 @@ class Comparison:
         return [self._send(session, RootsReply(*roots, message.nonce, equal))]
 
     def on_reply(self, session: Session, message: RootsReply, now: Now) -> list[Effect]:
-        """Handle the peer's roots. Its equality flag is ignored; the roots are compared here."""
+        """Compare the summary hashes in a peer's reply with ours, ignoring its equality flag."""
         asked = session.asked
         if asked is None or asked.nonce != message.nonce:
             return []
@@ -91,7 +91,7 @@ class Comparison:
         session.full = False
 
     def begin(self, session: Session, now: Now) -> list[Effect]:
-        """Send the rows changed since the last common root, or all rows."""
+        """Send a peer the log heads that changed since both were last in sync, or all heads."""
         if session.blocked:
             return []
         common = None if session.full else self._common.of_peer(session.peer)
@@ -110,7 +110,7 @@ class Comparison:
         return [self._send(session, part) for part in parts]
 
     def on_need_full(self, session: Session, exchange: int, now: Now) -> list[Effect]:
-        """Handle a peer that does not know the base of this node's exchange."""
+        """Resend all log heads to a peer that could not use the list of changed ones."""
         if session.mine is None or session.mine.exchange != exchange or session.full:
             return []
         session.full = True
@@ -118,7 +118,7 @@ class Comparison:
 
     def on_rows(self, session: Session, rows: Rows, now: Now) -> tuple[list[Effect], list[Effect]]:
         """
-        Handle a part of the peer's response, or of an exchange that the peer started.
+        Handle one message of a peer's list of log heads, whether a request or a response.
 
         Returns:
             Fork proofs, and the parts of the response. Requests must be sent between the two, so
@@ -160,7 +160,7 @@ class Comparison:
         return self._take(session, rows.rows, now)
 
     def _take(self, session: Session, rows: Iterable[FrontierRow], now: Now) -> list[Effect]:
-        """Record the lanes in which the peer is ahead, and send the fork proofs that it lacks."""
+        """Note the logs in which the peer is ahead, and send it the fork evidence it lacks."""
         effects: list[Effect] = []
         trusted = now.mono_ms >= session.trust_ms
         for theirs in rows:
@@ -181,7 +181,7 @@ class Comparison:
         return effects
 
     def _target(self, mine: FrontierRow, theirs: FrontierRow) -> int:
-        """Return the seq up to which the peer's copy of a lane is worth fetching."""
+        """Return the seq up to which the peer's copy of an author's log is worth fetching."""
         if not mine.proof:
             end = self._replica.end(mine.author, mine.lane)
             return theirs.seq if end is None else min(theirs.seq, end)
@@ -190,7 +190,7 @@ class Comparison:
         return theirs.seq if proof is None else min(theirs.seq, proof[0].header.seq - 1)
 
     def finish(self, session: Session, now: Now) -> list[Effect]:
-        """End a session and compare roots immediately, so that "in sync" is reported promptly."""
+        """End a round of anti-entropy and compare again, so "in sync" is reported promptly."""
         gained, began, served = session.gained, session.began, session.served
         session.busy = session.gained = session.began = session.served = False
         if gained:

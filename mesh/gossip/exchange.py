@@ -25,18 +25,18 @@ _DOMAIN_COMMON: Final = b"worknode-mesh/v1/common\0"
 
 
 def key_of(row: FrontierRow) -> LaneKey:
-    """Return a row's sort key."""
+    """Return the sort key of a frontier row, which describes the head of one author's log."""
     return (row.lane, row.author)
 
 
 def all_rows(replica: ReplicaPort) -> list[FrontierRow]:
-    """Return all rows, ascending by (lane, author)."""
+    """Return the head of every stored log, ascending by (lane, author)."""
     return [*replica.rows(0), *replica.rows(1)]
 
 
 @frozen
 class Difference:
-    """How the local row and the peer's row of one lane differ."""
+    """How this node's head of one author's log differs from a peer's."""
 
     #: The peer has entries beyond the local head.
     want: bool
@@ -51,7 +51,7 @@ class Difference:
 
 
 def compare(mine: FrontierRow, theirs: FrontierRow) -> Difference:
-    """Compare two rows of one lane."""
+    """Compare this node's head of one author's log with a peer's."""
     same_seq = mine.seq == theirs.seq
     differ = same_seq and mine.seq > 0 and mine.head != theirs.head
     branch = bool(mine.proof) and mine.proof == theirs.proof and mine.head != theirs.head
@@ -67,7 +67,7 @@ def compare(mine: FrontierRow, theirs: FrontierRow) -> Difference:
 
 
 def parts_of(exchange: int, base: bytes, rows: Sequence[FrontierRow]) -> Iterator[Rows]:
-    """Split *rows* into messages. There is always at least one, even for no rows."""
+    """Split a list of log heads into messages. An empty list still gives one message."""
     for part, start in enumerate(range(0, max(len(rows), 1), ROWS_MAX)):
         chunk = tuple(rows[start : start + ROWS_MAX])
         yield Rows(exchange, base, part, start + ROWS_MAX >= len(rows), chunk)
@@ -75,14 +75,14 @@ def parts_of(exchange: int, base: bytes, rows: Sequence[FrontierRow]) -> Iterato
 
 @define
 class Parts:
-    """Checks that the parts of one list arrive in order and are sorted."""
+    """Checks that the messages of a peer's list of log heads arrive in order and sorted."""
 
     exchange: int
     _next: int = 0
     _last: LaneKey = (-1, NodeKey(b""))
 
     def accept(self, rows: Rows) -> bool:
-        """Whether *rows* is the next part."""
+        """Whether *rows* is the next expected message of the list; if so, advance."""
         if rows.exchange != self.exchange or rows.part != self._next:
             return False
         if rows.rows:
@@ -95,7 +95,7 @@ class Parts:
 
 @define
 class Answer:
-    """The responder's position while merging its rows with the parts of a peer's list."""
+    """The state of a response that merges this node's log heads with a peer's sorted list."""
 
     parts: Parts
     #: The local rows that may differ: all, or those changed since the base.
@@ -104,7 +104,7 @@ class Answer:
     sent: int = 0
 
     def beside(self, rows: Rows, replica: ReplicaPort) -> list[FrontierRow]:
-        """Return the local rows up to the end of this part in which the peer lacks something."""
+        """Return the local log heads, within this message's range, that the peer lacks."""
         theirs = {key_of(row): row for row in rows.rows}
         end = max(theirs, default=(-1, NodeKey(b"")))
         offered = {}
@@ -133,7 +133,7 @@ class Answer:
 
 class CommonRoots:
     """
-    Roots that a peer has confirmed as equal, with the local version at the time.
+    Summary hashes of the logs that a peer confirmed as equal, with our version at the time.
 
     They are kept in memory only, so the first exchange after a restart sends all rows. A remembered
     version is always durable, because messages are sent after the commit that they depend on.
@@ -146,19 +146,19 @@ class CommonRoots:
         self._by_peer: dict[NodeKey, bytes] = {}
 
     def remember(self, peer: NodeKey, roots: tuple[bytes, bytes], version: int) -> None:
-        """Record that *peer* has the *roots* that this node had at *version*."""
+        """Record that *peer* has the same logs that this node had at *version*."""
         base = digest(_DOMAIN_COMMON, roots[0] + roots[1])
         _put(self._versions, base, version)
         _put(self._by_peer, peer, base)
 
     def of_peer(self, peer: NodeKey) -> tuple[bytes, int] | None:
-        """Return the last common root with *peer* and the local version then, if still known."""
+        """Return the hash and local version at which *peer* was last in sync, if still known."""
         base = self._by_peer.get(peer, b"")
         version = self._versions.get(base)
         return None if version is None else (base, version)
 
     def version(self, base: bytes) -> int | None:
-        """Return the local version at root *base*, whichever peer confirmed it."""
+        """Return the local version at which this node's logs had the summary hash *base*."""
         return self._versions.get(base)
 
 

@@ -208,7 +208,7 @@ class Membership:
         return self._due_ms
 
     def holds(self, link: int) -> bool:
-        """Whether the link is current. A rejected duplicate is not."""
+        """Whether this connection is still in use. A rejected duplicate is not."""
         return link in self._links
 
     def link_of(self, node: NodeKey) -> int | None:
@@ -302,7 +302,7 @@ class Membership:
     # Targets
 
     def _target(self, key: _Key) -> Target:
-        """Return the target, creating it if necessary. This may evict the oldest hint."""
+        """Return the record of a peer or address to dial; creating one may evict the oldest."""
         if (target := self.targets.get(key)) is not None:
             return target
         hints = [o for o, known in self.targets.items() if self._is_hint(o) and not known.is_member]
@@ -319,7 +319,7 @@ class Membership:
         return not target.remembered and target.link is None and target.dialing is None
 
     def _tidy(self, key: _Key) -> None:
-        """Forget a target about which nothing is known."""
+        """Forget a peer to dial once it has no address, no link and no stored record."""
         target = self.targets[key]
         if target.link is None and not target.addresses and not target.remembered:
             del self.targets[key]

@@ -36,7 +36,7 @@ class GoodbyeCode(IntEnum):
 
 @frozen
 class Join:
-    """A ticket holder's chain from the genesis, and an optional proof over the handshake hash."""
+    """A joining node's grant chain, with an optional signature that proves it has the ticket."""
 
     chain: tuple[bytes, ...]
     signature: bytes
@@ -72,7 +72,7 @@ class Hello:
 
     @property
     def roots(self) -> tuple[bytes, bytes]:
-        """The sender's frontier roots."""
+        """The Merkle roots that summarize the sender's authority logs and data logs."""
         return self.auth_root, self.data_root
 
 
@@ -86,7 +86,7 @@ class Goodbye:
 
 @frozen
 class Roots:
-    """A request to compare frontiers, with the sender's current roots."""
+    """A request to compare logs, with the Merkle roots that summarize the sender's."""
 
     auth_root: bytes
     data_root: bytes
@@ -95,7 +95,7 @@ class Roots:
 
 @frozen
 class RootsReply:
-    """The response to `Roots`: the responder's roots, and whether they were equal."""
+    """The response to `Roots`: the responder's summary hashes, and whether they matched."""
 
     auth_root: bytes
     data_root: bytes
@@ -106,7 +106,7 @@ class RootsReply:
 @frozen
 class Rows:
     """
-    One part of a frontier: all rows if *base* is empty, else those changed since that root.
+    One message of a list of log heads: all if *base* is empty, else those changed since.
 
     The initiator sends its rows. The other side responds under the same exchange number with the
     rows in which it has something that the initiator lacks.
@@ -121,14 +121,14 @@ class Rows:
 
 @frozen
 class NeedFull:
-    """The sender does not know the base of this exchange."""
+    """A request for all log heads: the sender cannot use a list of only the changed ones."""
 
     exchange: int
 
 
 @frozen
 class Range:
-    """Entries *first* to *last* of one lane."""
+    """The entries *first* to *last* of one author's log (lane)."""
 
     author: NodeKey
     lane: int
@@ -138,7 +138,7 @@ class Range:
 
 @frozen
 class Get:
-    """A request for these ranges in order, up to *budget* bytes but at least one entry."""
+    """A request for ranges of log entries, up to *budget* bytes but at least one entry."""
 
     request: int
     ranges: tuple[Range, ...]
@@ -156,7 +156,7 @@ class Entries:
 
 @frozen
 class GetById:
-    """A request for these entries, on whichever branch they are."""
+    """A request for log entries by id, even if they are on another branch of a forked log."""
 
     request: int
     ids: tuple[bytes, ...]
@@ -164,7 +164,7 @@ class GetById:
 
 @frozen
 class GetHeaders:
-    """A request for the signed headers at these positions of a lane."""
+    """A request for the signed headers at these positions of an author's log (lane)."""
 
     request: int
     author: NodeKey
@@ -184,7 +184,7 @@ class Headers:
 
 @frozen
 class ForkProof:
-    """Two different headers with the same author, lane and seq, ascending by id."""
+    """Evidence that an author signed two different entries at the same position of its log."""
 
     first: SignedHeader
     second: SignedHeader
@@ -204,7 +204,7 @@ class Push:
 
 @frozen
 class Held:
-    """The sender has a lane up to *seq*, and would push it with *hops*."""
+    """An announcement that the sender has an author's log up to *seq*, *hops* links away."""
 
     number: int
     lane: int
@@ -228,7 +228,7 @@ class Have:
 
 @frozen
 class Missed:
-    """The sender has a lane up to *after*, and wants the rest."""
+    """The sender has an author's log (lane) up to entry *after*, and wants the rest."""
 
     author: NodeKey
     lane: int

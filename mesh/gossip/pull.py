@@ -1,5 +1,5 @@
 """
-Fetching from one peer: entry ranges, pinned branches, and bisection for forks.
+Fetching from one peer: missing log entries, branches of forked logs, and fork evidence.
 
 One window is in flight per link, and each lane on one link at a time. Entries that a peer
 advertises but does not send are reported and requested from other peers.
@@ -23,7 +23,7 @@ from mesh.gossip.session import Session, Window
 
 
 class Pull:
-    """The fetching half of anti-entropy. It tracks the lanes in flight on all links."""
+    """The part of anti-entropy that fetches missing entries, each log from one peer at a time."""
 
     __slots__ = ("_encode", "_in_flight", "_replica")
 
@@ -50,7 +50,7 @@ class Pull:
     # This node's requests
 
     def more(self, session: Session, now: Now) -> list[Effect]:
-        """Send the next requests, if the link is free."""
+        """Send a peer the next requests for missing entries, unless its send buffer is full."""
         if session.blocked:
             return []
         effects: list[Effect] = []
@@ -102,7 +102,7 @@ class Pull:
         return _warn(session, "repair.unkept", ("lanes", lanes), now)
 
     def settle(self, session: Session, message: Entries) -> bool:
-        """Record which lanes a response advanced. Return whether it matched this link's window."""
+        """Record which logs a response advanced. Return whether it matched the open request."""
         window = session.window
         if window is None or window.request != message.request:
             return False
@@ -124,14 +124,14 @@ class Pull:
         return True
 
     def release(self, session: Session) -> None:
-        """End the window, so that its lanes can be requested on other links."""
+        """End the open request to a peer, so that its logs can be requested from other peers."""
         if session.window is not None:
             keys = [(item.lane, item.author) for item in session.window.ranges]
             self._in_flight.release(keys, session.link)
             session.window = None
 
     def give_up(self, session: Session, now: Now) -> Effect:
-        """Abandon a stalled session. The next one starts after a backoff."""
+        """Abandon a stalled round of anti-entropy. The next one starts after a backoff."""
         self.release(session)
         lanes = len(session.wants)
         session.reset()
@@ -141,14 +141,14 @@ class Pull:
     # Forks
 
     def mismatch(self, session: Session, key: LaneKey, seq: int, now: Now) -> None:
-        """Start finding where a lane diverges, given that the peer's entry at *seq* differs."""
+        """Start finding where a log forks, given that the peer's entry at *seq* is not ours."""
         session.wants.drop(key)
         if now.mono_ms >= session.trust_ms and self._held(key) >= seq:
             session.add_split(key, seq)
             session.work(now.mono_ms)
 
     def proved(self, session: Session, key: LaneKey) -> None:
-        """After a fork is proved, want nothing beyond it except a pinned branch."""
+        """Stop requesting a log's entries beyond its proven fork, except a selected branch."""
         proof = self._replica.fork_proof(key[1], key[0])
         if proof is not None:
             session.wants.cap(key, proof[0].header.seq - 1)
@@ -161,7 +161,7 @@ class Pull:
     def on_headers(
         self, session: Session, message: Headers, now: Now
     ) -> tuple[list[Effect], ForkFound | None]:
-        """Narrow the search. It ends with a fork to verify, or a reason why there is none."""
+        """Narrow the search for a log's fork with the headers that a peer has sent."""
         branch = session.branch
         if branch is not None and branch.request == message.request:
             session.moved_ms = now.mono_ms
@@ -211,7 +211,7 @@ class Pull:
         return self._fetch_branch(session, branch, now)
 
     def _fetch_branch(self, session: Session, branch: BranchFetch, now: Now) -> list[Effect]:
-        """Request the missing entries of a branch, lowest first."""
+        """Request the missing entries of a forked log's selected branch, lowest first."""
         lane, author = branch.key
         ids = branch.missing(lambda seq, found: self._replica.holds(author, lane, seq, found))
         if not ids:
@@ -222,7 +222,7 @@ class Pull:
         return [self._send(session, GetById(session.fetch.request, ids))]
 
     def fetched(self, session: Session, message: Entries, now: Now) -> list[Effect] | None:
-        """Handle a branch's entries. Return None if they were not requested."""
+        """Handle requested entries of a forked log's branch. Return None if unrequested."""
         if session.fetch is None or session.fetch.request != message.request:
             return None
         session.fetch = None

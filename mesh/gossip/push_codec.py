@@ -29,7 +29,7 @@ Fields: TypeAlias = tuple[Value, ...]
 
 
 def seq_max(lane: int) -> int:
-    """Return the greatest seq that a lane allows."""
+    """Return the greatest sequence number of an authority log (*lane* 0) or data log (1)."""
     return AUTHORITY_SEQ_MAX if lane == 0 else INT_MAX
 
 

@@ -1,5 +1,5 @@
 """
-The lanes wanted from each peer, and the link on which each is being requested.
+The logs (lanes) to fetch from each peer, and the link on which each is being requested.
 
 A want is a lane and a target seq. Each request starts after the current local head, so an
 interrupted transfer wastes at most one window. Authority lanes come first. A lane is in flight on
@@ -20,7 +20,7 @@ LaneKey = tuple[int, NodeKey]
 
 
 class InFlight:
-    """The link on which each lane is requested, and until when that reservation lasts."""
+    """Tracks which link is fetching each author's log, so that no other requests it too."""
 
     __slots__ = ("_asked",)
 
@@ -32,7 +32,7 @@ class InFlight:
         self._asked[key] = (link, now_ms + IN_FLIGHT_MS_MAX)
 
     def free(self, key: LaneKey, link: int, now_ms: int) -> bool:
-        """Whether the lane may be requested on *link*."""
+        """Whether an author's log may be requested on *link*: no other link is fetching it."""
         held = self._asked.get(key)
         return held is None or held[0] == link or held[1] <= now_ms
 
@@ -42,7 +42,7 @@ class InFlight:
                 del self._asked[key]
 
     def until(self, key: LaneKey) -> int:
-        """Return when the lane's reservation expires, or 0 if it is free."""
+        """Return when a link's reservation to fetch a log expires, or 0 if there is none."""
         held = self._asked.get(key)
         return 0 if held is None else held[1]
 
@@ -50,7 +50,7 @@ class InFlight:
 @define
 class Wants:
     """
-    The lanes wanted from one link, with the seq that its peer advertises.
+    The logs (lanes) to fetch from one peer, each with the last seq that it advertises.
 
     A requested lane that did not advance is *stalled*. It is retried in the next pass, which starts
     when nothing else is left, and only if the previous pass made progress. This serves an authority
@@ -69,7 +69,7 @@ class Wants:
         return len(self._targets)
 
     def add(self, key: LaneKey, target: int) -> None:
-        """Want a lane up to *target*. If the list is full, a later exchange finds it again."""
+        """Queue a log for fetching up to *target*. If the queue is full, a later sync finds it."""
         if not self._targets:
             # Further wants belong to a new session.
             self.clear()
@@ -90,22 +90,22 @@ class Wants:
         self.free_ms = 0
 
     def moved(self, key: LaneKey) -> None:
-        """Record that the lane advanced."""
+        """Record that new entries of a requested log have arrived."""
         self._moved = True
         self._stalled.discard(key)
 
     def cap(self, key: LaneKey, target: int) -> None:
-        """Lower a lane's target, because the peer's entries beyond it are invalid."""
+        """Fetch a log only up to *target*, because the peer's entries beyond it are invalid."""
         if key in self._targets:
             self._targets[key] = min(target, self._targets[key])
 
     def stall(self, key: LaneKey) -> None:
-        """Record that a requested lane did not advance."""
+        """Record that a request for a log's entries returned nothing new."""
         if key in self._targets:
             self._stalled.add(key)
 
     def next_pass(self) -> bool:
-        """Start another pass over the stalled lanes if worthwhile, and return whether it did."""
+        """Retry the logs whose requests stalled, if others advanced. Return whether it did."""
         if not self._moved or self._passes >= PASSES_MAX:
             return False
         self._moved = False
@@ -120,7 +120,7 @@ class Wants:
         until: Callable[[LaneKey], int],
     ) -> tuple[Range, ...]:
         """
-        Return up to `RANGES_MAX` ranges to request now, and forget completed lanes.
+        Return up to `RANGES_MAX` ranges of entries to request, and forget completed logs.
 
         Args:
             held: Returns the last stored seq of a lane.

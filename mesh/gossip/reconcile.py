@@ -71,7 +71,7 @@ class Outcome:
 
 
 class Reconcile:
-    """Anti-entropy on all ready links of this node."""
+    """Anti-entropy: compares logs with every connected peer and fetches what is missing."""
 
     __slots__ = (
         "_comparison",
@@ -100,7 +100,7 @@ class Reconcile:
         self._touched: dict[int, None] = {}
 
     def _session(self, link: int) -> Session | None:
-        """Return a link's session, assuming that the caller will modify it."""
+        """Return a link's sync state, and mark its cached deadline as stale."""
         self._touched[link] = None
         return self._sessions.get(link)
 
@@ -110,7 +110,7 @@ class Reconcile:
         self, link: int, peer: NodeKey, auth_root: bytes, data_root: bytes, now: Now
     ) -> list[Effect]:
         """
-        Start a session with a peer whose hello, with these roots, was accepted.
+        Start syncing with a peer whose hello, with these summary hashes, was accepted.
 
         The node with the lower key initiates, so that only one list of rows is sent. The other side
         initiates if it hears nothing for slightly more than `REPAIR_INTERVAL_MS`.
@@ -127,7 +127,7 @@ class Reconcile:
         return self._comparison.begin(session, now)
 
     def link_closed(self, link: int, now: Now) -> list[Effect]:
-        """Forget a link, and request its in-flight lanes from other links."""
+        """Forget a link, and request the logs that it was fetching from other peers."""
         self._touched[link] = None
         session = self._sessions.pop(link, None)
         if session is None:
@@ -253,7 +253,7 @@ class Reconcile:
         mismatches: Sequence[tuple[LaneKey, int]] = (),
     ) -> list[Effect]:
         """
-        Continue after the forks of an `Outcome` were verified and passed to the replica.
+        Resume syncing after a peer's fork evidence was verified and passed to the replica.
 
         Args:
             link: The link that they arrived on.
@@ -284,7 +284,7 @@ class Reconcile:
 
     def proof_held(self, author: NodeKey, lane: int) -> list[Effect]:
         """
-        Send a new fork proof to every peer that lacks it.
+        Send new evidence that an author's log has forked to every peer that lacks it.
 
         For proofs that came from an `Outcome`, `forks_done` does this.
         """
@@ -346,7 +346,7 @@ class Reconcile:
         return effects
 
     def moved(self, now: Now) -> None:
-        """Note a local frontier change, and schedule a comparison once changes stop."""
+        """Note that the local logs changed, and schedule a comparison once changes stop."""
         for _, session in self._all():
             if not session.busy:
                 session.has_moved(now.mono_ms)
@@ -361,7 +361,7 @@ class Reconcile:
         return tuple(self._sessions[link].status(version) for link in sorted(self._sessions))
 
     def _all(self) -> list[tuple[int, Session]]:
-        """Return all sessions for modification, least recently served first."""
+        """Return the sync state of all links for modification, least recently served first."""
         self._touched.update(dict.fromkeys(self._sessions))
         return sorted(self._sessions.items(), key=lambda item: (item[1].turn_ms, item[0]))
 
@@ -372,7 +372,7 @@ class Reconcile:
         return effects
 
     def _go_on_elsewhere(self, link: int, now: Now) -> list[Effect]:
-        """Let other links request the lanes that *link* has released."""
+        """Let other links request the logs that *link* is no longer fetching."""
         effects: list[Effect] = []
         for other, session in self._all():
             if other != link and session.wants.free_ms:

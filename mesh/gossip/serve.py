@@ -25,7 +25,7 @@ def answer(question: Question, replica: ReplicaPort) -> Entries | Headers:
 
 
 def fork_proof(replica: ReplicaPort, key: LaneKey) -> ForkProof | None:
-    """Return this node's proof of a lane's fork, if any."""
+    """Return the message that proves that an author's log has forked, or None if it has not."""
     proof = replica.fork_proof(key[1], key[0])
     return None if proof is None else ForkProof(*proof)
 

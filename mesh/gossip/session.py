@@ -23,7 +23,7 @@ from mesh.gossip.serve import Question
 
 @frozen
 class Asked:
-    """A `Roots` request in flight, with the local state when it was sent."""
+    """An unanswered request to compare logs, with the local state when it was sent."""
 
     nonce: int
     roots: tuple[bytes, bytes]
@@ -33,7 +33,7 @@ class Asked:
 
 @frozen
 class Window:
-    """A `Get` in flight (at most one per link), or a `GetById` if it has no ranges."""
+    """An unanswered request for log entries: a `Get`, or a `GetById` if it has no ranges."""
 
     request: int
     ranges: tuple[Range, ...]
@@ -120,24 +120,24 @@ class Session:
         return self.number() * 2 + self.parity
 
     def add_split(self, key: LaneKey, seq: int) -> None:
-        """Queue a lane for bisection, unless the queue is full."""
+        """Queue a log for a search for its fork, unless the queue is full."""
         if seq > 0 and (key in self.split or len(self.split) < BISECTIONS_MAX):
             self.split[key] = seq
 
     def add_branch(self, key: LaneKey, tip: tuple[int, bytes]) -> None:
-        """Queue a pinned branch. If the queue is full, a later exchange finds it again."""
+        """Queue a forked log's selected branch for download, unless the queue is full."""
         if key in self.branches or len(self.branches) < BISECTIONS_MAX:
             self.branches[key] = tip
 
     def next_branch(self, now_ms: int) -> BranchFetch:
-        """Start on the queued branch that has used the least time. One must be queued."""
+        """Start downloading the queued branch of a forked log that has timed out least often."""
         key = min(self.branches, key=lambda key: (self.walks.get(key, 0), key))
         patience_ms = min(BRANCH_WALK_MS_MIN << self.walks.get(key, 0), BRANCH_WALK_MS_MAX)
         self.branch = BranchFetch(key, *self.branches.pop(key), now_ms + patience_ms)
         return self.branch
 
     def walked_too_long(self, key: LaneKey) -> None:
-        """Let other branches go first, and give this one more time on its next turn."""
+        """Record that a branch's download timed out: others go first, then it gets more time."""
         # This many doublings already exceed the maximum.
         self.walks[key] = min(self.walks.pop(key, 0) + 1, 16)
         if len(self.walks) > BISECTIONS_MAX:
@@ -151,7 +151,7 @@ class Session:
 
     @property
     def working(self) -> bool:
-        """Whether the session has unfinished work."""
+        """Whether this round of anti-entropy still has requests to send or to wait for."""
         return bool(
             self.mine
             or self.answer
@@ -184,7 +184,7 @@ class Session:
         self.settle_ms = max(now_ms + SETTLE_MS + patience, self.exchange_ms)
 
     def work(self, now_ms: int) -> None:
-        """Record progress."""
+        """Mark this round of anti-entropy as active, and restart its timeout."""
         self.busy = True
         self.moved_ms = now_ms
 
@@ -201,7 +201,7 @@ class Session:
         self.trust_ms = self.exchange_ms
 
     def reset(self) -> None:
-        """Drop the session's unfinished work."""
+        """Drop the unfinished requests of this round of anti-entropy."""
         self.mine = self.answer = self.window = self.fetch = self.bisection = self.branch = None
         self.wants.clear()
         self.split.clear()
@@ -210,7 +210,7 @@ class Session:
 
     @property
     def patience_ms(self) -> int:
-        """When to abandon the session in progress, in monotonic ms."""
+        """When to abandon this round of anti-entropy, in monotonic ms."""
         # A peer's comparisons count as progress, although it may still owe a response.
         since = self.moved_ms if self.window is None else min(self.moved_ms, self.window.since_ms)
         return since + REPAIR_TIMEOUT_MS

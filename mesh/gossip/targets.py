@@ -133,7 +133,7 @@ class Target:
         self.pause(now_ms, random)
 
     def is_full(self, now_ms: int) -> bool:
-        """Whether it was recently full, so that other peers are preferred."""
+        """Whether the peer recently had no room for this node, so that others are preferred."""
         return self.full_ms is not None and now_ms < self.full_ms + FULL_MS
 
     def pause(self, now_ms: int, random: Random) -> None:

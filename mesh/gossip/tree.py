@@ -1,5 +1,5 @@
 """
-Broadcast state of one link: what the peer has, and which authors are eager or lazy.
+Broadcast state of one link: what the peer has, and whose entries are pushed or announced.
 
 A link is eager or lazy per author, so the eager links for one author form a tree rooted at that
 author. Receivers shape the tree: they prune links that deliver duplicates, and graft links that
@@ -55,7 +55,7 @@ class LinkPush:
 
 @define
 class Announcements:
-    """One link's queued announcements and author numbers."""
+    """One link's queued announcements of new entries, and the short aliases of their authors."""
 
     #: Lane → (seq, hops), the oldest first; at most ANNOUNCED_MAX.
     waiting: dict[Lane, tuple[int, int]] = field(factory=dict)
@@ -66,13 +66,13 @@ class Announcements:
         put(self.waiting, lane, (seq, hops), ANNOUNCED_MAX)
 
     def forget_numbers(self) -> None:
-        """Restart the numbering, because a message that assigned a number may have been lost."""
+        """Restart the authors' aliases, because a message that assigned one may have been lost."""
         self._numbers.clear()
 
     def number(
         self, lanes: list[tuple[Lane, tuple[int, int]]]
     ) -> tuple[int, tuple[NodeKey, ...], tuple[Held, ...]]:
-        """Return the fields of one message, with at most HAVES_MAX lanes."""
+        """Return the fields of one announcement, replacing authors' keys with short aliases."""
         if len(self._numbers) + len(lanes) > HAVE_AUTHORS_MAX:
             # Reset only between messages: the peer reads a message's numbers before its lanes.
             self._numbers.clear()
@@ -114,7 +114,7 @@ class Link:
     pruned: int = 0
 
     def learn(self, author: NodeKey, lane: int, seq: int) -> None:
-        """Record that the peer has the lane up to at least *seq*."""
+        """Record that the peer has an author's log (lane) up to at least *seq*."""
         key = (author, lane)
         put(self.known, key, max(seq, self.known.get(key, 0)), KNOWN_LANES_MAX)
 
@@ -126,13 +126,13 @@ class Link:
         put(self.eager, author, to, TREES_MAX)
 
     def refuse(self, author: NodeKey) -> None:
-        """Make the link lazy for an author in both directions."""
+        """Stop pushing an author's entries on this link in both directions; only announce them."""
         put(self.refused, author, None, TREES_MAX)
         self.set_eager(author, to=False)
         self.pruned += 1
 
     def want(self, author: NodeKey) -> None:
-        """Make the link eager for an author in both directions."""
+        """Push an author's entries on this link in both directions."""
         self.refused.pop(author, None)
         self.set_eager(author, to=True)
         self.grafted += 1

@@ -217,7 +217,7 @@ class Views:
         return [min(free, key=lambda target: rank[target.order])] if free else []
 
     def _is_needed(self, held: Held, places: Mapping[NodeKey, str]) -> bool:
-        """Whether a link to another region is a gateway link, as both sides compute it."""
+        """Whether a link is within this region, or is one of those that connect two regions."""
         if held.region == self.region:
             return True
         ours = gateways(self.own, self.region, held.region, places)
@@ -246,7 +246,7 @@ class Views:
         return effects + self._let_go(over)
 
     def _dispensable(self, now: Now) -> dict[int, Held]:
-        """Return the links that neither side specifically needs."""
+        """Return the connections that may be closed because neither side has asked to keep them."""
         return {
             link: held
             for link, held in self.links.items()
@@ -302,7 +302,7 @@ class Views:
         return found + self.random.sample(near, max(0, len(near) - most))
 
     def _tell(self, link: int, now: Now) -> list[Effect]:
-        """Send the addresses of other live nodes: the paper's shuffle."""
+        """Send a peer the addresses of other live nodes (HyParView's shuffle)."""
         alive, targets = self._places(now).keys() - {self.own}, self.membership.targets
         if len(alive) < ALL_PAIRS_MAX:
             return []

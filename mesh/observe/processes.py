@@ -84,7 +84,7 @@ def user_of(process: Process) -> int | None:
 
 
 def reads_terminal(process: Process) -> bool:
-    """Whether its standard input is its controlling terminal."""
+    """Whether a process's standard input is its controlling terminal."""
     if not _has_proc():
         return "?" not in (_ps("-o", "tty=", "-p", str(process.pid)) or "?")
     fields = _stat(process.pid)

@@ -33,7 +33,7 @@ CONFIRM_MS_MAX: Final = 2_000
 
 @frozen
 class Written:
-    """The sender's data log has *seq* entries. The receiver replies once it has them."""
+    """Asks a peer to reply once it has the first *seq* entries of the sender's data log."""
 
     seq: int
 
@@ -83,7 +83,7 @@ class _Request:
 
 @define
 class Confirmations:
-    """The state machine of one node."""
+    """Delays work on a claimed task until the connected peers have seen the claim."""
 
     port: ReplicaPort
     beats: Beats

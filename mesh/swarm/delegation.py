@@ -44,7 +44,7 @@ _WITHDRAWN: Final = "the swarm no longer accepts this helper"
 
 @frozen
 class Lend:
-    """Grant *helper* the right to work in *swarm*."""
+    """A decision to let the idle node *helper* work on the tasks of *swarm* for a while."""
 
     helper: NodeKey
     swarm: WorknodeId
@@ -53,7 +53,7 @@ class Lend:
     exp_ms: int
 
     def request(self, number: int, label: str) -> IssueGrant:
-        """Return the engine input; *label* is the helper's name."""
+        """Return the request that issues this grant; *label* is the helper's name."""
         scopes = (self.swarm,)
         return IssueGrant(
             number, self.helper, MEMBER, scopes, self.perms, self.depth, self.exp_ms, label=label
@@ -69,12 +69,12 @@ class Withdraw:
     grant: bytes
 
     def request(self, number: int) -> Revoke:
-        """Return the engine input."""
+        """Return the request that revokes this grant."""
         return Revoke(number, (self.grant,), None, _WITHDRAWN)
 
 
 def is_helper_grant(authority: Authority) -> bool:
-    """Whether this has the form that only `Lend` issues: narrow, temporary, not extensible."""
+    """Whether a grant looks like a helper's: few permissions, temporary, not delegable."""
     return (
         not authority.perms & ~HELPER_PERMS
         and authority.max_depth <= authority.rank
@@ -91,7 +91,7 @@ class Rights:
     wall_ms: int
 
     def of(self, member: NodeKey) -> Iterator[Authority]:
-        """Yield the member's valid authorities, except those restricted by caveats."""
+        """Yield the member's valid grants, except those restricted by extra conditions."""
         ledger = self.ledger
         if ledger.leads(member) and (root := ledger.authority(b"", member)) is not None:
             yield root
@@ -101,7 +101,7 @@ class Rights:
                 yield one
 
     def on(self, member: NodeKey, node: WorknodeId, perms: int) -> list[Authority]:
-        """Return the member's authorities that have all of *perms* on *node*."""
+        """Return the member's grants that give all of *perms* on *node*."""
         births = self.store.judging_births()
         return [
             one
@@ -110,12 +110,12 @@ class Rights:
         ]
 
     def at_home(self, member: NodeKey) -> Authority | None:
-        """Return the longest-lasting authority by which the member claims tasks of its own."""
+        """Return the longest-lasting grant that lets the member claim tasks, not as a helper."""
         own = (one for one in self.of(member) if one.perms & CLAIM and not is_helper_grant(one))
         return max(own, key=lambda one: one.exp_ms, default=None)
 
     def opt_in(self, swarm: WorknodeId) -> RegisterCell | None:
-        """Return the swarm's opt-in, if it is set and its author may delegate there."""
+        """Return the swarm's "accept helpers" setting, if its author may delegate there."""
         cell = self.store.cell(swarm, (NS_PLAIN, OPT_IN, REGISTER))
         if not isinstance(cell, RegisterCell) or cell.value is not True:
             return None
@@ -154,7 +154,7 @@ def _has_depth(authority: Authority) -> bool:
 
 @define
 class Delegation:
-    """The controller of one node: it reads the backlog and heartbeats, and returns what to sign."""
+    """Decides which idle nodes get, or lose, temporary access to a busy swarm's tasks."""
 
     backlog: Backlog
     #: Worknodes that have the opt-in register, and those not yet checked for it.
@@ -164,7 +164,7 @@ class Delegation:
     _since_ms: dict[tuple[NodeKey, WorknodeId], int] = field(factory=dict)
 
     def decide(self, ledger: Ledger, beats: Beats, now: Now) -> list[Lend | Withdraw]:
-        """Return what is due. Whatever is not carried out is returned again by the next call."""
+        """Return the grants to issue or revoke now. Any not carried out are returned again."""
         rights, own = Rights(self.backlog.store, ledger, now.wall_ms), beats.signer.public
         alive, swarms = beats.alive(now), self._swarms()
         due: list[Lend | Withdraw] = []
@@ -186,7 +186,7 @@ class Delegation:
         return due
 
     def expected(self, ledger: Ledger, beats: Beats, now: Now) -> list[WorknodeId]:
-        """Return the swarms for which a live delegator will answer this node's idle heartbeat."""
+        """Return the swarms to which another node will soon give this idle node access."""
         rights, own = Rights(self.backlog.store, ledger, now.wall_ms), beats.signer.public
         return [
             swarm
@@ -197,7 +197,7 @@ class Delegation:
         ]
 
     def _swarms(self) -> list[WorknodeId]:
-        """Return the Worknodes that have ever opted in. Cost: O(changes since the last call)."""
+        """Return the swarms that ever accepted helpers. Cost: O(changes since the last call)."""
         backlog, store = self.backlog, self.backlog.store
         if self._changed is None:
             self._changed = store.follow()

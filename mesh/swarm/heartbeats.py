@@ -153,7 +153,7 @@ class Beats:
     # -- links ----------------------------------------------------------------------------------
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
-        """Count a hello as a sign of life, and send a new peer the known heartbeats."""
+        """Count a new connection as a sign of life, and send the peer the known heartbeats."""
         known = self.heard.get(peer.key, _NEVER)
         # A peer whose heartbeats arrive here already receives those of others.
         is_near = known.beat is not None and now.mono_ms < known.beat_heard_ms + self.beat_ms
@@ -216,7 +216,7 @@ class Beats:
         return []
 
     def held(self, entries: Sequence[Entry], now: Now) -> None:
-        """Count entries written since their author's last heartbeat as heartbeats."""
+        """Count new log entries as signs that their authors are alive."""
         for entry in entries:
             header = entry.header
             beat = self.heard.get(header.author, _NEVER).beat

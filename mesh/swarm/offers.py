@@ -42,7 +42,7 @@ def is_silent(beats: Beats, store: Store, task: WorknodeId) -> bool:
 
 @define
 class Offers:
-    """The offers to one caller at one instant. *wanted* is the caller's filter."""
+    """The tasks that one caller can claim at one instant. *wanted* is the caller's filter."""
 
     beats: Beats
     backlog: Backlog

@@ -44,7 +44,7 @@ _DOMAIN: Final = b"worknode-mesh progress\0"
 
 @frozen
 class Report:
-    """A delta or all of *author*'s map; *number* grows with each. Items: task, stamp, percent."""
+    """A node's progress on its tasks, in full or as changes: (task, timestamp, percent) items."""
 
     author: NodeKey
     number: int
@@ -77,7 +77,7 @@ def _read_item(value: Value) -> tuple[WorknodeId, int, int]:
 
 
 class OwnRows(Protocol):
-    """This node's map, and the stamp of its latest change."""
+    """This node's unlogged progress values, and the timestamp of their latest change."""
 
     @property
     def soft_hlc(self) -> int: ...
@@ -86,7 +86,7 @@ class OwnRows(Protocol):
 
 @define
 class Progress:
-    """The state machine of one node. It writes what it receives to `Store.reported`."""
+    """Gossips task progress, and stores what other nodes report in `Store.reported`."""
 
     beats: Beats
     store: Callable[[], Store]
@@ -140,7 +140,7 @@ class Progress:
 
     def handle(self, link: int, message: Report, now: Now) -> list[Effect]:
         """
-        Join and relay a member's new report.
+        Merge another member's progress report and forward it, if it is new.
 
         Raises:
             ProtocolViolation: Its author has not signed it.

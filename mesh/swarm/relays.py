@@ -52,7 +52,7 @@ class Relays:
     missing: dict[NodeKey, int | None] = field(factory=dict)
 
     def opened(self, link: int, peer: NodeKey) -> Relay | None:
-        """Return the request that prunes a new link for authors that already have a source."""
+        """Return a request that a new peer not forward heartbeats that already arrive here."""
         has = sorted(author for author in self.source if author != peer)
         self.spare.update(dict.fromkeys(has, link))
         return Relay(wanted=False, authors=tuple(has)) if has else None
@@ -117,12 +117,12 @@ class Relays:
         return []
 
     def spares(self, link: int, author: NodeKey) -> bool:
-        """Whether the peer has pruned *author* on this link."""
+        """Whether the peer on *link* has asked not to be sent the heartbeats of *author*."""
         return author in self.spared.get(link, ())
 
     @property
     def due_ms(self) -> int | None:
-        """When `say` has a request to send, in monotonic ms."""
+        """When the next request to start or stop forwarding is due, in monotonic ms."""
         return 0 if self.missing else self._late_ms if self._late else None
 
     def say(self, links: Collection[int], now_ms: int) -> Iterator[tuple[int, Relay]]:

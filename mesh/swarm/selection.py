@@ -89,7 +89,7 @@ def competitors(beats: Beats, backlog: Backlog, now: Now) -> dict[NodeKey, int]:
 def _own_share(
     own: NodeKey, rivals: Collection[NodeKey], tasks: Iterable[WorknodeId]
 ) -> WorknodeId:
-    """Return the first task of this node's share, or else the one that others want least."""
+    """Return the first task that hashes to this node, or else the one it ranks best for."""
     passed = []
     for task in tasks:
         mine = weight(own, task)

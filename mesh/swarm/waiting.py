@@ -14,23 +14,23 @@ WAITING_MAX: Final = 4_096
 
 @define
 class Waiting:
-    """By session: when it started waiting and when it last asked, in monotonic ms."""
+    """The agents waiting for a task, with when each started and last asked, in monotonic ms."""
 
     _asked: dict[str, tuple[int, int]] = field(factory=dict)
 
     def found_none(self, session: str, now_ms: int) -> None:
-        """Record that there was no task for *session*."""
+        """Record that the agent *session* asked for a task and found none."""
         since_ms, _ = self._asked.pop(session, (now_ms, now_ms))
         if len(self._asked) >= WAITING_MAX:
             del self._asked[next(iter(self._asked))]
         self._asked[session] = since_ms, now_ms
 
     def found(self, session: str) -> None:
-        """Record that *session* has a task."""
+        """Record that the agent *session* has got a task and is no longer waiting."""
         self._asked.pop(session, None)
 
     def count(self, now_ms: int) -> int:
-        """Return the number of waiting sessions. Cost: O(expired sessions)."""
+        """Return the number of agents waiting for a task. Cost: O(expired agents)."""
         while self._asked:
             session = next(iter(self._asked))
             if self._asked[session][1] + ASKED_MS > now_ms:
@@ -39,6 +39,6 @@ class Waiting:
         return len(self._asked)
 
     def waited_ms(self, session: str, now_ms: int) -> int:
-        """Return how long *session* has been waiting."""
+        """Return how long the agent *session* has been waiting for a task."""
         self.count(now_ms)
         return now_ms - self._asked.get(session, (now_ms, now_ms))[0]

@@ -172,7 +172,7 @@ class Client:
         return self._read(transfer, now)
 
     def _restart(self, transfer: Transfer, now: Now) -> list[Effect]:
-        """The hash was wrong. A holder is blamed only if it sent every byte."""
+        """Restart a download whose hash was wrong, blaming a peer only if it sent every byte."""
         suppliers, transfer.suppliers, transfer.offset = transfer.suppliers, set(), 0
         culprit = suppliers.pop() if len(suppliers) == 1 else None
         effects = [] if culprit is None else self._reject(transfer, culprit)

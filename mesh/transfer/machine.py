@@ -21,7 +21,7 @@ _WRONG_ROUTE: Final = "the route of a file message does not fit the link that it
 
 @frozen
 class FileTransfer:
-    """A `LinkMachine`. It sends nothing to a peer that has not announced `FEATURE_FILES`."""
+    """The file transfer state machine. It talks only to peers that announced `FEATURE_FILES`."""
 
     neighbours: Neighbours
     server: Server

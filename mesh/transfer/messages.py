@@ -29,7 +29,7 @@ Route: TypeAlias = tuple[NodeKey, ...]
 
 @frozen
 class Locate:
-    """Who has *subject*? The route ends with the sender, and may grow to *hops* links."""
+    """A search for a node that has *subject*. The route ends with the sender; at most *hops*."""
 
     route: Route
     query: int

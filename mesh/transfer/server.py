@@ -32,7 +32,7 @@ class _Pending:
 
 @define
 class Server:
-    """Every route that is passed in has been checked against the link that it came by."""
+    """Answers or forwards other nodes' file requests. The caller has validated their routes."""
 
     neighbours: Neighbours
     pending: dict[int, _Pending] = field(factory=dict)

@@ -38,7 +38,7 @@ class Nearby:
 
 @define(eq=False)
 class Network:
-    """One scan of the local network. Create it with `look`."""
+    """One scan of the local network for meshes. Create it with `look`."""
 
     zeroconf: Zeroconf
     own: tuple[str, ...]

@@ -88,7 +88,7 @@ def said_of(error: Exception) -> str:
 
 
 def turn_ms(view: View, cause: bytes) -> int:
-    """Return this node's delay before it acts on *cause*. Cost: O(live nodes)."""
+    """Return how long this node waits before acting, so that usually only one node acts."""
     me = view.replica.author
     mine = digest(_ORDER, me + cause)
     return TURN_MS * sum(digest(_ORDER, one + cause) < mine for one in view.live() if one != me)

@@ -59,7 +59,7 @@ _GENERATION: Final = "_generation"
 @frozen
 class Cause:
     """
-    The reason for one firing.
+    The reason why a trigger fires: a scheduled time, or a Worknode that matches.
 
     Attributes:
         name: Unique among this trigger's firings, and the same on every node.
@@ -84,7 +84,7 @@ class Effect:
 
 def effects(replica: Readable, trigger: Trigger, cause: Cause) -> Iterator[Effect]:
     """
-    Yield the effects of one firing.
+    Yield what one firing of a trigger creates: a task, message, alert or process.
 
     Raises:
         LocalError: A field of a new Worknode is invalid or refers to something missing.

@@ -41,7 +41,7 @@ _KEY: Final = b"worknode-mesh escalation"
 
 @frozen
 class Station:
-    """A recipient, and its delay after the previous station."""
+    """One step of an escalation: a recipient, and the delay after the previous step."""
 
     to: str
     called: str
@@ -49,7 +49,7 @@ class Station:
 
 
 def path_of(replica: Readable, node: WorknodeId) -> tuple[WorknodeId | None, list[Station]]:
-    """Return the nearest of *node* and its ancestors that has a path, and that path."""
+    """Return the nearest of *node* and its ancestors that has escalation steps, and the steps."""
     for place in (node, *above(replica.store, node)):
         said = to_json(read_fields(replica, place).register(NS_PLAIN, PATH))
         if isinstance(said, list):
@@ -58,7 +58,7 @@ def path_of(replica: Readable, node: WorknodeId) -> tuple[WorknodeId | None, lis
 
 
 def _station(said: object) -> Station | None:
-    """Parse a station. Any member can write one, so a malformed value gives None."""
+    """Parse an escalation step. Any member can write one, so a malformed value gives None."""
     match said:
         case {"to": str(to), "called": str(called), "after_s": int(after_s)}:
             return Station(to, called, max(0, after_s))
@@ -81,7 +81,7 @@ class Escalations:
 
     @property
     def deadline_ms(self) -> int | None:
-        """When the next station is due; immediately if changes are still unprocessed."""
+        """When the next notification is due; immediately if changes are still unprocessed."""
         return 0 if self._changed else self._agenda.next_ms
 
     def decide(self, view: View, now: Now) -> list[Act]:

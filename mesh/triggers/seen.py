@@ -22,7 +22,7 @@ from mesh.worknode.view import Views, kind_of
 
 @define
 class Seen:
-    """The views of one step, at one wall-clock time."""
+    """Evaluates triggers' conditions on Worknodes, with a cache that lasts one evaluation."""
 
     view: View
     wall_ms: int

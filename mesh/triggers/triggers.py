@@ -233,7 +233,7 @@ class Triggers:
             yield Cause(str(last_ms // span_ms), last_ms + span_ms)
 
     def _by_worknode(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
-        """Yield the event or deadline causes for one Worknode."""
+        """Yield the reasons, if any, why an event or deadline trigger fires for one Worknode."""
         about, replica = item[1], self._step.view.replica
         if is_made_by(replica, about, trigger.node) or is_archived(self.store, about):
             return
@@ -271,7 +271,7 @@ class Triggers:
 
     def _held(self, node: WorknodeId) -> tuple[str, int, int] | None:
         """
-        Return since when the Worknode is in this state, named by its number of manual resets.
+        Return an id for the Worknode's current state (its count of resets), and its start time.
 
         A task that is retried and fails again is therefore a new event.
         """
