@@ -19,11 +19,11 @@ from capability.ids import NodeKey
 from capability.links import Act, Links
 from crdt.classes import define, field, frozen
 
-__all__ = ["Adopted", "Adoptions"]
+__all__ = ["AdoptedRange", "Adoptions"]
 
 
 @frozen(eq=False)
-class Adopted:
+class AdoptedRange:
     """A range of an author's log entries that another member has adopted to make them valid."""
 
     by: Act
@@ -32,7 +32,7 @@ class Adopted:
     tip: bytes
 
     @property
-    def under(self) -> Authority:
+    def authority(self) -> Authority:
         """The adopter's authority, against which the range is validated."""
         assert self.by.under is not None, "a valid entry has an authority"
         return self.by.under
@@ -43,12 +43,12 @@ class Adoptions:
     """The index of adoptions, which make invalid entries valid again, by the entries' author."""
 
     links: Links
-    _rows: dict[NodeKey, list[Adopted]] = field(factory=dict)
+    _rows: dict[NodeKey, list[AdoptedRange]] = field(factory=dict)
     _tips: set[bytes] = field(factory=set)
     #: The binding ranges by author, with the lowest-ranked adopter first.
-    _binding: dict[NodeKey, list[Adopted]] = field(factory=dict)
-    #: Authors whose binding ranges may have changed since the last call of `taken`.
-    moved: set[NodeKey] = field(factory=set)
+    _binding: dict[NodeKey, list[AdoptedRange]] = field(factory=dict)
+    #: Authors whose binding ranges may have changed since the last call of `take_changed`.
+    changed: set[NodeKey] = field(factory=set)
 
     def __bool__(self) -> bool:
         return bool(self._rows)
@@ -56,47 +56,47 @@ class Adoptions:
     def add(self, act: Act) -> None:
         """Add an adoption entry to the index, whether or not it is valid."""
         for row in act.adopt.ranges if act.adopt is not None else ():
-            found = Adopted(act, row.first_seq, row.last_seq, row.tip)
-            self._rows.setdefault(row.author, []).append(found)
+            adopted = AdoptedRange(act, row.first_seq, row.last_seq, row.tip)
+            self._rows.setdefault(row.author, []).append(adopted)
             self._tips.add(row.tip)
 
-    def look(self, act: Act) -> None:
+    def on_change(self, act: Act) -> None:
         """Invalidate cached ranges after an adoption, or a grant that enables one, has changed."""
         if act.adopt is not None:
             for row in act.adopt.ranges:
-                self.touch(row.author)
+                self.invalidate(row.author)
         elif act.grant is not None:
-            self.touch(act.grant.audience)
+            self.invalidate(act.grant.audience)
 
-    def touch(self, author: NodeKey) -> None:
+    def invalidate(self, author: NodeKey) -> None:
         """Invalidate the cached ranges of *author*."""
         if author in self._rows:
             self._binding.pop(author, None)
-            self.moved.add(author)
+            self.changed.add(author)
 
-    def names(self, entry_id: bytes) -> bool:
+    def is_tip(self, entry_id: bytes) -> bool:
         """Whether this entry is the last of some adopted range."""
         return entry_id in self._tips
 
-    def of(self, author: NodeKey) -> list[Adopted]:
+    def of(self, author: NodeKey) -> list[AdoptedRange]:
         """Return the validly adopted ranges of an author's log. Cost: O(ranges), then cached."""
         if author not in self._rows:
             return []
-        found = self._binding.get(author)
-        if found is None:
-            found = [r for r in self._rows[author] if r.by.counts]
+        ranges = self._binding.get(author)
+        if ranges is None:
+            ranges = [r for r in self._rows[author] if r.by.counts]
             # This avoids scanning all grants for an adoption that anyone could have signed.
-            found = [r for r in found if binds(r.by, self.links, author)]
-            if found:
-                held = self.links.held_by(author)
-                level = levels([passes for act, passes in held if act.counts])
-                found = [r for r in found if level(r.by) is not None]
+            ranges = [r for r in ranges if binds(r.by, self.links, author)]
+            if ranges:
+                grants = self.links.held_by(author)
+                level = levels([conferred for act, conferred in grants if act.counts])
+                ranges = [r for r in ranges if level(r.by) is not None]
             # An adopter's earliest range wins, so that a range cannot be re-adopted repeatedly.
-            found.sort(key=lambda r: (r.by.rank, r.by.header.author, r.by.header.seq, r.by.id))
-            self._binding[author] = found
-        return found
+            ranges.sort(key=lambda r: (r.by.rank, r.by.header.author, r.by.header.seq, r.by.id))
+            self._binding[author] = ranges
+        return ranges
 
-    def covering(self, author: NodeKey, seq: int) -> Iterator[Adopted]:
+    def covering(self, author: NodeKey, seq: int) -> Iterator[AdoptedRange]:
         """Yield the validly adopted ranges that contain entry *seq* of the author's data log."""
         return (row for row in self.of(author) if row.first <= seq <= row.last)
 
@@ -105,7 +105,7 @@ class Adoptions:
         rows = self._rows[author]
         return min(row.first for row in rows) - 1, max(row.last for row in rows)
 
-    def taken(self) -> set[NodeKey]:
+    def take_changed(self) -> set[NodeKey]:
         """Return the authors whose adopted ranges may have changed since the last call."""
-        moved, self.moved = self.moved, set()
-        return moved
+        changed, self.changed = self.changed, set()
+        return changed

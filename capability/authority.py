@@ -84,7 +84,7 @@ class Authority:
         """
         if self.denied is not None:
             return self.denied
-        asked: dict[int, Value] = {
+        actual: dict[int, Value] = {
             CAVEAT_OPS: op_code,
             CAVEAT_FIELDS: field,
             CAVEAT_SEQ: seq,
@@ -92,7 +92,7 @@ class Authority:
             CAVEAT_SESSION: session,
         }
         for key, value in self.caveats:
-            if not _holds(key, value, asked[key]):
+            if not _satisfies(key, value, actual[key]):
                 return caveat_reason(key)
         return None
 
@@ -103,24 +103,24 @@ class Authority:
         return self.denied
 
 
-def _is_readable(key: int, value: Value) -> bool:
+def _is_well_formed(key: int, value: Value) -> bool:
     """Whether a grant's condition (caveat) is of a known type and has a well-formed value."""
     if key in _NUMBERS:
         return type(value) is int and value >= 0
     if key == CAVEAT_SESSION:
         return isinstance(value, bytes) and len(value) == WORKNODE_BYTES
     if key in (CAVEAT_OPS, CAVEAT_FIELDS):
-        form = int if key == CAVEAT_OPS else str
-        return isinstance(value, tuple) and all(type(item) is form for item in value)
+        item_type = int if key == CAVEAT_OPS else str
+        return isinstance(value, tuple) and all(type(item) is item_type for item in value)
     return False
 
 
-def _holds(key: int, value: Value, asked: Value) -> bool:
+def _satisfies(key: int, value: Value, actual: Value) -> bool:
     if isinstance(value, tuple):
-        return asked in value or (key == CAVEAT_FIELDS and asked is None)
-    if isinstance(value, int) and isinstance(asked, int):
-        return asked <= value
-    return asked == value
+        return actual in value or (key == CAVEAT_FIELDS and actual is None)
+    if isinstance(value, int) and isinstance(actual, int):
+        return actual <= value
+    return actual == value
 
 
 def root_authority(mesh_id: bytes, *, depth_max: int = CHAIN_DEPTH_MAX) -> Authority:
@@ -148,8 +148,8 @@ def derive(
     """Return the authority that a grant confers, or why it confers none. Cost: O(bytes)."""
     if (reason := widens(parent, grant, header)) is not None:
         return reason
-    unreadable = [key for key, value in grant.caveats if not _is_readable(key, value)]
-    denied = caveat_reason(unreadable[0]) if unreadable else None
+    malformed = [key for key, value in grant.caveats if not _is_well_formed(key, value)]
+    denied = caveat_reason(malformed[0]) if malformed else None
     own = tuple(pair for pair in grant.caveats if pair[0] not in _NOT_INHERITED)
     return Authority(
         leaf=grant_id,
@@ -215,12 +215,12 @@ def _breaks_issuing(parent: Authority, child: Grant, header: Header) -> Reason |
         if key not in _NOT_INHERITED:
             continue
         assert type(value) is int, "a parent with an unreadable caveat bars every grant"
-        good = {
+        is_satisfied = {
             CAVEAT_CHILD_PERMS: attenuates(child.perms, value),
             CAVEAT_GRANTS: header.seq <= value,
             CAVEAT_ISSUE_BEFORE: milliseconds(header.hlc) < value,
         }[key]
-        if not good:
+        if not is_satisfied:
             return caveat_reason(key)
     return None
 
@@ -230,7 +230,7 @@ def _breaks_session(child: Grant, header: Header) -> Reason | None:
         return None
     if child.audience != header.author:
         return Reason.SESSION_NOT_SELF
-    is_named = _is_readable(CAVEAT_SESSION, child.caveat(CAVEAT_SESSION))
+    is_named = _is_well_formed(CAVEAT_SESSION, child.caveat(CAVEAT_SESSION))
     return None if is_named else Reason.SESSION_UNNAMED
 
 
@@ -241,18 +241,18 @@ def covers(over: Authority, target: Authority) -> bool:
     The chain's steps contain each scope's origin path, so no Worknode has to be known. Cost:
     O(steps in the chain of *target*).
     """
-    roofs = frozenset(over.scopes)
-    return all(_is_under(roofs, target, index) for index in range(len(target.scopes)))
+    ancestors = frozenset(over.scopes)
+    return all(_is_under(ancestors, target, index) for index in range(len(target.scopes)))
 
 
-def _is_under(roofs: frozenset[WorknodeId], target: Authority, index: int) -> bool:
+def _is_under(ancestors: frozenset[WorknodeId], target: Authority, index: int) -> bool:
     link = target
     while link.grant is not None and link.parent is not None:
         scope = link.grant.scopes[index]
-        here = link.parent.scopes[scope.parent_scope]
+        current = link.parent.scopes[scope.parent_scope]
         for key_class, key in scope.steps:
-            here = worknode_id(here, key_class, key)
-            if here in roofs:
+            current = worknode_id(current, key_class, key)
+            if current in ancestors:
                 return True
         link, index = link.parent, scope.parent_scope
-    return link.scopes[index] in roofs
+    return link.scopes[index] in ancestors

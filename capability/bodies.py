@@ -180,10 +180,10 @@ class Scope:
 
     def reached_from(self, start: WorknodeId) -> bool:
         """Whether following the creation keys in *steps* leads from *start* down to *id*."""
-        here = start
+        current = start
         for key_class, key in self.steps:
-            here = worknode_id(here, key_class, key)
-        return here == self.id
+            current = worknode_id(current, key_class, key)
+        return current == self.id
 
     def value(self) -> tuple[Value, ...]:
         """The wire form: [parent_scope, [[class, key]…], id]."""

@@ -39,36 +39,36 @@ class Cuts:
     """The index of revocations (cuts), by the grant that each revokes."""
 
     links: Links
-    #: Grants whose binding cuts changed since the last call of `taken`.
-    moved: set[bytes] = field(factory=set)
-    _said: dict[bytes, list[Act]] = field(factory=dict)
+    #: Grants whose binding cuts changed since the last call of `take_changed`.
+    changed: set[bytes] = field(factory=set)
+    _by_target: dict[bytes, list[Act]] = field(factory=dict)
     _binding: dict[bytes, dict[bytes, Act]] = field(factory=dict)
     #: By leaf: the binding cuts on any link of its chain.
-    _above: dict[bytes, tuple[Act, ...]] = field(factory=dict)
+    _by_leaf: dict[bytes, tuple[Act, ...]] = field(factory=dict)
     #: By leaf: the last seq of the audience's data lane that all these cuts allow.
     _last: dict[bytes, int] = field(factory=dict)
 
     def __bool__(self) -> bool:
-        return bool(self._said)
+        return bool(self._by_target)
 
     def add(self, act: Act) -> None:
         """Add a revocation to the index, whether or not it is valid."""
         if act.cut is not None:
-            self._said.setdefault(act.cut.target, []).append(act)
+            self._by_target.setdefault(act.cut.target, []).append(act)
 
-    def look(self, act: Act) -> bool:
+    def on_change(self, act: Act) -> bool:
         """Handle a changed revocation or grant; return whether those in force have changed."""
         if act.cut is not None:
-            return self._settle(act.cut.target, act)
-        said = self._said.get(act.id, ()) if act.grant is not None else ()
-        settled = [self._settle(act.id, cut) for cut in said]
-        return any(settled)
+            return self._update_binding(act.cut.target, act)
+        cuts = self._by_target.get(act.id, ()) if act.grant is not None else ()
+        changed = [self._update_binding(act.id, cut) for cut in cuts]
+        return any(changed)
 
-    def _settle(self, target: bytes, cut: Act) -> bool:
-        held = self.links.acts.get(target)
-        passes = held.passes if held is not None else None
+    def _update_binding(self, target: bytes, cut: Act) -> bool:
+        grant = self.links.acts.get(target)
+        conferred = grant.passes if grant is not None else None
         by = cut.under if cut.counts else None
-        binds = by is not None and passes is not None and may_cut(by, passes)
+        binds = by is not None and conferred is not None and may_cut(by, conferred)
         known = self._binding.get(target, {})
         if binds == (cut.id in known):
             return False
@@ -76,41 +76,44 @@ class Cuts:
             self._binding.setdefault(target, known)[cut.id] = cut
         else:
             del known[cut.id]
-        self._above.clear()
+        self._by_leaf.clear()
         self._last.clear()
-        self.moved.add(target)
+        self.changed.add(target)
         return True
 
-    def taken(self) -> set[bytes]:
+    def take_changed(self) -> set[bytes]:
         """Return the grants whose effective revocations have changed since the last call."""
-        moved, self.moved = self.moved, set()
-        return moved
+        changed, self.changed = self.changed, set()
+        return changed
 
-    def of(self, under: Authority) -> tuple[Act, ...]:
+    def of(self, authority: Authority) -> tuple[Act, ...]:
         """Return the revocations in force on a grant or its ancestors. Cost: O(chain), cached."""
         if not self._binding:
             return ()
-        found = self._above.get(under.leaf)
-        if found is None:
-            bound = (self._binding.get(link, {}).values() for link in under.chain)
-            found = self._above[under.leaf] = tuple(cut for cuts in bound for cut in cuts)
-        return found
+        binding = self._by_leaf.get(authority.leaf)
+        if binding is None:
+            bound = (self._binding.get(link, {}).values() for link in authority.chain)
+            binding = self._by_leaf[authority.leaf] = tuple(cut for cuts in bound for cut in cuts)
+        return binding
 
     def members(self) -> Iterator[NodeKey]:
         """Yield the keys that have a valid, unrevoked member grant. Cost: O(grants)."""
         for author in self.links.audiences():
-            held = self.links.held_by(author)
-            if any(a.counts and under.akind == MEMBER and not self.of(under) for a, under in held):
+            grants = self.links.held_by(author)
+            if any(
+                a.counts and authority.akind == MEMBER and not self.of(authority)
+                for a, authority in grants
+            ):
                 yield author
 
-    def is_beyond(self, under: Authority, seq: int) -> bool:
+    def is_beyond(self, authority: Authority, seq: int) -> bool:
         """Whether entry *seq* of the grantee's data log is after a revocation's cutoff."""
-        if not (cuts := self.of(under)):
+        if not (cuts := self.of(authority)):
             return False
-        last = self._last.get(under.leaf)
+        last = self._last.get(authority.leaf)
         if last is None:
-            tips = (cut.tip(under.audience, LANE_DATA) for cut in cuts)
-            last = self._last[under.leaf] = min(tip[0] if tip else 0 for tip in tips)
+            tips = (cut.tip(authority.audience, LANE_DATA) for cut in cuts)
+            last = self._last[authority.leaf] = min(tip[0] if tip else 0 for tip in tips)
         return seq > last
 
     def binds(self, act: Act) -> bool:

@@ -275,7 +275,7 @@ def _integer(value: Value) -> int:
     return value
 
 
-def _of_cell(code: int, rest: tuple[Value, ...], data: Data, index: int) -> Payload:
+def _cell_payload(code: int, rest: tuple[Value, ...], data: Data, index: int) -> Payload:
     ns = unsigned(rest[0], "op ns", most=NS_CONFIG)
     name = _name(rest[1], data)
     match code:
@@ -293,7 +293,7 @@ def _of_cell(code: int, rest: tuple[Value, ...], data: Data, index: int) -> Payl
             return Append(ns, name, _value(rest[2]))
 
 
-def _of_course(code: int, rest: tuple[Value, ...], data: Data, index: int) -> Payload:
+def _task_payload(code: int, rest: tuple[Value, ...], data: Data, index: int) -> Payload:
     match code:
         case ops.OP_CLAIM:
             lease_ms = unsigned(rest[1], "claim lease_ms")
@@ -321,9 +321,9 @@ def _payload(
         case ops.OP_EMIT:
             return ops.EmitEvent(_name(rest[0], data), _value(rest[1]))
         case ops.OP_CLAIM | ops.OP_RELEASE | ops.OP_RESULT | ops.OP_ATTEST:
-            return _of_course(code, rest, data, index)
+            return _task_payload(code, rest, data, index)
         case _:
-            return _of_cell(code, rest, data, index)
+            return _cell_payload(code, rest, data, index)
 
 
 #: Op code → number of fields after the citations. Other codes belong to later versions.

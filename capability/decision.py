@@ -83,9 +83,9 @@ def checked(voters: bytes, node: WorknodeId, data: bytes) -> Decision | None:
     Never raises. Cost: 55 µs per signature, then cached.
     """
     try:
-        group, found = Voters.decode(voters), Decision.decode(data)
+        group, decision = Voters.decode(voters), Decision.decode(data)
     except FormError:
         return None
-    register = register_id(group.lot, node, found.ns, found.name)
-    signed = statement(register, found.index, encode(found.value))
-    return found if group.have_signed(signed, found.signatures) else None
+    register = register_id(group.lot, node, decision.ns, decision.name)
+    signed = statement(register, decision.index, encode(decision.value))
+    return decision if group.have_signed(signed, decision.signatures) else None

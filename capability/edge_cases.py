@@ -20,7 +20,7 @@ __all__ = ["EDGE_CASES", "EdgeCase"]
 class EdgeCase(NamedTuple):
     """One crafted signature; the three byte strings are hexadecimal."""
 
-    tries: str
+    description: str
     message: str
     public: str
     signature: str

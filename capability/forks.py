@@ -35,7 +35,7 @@ from capability.permissions import REVOKE
 from crdt.classes import define, field, frozen
 
 __all__ = [
-    "Choice",
+    "BranchChoice",
     "Pins",
     "Statement",
     "any_binds",
@@ -87,19 +87,19 @@ class Pins:
         """Return *author*'s confirmations of the head of the log *key*. Cost: O(1)."""
         return self._rows.get(key, {}).get(author, ())
 
-    def counted(self, key: LaneKey, fork_seq: int) -> list[Statement]:
+    def valid_after_fork(self, key: LaneKey, fork_seq: int) -> list[Statement]:
         """Return the valid confirmations of a log's head at or after its fork, stored or not."""
         return [row for row in self.of(key) if row.seq >= fork_seq and row.pin.counts]
 
 
 def lanes_named(pin: Pin | None) -> list[tuple[LaneKey, int, bytes]]:
     """Return (log, seq, entry id) for each log head that a pin confirms."""
-    found = []
+    tips = []
     for row in pin.rows if pin is not None else ():
         for lane, tip in ((LANE_AUTHORITY, row.auth), (LANE_DATA, row.data)):
             if tip is not None:
-                found.append(((row.author, lane), *tip))
-    return found
+                tips.append(((row.author, lane), *tip))
+    return tips
 
 
 def is_effective(pin: Act, target: Authority) -> bool:
@@ -123,7 +123,7 @@ def binds(pin: Act, links: Links, author: NodeKey) -> bool:
     # Anyone can sign grants to a key, so avoid scanning them for each pin.
     if pin.under.leaf in links.above(author):
         return True
-    return _has_revoke(pin) and any(is_effective(pin, each) for _, each in links.held_by(author))
+    return _has_revoke(pin) and any(is_effective(pin, grant) for _, grant in links.held_by(author))
 
 
 def any_binds(pins: Iterable[Act], links: Links, author: NodeKey) -> bool:
@@ -140,41 +140,41 @@ def any_binds(pins: Iterable[Act], links: Links, author: NodeKey) -> bool:
 
 
 @define
-class Choice:
+class BranchChoice:
     """The resolution of a forked log: the selected branch and the pins that confirm it."""
 
     path: Path | None = None
     #: Statements that name a tip on the path.
-    heard: list[Statement] = field(factory=list)
+    statements: list[Statement] = field(factory=list)
     #: The seq up to which the path is valid under every grant.
     least: int = 0
-    _reach: dict[bytes, int] = field(factory=dict)
+    _last_valid: dict[bytes, int] = field(factory=dict)
     #: The furthest pinned tip by the pin's grant, and separately for grants with REVOKE.
     _furthest: dict[bytes, Statement] | None = None
-    _wide: list[Statement] = field(factory=list)
+    _with_revoke: list[Statement] = field(factory=list)
 
-    def reach(self, under: Authority) -> int:
+    def last_valid_seq(self, authority: Authority) -> int:
         """
         Return the last valid seq on the selected branch for entries under a grant, or 0.
 
         Cost: O(pins) on the first call, then O(chain + grants with REVOKE that issued pins).
         """
-        found = self._reach.get(under.leaf)
-        if found is None:
+        last = self._last_valid.get(authority.leaf)
+        if last is None:
             if self._furthest is None:
                 self._furthest = {}
-                for row in self.heard:
+                for row in self.statements:
                     leaf = row.pin.header.leaf
                     if leaf not in self._furthest or row.seq > self._furthest[leaf].seq:
                         self._furthest[leaf] = row
                 wide = self._furthest.values()
-                self._wide = [row for row in wide if _has_revoke(row.pin)]
+                self._with_revoke = [row for row in wide if _has_revoke(row.pin)]
             # Root keys have REVOKE, so their pins are in the wide group.
-            above = (self._furthest.get(leaf) for leaf in under.chain[:-1])
-            rows = [row for row in (*above, *self._wide) if row is not None]
-            seqs = (row.seq for row in rows if is_effective(row.pin, under))
-            found = self._reach[under.leaf] = max(seqs, default=self.least)
-        return found
+            above = (self._furthest.get(leaf) for leaf in authority.chain[:-1])
+            rows = [row for row in (*above, *self._with_revoke) if row is not None]
+            seqs = (row.seq for row in rows if is_effective(row.pin, authority))
+            last = self._last_valid[authority.leaf] = max(seqs, default=self.least)
+        return last
 
 
 def _has_revoke(pin: Act) -> bool:
@@ -204,8 +204,8 @@ def levels(grants: Sequence[Authority]) -> Callable[[Act], int | None]:
     def level(pin: Act) -> int | None:
         if pin.under is None:
             return None
-        found = above.get(pin.under.leaf), covered(pin.under) if _has_revoke(pin) else None
-        return min((rank for rank in found if rank is not None), default=None)
+        candidates = above.get(pin.under.leaf), covered(pin.under) if _has_revoke(pin) else None
+        return min((rank for rank in candidates if rank is not None), default=None)
 
     return level
 
@@ -215,7 +215,7 @@ def choose(
     rows: Iterable[Statement],
     grants: Sequence[Authority],
     covers: Callable[[Path], bool],
-) -> Choice:
+) -> BranchChoice:
     """
     Select the valid branch of an author's forked log (lane).
 
@@ -224,7 +224,7 @@ def choose(
 
     Args:
         lane: The forked lane.
-        rows: The result of `Pins.counted` for it.
+        rows: The result of `Pins.valid_after_fork` for it.
         grants: The valid grants to its author.
         covers: Whether the tip of a path is within the lane's limit.
     """
@@ -235,20 +235,20 @@ def choose(
         if level is not None and lane.holds(row.seq, row.tip):
             ranked.append((level, pin.rank, pin.id, row))
     ranked.sort(key=lambda item: item[:3])
-    choice = Choice()
+    choice = BranchChoice()
     for *_, row in ranked:
         selected = choice.path
         if selected is not None and row.seq <= selected.seq:
             # It does not advance the tip, but still validates the entries that it binds.
             if lane.is_on(selected, row.seq, row.tip):
-                choice.heard.append(row)
+                choice.statements.append(row)
             continue
         path = lane.path(row.seq, row.tip)
         assert path is not None, "only held tips are ranked"
         extends = selected is None or lane.is_on(path, selected.seq, selected.id)
         if extends and covers(path):
             choice.path = path
-            choice.heard.append(row)
+            choice.statements.append(row)
     return choice
 
 
@@ -258,7 +258,7 @@ def is_covered(act: Act, lane: Lane, statements: Iterable[Statement]) -> bool:
         if statement.seq < act.header.seq or not statement.pin.counts or act.under is None:
             continue
         path = lane.path(statement.seq, statement.tip)
-        on_it = path is not None and lane.is_on(path, act.header.seq, act.id)
-        if on_it and is_effective(statement.pin, act.under):
+        is_on_path = path is not None and lane.is_on(path, act.header.seq, act.id)
+        if is_on_path and is_effective(statement.pin, act.under):
             return True
     return False

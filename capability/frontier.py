@@ -120,18 +120,18 @@ class Frontier:
     `version` counts local changes and is meaningless to a peer.
     """
 
-    __slots__ = ("_gone", "_moved", "_trees", "version")
+    __slots__ = ("_changed_at", "_removed", "_trees", "version")
 
     def __init__(self) -> None:
         self.version = 0
         self._trees = {LANE_AUTHORITY: _Tree(), LANE_DATA: _Tree()}
         # The version of each row's last change, in ascending order: a changed row moves to the end.
-        self._moved: dict[LaneKey, int] = {}
+        self._changed_at: dict[LaneKey, int] = {}
         # Removed rows, which must be reported to peers that knew them.
-        self._gone: dict[LaneKey, FrontierRow] = {}
+        self._removed: dict[LaneKey, FrontierRow] = {}
 
     def __len__(self) -> int:
-        return len(self._moved) - len(self._gone)
+        return len(self._changed_at) - len(self._removed)
 
     def update(self, row: FrontierRow) -> bool:
         """Replace the head of one author's log, and return whether it changed. Cost: O(1)."""
@@ -140,13 +140,13 @@ class Frontier:
             return False
         key = (row.author, row.lane)
         if row.is_empty:
-            self._gone[key] = row
+            self._removed[key] = row
         else:
-            self._gone.pop(key, None)
+            self._removed.pop(key, None)
         self._trees[row.lane].put(row)
         self.version += 1
-        self._moved.pop(key, None)
-        self._moved[key] = self.version
+        self._changed_at.pop(key, None)
+        self._changed_at[key] = self.version
         return True
 
     def row(self, author: NodeKey, lane: int) -> FrontierRow | None:
@@ -163,14 +163,14 @@ class Frontier:
 
         Cost: O(rows returned).
         """
-        found = []
-        for (author, lane), moved in reversed(self._moved.items()):
-            if moved <= version:
+        rows = []
+        for (author, lane), changed_at in reversed(self._changed_at.items()):
+            if changed_at <= version:
                 break
-            row = self.row(author, lane) or self._gone.get((author, lane))
+            row = self.row(author, lane) or self._removed.get((author, lane))
             assert row is not None, "a changed row is present or removed"
-            found.append(row)
-        return found
+            rows.append(row)
+        return rows
 
     def bucket_hashes(self, lane: int) -> tuple[bytes, ...]:
         """Return the 256 hashes below a root, to locate where two frontiers differ."""

@@ -40,8 +40,8 @@ class JoinKeys:
             if lane is None or not len(lane):
                 continue
             uses = max((act.uses for act in grants if act.counts), default=0)
-            said = self.pins.by(me, (audience, LANE_AUTHORITY))
-            if all(each.seq < uses and each.tip != lane.tip[1] for each in said) and uses:
+            statement = self.pins.by(me, (audience, LANE_AUTHORITY))
+            if all(row.seq < uses and row.tip != lane.tip[1] for row in statement) and uses:
                 rows.append(PinRow(audience, lane.tip, None))
         return tuple(rows)
 
@@ -62,22 +62,26 @@ class JoinKeys:
         """
         if author in self.links.roots:
             return False
-        found = False
+        has_unconfirmed = False
         for act, _ in self.links.held_by(author):
             key = (act.header.author, LANE_AUTHORITY)
             confirmed = act.under is None or act.under.akind != JOIN
             confirmed = confirmed or is_covered(act, self.lanes[key], self.pins.of(key))
             if confirmed and act.counts:
                 return False
-            found = found or not confirmed
-        return found
+            has_unconfirmed = has_unconfirmed or not confirmed
+        return has_unconfirmed
 
     def confirmation(self, grant_id: bytes) -> bytes | None:
         """Return the id of the entry (pin) that confirms a grant issued with a ticket, if any."""
         act = self.links.acts.get(grant_id)
         if act is None or act.under is None or act.under.akind != JOIN:
             return None
-        for said in self.pins.of((act.header.author, LANE_AUTHORITY)):
-            if said.tip == grant_id and said.pin.counts and is_effective(said.pin, act.under):
-                return said.pin.id
+        for statement in self.pins.of((act.header.author, LANE_AUTHORITY)):
+            if (
+                statement.tip == grant_id
+                and statement.pin.counts
+                and is_effective(statement.pin, act.under)
+            ):
+                return statement.pin.id
         return None

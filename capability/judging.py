@@ -17,10 +17,10 @@ from capability.authority import Authority
 from capability.bodies import MEMBER, Tip
 from capability.cuts import Cuts
 from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry, Header
-from capability.forks import Choice, Pins, any_binds, choose, lanes_named, levels
+from capability.forks import BranchChoice, Pins, any_binds, choose, lanes_named, levels
 from capability.ids import NodeKey
 from capability.lane import Lane, LaneKey, Path
-from capability.lane_ends import Ends
+from capability.lane_ends import LaneEnds
 from capability.limits import CHAIN_DEPTH_MAX, VOID_SUFFIX_MAX
 from capability.links import Act, Links, is_missing
 from capability.permissions import READ
@@ -44,40 +44,40 @@ class Judging:
     lanes: dict[LaneKey, Lane] = field(factory=dict)
     #: The selected branch of each forked lane, by the rank being validated. During revalidation,
     #: higher ranks have not been validated yet.
-    choices: dict[LaneKey, dict[int, Choice]] = field(factory=dict)
+    choices: dict[LaneKey, dict[int, BranchChoice]] = field(factory=dict)
     #: By forked authority lane and rank: the fork and branch used at the last validation.
-    stood: dict[LaneKey, dict[int, tuple[int, Choice]]] = field(factory=dict)
-    ends: Ends = field(init=False)
+    last_choices: dict[LaneKey, dict[int, tuple[int, BranchChoice]]] = field(factory=dict)
+    ends: LaneEnds = field(init=False)
     cuts: Cuts = field(init=False)
     adoptions: Adoptions = field(init=False)
     rotation: Rotation = field(init=False)
     #: By leaf and lane: the last seq that the cuts on its chain allow.
-    reaches: dict[tuple[bytes, int], int] = field(factory=dict)
+    cutoffs: dict[tuple[bytes, int], int] = field(factory=dict)
     #: By audience: the number of valid grants.
-    counting: dict[NodeKey, int] = field(factory=dict)
+    valid_grant_counts: dict[NodeKey, int] = field(factory=dict)
     #: By audience: a sorted cache of those grants.
-    sorted_to: dict[NodeKey, tuple[tuple[bytes, Authority], ...]] = field(factory=dict)
+    sorted_grants: dict[NodeKey, tuple[tuple[bytes, Authority], ...]] = field(factory=dict)
     #: By audience: the cached expiry of its longest-lasting member grant.
-    until: dict[NodeKey, int] = field(factory=dict)
-    #: Authors that were introduced, or stopped being so, since the last call of `taken`.
+    member_expiry: dict[NodeKey, int] = field(factory=dict)
+    #: Authors that gained access, or lost it, since the last call of `take_changed_authors`.
     gained: set[NodeKey] = field(factory=set)
     lost: set[NodeKey] = field(factory=set)
 
     def __attrs_post_init__(self) -> None:
-        self.ends = Ends(self._is_dead, VOID_SUFFIX_MAX)
+        self.ends = LaneEnds(self._is_dead, VOID_SUFFIX_MAX)
         self.cuts = Cuts(self.links)
         self.adoptions = Adoptions(self.links)
         self.rotation = Rotation(self.links)
 
     def introduced(self, author: NodeKey) -> bool:
         """Whether *author* is a root key or has a valid grant."""
-        return author in self.counting or self.links.is_root(author)
+        return author in self.valid_grant_counts or self.links.is_root(author)
 
-    def taken(self) -> tuple[set[NodeKey], set[NodeKey]]:
+    def take_changed_authors(self) -> tuple[set[NodeKey], set[NodeKey]]:
         """Return the authors that gained, and that lost, all access since the last call."""
-        found = self.gained, self.lost
+        changed = self.gained, self.lost
         self.gained, self.lost = set(), set()
-        return found
+        return changed
 
     def fork(self, key: LaneKey, lane: Lane) -> int | None:
         """Return the seq at which an author's log forks; None if it does not, or ended earlier."""
@@ -91,29 +91,29 @@ class Judging:
         return self.ends.of(key[0], lane) if key[1] == LANE_DATA else None
 
     def _is_dead(self, author: NodeKey, hlc: int, leaf: bytes, seq: int) -> bool:
-        under = self.granted(author, hlc, leaf)
+        authority = self.granted(author, hlc, leaf)
         # Compare only the seq. The cut's branch, and whether it is stored, is checked later.
-        is_dead = isinstance(under, tuple) or self.cuts.is_beyond(under, seq)
+        is_dead = isinstance(authority, tuple) or self.cuts.is_beyond(authority, seq)
         is_dead = is_dead or self.rotation.is_beyond((author, LANE_DATA), seq)
         return is_dead and not any(self.adoptions.covering(author, seq))
 
     def granted(self, author: NodeKey, hlc: int, leaf: bytes) -> Authority | tuple[Verdict, Reason]:
         """Return what the grant *leaf* allows *author* at time *hlc*, or why it is invalid."""
-        under = self.links.standing(author, leaf)
-        if isinstance(under, Reason):
-            return (Verdict.UNDECIDED if is_missing(under) else Verdict.VOID), under
+        authority = self.links.authority_of(author, leaf)
+        if isinstance(authority, Reason):
+            return (Verdict.UNDECIDED if is_missing(authority) else Verdict.VOID), authority
         if leaf and not self.links.acts[leaf].counts:
             return Verdict.VOID, Reason.GRANT_VOID
         stamp_ms = milliseconds(hlc)
-        if stamp_ms < under.nbf_ms:
+        if stamp_ms < authority.nbf_ms:
             return Verdict.VOID, Reason.NOT_YET_VALID
-        return (Verdict.VOID, Reason.EXPIRED) if stamp_ms >= under.exp_ms else under
+        return (Verdict.VOID, Reason.EXPIRED) if stamp_ms >= authority.exp_ms else authority
 
-    def judge(self, header: Header, entry_id: bytes, lane: Lane) -> tuple[Verdict, Reason]:
+    def validate(self, header: Header, entry_id: bytes, lane: Lane) -> tuple[Verdict, Reason]:
         """Validate a stored entry of an author's log, unless its result is already cached."""
-        found = self.by_rights(header, entry_id, lane)
-        if found[0] is Verdict.COUNTS or not self.adopter(header, entry_id, lane):
-            return found
+        result = self.validate_own_authority(header, entry_id, lane)
+        if result[0] is Verdict.COUNTS or not self.adopter(header, entry_id, lane):
+            return result
         return Verdict.COUNTS, Reason.ADOPTED
 
     def adopter(self, header: Header, entry_id: bytes, lane: Lane) -> Authority | None:
@@ -123,42 +123,45 @@ class Judging:
             return None
         for row in self.adoptions.covering(header.author, header.seq):
             if self._up_to((row.last, row.tip), key, lane, CHAIN_DEPTH_MAX) == row.last:
-                return row.under
+                return row.authority
         return None
 
-    def by_rights(self, header: Header, entry_id: bytes, lane: Lane) -> tuple[Verdict, Reason]:
+    def validate_own_authority(
+        self, header: Header, entry_id: bytes, lane: Lane
+    ) -> tuple[Verdict, Reason]:
         """Validate an entry against its author's own authority."""
         if entry_id == self.mesh_id:
             return _COUNTS
-        under = self.granted(header.author, header.hlc, header.leaf)
-        if isinstance(under, tuple):
-            return under
-        if header.lane == LANE_AUTHORITY and (barred := under.bars_acts()) is not None:
+        authority = self.granted(header.author, header.hlc, header.leaf)
+        if isinstance(authority, tuple):
+            return authority
+        if header.lane == LANE_AUTHORITY and (barred := authority.bars_acts()) is not None:
             return Verdict.VOID, barred
         key = (header.author, header.lane)
-        if (cuts := self.cuts.of(under)) and header.seq > self._reach(cuts, under, key, lane):
+        cuts = self.cuts.of(authority)
+        if cuts and header.seq > self._cutoff(cuts, authority, key, lane):
             return Verdict.VOID, Reason.REVOKED
         if self.rotation.is_beyond(key, header.seq):
             return Verdict.VOID, Reason.REVOKED
         fork_seq = self.fork(key, lane)
         if fork_seq is not None and header.seq >= fork_seq:
-            choice = self.choice(key, lane, under.rank)
+            choice = self.choice(key, lane, authority.rank)
             path = choice.path
             is_on = path is not None and lane.is_on(path, header.seq, entry_id)
-            if not is_on or header.seq > choice.reach(under):
+            if not is_on or header.seq > choice.last_valid_seq(authority):
                 return Verdict.VOID, Reason.FORKED
         elif (end := self.end(key, lane)) is not None and header.seq > end:
             return Verdict.VOID, Reason.LANE_ENDED
         return _COUNTS
 
-    def _reach(self, cuts: Iterable[Act], under: Authority, key: LaneKey, lane: Lane) -> int:
+    def _cutoff(self, cuts: Iterable[Act], authority: Authority, key: LaneKey, lane: Lane) -> int:
         """Return the last valid seq of an author's log for entries under a revoked grant."""
-        at = under.leaf, key[1]
-        if (found := self.reaches.get(at)) is None:
+        at = authority.leaf, key[1]
+        if (cutoff := self.cutoffs.get(at)) is None:
             tips = (cut.tip(*key) for cut in cuts)
-            seqs = (self._up_to(tip, key, lane, under.rank) if tip else 0 for tip in tips)
-            found = self.reaches[at] = min(seqs)
-        return found
+            seqs = (self._up_to(tip, key, lane, authority.rank) if tip else 0 for tip in tips)
+            cutoff = self.cutoffs[at] = min(seqs)
+        return cutoff
 
     def _up_to(self, tip: Tip, key: LaneKey, lane: Lane, rank: int) -> int:
         """
@@ -179,33 +182,35 @@ class Judging:
         is_on = path is not None and lane.is_on(path, seq, entry_id)
         return seq if is_on else fork_seq - 1
 
-    def choice(self, key: LaneKey, lane: Lane, rank: int = CHAIN_DEPTH_MAX) -> Choice:
+    def choice(self, key: LaneKey, lane: Lane, rank: int = CHAIN_DEPTH_MAX) -> BranchChoice:
         """Return a forked log's selected branch, using only pins and grants below *rank*."""
         memo = self.choices.setdefault(key, {})
-        found = memo.get(rank)
-        if found is None and self.rotation.retires(key[0]):
+        selected = memo.get(rank)
+        if selected is None and self.rotation.retires(key[0]):
             fork_seq = self.fork(key, lane)
             assert fork_seq is not None
             covers = partial(self._covers, key, lane)
-            found = memo[rank] = self.rotation.choice(key, lane, fork_seq, covers)
-        if found is None:
-            held = self.links.held_by(key[0])
-            grants = [passes for act, passes in held if act.counts and passes.rank <= rank]
+            selected = memo[rank] = self.rotation.choice(key, lane, fork_seq, covers)
+        if selected is None:
+            issued = self.links.held_by(key[0])
+            grants = [
+                conferred for act, conferred in issued if act.counts and conferred.rank <= rank
+            ]
             # All ranks above the last grant share one result.
             last = max((g.rank for g in grants), default=-1)
-            found = memo.get(last)
-            if found is None:
+            selected = memo.get(last)
+            if selected is None:
                 fork_seq = self.fork(key, lane)
                 assert fork_seq is not None
-                rows = self.pins.counted(key, fork_seq)
+                rows = self.pins.valid_after_fork(key, fork_seq)
                 covers = partial(self._covers, key, lane)
-                found = memo[last] = choose(lane, rows, grants, covers)
-            memo[rank] = found
-        return found
+                selected = memo[last] = choose(lane, rows, grants, covers)
+            memo[rank] = selected
+        return selected
 
     def forget(self, keys: Iterable[LaneKey]) -> None:
         """Invalidate the cached resolutions of these forks."""
-        self.reaches.clear()
+        self.cutoffs.clear()
         for key in keys:
             self.choices.pop(key, None)
 
@@ -217,7 +222,7 @@ class Judging:
         lower ranks. Thousands of pins of one rank then share a single resolution for their own
         validation.
         """
-        self.reaches.clear()
+        self.cutoffs.clear()
         memo = self.choices.get(key)
         if memo is None:
             return
@@ -231,80 +236,80 @@ class Judging:
     def _covers(self, key: LaneKey, lane: Lane, path: Path) -> bool:
         return key[1] == LANE_AUTHORITY or self.ends.covers(key[0], lane, path)
 
-    def cut_of(self, author: NodeKey) -> list[Act]:
+    def revoked_grants(self, author: NodeKey) -> list[Act]:
         """Return the grants to *author* that have been revoked."""
         if not self.cuts:
             return []
-        return [act for act, passes in self.links.held_by(author) if self.cuts.of(passes)]
+        return [act for act, conferred in self.links.held_by(author) if self.cuts.of(conferred)]
 
-    def note(self, act: Act, resolved: Iterable[Act]) -> None:
+    def index(self, act: Act, resolved: Iterable[Act]) -> None:
         """Index a new authority entry, and the entries whose missing grant it supplies."""
         self.cuts.add(act)
         self.adoptions.add(act)
         self.rotation.add(act)
         for each in resolved:
-            self.adoptions.look(each)
+            self.adoptions.on_change(each)
 
-    def ends_cut(self, entry: Entry, lane: Lane) -> bool:
+    def completes_cutoff(self, entry: Entry, lane: Lane) -> bool:
         """Whether this entry completes the log up to a revocation's or an adoption's cutoff."""
-        if self.rotation.names(entry.id):
+        if self.rotation.is_tip(entry.id):
             return True
         if not (self.cuts or self.adoptions):
             return False
         header = entry.header
-        if self.adoptions.names(entry.id) or any(
+        if self.adoptions.is_tip(entry.id) or any(
             self.cuts.binds(act) for act in self.pins.naming(entry.id)
         ):
             return True
         is_last = self.end((header.author, header.lane), lane) == header.seq
-        return is_last and bool(self.adoptions or self.cut_of(header.author))
+        return is_last and bool(self.adoptions or self.revoked_grants(header.author))
 
     # The required part of each lane.
 
     def pinned(self, key: LaneKey) -> Path | None:
         """Return the selected branch of an author's forked log, or None."""
-        held = self.lanes.get(key)
-        if held is None or self.fork(key, held) is None:
+        lane = self.lanes.get(key)
+        if lane is None or self.fork(key, lane) is None:
             return None
-        return self.choice(key, held).path
+        return self.choice(key, lane).path
 
     def covered(self, key: LaneKey) -> tuple[int, bytes, tuple[bytes, ...]] | None:
         """Return the seq, id and fork evidence up to which a log must be replicated, or None."""
-        held = self.lanes.get(key)
-        if held is None or held.is_empty or not self.introduced(key[0]):
+        lane = self.lanes.get(key)
+        if lane is None or lane.is_empty or not self.introduced(key[0]):
             return None
-        fork_seq = self.fork(key, held)
+        fork_seq = self.fork(key, lane)
         if fork_seq is None:
-            end = self.end(key, held)
-            seq = len(held) if end is None else end
-            return (seq, held.at(seq), ()) if seq else None
-        path = self.choice(key, held).path
+            end = self.end(key, lane)
+            seq = len(lane) if end is None else end
+            return (seq, lane.at(seq), ()) if seq else None
+        path = self.choice(key, lane).path
         if path is not None:
-            return path.seq, path.id, held.proof
-        return fork_seq - 1, held.at(fork_seq - 1), held.proof
+            return path.seq, path.id, lane.proof
+        return fork_seq - 1, lane.at(fork_seq - 1), lane.proof
 
     def requires(self, header: Header, entry_id: bytes) -> bool:
         """Whether a stored entry is in the part of its log that every replica must have."""
         key = (header.author, header.lane)
-        held = self.lanes[key]
+        lane = self.lanes[key]
         if not self.introduced(header.author):
             return False
-        fork_seq = self.fork(key, held)
+        fork_seq = self.fork(key, lane)
         if fork_seq is not None and header.seq >= fork_seq:
-            path = self.choice(key, held).path
-            return path is not None and held.is_on(path, header.seq, entry_id)
-        end = self.end(key, held)
+            path = self.choice(key, lane).path
+            return path is not None and lane.is_on(path, header.seq, entry_id)
+        end = self.end(key, lane)
         return end is None or header.seq <= end
 
     def ended(self, key: LaneKey) -> int | None:
         """Return the seq at which a log stopped accepting entries; None if open or forked."""
-        held = self.lanes.get(key)
-        return None if held is None or self.fork(key, held) is not None else self.end(key, held)
+        lane = self.lanes.get(key)
+        return None if lane is None or self.fork(key, lane) is not None else self.end(key, lane)
 
     def awaits(self, key: LaneKey, seq: int, tip: bytes) -> bool:
         """Whether a pin selects this head of a forked log, but the entry is not stored yet."""
-        held = self.lanes.get(key)
-        if held is None or self.fork(key, held) is None or held.holds(seq, tip):
+        lane = self.lanes.get(key)
+        if lane is None or self.fork(key, lane) is None or lane.holds(seq, tip):
             return False
         if self.rotation.retires(key[0]):
             return self.rotation.tip(key) == (seq, tip)
@@ -313,66 +318,70 @@ class Judging:
         # Anyone can claim or pin a tip, so neither may trigger a scan of all grants.
         if not any_binds(pins, self.links, key[0]):
             return False
-        level = levels([passes for act, passes in self.links.held_by(key[0]) if act.counts])
+        level = levels([conferred for act, conferred in self.links.held_by(key[0]) if act.counts])
         return any(level(pin) is not None for pin in pins)
 
     # Grants and pins.
 
     def grants_to(self, author: NodeKey) -> tuple[tuple[bytes, Authority], ...]:
         """Return the valid grants to *author* by (rank, id). Cost: O(1) until they change."""
-        known = self.sorted_to.get(author)
-        if known is None:
-            found = [(act, held) for act, held in self.links.held_by(author) if act.counts]
-            found.sort(key=lambda pair: (pair[0].rank, pair[0].id))
-            known = tuple((act.id, held) for act, held in found)
-            if known:
+        cached = self.sorted_grants.get(author)
+        if cached is None:
+            grants = [
+                (act, authority) for act, authority in self.links.held_by(author) if act.counts
+            ]
+            grants.sort(key=lambda pair: (pair[0].rank, pair[0].id))
+            cached = tuple((act.id, authority) for act, authority in grants)
+            if cached:
                 # Nothing is cached for unknown keys, which cost nothing to create.
-                self.sorted_to[author] = known
-        return known
+                self.sorted_grants[author] = cached
+        return cached
 
     def member_until(self, author: NodeKey) -> int:
         """Return when the membership of *author* expires, in ms, or 0 if it has none."""
-        known = self.until.get(author)
-        if known is None:
+        cached = self.member_expiry.get(author)
+        if cached is None:
             grants = self.grants_to(author)
             ends = (
-                held.exp_ms
-                for _, held in grants
-                if held.akind == MEMBER and held.perms & READ and not self.cuts.of(held)
+                authority.exp_ms
+                for _, authority in grants
+                if authority.akind == MEMBER
+                and authority.perms & READ
+                and not self.cuts.of(authority)
             )
-            known = max(ends, default=0)
+            cached = max(ends, default=0)
             if grants:
-                self.until[author] = known
-        return known
+                self.member_expiry[author] = cached
+        return cached
 
     def judge_act(self, act: Act) -> bool:
         """Validate a grant, revocation or pin, and return whether the result changed."""
-        did, was = act.counts, act.verdict
+        was_valid, was = act.counts, act.verdict
         if act.flaw is not None:
             act.verdict, act.reason = Verdict.VOID, act.flaw
         else:
             lane = self.lanes[act.header.author, LANE_AUTHORITY]
-            act.verdict, act.reason = self.judge(act.header, act.id, lane)
-        if act.counts != did and act.passes is not None:
+            act.verdict, act.reason = self.validate(act.header, act.id, lane)
+        if act.counts != was_valid and act.passes is not None:
             self._count(act.passes.audience, 1 if act.counts else -1)
-        if act.counts != did:
-            self.adoptions.look(act)
-            self.rotation.look(act)
-        if self.cuts and self.cuts.look(act):
-            self.reaches.clear()
-            self.until.clear()
-            self.sorted_to.clear()
+        if act.counts != was_valid:
+            self.adoptions.on_change(act)
+            self.rotation.on_change(act)
+        if self.cuts and self.cuts.on_change(act):
+            self.cutoffs.clear()
+            self.member_expiry.clear()
+            self.sorted_grants.clear()
         return act.verdict is not was
 
-    def _count(self, audience: NodeKey, more: int) -> None:
-        """Adjust the number of valid grants to *audience* by *more*."""
+    def _count(self, audience: NodeKey, delta: int) -> None:
+        """Adjust the number of valid grants to *audience* by *delta*."""
         was = self.introduced(audience)
-        self.sorted_to.pop(audience, None)
-        self.until.pop(audience, None)
-        if not (count := self.counting.pop(audience, 0) + more):
+        self.sorted_grants.pop(audience, None)
+        self.member_expiry.pop(audience, None)
+        if not (count := self.valid_grant_counts.pop(audience, 0) + delta):
             now = self.links.is_root(audience)
         else:
-            self.counting[audience] = count
+            self.valid_grant_counts[audience] = count
             now = True
         if was != now:
             gained, lost = (self.gained, self.lost) if now else (self.lost, self.gained)

@@ -94,7 +94,7 @@ def self_test() -> None:
         if verdict != case.accepted:
             raise CapabilityError(
                 f"the Ed25519 library {'accepts' if verdict else 'refuses'} edge case {number} "
-                f"({case.tries}), unlike other nodes; install the official PyNaCl wheel"
+                f"({case.description}), unlike other nodes; install the official PyNaCl wheel"
             )
     signer = SeedSigner(_RFC_SEED)
     if signer.public != _RFC_PUBLIC or signer.sign(b"") != _RFC_SIGNATURE:

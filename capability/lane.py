@@ -25,9 +25,9 @@ from crdt.classes import frozen
 __all__ = [
     "BRANCH_ENTRIES_MAX",
     "PROOFS_WAITING_MAX",
-    "Earlier",
     "Lane",
     "LaneKey",
+    "LanePrefix",
     "Path",
     "Place",
 ]
@@ -83,7 +83,7 @@ class Path:
         return self.branch[seq - self.trunk - 1] if self.trunk < seq <= self.seq else None
 
 
-class Earlier(Protocol):
+class LanePrefix(Protocol):
     """Access to the earlier entries of an author's log, which are stored elsewhere."""
 
     def entry(self, seq: int) -> tuple[bytes, int, bytes]:
@@ -128,7 +128,7 @@ class Lane:
     def __init__(self, base: bytes) -> None:
         """*base* is the prev of the entry at seq 1: the mesh id."""
         self._base = base
-        self._earlier: Earlier | None = None
+        self._earlier: LanePrefix | None = None
         # The length of the main chain, and how many of its entries precede the columns below.
         self._length = self._before = 0
         self._ids = bytearray()
@@ -155,7 +155,7 @@ class Lane:
         return lane
 
     @classmethod
-    def ending_with(cls, base: bytes, tip: Entry, earlier: Earlier) -> Lane:
+    def ending_with(cls, base: bytes, tip: Entry, earlier: LanePrefix) -> Lane:
         """Restore an unforked log from its last entry, reading older ones from *earlier*."""
         lane = cls(base)
         lane._earlier = earlier
@@ -215,11 +215,11 @@ class Lane:
         off_main: dict[int, list[bytes]] = {}
         for entry_id, (branch_seq, *_) in self.branches.items():
             off_main.setdefault(branch_seq, []).append(entry_id)
-        for here in range(max(seq, 1), self.height + 1):
-            ids = off_main.get(here, [])
-            if here <= self._length:
-                ids = [*ids, self.at(here)]
-            yield from ((here, entry_id) for entry_id in sorted(ids))
+        for position in range(max(seq, 1), self.height + 1):
+            ids = off_main.get(position, [])
+            if position <= self._length:
+                ids = [*ids, self.at(position)]
+            yield from ((position, entry_id) for entry_id in sorted(ids))
 
     def place(self, header: Header, entry_id: bytes) -> Place:
         """Return whether an entry would extend, fork or not fit this log. Cost: O(1)."""
@@ -232,12 +232,12 @@ class Lane:
             return Place.GAP if header.seq - 1 > self.height else Place.MISMATCH
         return Place.STALE if header.hlc <= before else Place.BRANCH
 
-    def stray(self, path: Path | None) -> int:
+    def count_off_path(self, path: Path | None) -> int:
         """Count a forked log's entries that are not on the selected branch *path*. Cost: O(1)."""
         if self.fork_seq is None:
             return 0
-        held = len(self.branches) + max(self._length - self.fork_seq + 1, 0)
-        return held if path is None else held - (path.seq - self.fork_seq + 1)
+        stored = len(self.branches) + max(self._length - self.fork_seq + 1, 0)
+        return stored if path is None else stored - (path.seq - self.fork_seq + 1)
 
     def lacks(self, seq: int) -> bool:
         """Whether this author's log is stored only up to some entry before *seq*."""
@@ -292,11 +292,11 @@ class Lane:
         if not self.holds(seq, entry_id):
             return None
         off_main = []
-        here, here_id = seq, entry_id
-        while (branch := self.branches.get(here_id)) is not None:
-            off_main.append(here_id)
-            here, here_id = here - 1, branch[1]
-        return Path(seq, entry_id, here, tuple(reversed(off_main)), frozenset(off_main))
+        position, current_id = seq, entry_id
+        while (branch := self.branches.get(current_id)) is not None:
+            off_main.append(current_id)
+            position, current_id = position - 1, branch[1]
+        return Path(seq, entry_id, position, tuple(reversed(off_main)), frozenset(off_main))
 
     def is_on(self, path: Path, seq: int, entry_id: bytes) -> bool:
         """Whether a stored entry is the path's tip or an ancestor of it. Cost: O(1)."""
@@ -348,8 +348,8 @@ class Lane:
             known.add(self.at(seq))
         self.fork_seq = seq
         self.proof = tuple(sorted(known)[:2])
-        for gone in [known_id for known_id in self._witnesses if known_id not in self.proof]:
-            del self._witnesses[gone]
+        for stale_id in [known_id for known_id in self._witnesses if known_id not in self.proof]:
+            del self._witnesses[stale_id]
 
     def _retry_proofs(self) -> None:
         waiting, self._waiting = self._waiting, []

@@ -21,7 +21,7 @@ from capability.ids import NodeKey
 from capability.lane import Lane, Path
 from crdt.classes import define, field
 
-__all__ = ["Ends", "IsDead"]
+__all__ = ["IsDead", "LaneEnds"]
 
 #: (author, hlc, leaf, seq) of an entry → whether it is dead.
 IsDead: TypeAlias = Callable[[NodeKey, int, bytes, int], bool]
@@ -42,15 +42,15 @@ class _Tally:
 
     def take_alive(self, lane: Lane, leaf: bytes) -> set[int]:
         """Remove and return the seqs of possibly valid entries that cite the grant *leaf*."""
-        found = set(self.alive_by.pop(leaf, ()))
+        seqs = set(self.alive_by.pop(leaf, ()))
         if leaf not in self.listed:
-            found.update(seq for seq in lane.cited_earlier(leaf) if seq <= self.seen)
+            seqs.update(seq for seq in lane.cited_earlier(leaf) if seq <= self.seen)
             self.listed.add(leaf)
-        return found
+        return seqs
 
 
 @define
-class Ends:
+class LaneEnds:
     """Finds where each data log ends after too many unauthorized entries, checking each once."""
 
     is_dead: IsDead
@@ -64,7 +64,7 @@ class Ends:
             return None
         return self._end(self._tally(author, lane))
 
-    def known(self, author: NodeKey) -> int | None:
+    def cached_end(self, author: NodeKey) -> int | None:
         """Return the last computed end of an author's data log, without scanning new entries."""
         tally = self._tallies.get(author)
         return None if tally is None else self._end(tally)
@@ -74,7 +74,9 @@ class Ends:
             return None
         return tally.dead[self.dead_max - 1] if self.dead_max else 0
 
-    def settle(self, author: NodeKey, lane: Lane, leaves: Mapping[bytes, bool | None]) -> bool:
+    def on_grants_changed(
+        self, author: NodeKey, lane: Lane, leaves: Mapping[bytes, bool | None]
+    ) -> bool:
         """
         Recheck the entries that cite grants whose validity has changed.
 
@@ -91,20 +93,20 @@ class Ends:
         Returns:
             Whether the lane's end moved.
         """
-        was = self.known(author)
+        old_end = self.cached_end(author)
         if (tally := self._tallies.get(author)) is not None:
-            again: list[int] = []
-            for leaf, counts in leaves.items():
-                if counts is not False:
-                    again += tally.dead_by.pop(leaf, ())
-                if not counts:
-                    again += sorted(tally.take_alive(lane, leaf))
-            self._look_again(author, lane, tally, again)
-        return self.of(author, lane) != was
+            to_recheck: list[int] = []
+            for leaf, is_valid in leaves.items():
+                if is_valid is not False:
+                    to_recheck += tally.dead_by.pop(leaf, ())
+                if not is_valid:
+                    to_recheck += sorted(tally.take_alive(lane, leaf))
+            self._recheck(author, lane, tally, to_recheck)
+        return self.of(author, lane) != old_end
 
-    def restore(self, author: NodeKey, lane: Lane, doubted: Sequence[int]) -> None:
-        """Restore a data log whose entries are all known to be authorized, except *doubted*."""
-        dead = [seq for seq in doubted if self.is_dead(author, *lane.facts(seq), seq)]
+    def restore(self, author: NodeKey, lane: Lane, suspect: Sequence[int]) -> None:
+        """Restore a data log whose entries are all known to be authorized, except *suspect*."""
+        dead = [seq for seq in suspect if self.is_dead(author, *lane.facts(seq), seq)]
         if len(dead) >= self.dead_max:
             return  # It is scanned up to its end on demand.
         tally = self._tallies[author] = _Tally(len(lane), dead)
@@ -114,13 +116,13 @@ class Ends:
     def refresh(self, author: NodeKey, lane: Lane, first: int, last: int) -> None:
         """Recheck whether the entries *first* to *last* are authorized. Cost: O(entries)."""
         if (tally := self._tallies.get(author)) is not None:
-            self._look_again(author, lane, tally, range(first, min(last, tally.seen) + 1))
+            self._recheck(author, lane, tally, range(first, min(last, tally.seen) + 1))
 
-    def _look_again(self, author: NodeKey, lane: Lane, tally: _Tally, seqs: Sequence[int]) -> None:
+    def _recheck(self, author: NodeKey, lane: Lane, tally: _Tally, seqs: Sequence[int]) -> None:
         for seq in seqs:
             at = bisect_left(tally.dead, seq)
             was_dead = tally.dead[at : at + 1] == [seq]
-            is_dead = self._look(author, lane, tally, seq)
+            is_dead = self._check(author, lane, tally, seq)
             if is_dead and not was_dead:
                 tally.dead.insert(at, seq)
             elif was_dead and not is_dead:
@@ -141,11 +143,11 @@ class Ends:
         tally = self._tallies.setdefault(author, _Tally())
         while tally.seen < len(lane) and len(tally.dead) < self.dead_max:
             tally.seen += 1
-            if self._look(author, lane, tally, tally.seen):
+            if self._check(author, lane, tally, tally.seen):
                 tally.dead.append(tally.seen)
         return tally
 
-    def _look(self, author: NodeKey, lane: Lane, tally: _Tally, seq: int) -> bool:
+    def _check(self, author: NodeKey, lane: Lane, tally: _Tally, seq: int) -> bool:
         """Return whether an entry is unauthorized, and index it by the grant that it cites."""
         hlc, leaf = lane.facts(seq)
         is_dead = self.is_dead(author, hlc, leaf, seq)

@@ -46,8 +46,8 @@ from capability.join_keys import JoinKeys
 from capability.judging import Judging
 from capability.lane import BRANCH_ENTRIES_MAX, Lane, LaneKey, Path, Place
 from capability.limits import AUTHORITY_SEQ_MAX, VOID_SUFFIX_MAX
-from capability.links import ACTS, Act, Links
-from capability.rejudging import Rejudgement, find_ends
+from capability.links import AUTHORITY_KINDS, Act, Links
+from capability.revalidation import Revalidation, find_ends
 from capability.verdict import Reason, Verdict
 
 __all__ = ["Change", "Ledger"]
@@ -64,9 +64,9 @@ class Ledger:
         self._branch_entries_max = branch_entries_max
         #: The maximum length of an authority lane, which the genesis can set.
         self.authority_seq_max = AUTHORITY_SEQ_MAX
-        self._judging = judging = Judging(mesh_id, Links(mesh_id))
+        self._validator = validator = Judging(mesh_id, Links(mesh_id))
         #: All stored grants, pins and cuts. Read-only outside the ledger.
-        self.links, self._pins, self._lanes = judging.links, judging.pins, judging.lanes
+        self.links, self._pins, self._lanes = validator.links, validator.pins, validator.lanes
         # For each forked lane, the inputs to its resolution at the last validation.
         self._forked: dict[LaneKey, tuple[object, ...]] = {}
 
@@ -100,12 +100,12 @@ class Ledger:
         lane = self._lanes.get(key)
         if lane is None:
             return False
-        if self._judging.fork(key, lane) is not None:
-            path = self._judging.choice(key, lane).path
-            return lane.stray(path) >= self._branch_entries_max
+        if self._validator.fork(key, lane) is not None:
+            path = self._validator.choice(key, lane).path
+            return lane.count_off_path(path) >= self._branch_entries_max
         if place is Place.BRANCH:
             return len(lane.branches) >= self._branch_entries_max
-        end = self._judging.end(key, lane)
+        end = self._validator.end(key, lane)
         return end is not None and header.seq > end
 
     def add(self, entry: Entry) -> Change:
@@ -138,28 +138,31 @@ class Ledger:
             FormError: The headers are not at the same position of one lane.
         """
         low, high = sorted((first, second), key=lambda half: half.id)
-        one, two = low.header, high.header
-        key = (one.author, one.lane)
-        good = key == (two.author, two.lane) and (one.seq, one.prev) == (two.seq, two.prev)
-        if low.id == high.id or not good:
+        left, right = low.header, high.header
+        key = (left.author, left.lane)
+        is_same_position = key == (right.author, right.lane) and (left.seq, left.prev) == (
+            right.seq,
+            right.prev,
+        )
+        if low.id == high.id or not is_same_position:
             raise FormError(f"fork proof: {low.id.hex()[:8]} and {high.id.hex()[:8]} do not fork")
-        is_known = was_held or self.introduced(one.author)
-        if KIND_GENESIS in (one.kind, two.kind) or not is_known:
+        is_known = was_held or self.introduced(left.author)
+        if KIND_GENESIS in (left.kind, right.kind) or not is_known:
             return None
         lane = self._lanes.setdefault(key, self._new_lane())
         before = lane.fork_seq, lane.proof
         if not lane.add_proof(low, high):
             return None
-        return self._settle(key, before, resolved=[], named=False)
+        return self._revalidate(key, before, resolved=[], named=False)
 
     def introduced(self, author: NodeKey) -> bool:
         """Whether *author* is a root key or has a valid grant, so its logs are replicated."""
-        return self._judging.introduced(author)
+        return self._validator.introduced(author)
 
     def lane(self, author: NodeKey, lane: int) -> Lane | None:
         """Return an author's authority log (*lane* 0) or data log (1); None if it is empty."""
-        held = self._lanes.get((author, lane))
-        return None if held is None or held.is_empty else held
+        stored = self._lanes.get((author, lane))
+        return None if stored is None or stored.is_empty else stored
 
     def lanes(self) -> tuple[LaneKey, ...]:
         """Return (author, lane number) of every non-empty log, sorted."""
@@ -180,7 +183,7 @@ class Ledger:
         act = self.links.acts.get(entry_id)
         if act is not None:
             return act.verdict, act.reason
-        return self._judging.judge(header, entry_id, lane)
+        return self._validator.validate(header, entry_id, lane)
 
     def authority(self, leaf: bytes, author: NodeKey) -> Authority | None:
         """Return what *author* may do under the grant *leaf*; None if it is not its valid grant."""
@@ -195,8 +198,8 @@ class Ledger:
     def adopter(self, header: Header, entry_id: bytes) -> Authority | None:
         """Return the authority against which an adopted entry's operations are checked."""
         lane = self._lanes[header.author, header.lane]
-        is_own = self._judging.by_rights(header, entry_id, lane) == _COUNTS
-        return None if is_own else self._judging.adopter(header, entry_id, lane)
+        is_own = self._validator.validate_own_authority(header, entry_id, lane) == _COUNTS
+        return None if is_own else self._validator.adopter(header, entry_id, lane)
 
     def grant(self, grant_id: bytes) -> Grant | None:
         """Return a stored grant, valid or not."""
@@ -205,7 +208,7 @@ class Ledger:
 
     def grants_to(self, author: NodeKey) -> tuple[tuple[bytes, Authority], ...]:
         """Return the valid grants to *author*, sorted by (rank, id)."""
-        return self._judging.grants_to(author)
+        return self._validator.grants_to(author)
 
     def member_until(self, author: NodeKey) -> int:
         """
@@ -213,7 +216,7 @@ class Ledger:
 
         A root key needs no grant. Cost: O(1) until the valid grants change.
         """
-        return self._judging.member_until(author)
+        return self._validator.member_until(author)
 
     def grants_held(self, author: NodeKey) -> Sequence[Act]:
         """Return all grants to *author* in arrival order. Do not modify the result."""
@@ -222,7 +225,7 @@ class Ledger:
     def members(self) -> tuple[NodeKey, ...]:
         """Return the sorted keys of the founders and all unrevoked members. Cost: O(grants)."""
         roots = filter(self.leads, self.links.roots)
-        return tuple(sorted({*roots, *self._judging.cuts.members()}))
+        return tuple(sorted({*roots, *self._validator.cuts.members()}))
 
     def leads(self, author: NodeKey) -> bool:
         """Whether *author* is a root key that the recovery key has not replaced."""
@@ -230,23 +233,23 @@ class Ledger:
 
     def retires(self, author: NodeKey) -> bool:
         """Whether *author* is a replaced root key, whose later entries are invalid."""
-        return self._judging.rotation.retires(author)
+        return self._validator.rotation.retires(author)
 
     @property
     def rotation(self) -> Act | None:
         """The entry by which the recovery key replaced the founder's keys, if any."""
-        return self._judging.rotation.act
+        return self._validator.rotation.act
 
     def cuts_of(self, leaf: bytes) -> tuple[Act, ...]:
         """Return the revocations in force on this grant or its ancestors. Cost: O(1)."""
         act = self.links.acts.get(leaf)
-        return () if act is None or act.passes is None else self._judging.cuts.of(act.passes)
+        return () if act is None or act.passes is None else self._validator.cuts.of(act.passes)
 
     # The required part of each lane.
 
     def pinned(self, author: NodeKey, lane: int) -> Path | None:
         """Return the selected branch of an author's forked log; None if there is none."""
-        return self._judging.pinned((author, lane))
+        return self._validator.pinned((author, lane))
 
     def covered(self, author: NodeKey, lane: int) -> tuple[int, bytes, tuple[bytes, ...]] | None:
         """
@@ -254,19 +257,19 @@ class Ledger:
 
         Cost: O(1); O(pins) on the first call for a forked lane.
         """
-        return self._judging.covered((author, lane))
+        return self._validator.covered((author, lane))
 
     def requires(self, header: Header, entry_id: bytes) -> bool:
         """Whether a stored entry is in the part of its log that every replica must have."""
-        return self._judging.requires(header, entry_id)
+        return self._validator.requires(header, entry_id)
 
     def end(self, author: NodeKey, lane: int) -> int | None:
         """Return the seq at which a log stopped accepting entries; None if open or forked."""
-        return self._judging.ended((author, lane))
+        return self._validator.ended((author, lane))
 
     def awaits(self, author: NodeKey, lane: int, seq: int, tip: bytes) -> bool:
         """Whether a pin selects this head of a forked log, but the entry is not stored yet."""
-        return self._judging.awaits((author, lane), seq, tip)
+        return self._validator.awaits((author, lane), seq, tip)
 
     @property
     def join_keys(self) -> JoinKeys:
@@ -275,11 +278,11 @@ class Ledger:
 
     # Internal bookkeeping.
 
-    def restore(self, author: NodeKey, lane: Lane, doubted: Sequence[int]) -> None:
-        """Restore a data log after all authority entries; only *doubted* may be invalid."""
+    def restore(self, author: NodeKey, lane: Lane, suspect: Sequence[int]) -> None:
+        """Restore a data log after all authority entries; only *suspect* may be invalid."""
         self._lanes[author, LANE_DATA] = lane
-        self._judging.reaches.clear()
-        self._judging.ends.restore(author, lane, doubted)
+        self._validator.cutoffs.clear()
+        self._validator.ends.restore(author, lane, suspect)
 
     def _new_lane(self) -> Lane:
         return Lane(self.mesh_id)
@@ -288,7 +291,7 @@ class Ledger:
         assert self.place(entry.header, entry.id) is Place.NEXT
         genesis = self.links.begin(entry, self.mesh_id)
         self.authority_seq_max = genesis.limit(LIMIT_AUTHORITY_SEQ, AUTHORITY_SEQ_MAX)
-        self._judging.ends.dead_max = genesis.limit(LIMIT_VOID_SUFFIX, VOID_SUFFIX_MAX)
+        self._validator.ends.dead_max = genesis.limit(LIMIT_VOID_SUFFIX, VOID_SUFFIX_MAX)
         lane = Lane.of_genesis(entry.id, entry.header.hlc)
         self._lanes[entry.header.author, LANE_AUTHORITY] = lane
         return Change(introduced=genesis.roots)
@@ -304,18 +307,18 @@ class Ledger:
         before = lane.fork_seq, lane.proof
         lane.add(header, entry.id)
         resolved: list[Act] = []
-        if header.kind in ACTS:
+        if header.kind in AUTHORITY_KINDS:
             act, resolved = self.links.add(entry)
             self._pins.add(act)
-            self._judging.note(act, resolved)
-        is_cut = self._judging.ends_cut(entry, lane)
+            self._validator.index(act, resolved)
+        is_cut = self._validator.completes_cutoff(entry, lane)
         if not resolved and lane.fork_seq is None and not is_cut:
             return NOTHING
         naming_pins = self._pins.naming(entry.id) if lane.fork_seq is not None else ()
         named = is_cut or (bool(naming_pins) and any_binds(naming_pins, self.links, header.author))
-        return self._settle(key, before, resolved=resolved, named=named)
+        return self._revalidate(key, before, resolved=resolved, named=named)
 
-    def _settle(
+    def _revalidate(
         self,
         key: LaneKey,
         before: tuple[int | None, tuple[bytes, ...]],
@@ -329,34 +332,34 @@ class Ledger:
         leaves = {act.id for act in resolved if act.header.kind == KIND_GRANT}
         if is_new_fork:
             self._forked[key] = ()
-            self._judging.forget((key,))
+            self._validator.forget((key,))
         for act in resolved:
-            self._judging.judge_act(act)
+            self._validator.judge_act(act)
         touched = {key} if is_new_fork or named else set()
         if self._forked:
             touched.update(*(self._forks_touched(act) for act in resolved))
-        self._judging.forget(touched)
-        settled = [at for at in touched if at[1] == LANE_AUTHORITY or self._judging.cuts]
-        turned: tuple[NodeKey, ...] = ()
-        if settled or self._judging.cuts.moved or self._judging.rotation.has_turned:
-            rejudged = Rejudgement(self._judging, self._forked)
-            rejudged.run(settled, resolved)
-            leaves |= rejudged.leaves
-            touched |= rejudged.touched
-            turned = rejudged.turned
-        ended = find_ends(self._judging, leaves - {b""}, touched)
-        for key_of in ((root, LANE_DATA) for root in turned):
+        self._validator.forget(touched)
+        settled = [at for at in touched if at[1] == LANE_AUTHORITY or self._validator.cuts]
+        rotated: tuple[NodeKey, ...] = ()
+        if settled or self._validator.cuts.changed or self._validator.rotation.has_changed:
+            revalidation = Revalidation(self._validator, self._forked)
+            revalidation.run(settled, resolved)
+            leaves |= revalidation.leaves
+            touched |= revalidation.touched
+            rotated = revalidation.rotated
+        ended = find_ends(self._validator, leaves - {b""}, touched)
+        for key_of in ((root, LANE_DATA) for root in rotated):
             if key_of in self._lanes:
                 ended[key_of] = 0, self._lanes[key_of].height
         ended_forks = {at for at in ended if at in self._forked}
-        self._judging.forget(ended_forks)
+        self._validator.forget(ended_forks)
         touched |= ended_forks
-        leaves.update(act.id for at in ended for act in self._judging.cut_of(at[0]))
+        leaves.update(act.id for at in ended for act in self._validator.revoked_grants(at[0]))
         touched &= self._forked.keys()
-        lanes = {at for at in sorted(touched) if self._has_moved(at)}
+        lanes = {at for at in sorted(touched) if self._resolution_changed(at)}
         if lane.proof != before[1]:
             lanes.add(key)
-        introduced, dropped = self._judging.taken()
+        introduced, dropped = self._validator.take_changed_authors()
         return Change(
             leaves=tuple(sorted(leaves)),
             lanes=tuple(sorted(lanes)),
@@ -377,16 +380,16 @@ class Ledger:
         named = [key for key, _, _ in lanes_named(act.pin) if key in self._forked]
         return [key for key in named if any_binds((act,), self.links, key[0])]
 
-    def _has_moved(self, key: LaneKey) -> bool:
+    def _resolution_changed(self, key: LaneKey) -> bool:
         """Whether the pins or position that decide a forked log's branch have changed."""
         lane = self._lanes[key]
-        fork_seq = self._judging.fork(key, lane)
-        situation: tuple[object, ...] = (None,)
+        fork_seq = self._validator.fork(key, lane)
+        inputs: tuple[object, ...] = (None,)
         if fork_seq is not None:
-            choice = self._judging.choice(key, lane)
-            rows = tuple((row.pin.id, row.tip) for row in choice.heard)
-            situation = (fork_seq, rows, choice.path.id if choice.path is not None else b"")
-        if situation == self._forked[key]:
+            choice = self._validator.choice(key, lane)
+            rows = tuple((row.pin.id, row.tip) for row in choice.statements)
+            inputs = (fork_seq, rows, choice.path.id if choice.path is not None else b"")
+        if inputs == self._forked[key]:
             return False
-        self._forked[key] = situation
+        self._forked[key] = inputs
         return True

@@ -46,14 +46,16 @@ from capability.reserved import Adopt, Cut, Rotate, decode_adopt, decode_cut, de
 from capability.verdict import Reason, Verdict
 from crdt.classes import define
 
-__all__ = ["ACTS", "Act", "Links", "is_missing", "note_above"]
+__all__ = ["AUTHORITY_KINDS", "Act", "Links", "is_missing", "note_above"]
 
 _LAST = 1 << 30
 #: Rotations override root keys, whose rank is 0.
 ROTATION_RANK: Final = -1
 _NO_ROWS: Final[Mapping[NodeKey, PinRow]] = {}
 #: The kinds of authority entries that affect other verdicts and are validated here.
-ACTS: Final = frozenset({KIND_GRANT, KIND_PIN, KIND_REVOKE, KIND_SEAL, KIND_ADOPT, KIND_ROTATE})
+AUTHORITY_KINDS: Final = frozenset(
+    {KIND_GRANT, KIND_PIN, KIND_REVOKE, KIND_SEAL, KIND_ADOPT, KIND_ROTATE}
+)
 #: How many uses of an unlimited ticket its inviter confirms with pins. An estimate.
 USES_UNBOUNDED_MAX: Final = 1_000
 
@@ -100,8 +102,8 @@ class Act:
     @property
     def uses(self) -> int:
         """How many members the ticket with this grant may admit."""
-        said = self.grant.caveat(CAVEAT_GRANTS) if self.grant is not None else None
-        return said if type(said) is int else USES_UNBOUNDED_MAX
+        limit = self.grant.caveat(CAVEAT_GRANTS) if self.grant is not None else None
+        return limit if type(limit) is int else USES_UNBOUNDED_MAX
 
     @property
     def is_settled(self) -> bool:
@@ -130,12 +132,12 @@ class Links:
 
     __slots__ = (
         "_above",
+        "_by_audience",
+        "_by_leaf",
         "_cuts",
         "_invited",
-        "_made",
         "_missing",
         "_ranks",
-        "_to",
         "acts",
         "genesis",
         "root",
@@ -147,8 +149,8 @@ class Links:
         self.root = root_authority(mesh_id)
         self.roots: frozenset[NodeKey] = frozenset()
         self.acts: dict[bytes, Act] = {}
-        self._to: dict[NodeKey, list[Act]] = {}
-        self._made: dict[bytes, list[Act]] = {}
+        self._by_audience: dict[NodeKey, list[Act]] = {}
+        self._by_leaf: dict[bytes, list[Act]] = {}
         # By audience: the ancestors of its grants, each with the lowest rank of those grants.
         self._above: dict[NodeKey, dict[bytes, int]] = {}
         self._ranks: dict[NodeKey, set[int]] = {}
@@ -176,14 +178,14 @@ class Links:
         """
         act = _read(entry)
         self.acts[act.id] = act
-        self._made.setdefault(act.header.leaf, []).append(act)
+        self._by_leaf.setdefault(act.header.leaf, []).append(act)
         if act.cut is not None:
             self._cuts.append(act)
         if act.grant is not None:
-            self._to.setdefault(act.grant.audience, []).append(act)
+            self._by_audience.setdefault(act.grant.audience, []).append(act)
         queue = [act]
         for waiting in queue:
-            self._stand(waiting)
+            self._resolve(waiting)
             if waiting is act or waiting.is_settled:
                 # Entries that cite a link learn its audience even if its own chain has a gap.
                 queue += self._missing.pop(waiting.id, ())
@@ -197,11 +199,13 @@ class Links:
 
     def granted_to(self, author: NodeKey) -> Sequence[Act]:
         """Return the stored grants to *author* in arrival order."""
-        return self._to.get(author, ())
+        return self._by_audience.get(author, ())
 
     def held_by(self, author: NodeKey) -> list[tuple[Act, Authority]]:
         """Return the grants to *author*, valid or not, with the authority they confer."""
-        return [(act, act.passes) for act in self._to.get(author, ()) if act.passes is not None]
+        return [
+            (act, act.passes) for act in self._by_audience.get(author, ()) if act.passes is not None
+        ]
 
     def above(self, author: NodeKey) -> Mapping[bytes, int]:
         """Map each ancestor of a grant to *author* to the lowest rank of such a grant."""
@@ -220,7 +224,7 @@ class Links:
 
     def made_by(self, grant_id: bytes) -> Sequence[Act]:
         """Return the stored grants, pins and revocations that were issued under this grant."""
-        return self._made.get(grant_id, ())
+        return self._by_leaf.get(grant_id, ())
 
     def invited_by(self, author: NodeKey) -> list[tuple[NodeKey, list[Act]]]:
         """Return the join keys that *author* invited, sorted, each with its grants."""
@@ -232,9 +236,9 @@ class Links:
 
     def audiences(self) -> tuple[NodeKey, ...]:
         """Return the audiences of all stored grants, sorted."""
-        return tuple(sorted(self._to))
+        return tuple(sorted(self._by_audience))
 
-    def standing(self, author: NodeKey, leaf: bytes) -> Authority | Reason:
+    def authority_of(self, author: NodeKey, leaf: bytes) -> Authority | Reason:
         """Return what the grant *leaf* allows *author*, ignoring revocation, or why nothing."""
         if not leaf:
             if not self.is_root(author):
@@ -254,18 +258,18 @@ class Links:
         """Whether the mesh requires several root keys to sign, so one alone has no authority."""
         return self.genesis is not None and self.genesis.m > 1
 
-    def _stand(self, act: Act) -> None:
+    def _resolve(self, act: Act) -> None:
         if act.flaw is not None:
             return
-        under = self.standing(act.header.author, act.header.leaf)
-        if isinstance(under, Reason):
-            act.flaw = None if is_missing(under) else under
+        authority = self.authority_of(act.header.author, act.header.leaf)
+        if isinstance(authority, Reason):
+            act.flaw = None if is_missing(authority) else authority
             return
-        act.under = under
+        act.under = authority
         is_own = act.rotate is not None and act.rotate.roots == (act.header.author,)
-        act.rotates = is_own and not under.chain and act.header.author not in self.roots
+        act.rotates = is_own and not authority.chain and act.header.author not in self.roots
         if act.grant is not None:
-            result = derive(under, act.grant, header=act.header, grant_id=act.id)
+            result = derive(authority, act.grant, header=act.header, grant_id=act.id)
             if isinstance(result, Reason):
                 act.flaw = result
             else:

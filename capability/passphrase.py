@@ -42,10 +42,10 @@ class WrongPassphrase(CapabilityError):
 
 
 def _key(passphrase: bytes, salt: bytes) -> bytes:
-    found: bytes = crypto_pwhash_alg(
+    key: bytes = crypto_pwhash_alg(
         _KEY_BYTES, passphrase, salt, _PASSES, _MEMORY_BYTES, crypto_pwhash_ALG_ARGON2ID13
     )
-    return found
+    return key
 
 
 def _nonce(number: int, *, is_last: bool) -> bytes:
@@ -58,12 +58,12 @@ def sealed(source: BinaryIO, passphrase: bytes, *, salt: bytes) -> Iterator[byte
     yield SEALED + salt
     number, chunk = 0, source.read(CHUNK_BYTES)
     while True:
-        following = source.read(CHUNK_BYTES)
-        nonce = _nonce(number, is_last=not following)
+        next_chunk = source.read(CHUNK_BYTES)
+        nonce = _nonce(number, is_last=not next_chunk)
         yield crypto_aead_xchacha20poly1305_ietf_encrypt(chunk, SEALED, nonce, key)
-        if not following:
+        if not next_chunk:
             return
-        number, chunk = number + 1, following
+        number, chunk = number + 1, next_chunk
 
 
 def opened(source: BinaryIO, passphrase: bytes) -> Iterator[bytes]:
@@ -79,8 +79,8 @@ def opened(source: BinaryIO, passphrase: bytes) -> Iterator[bytes]:
     key = _key(passphrase, head[len(SEALED) :])
     number, chunk = 0, source.read(CHUNK_BYTES + _TAG_BYTES)
     while True:
-        following = source.read(CHUNK_BYTES + _TAG_BYTES)
-        nonce = _nonce(number, is_last=not following)
+        next_chunk = source.read(CHUNK_BYTES + _TAG_BYTES)
+        nonce = _nonce(number, is_last=not next_chunk)
         try:
             yield crypto_aead_xchacha20poly1305_ietf_decrypt(chunk, SEALED, nonce, key)
         except (CryptoError, ValueError) as error:
@@ -88,6 +88,6 @@ def opened(source: BinaryIO, passphrase: bytes) -> Iterator[bytes]:
                 "another passphrase was used, or it is damaged" if number == 0 else "it is damaged"
             )
             raise WrongPassphrase(what) from error
-        if not following:
+        if not next_chunk:
             return
-        number, chunk = number + 1, following
+        number, chunk = number + 1, next_chunk

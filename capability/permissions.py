@@ -52,7 +52,7 @@ def names(perms: int) -> tuple[str, ...]:
     return tuple(name for bit, name in enumerate(_NAMES) if perms >> bit & 1)
 
 
-def parse(words: str) -> int:
+def parse(text: str) -> int:
     """
     Parse permission names, such as "read, write" or "READ WRITE", into bits.
 
@@ -60,7 +60,7 @@ def parse(words: str) -> int:
         ValueError: A name is unknown. The message lists the valid names.
     """
     perms = 0
-    for word in words.replace(",", " ").split():
+    for word in text.replace(",", " ").split():
         if word.upper() not in _NAMES:
             known = ", ".join(name.lower() for name in _NAMES)
             raise ValueError(f"unknown permission {word!r}; choose from: {known}")

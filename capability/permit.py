@@ -45,9 +45,9 @@ class Voters:
     def have_signed(self, signed: bytes, signatures: tuple[tuple[NodeKey, bytes], ...]) -> bool:
         """Whether a majority has signed *signed*. Cost: 55 µs per relevant signature."""
         needed = len(self.keys) // 2 + 1
-        own = [one for one in signatures if one[0] in self.keys]
-        for left, (key, signature) in zip(range(len(own), 0, -1), own, strict=True):
-            if not 0 < needed <= left:
+        own = [pair for pair in signatures if pair[0] in self.keys]
+        for remaining, (key, signature) in zip(range(len(own), 0, -1), own, strict=True):
+            if not 0 < needed <= remaining:
                 break
             needed -= verify(key, signed, signature)
         return needed == 0
@@ -114,15 +114,15 @@ def statement(lot: bytes, holder: NodeKey, session: bytes, index: int) -> bytes:
 
 
 @lru_cache(maxsize=_CHECKED_MAX)
-def allowed(voters: bytes, permit: bytes, holder: NodeKey, session: bytes) -> int | None:
+def verify_permit(voters: bytes, permit: bytes, holder: NodeKey, session: bytes) -> int | None:
     """
     Return the index of a certificate that a majority signed for *holder*, else None.
 
     Never raises. Cost: 55 µs per signature, then cached.
     """
     try:
-        group, found = Voters.decode(voters), Permit.decode(permit)
+        group, certificate = Voters.decode(voters), Permit.decode(permit)
     except FormError:
         return None
-    signed = statement(group.lot, holder, session, found.index)
-    return found.index if group.have_signed(signed, found.signatures) else None
+    signed = statement(group.lot, holder, session, certificate.index)
+    return certificate.index if group.have_signed(signed, certificate.signatures) else None

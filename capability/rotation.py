@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from capability.bodies import Tip
-from capability.forks import Choice
+from capability.forks import BranchChoice
 from capability.ids import NodeKey
 from capability.lane import Lane, LaneKey, Path
 from capability.links import Act, Links
@@ -30,37 +30,37 @@ class Rotation:
 
     links: Links
     act: Act | None = None
-    #: Whether the effective rotation changed since the last call of `taken`.
-    has_turned: bool = False
-    _said: list[Act] = field(factory=list)
+    #: Whether the effective rotation changed since the last call of `take_changed`.
+    has_changed: bool = False
+    _entries: list[Act] = field(factory=list)
     _tips: set[bytes] = field(factory=set)
 
     def add(self, act: Act) -> None:
         """Index an entry that replaces the root keys, whether or not it is valid."""
         if act.rotate is not None:
-            self._said.append(act)
+            self._entries.append(act)
             ends = (tip for row in act.rows.values() for tip in (row.auth, row.data))
             self._tips.update(tip[1] for tip in ends if tip is not None)
 
-    def look(self, act: Act) -> None:
+    def on_change(self, act: Act) -> None:
         """Recompute which key rotation is in force after an entry's validity has changed."""
         if not act.rotates:
             return
-        counting = (each for each in self._said if each.rotates and each.counts)
-        found = min(counting, key=lambda each: each.header.seq, default=None)
-        if found is not self.act:
-            self.act, self.has_turned = found, True
+        valid = (entry for entry in self._entries if entry.rotates and entry.counts)
+        first = min(valid, key=lambda entry: entry.header.seq, default=None)
+        if first is not self.act:
+            self.act, self.has_changed = first, True
 
-    def taken(self) -> bool:
+    def take_changed(self) -> bool:
         """Return whether the key rotation in force has changed since the last call."""
-        has_turned, self.has_turned = self.has_turned, False
-        return has_turned
+        has_changed, self.has_changed = self.has_changed, False
+        return has_changed
 
     def retires(self, author: NodeKey) -> bool:
         """Whether *author* is a root key that was replaced."""
         return self.act is not None and author in self.links.roots
 
-    def names(self, entry_id: bytes) -> bool:
+    def is_tip(self, entry_id: bytes) -> bool:
         """Whether a key rotation names this entry as the last valid one of a replaced key."""
         return entry_id in self._tips
 
@@ -77,11 +77,11 @@ class Rotation:
 
     def choice(
         self, key: LaneKey, lane: Lane, fork_seq: int, covers: Callable[[Path], bool]
-    ) -> Choice:
+    ) -> BranchChoice:
         """Resolve a replaced root key's fork to the branch that the rotation names."""
         tip = self.tip(key)
         if tip is None or tip[0] < fork_seq or not lane.holds(*tip):
-            return Choice()
+            return BranchChoice()
         path = lane.path(*tip)
         assert path is not None, "a stored entry has a path"
-        return Choice(path, least=path.seq) if covers(path) else Choice()
+        return BranchChoice(path, least=path.seq) if covers(path) else BranchChoice()

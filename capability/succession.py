@@ -18,7 +18,7 @@ from capability.errors import FormError
 from capability.form import Value, array, ascending, close_body, fixed, open_body, unsigned
 from capability.ids import DOMAIN_SUCCESSION, WORKNODE_BYTES, NodeKey, digest
 from capability.keys import PUBLIC_BYTES
-from capability.permit import VOTERS_MAX, Voters, allowed, read_signatures
+from capability.permit import VOTERS_MAX, Voters, read_signatures, verify_permit
 from crdt.classes import frozen
 
 #: How often the voters of one task can change. Later successions are ignored.
@@ -89,7 +89,7 @@ class Seat:
 
     def allows(self, permit: bytes, holder: NodeKey, session: bytes) -> int | None:
         """Return the attempt number that a quorum certificate gives *holder*; None if invalid."""
-        index = allowed(self.voters, permit, holder, session)
+        index = verify_permit(self.voters, permit, holder, session)
         return None if index is None else self.base + index
 
 
@@ -104,25 +104,29 @@ def seats(voters: bytes, successions: tuple[bytes, ...]) -> tuple[Seat, ...]:
 
     Cost: 55 µs per signature, then cached.
     """
-    found, left = [Seat(voters)], {*successions}
-    while left and len(found) <= SUCCESSIONS_MAX:
-        signed = {data: seat for data in left if (seat := _next(found[-1], data)) is not None}
+    groups, remaining = [Seat(voters)], {*successions}
+    while remaining and len(groups) <= SUCCESSIONS_MAX:
+        signed = {data: seat for data in remaining if (seat := _next(groups[-1], data)) is not None}
         if not signed:
             break
         # Honest voters sign only one succession.
         data = min(signed)
-        found.append(signed[data])
-        left.remove(data)
-    return tuple(found)
+        groups.append(signed[data])
+        remaining.remove(data)
+    return tuple(groups)
 
 
 def _next(seat: Seat, data: bytes) -> Seat | None:
     """Return the next group of voters, if *data* is a handover that this group has signed."""
     try:
-        group, found = Voters.decode(seat.voters), Succession.decode(data)
+        group, succession = Voters.decode(seat.voters), Succession.decode(data)
     except FormError:
         return None
-    if not group.have_signed(statement(group.lot, found.index, found.keys), found.signatures):
+    if not group.have_signed(
+        statement(group.lot, succession.index, succession.keys), succession.signatures
+    ):
         return None
-    lot = digest(DOMAIN_SUCCESSION, _change(group.lot, found.index, found.keys), WORKNODE_BYTES)
-    return Seat(Voters(lot, found.keys).encode(), seat.base + found.index)
+    lot = digest(
+        DOMAIN_SUCCESSION, _change(group.lot, succession.index, succession.keys), WORKNODE_BYTES
+    )
+    return Seat(Voters(lot, succession.keys).encode(), seat.base + succession.index)

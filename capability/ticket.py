@@ -133,12 +133,12 @@ def decode_ticket(words: str) -> Ticket:
     return _ticket(value)
 
 
-def _letters(words: str) -> str:
-    if len(words) > 2 * _TEXT_MAX:
+def _letters(text: str) -> str:
+    if len(text) > 2 * _TEXT_MAX:
         raise TicketError(
-            f"the ticket is too long: {len(words)} characters; {_PASTE_AGAIN} and no more"
+            f"the ticket is too long: {len(text)} characters; {_PASTE_AGAIN} and no more"
         )
-    letters = "".join(words.split()).lower()
+    letters = "".join(text.split()).lower()
     if not letters:
         raise TicketError(f"the ticket is empty; {_PASTE_AGAIN}")
     if not letters.startswith(TICKET_PREFIX):
@@ -158,15 +158,15 @@ def _letters(words: str) -> str:
 
 def _data(letters: str) -> bytes:
     try:
-        whole = base64.b32decode(letters.upper() + "=" * (-len(letters) % 8))
+        decoded = base64.b32decode(letters.upper() + "=" * (-len(letters) % 8))
     except binascii.Error:
         raise TicketError(
             f"the ticket is truncated or has an extra letter; {_PASTE_AGAIN}"
         ) from None
-    data, check = whole[:-_CHECK_BYTES], whole[-_CHECK_BYTES:]
+    data, check = decoded[:-_CHECK_BYTES], decoded[-_CHECK_BYTES:]
     # base32 leaves up to four spare bits. A last letter that differs in them is also a typo.
-    spelled = base64.b32encode(whole).decode().rstrip("=").lower()
-    if spelled != letters or check != digest(DOMAIN_TICKET, data, _CHECK_BYTES):
+    canonical = base64.b32encode(decoded).decode().rstrip("=").lower()
+    if canonical != letters or check != digest(DOMAIN_TICKET, data, _CHECK_BYTES):
         raise TicketError(f"the ticket is mistyped or truncated (wrong checksum); {_PASTE_AGAIN}")
     return data
 
@@ -285,8 +285,8 @@ def _check_links(
     leaf, author = b"", b""
     for entry, grant in zip(entries[1:], grants, strict=True):
         header = entry.header
-        is_theirs = header.author == author if leaf else genesis.is_root(header.author)
-        if header.kind != KIND_GRANT or header.leaf != leaf or not is_theirs:
+        is_right_issuer = header.author == author if leaf else genesis.is_root(header.author)
+        if header.kind != KIND_GRANT or header.leaf != leaf or not is_right_issuer:
             raise TicketError(f"the ticket's chain has a gap; {_ASK_FOR_NEW}")
         verify_entry(entry, ticket.mesh, by=by)
         leaf, author = entry.id, grant.audience

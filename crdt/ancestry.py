@@ -57,7 +57,7 @@ class Ancestry(Generic[Id]):
         Cost: amortized O(log nodes), for the query and for each moved or new node on the path.
         """
         self._catch_up()
-        low = self._hold(node)
+        low = self._load(node)
         high = self._nodes.get(target)
         if high is None or high is low:
             return high is low
@@ -70,35 +70,35 @@ class Ancestry(Generic[Id]):
         moved, self._moved = self._moved, set()
         # Cut all old edges first: a mix of old and new edges could form a cycle.
         for node in moved:
-            held = self._nodes[node]
-            _expose(held)
-            if held.left is not None:
-                held.left.up = None
-                held.left = None
+            stored = self._nodes[node]
+            _expose(stored)
+            if stored.left is not None:
+                stored.left.up = None
+                stored.left = None
         for node in moved:
             above = self._parent(node)
             if above is not None:
-                held = self._nodes[node]
-                _splay(held)
-                held.up = self._hold(above)
+                stored = self._nodes[node]
+                _splay(stored)
+                stored.up = self._load(above)
 
-    def _hold(self, node: Id) -> _Node:
+    def _load(self, node: Id) -> _Node:
         """Return the splay node of *node*, creating it and any missing ancestors."""
         nodes = self._nodes
-        found = nodes.get(node)
-        if found is not None:
-            return found
-        found = below = nodes[node] = _Node()
-        at = self._parent(node)
-        while at is not None:
-            held = nodes.get(at)
-            if held is not None:
-                below.up = held
+        loaded = nodes.get(node)
+        if loaded is not None:
+            return loaded
+        loaded = below = nodes[node] = _Node()
+        current = self._parent(node)
+        while current is not None:
+            stored = nodes.get(current)
+            if stored is not None:
+                below.up = stored
                 break
-            below.up = nodes[at] = _Node()
+            below.up = nodes[current] = _Node()
             below = below.up
-            at = self._parent(at)
-        return found
+            current = self._parent(current)
+        return loaded
 
 
 def _is_top(node: _Node) -> bool:
@@ -142,10 +142,10 @@ def _splay(node: _Node) -> None:
 def _expose(node: _Node) -> None:
     """Make the path from *node* to the root one splay tree, rooted at *node*."""
     below: _Node | None = None
-    at: _Node | None = node
-    while at is not None:
-        _splay(at)
+    current: _Node | None = node
+    while current is not None:
+        _splay(current)
         # The detached part keeps its parent pointer but leaves this path.
-        at.right = below
-        below, at = at, at.up
+        current.right = below
+        below, current = current, current.up
     _splay(node)

@@ -86,14 +86,14 @@ class DotCell:
     dots: dict[Dot, tuple[int, Value]] = field(factory=dict)
     #: Tombstones: global ids of dots that were removed while absent, since a removal can arrive
     #: before its add. They depend on arrival order, so the state hash excludes them.
-    dead: set[bytes] | None = None
+    tombstones: set[bytes] | None = None
 
     def add(self, hlc: int, at: Dot, value: Value, name: Callable[[Dot], bytes]) -> bool:
         """Add a value, unless its removal arrived first. *name* gives a write's global id."""
-        if self.dead:
+        if self.tombstones:
             key = name(at)
-            if key in self.dead:
-                self.dead.discard(key)
+            if key in self.tombstones:
+                self.tombstones.discard(key)
                 return False
         self.dots[at] = (hlc, value)
         return True
@@ -102,9 +102,9 @@ class DotCell:
         """Remove the write with global id *key* and local id *at*; return whether it was here."""
         if at is not None and self.dots.pop(at, None) is not None:
             return True
-        if self.dead is None:
-            self.dead = set()
-        self.dead.add(key)
+        if self.tombstones is None:
+            self.tombstones = set()
+        self.tombstones.add(key)
         return False
 
     def empty(self) -> bool:

@@ -19,20 +19,22 @@ __all__ = ["define", "field", "frozen"]
 
 
 @recursive_repr()
-def _described(self: Any) -> str:
+def _repr(self: Any) -> str:
     """Return the same repr as attrs would."""
-    shown = []
-    for each in attrs.fields(type(self)):
-        if each.repr is not False:
-            value = getattr(self, each.name, attrs.NOTHING)
-            text = repr(value) if each.repr is True else each.repr(value)
-            shown.append(f"{each.name}={text}")
-    return f"{type(self).__qualname__.rsplit('>.', 1)[-1]}({', '.join(shown)})"
+    parts = []
+    for attribute in attrs.fields(type(self)):
+        if attribute.repr is not False:
+            value = getattr(self, attribute.name, attrs.NOTHING)
+            text = repr(value) if attribute.repr is True else attribute.repr(value)
+            parts.append(f"{attribute.name}={text}")
+    return f"{type(self).__qualname__.rsplit('>.', 1)[-1]}({', '.join(parts)})"
 
 
 def _compared_by_fields(cls: Any, *, is_frozen: bool) -> Any:
     """Give *cls* the same equality and hashing as attrs would."""
-    values = attrgetter("__class__.__name__", *(each.name for each in attrs.fields(cls) if each.eq))
+    values = attrgetter(
+        "__class__.__name__", *(attribute.name for attribute in attrs.fields(cls) if attribute.eq)
+    )
 
     def is_equal(self: object, other: object) -> Any:
         if other.__class__ is not self.__class__:
@@ -44,24 +46,24 @@ def _compared_by_fields(cls: Any, *, is_frozen: bool) -> Any:
     return cls
 
 
-def _made_by(maker: Callable[..., Any]) -> Callable[..., Any]:
-    def make(cls: Any = None, **options: Any) -> Any:
+def _wrap_decorator(decorator: Callable[..., Any]) -> Callable[..., Any]:
+    def decorate(cls: Any = None, **options: Any) -> Any:
         if cls is None:
-            return partial(make, **options)
+            return partial(decorate, **options)
         if "__repr__" not in cls.__dict__:
-            cls.__repr__ = _described
+            cls.__repr__ = _repr
         if (
             options
             or issubclass(cls, BaseException)
             or cls.__dict__.keys() & {"__eq__", "__hash__"}
         ):
-            return maker(cls, **options)
-        return _compared_by_fields(maker(cls, eq=False), is_frozen=maker is attrs.frozen)
+            return decorator(cls, **options)
+        return _compared_by_fields(decorator(cls, eq=False), is_frozen=decorator is attrs.frozen)
 
-    return make
+    return decorate
 
 
 if TYPE_CHECKING:
     from attrs import define, frozen
 else:
-    define, frozen = _made_by(attrs.define), _made_by(attrs.frozen)
+    define, frozen = _wrap_decorator(attrs.define), _wrap_decorator(attrs.frozen)

@@ -65,7 +65,7 @@ _NO_INTS: Final = frozenset({type(None), bool, str, bytes, tuple, list})
 #: The first byte and the size of the length field, for arrays of more than 15 elements.
 _LONG_ARRAYS: Final = ((b"\xdc", 2), (b"\xdd", 4))
 # The prefixes of a float64, an int >= 2**63 and the int -2**63. Hashes may also contain them.
-_UNFIT: Final = re.compile(rb"\xcb|\xcf[\x80-\xff]|\xd3\x80")
+_OUT_OF_RANGE: Final = re.compile(rb"\xcb|\xcf[\x80-\xff]|\xd3\x80")
 
 # One shared packer, because creating one costs five times as much as packing a small op. Only the
 # compiled packer is safe to share between threads; otherwise `packb` creates one per call.
@@ -88,9 +88,9 @@ def encode(value: object, *, depth_max: int = DEPTH_MAX) -> bytes:
             nests too deeply.
     """
     data = _pack_checked(value)
-    unfit = _UNFIT.search(data) is not None
-    if unfit or type(value) not in _SCALARS:
-        _check(value, depth_max, ranges=unfit)
+    is_suspect = _OUT_OF_RANGE.search(data) is not None
+    if is_suspect or type(value) not in _SCALARS:
+        _check(value, depth_max, ranges=is_suspect)
     return data
 
 
@@ -133,7 +133,7 @@ def unpack(
     if size > size_max:
         raise CodecError(f"{size} bytes, at most {size_max} are accepted")
     is_counted = size > _UNCOUNTED_BYTES_MAX and length_max > _UNCOUNTED_LENGTH_MAX
-    if is_counted and _claims_beyond(data, _SLOTS_PER_BYTE_MAX * size):
+    if is_counted and _declares_more_than(data, _SLOTS_PER_BYTE_MAX * size):
         _walk_headers(data, depth_max)
     value = _unpack(data, length_max=length_max)
     if _pack_checked(value) != data:
@@ -193,9 +193,9 @@ def check(value: Value, data: bytes, *, depth_max: int = DEPTH_MAX) -> None:
     Raises:
         CodecError: *value*, which was unpacked from *data*, is outside the format.
     """
-    unfit = _UNFIT.search(data) is not None
-    if unfit or type(value) is tuple:
-        _check(value, depth_max, ranges=unfit)
+    is_suspect = _OUT_OF_RANGE.search(data) is not None
+    if is_suspect or type(value) is tuple:
+        _check(value, depth_max, ranges=is_suspect)
 
 
 def _pack_checked(value: object) -> bytes:
@@ -270,21 +270,21 @@ def _check_ranges(level: "Sequence[object]") -> None:
         raise CodecError(f"an int of {numbers!r:.80} is outside {INT_MIN} .. {INT_MAX}")
 
 
-def _claims_beyond(data: bytes, slots: int) -> bool:
+def _declares_more_than(data: bytes, slots: int) -> bool:
     # Count every byte that could be a long array's header, even inside strings, for an upper bound.
     # The unpacker's own stack limits arrays of up to 15 elements. `find` is faster than a regular
     # expression, and every decode runs this loop. Stop early, because in a large frame of hashes
     # every 128th byte looks like a header.
     size = len(data)
     for header, width in _LONG_ARRAYS:
-        at = data.find(header)
-        while at >= 0:
-            declared = int.from_bytes(data[at + 1 : at + 1 + width], "big")
+        offset = data.find(header)
+        while offset >= 0:
+            declared = int.from_bytes(data[offset + 1 : offset + 1 + width], "big")
             if declared <= size:
                 slots -= declared
                 if slots < 0:
                     return True
-            at = data.find(header, at + 1)
+            offset = data.find(header, offset + 1)
     return False
 
 
@@ -307,7 +307,7 @@ _HEADS: Final = _heads()
 
 def _walk_headers(data: bytes, depth_max: int) -> None:
     """Check that every array has the elements that it declares, without building it."""
-    at = 0
+    offset = 0
     size = len(data)
     # The number of elements that each open array still needs. At most depth_max + 1 long.
     wanted = [1]
@@ -316,17 +316,17 @@ def _walk_headers(data: bytes, depth_max: int) -> None:
             wanted.pop()
             continue
         wanted[-1] -= 1
-        head = _HEADS.get(data[at]) if at < size else None
+        head = _HEADS.get(data[offset]) if offset < size else None
         if head is None:
-            raise CodecError(f"no value of the format begins at offset {at} of {size}")
+            raise CodecError(f"no value of the format begins at offset {offset} of {size}")
         is_array, width, length = head
-        at += 1 + width
-        length += int.from_bytes(data[at - width : at], "big")
-        if length > size - at:
-            raise CodecError(f"length {length} before offset {at} of {size}")
+        offset += 1 + width
+        length += int.from_bytes(data[offset - width : offset], "big")
+        if length > size - offset:
+            raise CodecError(f"length {length} before offset {offset} of {size}")
         if not is_array:
-            at += length
+            offset += length
         elif len(wanted) > depth_max:
-            raise CodecError(f"nested deeper than {depth_max} at offset {at} of {size}")
+            raise CodecError(f"nested deeper than {depth_max} at offset {offset} of {size}")
         else:
             wanted.append(length)

@@ -222,7 +222,7 @@ def ignores_expiry(original: Callable[..., Any]) -> object:
     def granted(validator: Any, author: NodeKey, hlc: int, leaf: bytes) -> Any:
         found = original(validator, author, hlc, leaf)
         is_over = isinstance(found, tuple) and found[1] is Reason.EXPIRED
-        return validator.links.standing(author, leaf) if is_over else found
+        return validator.links.authority_of(author, leaf) if is_over else found
 
     return granted
 
@@ -276,7 +276,7 @@ def cites_nothing(original: Callable[..., Any]) -> object:
 
 def never_helps(_original: Callable[..., Any]) -> object:
     def best(offers: Any, **_options: Any) -> tuple[WorknodeId | None, float]:
-        return next(offers.at_home(), None), 0.0
+        return next(offers.local_tasks(), None), 0.0
 
     return best
 

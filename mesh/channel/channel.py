@@ -328,7 +328,7 @@ class Channel:
                 _check_token(chunk)
                 return Pong(chunk)
             case Flag.CLOSE:
-                if self._assembler.is_inside:
+                if self._assembler.is_partial:
                     raise FrameError("close within a message")
                 return self._on_close(_close_reason(chunk))
             case _:

@@ -154,7 +154,7 @@ class MessageAssembler:
     _parts: bytearray = field(factory=bytearray, repr=False)
 
     @property
-    def is_inside(self) -> bool:
+    def is_partial(self) -> bool:
         """Whether a message is partially received."""
         return bool(self._parts)
 

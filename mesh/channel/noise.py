@@ -252,10 +252,10 @@ class HandshakeState:
         for token in self._next_tokens(writing=False):
             match token:
                 case "e":
-                    self._remote_ephemeral, rest = _cut(rest, KEY_BYTES)
+                    self._remote_ephemeral, rest = _split_at(rest, KEY_BYTES)
                     self._symmetric.mix_hash(self._remote_ephemeral)
                 case "s":
-                    sealed, rest = _cut(rest, KEY_BYTES + TAG_BYTES)
+                    sealed, rest = _split_at(rest, KEY_BYTES + TAG_BYTES)
                     self.remote_static = self._symmetric.decrypt_and_hash(sealed)
                 case _:
                     self._mix(token)
@@ -283,7 +283,7 @@ class HandshakeState:
         self._symmetric.mix_key(_diffie_hellman(private, public))
 
 
-def _cut(data: bytes, size: int) -> tuple[bytes, bytes]:
+def _split_at(data: bytes, size: int) -> tuple[bytes, bytes]:
     if len(data) < size:
         raise NoiseError(f"{len(data)} bytes where a key needs {size}")
     return data[:size], data[size:]

@@ -43,7 +43,7 @@ ANSWER: Final = 2
 REVEAL: Final = 3
 TICKET: Final = 4
 WELCOME: Final = 5
-_FORMS: Final[dict[int, tuple[type, ...]]] = {
+_FIELD_TYPES: Final[dict[int, tuple[type, ...]]] = {
     OFFER: (bytes, str, str),
     ANSWER: (bytes,),
     REVEAL: (bytes,),
@@ -84,8 +84,8 @@ def hear(data: bytes, kind: int) -> Sequence[object]:
         raise HandshakeFailed(f"not a pairing message: {error}") from error
     if not isinstance(value, tuple) or value[:1] != (kind,):
         raise HandshakeFailed("unexpected pairing message")
-    parts, forms = value[1:], _FORMS[kind]
-    if [type(part) for part in parts] != list(forms):
+    parts, types = value[1:], _FIELD_TYPES[kind]
+    if [type(part) for part in parts] != list(types):
         raise HandshakeFailed("malformed pairing message")
     if any(isinstance(part, bytes) and len(part) != PAIRING_NONCE_BYTES for part in parts):
         raise HandshakeFailed("a pairing nonce or commitment has the wrong size")

@@ -28,8 +28,8 @@ _PLAIN: Final = frozenset({int, bool, bytes, NodeKey, WorknodeId})
 def write(value: Any) -> Value:
     """Convert a message or field to a codec value."""
     kind: Any = type(value)
-    found: Value = _writer(kind)(value)
-    return found
+    encoded: Value = _writer(kind)(value)
+    return encoded
 
 
 def read(value: Value, kind: Any) -> Any:
@@ -77,7 +77,7 @@ def _message(kind: Any) -> Callable[[Value], Any]:
 
     def read_fields(value: Value) -> Any:
         values = record(value, len(readers), kind.__name__)
-        return kind(*(one(each) for one, each in zip(readers, values, strict=True)))
+        return kind(*(reader(item) for reader, item in zip(readers, values, strict=True)))
 
     return read_fields
 
@@ -88,12 +88,12 @@ def _flag(value: Value) -> bool:
     return value
 
 
-def write_one(value: Any, kinds: Sequence[type]) -> Value:
+def write_tagged(value: Any, kinds: Sequence[type]) -> Value:
     """Encode a message whose class is one of *kinds*."""
     return (kinds.index(type(value)), write(value))
 
 
-def read_one(value: Value, kinds: Sequence[type]) -> Any:
-    """Decode the output of `write_one`. Raises FormError."""
+def read_tagged(value: Value, kinds: Sequence[type]) -> Any:
+    """Decode the output of `write_tagged`. Raises FormError."""
     number, fields_ = record(value, 2, "message")
     return read(fields_, kinds[unsigned(number, "message", most=len(kinds) - 1)])

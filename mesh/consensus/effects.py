@@ -8,7 +8,7 @@ from mesh.consensus.log import Entry, Snapshot
 
 
 @frozen
-class AskVote:
+class RequestVote:
     """
     Raft's RequestVote: the sender wants to lead `term`; its log ends at `index`, `log_term`.
 
@@ -19,17 +19,17 @@ class AskVote:
     term: int
     index: int
     log_term: int
-    is_trial: bool
-    is_handed: bool
+    is_pre_vote: bool
+    is_transfer: bool
 
 
 @frozen
 class Vote:
-    """The response to `AskVote`. A granted trial has the requested term; others, the voter's."""
+    """Answers `RequestVote`. A granted PreVote has the requested term; others, the voter's."""
 
     term: int
     is_granted: bool
-    is_trial: bool
+    is_pre_vote: bool
 
 
 @frozen
@@ -86,17 +86,17 @@ class Installed:
 
 
 @frozen
-class TakeOver:
+class TimeoutNow:
     """The leader of `term` asks the receiver to start an election immediately."""
 
     term: int
 
 
-RaftMessage = AskVote | Vote | Append | Appended | Install | Installed | TakeOver
+RaftMessage = RequestVote | Vote | Append | Appended | Install | Installed | TimeoutNow
 
 
 @frozen
-class KeepVote:
+class PersistVote:
     """Persist the term and vote before any later effect, replacing the previous ones."""
 
     term: int
@@ -104,21 +104,21 @@ class KeepVote:
 
 
 @frozen
-class KeepLog:
+class PersistLog:
     """Persist these entries, dropping any stored at or after the first one's index."""
 
     entries: tuple[Entry, ...]
 
 
 @frozen
-class KeepSnapshot:
+class PersistSnapshot:
     """Persist this snapshot in place of the last. Entries up to its index can be dropped."""
 
     snapshot: Snapshot
 
 
 @frozen
-class Tell:
+class SendMessage:
     """Send a message. It may be lost, duplicated, delayed or reordered."""
 
     to: NodeKey
@@ -126,7 +126,7 @@ class Tell:
 
 
 @frozen
-class Decided:
+class Committed:
     """An entry is committed. Each entry after the snapshot is reported once, in order."""
 
     entry: Entry
@@ -139,4 +139,4 @@ class Restored:
     snapshot: Snapshot
 
 
-Effect = KeepVote | KeepLog | KeepSnapshot | Tell | Decided | Restored
+Effect = PersistVote | PersistLog | PersistSnapshot | SendMessage | Committed | Restored

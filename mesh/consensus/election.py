@@ -14,7 +14,7 @@ from random import Random
 
 from capability.ids import NodeKey
 from crdt.classes import define
-from mesh.consensus.effects import AskVote, Tell, Vote
+from mesh.consensus.effects import RequestVote, SendMessage, Vote
 from mesh.consensus.log import NO_KEY, Log
 from mesh.consensus.timing import ELECTION_MS_MAX, ELECTION_MS_MIN
 
@@ -23,14 +23,24 @@ from mesh.consensus.timing import ELECTION_MS_MAX, ELECTION_MS_MIN
 class Ballot:
     """The votes that this node has received in a trial or an election."""
 
-    is_trial: bool
+    is_pre_vote: bool
     votes: set[NodeKey]
 
 
 class Election:
     """One node's term, vote and known leader."""
 
-    __slots__ = ("_led_ms", "_log", "_own", "_rng", "ballot", "due_ms", "leader", "term", "vote")
+    __slots__ = (
+        "_leader_contact_ms",
+        "_log",
+        "_own",
+        "_rng",
+        "ballot",
+        "due_ms",
+        "leader",
+        "term",
+        "vote",
+    )
 
     def __init__(
         self, own: NodeKey, log: Log, rng: Random, *, term: int, vote: NodeKey, now_ms: int
@@ -41,67 +51,73 @@ class Election:
         self.term = term
         self.vote = vote
         self.leader: NodeKey | None = None
-        self._led_ms = now_ms
+        self._leader_contact_ms = now_ms
         self.ballot: Ballot | None = None
         self.due_ms = 0
-        self.wait(now_ms)
+        self.reset_timeout(now_ms)
 
-    def wait(self, now_ms: int) -> None:
+    def reset_timeout(self, now_ms: int) -> None:
         """Restart the election timeout."""
         self.due_ms = now_ms + self._rng.randint(ELECTION_MS_MIN, ELECTION_MS_MAX)
 
-    def see(self, term: int) -> None:
+    def step_down(self, term: int) -> None:
         """Move to *term* as a follower: forget the leader and, in a later term, the vote."""
         if term > self.term:
             self.term, self.vote = term, NO_KEY
         self.leader = self.ballot = None
 
-    def led_by(self, leader: NodeKey, term: int, now_ms: int) -> None:
+    def follow(self, leader: NodeKey, term: int, now_ms: int) -> None:
         """Record a message from the leader of *term*."""
-        self.see(term)
-        self.leader, self._led_ms = leader, now_ms
-        self.wait(now_ms)
+        self.step_down(term)
+        self.leader, self._leader_contact_ms = leader, now_ms
+        self.reset_timeout(now_ms)
 
-    def call(self, now_ms: int, *, is_trial: bool, is_handed: bool = False) -> list[Tell]:
+    def campaign(
+        self, now_ms: int, *, is_pre_vote: bool, is_transfer: bool = False
+    ) -> list[SendMessage]:
         """Start an election or a trial election (PreVote), counting this node's own vote."""
-        self.see(self.term if is_trial else self.term + 1)
-        self.ballot = Ballot(is_trial, {self._own})
-        if not is_trial:
+        self.step_down(self.term if is_pre_vote else self.term + 1)
+        self.ballot = Ballot(is_pre_vote, {self._own})
+        if not is_pre_vote:
             self.vote = self._own
-        self.wait(now_ms)
+        self.reset_timeout(now_ms)
         log = self._log
-        ask = AskVote(self.term + is_trial, log.last, log.last_term, is_trial, is_handed)
-        return [Tell(node, ask) for node in log.voters if node != self._own]
+        request = RequestVote(
+            self.term + is_pre_vote, log.last, log.last_term, is_pre_vote, is_transfer
+        )
+        return [SendMessage(node, request) for node in log.voters if node != self._own]
 
-    def asked(self, sender: NodeKey, ask: AskVote, now_ms: int) -> Vote:
+    def on_request_vote(self, sender: NodeKey, request: RequestVote, now_ms: int) -> Vote:
         """Respond to a candidate."""
-        if self._is_led(now_ms) and not ask.is_handed:
-            return Vote(self.term, False, ask.is_trial)
-        if ask.term > self.term and not ask.is_trial:
-            self.see(ask.term)
-        has_vote = ask.term > self.term or (ask.term == self.term and self.vote in {NO_KEY, sender})
+        if self._has_live_leader(now_ms) and not request.is_transfer:
+            return Vote(self.term, False, request.is_pre_vote)
+        if request.term > self.term and not request.is_pre_vote:
+            self.step_down(request.term)
+        has_vote = request.term > self.term or (
+            request.term == self.term and self.vote in {NO_KEY, sender}
+        )
         log = self._log
-        is_granted = has_vote and (ask.log_term, ask.index) >= (log.last_term, log.last)
-        if is_granted and not ask.is_trial:
+        is_granted = has_vote and (request.log_term, request.index) >= (log.last_term, log.last)
+        if is_granted and not request.is_pre_vote:
             self.vote = sender
-            self.wait(now_ms)
-        return Vote(ask.term if is_granted else self.term, is_granted, ask.is_trial)
+            self.reset_timeout(now_ms)
+        return Vote(request.term if is_granted else self.term, is_granted, request.is_pre_vote)
 
-    def _is_led(self, now_ms: int) -> bool:
+    def _has_live_leader(self, now_ms: int) -> bool:
         if self.leader == self._own:
             return True
-        return self.leader is not None and now_ms - self._led_ms < ELECTION_MS_MIN
+        return self.leader is not None and now_ms - self._leader_contact_ms < ELECTION_MS_MIN
 
-    def voted(self, sender: NodeKey, vote: Vote) -> None:
+    def on_vote(self, sender: NodeKey, vote: Vote) -> None:
         """Count a vote in the current ballot."""
         if not vote.is_granted:
             if vote.term > self.term:
-                self.see(vote.term)
+                self.step_down(vote.term)
             return
         ballot = self.ballot
-        if ballot is None or ballot.is_trial != vote.is_trial:
+        if ballot is None or ballot.is_pre_vote != vote.is_pre_vote:
             return
-        if vote.term == self.term + ballot.is_trial and sender in self._log.voters:
+        if vote.term == self.term + ballot.is_pre_vote and sender in self._log.voters:
             ballot.votes.add(sender)
 
     @property

@@ -20,38 +20,46 @@ from capability.ids import NodeKey
 from capability.keys import Signer, verify
 from crdt.classes import define, field, frozen
 from mesh.consensus import (
-    Decided,
+    Committed,
     Entry,
-    KeepLog,
-    KeepSnapshot,
-    KeepVote,
     NotLeader,
+    PersistLog,
+    PersistSnapshot,
+    PersistVote,
     Raft,
     RaftMessage,
     Restored,
-    Tell,
+    SendMessage,
 )
 from mesh.consensus.effects import Effect as Step
-from mesh.consensus.holdings import Claim, Ended, Held, Leaving, command_of
+from mesh.consensus.holdings import Claim, Ended, ExclusiveClaim, HandoverCommand, command_of
 from mesh.consensus.log import NO_KEY
-from mesh.consensus.messages import Answer, Ask, AskChange, AskSuccession, Question, Said, Vouched
-from mesh.consensus.persistence import COMPACTED_AFTER, Kept, Meta
+from mesh.consensus.messages import (
+    ChangeRequest,
+    ClaimRequest,
+    HandoverRequest,
+    OutcomeSignature,
+    Request,
+    Response,
+    VoterMessage,
+)
+from mesh.consensus.persistence import SNAPSHOT_INTERVAL, GroupStorage, Meta
 from mesh.consensus.registers import REGISTERS_MAX, Change, key_of
 from mesh.consensus.registers import command_of as command_of_change
-from mesh.consensus.state import Came, State, asker_of
+from mesh.consensus.state import Certifiable, State, requester_of
 from mesh.core.effects import Effect, Persist
 from mesh.core.errors import BackPressure
 
 #: Requests per group that wait for a majority. Further ones are told to retry.
-WAITING_MAX: Final = 256
+PENDING_MAX: Final = 256
 #: Ended lots that one claim can remove from the state. The limit keeps each decision small.
 ENDED_MAX: Final = 16
 #: The number of held tasks at which the search for ended ones starts.
-TIDY_FROM: Final = 1_024
+CLEANUP_THRESHOLD: Final = 1_024
 #: The number of stored field values at which old ones start to fade.
 FADING_FROM: Final = REGISTERS_MAX - 64
 #: The group size at which the leader and one follower are a majority.
-_TWO_DECIDE: Final = 3
+_FAST_PATH_VOTERS: Final = 3
 
 
 @frozen
@@ -62,36 +70,36 @@ class MeshLog:
     Attributes:
         is_over: Whether a holder's claim is known to have ended.
         may_claim: Whether the node's claim would be valid, and the lot matches the task.
-        may_leave: Whether the requested voters are the ones configured for the task.
+        may_hand_over: Whether the requested voters are the ones configured for the task.
         may_change: Whether the node's change would be valid, and this group decides the field.
         decided: The field's last decision, or a maximal value if another group now decides it.
     """
 
-    is_over: Callable[[Held], bool]
-    may_claim: Callable[[NodeKey, Ask], bool]
-    may_leave: Callable[[AskSuccession], bool]
-    may_change: Callable[[NodeKey, AskChange], bool]
-    decided: Callable[[AskChange], int]
+    is_over: Callable[[ExclusiveClaim], bool]
+    may_claim: Callable[[NodeKey, ClaimRequest], bool]
+    may_hand_over: Callable[[HandoverRequest], bool]
+    may_change: Callable[[NodeKey, ChangeRequest], bool]
+    decided: Callable[[ChangeRequest], int]
 
 
 @frozen
-class Says:
+class Outgoing:
     """A consensus message and its recipient, which may be this node."""
 
     to: NodeKey
-    said: Said
+    message: VoterMessage
 
 
 @define
 class _Request:
     """A local proposal, its outcome, and the signatures on it."""
 
-    asker: NodeKey
+    requester: NodeKey
     number: int
     is_change: bool = False
     term: int = 0
     #: The outcome, given the log so far.
-    came: Came | None = None
+    outcome: Certifiable | None = None
     is_decided: bool = False
     signatures: dict[NodeKey, bytes] = field(factory=dict)
 
@@ -104,14 +112,14 @@ class Group:
     voters: tuple[NodeKey, ...]
     log: MeshLog
     raft: Raft
-    kept: Kept
+    storage: GroupStorage
     state: State = field(factory=State)
-    #: The speculative state if the log commits up to entry `foreseen`; 0 means unknown.
-    ahead: State = field(factory=State)
-    foreseen: int = 0
+    #: The speculative state if the log commits up to entry `speculated_index`; 0 means unknown.
+    speculative: State = field(factory=State)
+    speculated_index: int = 0
     requests: dict[int, _Request] = field(factory=dict)
     #: The requests that this node has sent to the leader.
-    own: dict[int, _Request] = field(factory=dict)
+    own_requests: dict[int, _Request] = field(factory=dict)
     applied: int = 0
     compacted: int = 0
     used_ms: int = 0
@@ -123,88 +131,98 @@ class Group:
         voters: tuple[NodeKey, ...],
         *,
         log: MeshLog,
-        kept: Kept,
+        storage: GroupStorage,
         meta: Meta,
         rng: random.Random,
         now_ms: int,
     ) -> Group:
         """Restore the group from storage. Raises FormError if the data is damaged."""
-        saved = kept.load(meta, voters)
+        saved = storage.load(meta, voters)
         raft = Raft.load(signer.public, saved, rng, now_ms)
-        found = cls(signer, voters, log, raft, kept, used_ms=now_ms)
-        found.state = State.decode(saved.snapshot.state)
-        found.applied = found.compacted = saved.snapshot.index
-        return found
+        group = cls(signer, voters, log, raft, storage, used_ms=now_ms)
+        group.state = State.decode(saved.snapshot.state)
+        group.applied = group.compacted = saved.snapshot.index
+        return group
 
     # -- requests -------------------------------------------------------------------------------
 
-    def asked(self, asker: NodeKey, ask: Question, now_ms: int) -> list[Effect | Says]:
+    def on_request(
+        self, requester: NodeKey, query: Request, now_ms: int
+    ) -> list[Effect | Outgoing]:
         """Handle a node's request for a decision."""
-        match ask:
-            case Ask():
-                return self.ask(asker, ask, now_ms)
-            case AskChange():
-                return self.change(asker, ask, now_ms)
-            case AskSuccession():
-                return self.leave_to(asker, ask, now_ms)
+        match query:
+            case ClaimRequest():
+                return self._request_claim(requester, query, now_ms)
+            case ChangeRequest():
+                return self._request_change(requester, query, now_ms)
+            case HandoverRequest():
+                return self._request_handover(requester, query, now_ms)
 
-    def ask(self, asker: NodeKey, ask: Ask, now_ms: int) -> list[Effect | Says]:
+    def _request_claim(
+        self, requester: NodeKey, query: ClaimRequest, now_ms: int
+    ) -> list[Effect | Outgoing]:
         """Handle a request for a task, or its withdrawal."""
-        if ask.wants and not self.log.may_claim(asker, ask):
+        if query.wants and not self.log.may_claim(requester, query):
             # The claim would be invalid, and must not block others.
             return []
-        if (answer := self._cannot(asker, ask, now_ms)) is not None:
-            return answer
+        if (response := self._early_response(requester, query, now_ms)) is not None:
+            return response
         claim = Claim(
-            lot=ask.lot,
-            node=ask.node,
-            holder=asker,
-            session=ask.session,
-            number=ask.number,
-            over=self._over(ask.lot),
-            is_alone=ask.is_alone,
-            wants=ask.wants,
+            lot=query.lot,
+            node=query.node,
+            holder=requester,
+            session=query.session,
+            number=query.number,
+            over=self._ended_index(query.lot),
+            is_alone=query.is_alone,
+            wants=query.wants,
             ended=tuple(self._ended()),
         )
-        return self._propose(command_of(claim), _Request(asker, ask.number), now_ms)
+        return self._propose(command_of(claim), _Request(requester, query.number), now_ms)
 
-    def leave_to(self, asker: NodeKey, ask: AskSuccession, now_ms: int) -> list[Effect | Says]:
+    def _request_handover(
+        self, requester: NodeKey, query: HandoverRequest, now_ms: int
+    ) -> list[Effect | Outgoing]:
         """Handle a request to hand a task over to other voters."""
-        if not self.log.may_leave(ask):
+        if not self.log.may_hand_over(query):
             return []
-        if (answer := self._cannot(asker, ask, now_ms)) is not None:
-            return answer
-        leaving = Leaving(ask.lot, self._over(ask.lot), ask.keys)
-        return self._propose(command_of(leaving), _Request(asker, ask.number), now_ms)
+        if (response := self._early_response(requester, query, now_ms)) is not None:
+            return response
+        handover = HandoverCommand(query.lot, self._ended_index(query.lot), query.keys)
+        return self._propose(command_of(handover), _Request(requester, query.number), now_ms)
 
-    def _cannot(self, asker: NodeKey, ask: Question, now_ms: int) -> list[Effect | Says] | None:
+    def _early_response(
+        self, requester: NodeKey, query: Request, now_ms: int
+    ) -> list[Effect | Outgoing] | None:
         """Return the immediate response if the request cannot be proposed here; else None."""
         self.used_ms = now_ms
-        if not self.raft.is_leader or len(self.requests) >= WAITING_MAX:
-            return [Says(asker, Answer(ask.number, leader=self.raft.leader or NO_KEY))]
-        return [] if self._is_under_way(asker, ask.number) else None
+        if not self.raft.is_leader or len(self.requests) >= PENDING_MAX:
+            return [Outgoing(requester, Response(query.number, leader=self.raft.leader or NO_KEY))]
+        return [] if self._is_pending(requester, query.number) else None
 
-    def _over(self, lot: bytes) -> int:
+    def _ended_index(self, lot: bytes) -> int:
         """Return the index of the decision that assigned a task if that claim has ended, or 0."""
         known = self.state.holdings.held.get(lot)
         return known.index if known is not None and self.log.is_over(known) else 0
 
-    def change(self, asker: NodeKey, ask: AskChange, now_ms: int) -> list[Effect | Says]:
+    def _request_change(
+        self, requester: NodeKey, query: ChangeRequest, now_ms: int
+    ) -> list[Effect | Outgoing]:
         """Handle a request to change a field."""
-        if not self.log.may_change(asker, ask):
+        if not self.log.may_change(requester, query):
             return []
-        if (answer := self._cannot(asker, ask, now_ms)) is not None:
-            return answer
-        fields, key = self.state.registers, key_of(ask)
-        last, ended = self.log.decided(ask), tuple(self._published())
+        if (response := self._early_response(requester, query, now_ms)) is not None:
+            return response
+        fields, key = self.state.registers, key_of(query)
+        last, ended = self.log.decided(query), tuple(self._published())
         if key not in fields.known and (
-            ask.after != fields.faded.get(key, last)
+            query.after != fields.evicted.get(key, last)
             or len(fields.known) >= REGISTERS_MAX + len(ended)
         ):
             # The requester or this node has not seen the last decision yet, but soon will.
-            return [Says(asker, Answer(ask.number))]
-        change = Change(asker, ask, is_last=ask.after == last, ended=ended)
-        request = _Request(asker, ask.number, is_change=True)
+            return [Outgoing(requester, Response(query.number))]
+        change = Change(requester, query, is_last=query.after == last, ended=ended)
+        request = _Request(requester, query.number, is_change=True)
         return self._propose(command_of_change(change), request, now_ms)
 
     def _published(self) -> Iterator[Ended]:
@@ -212,160 +230,169 @@ class Group:
         known = self.state.registers.known
         if len(known) < FADING_FROM:
             return
-        found = (
+        published = (
             Ended(key, register.index)
             for key, register in known.items()
             if self.log.decided(register.ask) >= register.index
         )
-        yield from islice(found, ENDED_MAX)
+        yield from islice(published, ENDED_MAX)
 
-    def _is_under_way(self, asker: NodeKey, number: int) -> bool:
+    def _is_pending(self, requester: NodeKey, number: int) -> bool:
         """Whether the request is a retry of one that is still undecided, as on a slow disk."""
         for index, known in self.requests.items():
-            if (known.asker, known.number) == (asker, number):
+            if (known.requester, known.number) == (requester, number):
                 if known.is_decided:
                     # Signatures were lost in transit, so collect them again.
                     del self.requests[index]
                 return not known.is_decided
         return False
 
-    def _propose(self, command: bytes, request: _Request, now_ms: int) -> list[Effect | Says]:
+    def _propose(self, command: bytes, request: _Request, now_ms: int) -> list[Effect | Outgoing]:
         try:
             index, steps = self.raft.propose(command, now_ms)
         except NotLeader as other:
-            return [Says(request.asker, Answer(request.number, leader=other.leader or NO_KEY))]
+            return [
+                Outgoing(request.requester, Response(request.number, leader=other.leader or NO_KEY))
+            ]
         except BackPressure:
-            return [Says(request.asker, Answer(request.number))]
+            return [Outgoing(request.requester, Response(request.number))]
         self.requests[index], request.term = request, self.raft.term
-        return self._do(steps)
+        return self._apply(steps)
 
     def _ended(self) -> Iterator[Ended]:
-        if len(self.state.holdings.held) < TIDY_FROM:
+        if len(self.state.holdings.held) < CLEANUP_THRESHOLD:
             return
         count = 0
-        for held in self.state.holdings.held.values():
-            if self.log.is_over(held):
-                yield Ended(held.lot, held.index)
+        for holding in self.state.holdings.held.values():
+            if self.log.is_over(holding):
+                yield Ended(holding.lot, holding.index)
                 count += 1
             if count == ENDED_MAX:
                 return
 
-    def vouched(self, voter: NodeKey, said: Vouched) -> list[Effect | Says]:
+    def on_signature(self, voter: NodeKey, vote: OutcomeSignature) -> list[Effect | Outgoing]:
         """Record another voter's signature on an outcome."""
-        own = None if said.index in self.requests else self.own.get(said.index)
-        request = own or self.requests.get(said.index)
-        if request is None or request.came is None or request.term != said.term:
+        own = None if vote.index in self.requests else self.own_requests.get(vote.index)
+        request = own or self.requests.get(vote.index)
+        if request is None or request.outcome is None or request.term != vote.term:
             return []
-        if not verify(voter, request.came.signed, said.signature):
+        if not verify(voter, request.outcome.signed, vote.signature):
             return []
-        request.signatures[voter] = said.signature
+        request.signatures[voter] = vote.signature
         # Each of them, including the leader, has persisted it in this term.
         request.is_decided |= own is not None
-        return self._answer(said.index, request)
+        return self._respond_if_certified(vote.index, request)
 
-    def leave(self, reachable: Collection[NodeKey], now_ms: int) -> list[Effect | Says]:
+    def transfer_leadership(
+        self, reachable: Collection[NodeKey], now_ms: int
+    ) -> list[Effect | Outgoing]:
         """If this voter leads, transfer leadership to a reachable voter."""
-        gone = {self.signer.public, *self.raft.missing(now_ms)}
-        heirs = [key for key in self.voters if key in reachable and key not in gone]
-        if not (self.raft.is_leader and heirs):
+        excluded = {self.signer.public, *self.raft.missing(now_ms)}
+        successors = [key for key in self.voters if key in reachable and key not in excluded]
+        if not (self.raft.is_leader and successors):
             return []
-        return self._do(self.raft.hand_over(heirs[0], now_ms))
+        return self._apply(self.raft.transfer_leadership(successors[0], now_ms))
 
     # -- raft -----------------------------------------------------------------------------------
 
-    def hear(self, sender: NodeKey, message: RaftMessage, now_ms: int) -> list[Effect | Says]:
+    def on_raft_message(
+        self, sender: NodeKey, message: RaftMessage, now_ms: int
+    ) -> list[Effect | Outgoing]:
         """Handle a Raft message from another voter."""
-        return self._do(self.raft.handle(sender, message, now_ms))
+        return self._apply(self.raft.handle(sender, message, now_ms))
 
-    def tick(self, now_ms: int) -> list[Effect | Says]:
+    def tick(self, now_ms: int) -> list[Effect | Outgoing]:
         """Run Raft's timers."""
-        return self._do(self.raft.tick(now_ms))
+        return self._apply(self.raft.tick(now_ms))
 
-    def _do(self, steps: list[Step]) -> list[Effect | Says]:
-        found: list[Effect | Says] = []
+    def _apply(self, steps: list[Step]) -> list[Effect | Outgoing]:
+        effects: list[Effect | Outgoing] = []
         for step in steps:
             match step:
-                case KeepVote() | KeepSnapshot():
-                    found.append(Persist(self.kept.records(step)))
-                case KeepLog(entries=entries):
-                    found += [Persist(self.kept.records(step)), *self._foresee(entries)]
-                case Tell(to=to, message=message):
-                    found.append(Says(to, message))
-                case Decided(entry=entry):
-                    found += self._decided(entry)
+                case PersistVote() | PersistSnapshot():
+                    effects.append(Persist(self.storage.records(step)))
+                case PersistLog(entries=entries):
+                    effects += [
+                        Persist(self.storage.records(step)),
+                        *self._sign_speculatively(entries),
+                    ]
+                case SendMessage(to=to, message=message):
+                    effects.append(Outgoing(to, message))
+                case Committed(entry=entry):
+                    effects += self._on_committed(entry)
                 case Restored(snapshot=snapshot):
                     self.state = State.decode(snapshot.state)
                     self.applied = self.compacted = snapshot.index
-                    self.foreseen = 0
-                    self.own.clear()
-        if self.applied >= self.compacted + COMPACTED_AFTER:
+                    self.speculated_index = 0
+                    self.own_requests.clear()
+        if self.applied >= self.compacted + SNAPSHOT_INTERVAL:
             self.compacted = self.applied
-            found += self._do(self.raft.compact(self.applied, self.state.encode()))
+            effects += self._apply(self.raft.compact(self.applied, self.state.encode()))
         if not self.raft.is_leader and self.requests:
             # Redirect to the new leader, except for changes, whose outcome is still unknown.
-            again = [r for r in self.requests.values() if not r.is_change]
-            found += [Says(r.asker, Answer(r.number)) for r in again]
+            retries = [r for r in self.requests.values() if not r.is_change]
+            effects += [Outgoing(r.requester, Response(r.number)) for r in retries]
             self.requests.clear()
-        return found
+        return effects
 
-    def _decided(self, entry: Entry) -> list[Effect | Says]:
+    def _on_committed(self, entry: Entry) -> list[Effect | Outgoing]:
         self.applied = entry.index
-        self.own.pop(entry.index, None)
-        came = self.state.apply(entry.index, entry.command) if entry.command else None
+        self.own_requests.pop(entry.index, None)
+        outcome = self.state.apply(entry.index, entry.command) if entry.command else None
         request = self.requests.get(entry.index)
         if request is None:
             return []
-        if came is None:
+        if outcome is None:
             # The requester will retry.
             del self.requests[entry.index]
             return []
-        if not isinstance(came, Came):
+        if not isinstance(outcome, Certifiable):
             del self.requests[entry.index]
-            return [Says(request.asker, Answer(request.number, holder=came.holder))]
-        request.came, request.is_decided = came, True
+            return [Outgoing(request.requester, Response(request.number, holder=outcome.holder))]
+        request.outcome, request.is_decided = outcome, True
         if self.signer.public not in request.signatures:
-            request.signatures[self.signer.public] = self.signer.sign(came.signed)
-        return self._answer(entry.index, request)
+            request.signatures[self.signer.public] = self.signer.sign(outcome.signed)
+        return self._respond_if_certified(entry.index, request)
 
-    def _foresee(self, entries: tuple[Entry, ...]) -> list[Says]:
+    def _sign_speculatively(self, entries: tuple[Entry, ...]) -> list[Outgoing]:
         """Sign the outcomes that *entries*, which are being persisted, will have if committed."""
         first, leader, own = entries[0].index, self.raft.leader, self.signer.public
-        if not self.foreseen or first != self.foreseen + 1:
+        if not self.speculated_index or first != self.speculated_index + 1:
             # The speculative state is missing, or was based on entries since replaced.
-            self.ahead = self.state.copy()
+            self.speculative = self.state.copy()
             for entry in self.raft.between(self.applied, first - 1):
-                self.ahead.apply(entry.index, entry.command)
-        self.foreseen, said = entries[-1].index, []
+                self.speculative.apply(entry.index, entry.command)
+        self.speculated_index, outgoing = entries[-1].index, []
         for entry in entries:
-            came = self.ahead.apply(entry.index, entry.command) if entry.command else None
-            if not isinstance(came, Came):
+            outcome = self.speculative.apply(entry.index, entry.command) if entry.command else None
+            if not isinstance(outcome, Certifiable):
                 continue
             request = self.requests.get(entry.index)
             if request is not None:
-                request.came = came
-                to = request.asker if len(self.voters) == _TWO_DECIDE else own
+                request.outcome = outcome
+                to = request.requester if len(self.voters) == _FAST_PATH_VOTERS else own
             else:
                 # Nobody is waiting for a request made to an earlier leader.
                 to = leader if leader is not None and entry.term == self.raft.term else own
             if to == own or to not in self.voters:
                 continue
-            signature = self.signer.sign(came.signed)
-            said.append(Says(to, Vouched(entry.index, entry.term, signature)))
+            signature = self.signer.sign(outcome.signed)
+            outgoing.append(Outgoing(to, OutcomeSignature(entry.index, entry.term, signature)))
             if request is None:
-                asker, number = asker_of(entry.command)
-                request = _Request(asker, number, term=entry.term, came=came)
-                if asker == own:
-                    self.own[entry.index] = request
+                requester, number = requester_of(entry.command)
+                request = _Request(requester, number, term=entry.term, outcome=outcome)
+                if requester == own:
+                    self.own_requests[entry.index] = request
             request.signatures[own] = signature
-        return said
+        return outgoing
 
-    def _answer(self, index: int, request: _Request) -> list[Effect | Says]:
+    def _respond_if_certified(self, index: int, request: _Request) -> list[Effect | Outgoing]:
         is_signed = len(request.signatures) > len(self.voters) // 2
-        if request.came is None or not (request.is_decided and is_signed):
+        if request.outcome is None or not (request.is_decided and is_signed):
             return []
         self.requests.pop(index, None)
-        self.own.pop(index, None)
-        permit = request.came.permit(tuple(sorted(request.signatures.items())))
+        self.own_requests.pop(index, None)
+        permit = request.outcome.permit(tuple(sorted(request.signatures.items())))
         leader = NO_KEY if self.raft.is_leader else self.raft.leader or NO_KEY
-        answer = Answer(request.number, permit, request.came.holder, leader)
-        return [Says(request.asker, answer)]
+        response = Response(request.number, permit, request.outcome.holder, leader)
+        return [Outgoing(request.requester, response)]

@@ -18,13 +18,13 @@ from crdt.codec import Value, encode
 from mesh.consensus.codec import ITEMS_MAX, read, write
 
 #: Tasks of one group that are held at once.
-HELD_MAX: Final = ITEMS_MAX
+CLAIMS_MAX: Final = ITEMS_MAX
 #: Tasks that a group can hand over to other voters; each is remembered permanently.
-LEFT_MAX: Final = 256
+HANDOVERS_MAX: Final = 256
 
 
 @frozen
-class Held:
+class ExclusiveClaim:
     """A task, its holder, and the decision that assigned it. `number` is the latest request's."""
 
     lot: bytes
@@ -65,7 +65,7 @@ class Ended:
 
 
 @frozen
-class Leaving:
+class HandoverCommand:
     """A Raft command that hands decisions about a task (keyed by *lot*) to the voters *keys*."""
 
     lot: bytes
@@ -74,7 +74,7 @@ class Leaving:
 
 
 @frozen
-class Left:
+class Handover:
     """Records that the voters *keys* decide a task (keyed by *lot*) since decision *index*."""
 
     lot: bytes
@@ -86,69 +86,75 @@ class Left:
 class Holdings:
     """The task holders and handovers of one group."""
 
-    held: dict[bytes, Held] = field(factory=dict)
-    left: dict[bytes, Left] = field(factory=dict)
+    held: dict[bytes, ExclusiveClaim] = field(factory=dict)
+    handovers: dict[bytes, Handover] = field(factory=dict)
 
     def copy(self) -> Holdings:
-        return Holdings(dict(self.held), dict(self.left))
+        return Holdings(dict(self.held), dict(self.handovers))
 
-    def leave(self, index: int, leaving: Leaving) -> Left | Held | None:
+    def hand_over(self, index: int, command: HandoverCommand) -> Handover | ExclusiveClaim | None:
         """Hand a task to new voters. Return the handover, a blocking claim, or None if full."""
-        lot = leaving.lot
-        if lot in self.left:
-            return self.left[lot]
-        known = self.held.get(lot)
-        if known is not None and known.index != leaving.over:
-            return known
-        if len(self.left) >= LEFT_MAX:
+        lot = command.lot
+        if lot in self.handovers:
+            return self.handovers[lot]
+        current = self.held.get(lot)
+        if current is not None and current.index != command.over:
+            return current
+        if len(self.handovers) >= HANDOVERS_MAX:
             return None
         self.held.pop(lot, None)
-        self.left[lot] = Left(lot, index, leaving.keys)
-        return self.left[lot]
+        self.handovers[lot] = Handover(lot, index, command.keys)
+        return self.handovers[lot]
 
-    def apply(self, index: int, claim: Claim) -> Held | None:
+    def apply(self, index: int, claim: Claim) -> ExclusiveClaim | None:
         """Apply claim *index*. Return the task's holder, or None if it has none."""
-        for one in claim.ended:
-            if one.lot in self.held and self.held[one.lot].index == one.index:
-                del self.held[one.lot]
-        known = self.held.get(claim.lot)
-        if known is None or known.holder != claim.holder:
-            return self._other(index, claim, known)
-        if claim.number < known.number:
+        for ended in claim.ended:
+            if ended.lot in self.held and self.held[ended.lot].index == ended.index:
+                del self.held[ended.lot]
+        current = self.held.get(claim.lot)
+        if current is None or current.holder != claim.holder:
+            return self._apply_competing(index, claim, current)
+        if claim.number < current.number:
             # A delayed duplicate: its node has made a newer request since.
-            return None if known.session == claim.session else known
+            return None if current.session == claim.session else current
         if not claim.wants:
-            if known.number == claim.number:
+            if current.number == claim.number:
                 del self.held[claim.lot]
             return None
-        is_over = known.index == claim.over and known.number != claim.number
-        if known.session == claim.session and not is_over:
-            self.held[claim.lot] = evolve(known, number=claim.number)
+        has_ended = current.index == claim.over and current.number != claim.number
+        if current.session == claim.session and not has_ended:
+            self.held[claim.lot] = evolve(current, number=claim.number)
             return self.held[claim.lot]
-        return self._take(index, claim) if is_over or claim.is_alone else known
+        return self._assign(index, claim) if has_ended or claim.is_alone else current
 
-    def _other(self, index: int, claim: Claim, known: Held | None) -> Held | None:
+    def _apply_competing(
+        self, index: int, claim: Claim, current: ExclusiveClaim | None
+    ) -> ExclusiveClaim | None:
         """Apply a claim from a node other than the holder's."""
         if not claim.wants:
             return None
-        if known is None and len(self.held) >= HELD_MAX:
+        if current is None and len(self.held) >= CLAIMS_MAX:
             return None
         return (
-            known if known is not None and known.index != claim.over else self._take(index, claim)
+            current
+            if current is not None and current.index != claim.over
+            else self._assign(index, claim)
         )
 
-    def _take(self, index: int, claim: Claim) -> Held:
-        held = Held(claim.lot, claim.node, index, claim.holder, claim.session, claim.number)
-        self.held[claim.lot] = held
-        return held
+    def _assign(self, index: int, claim: Claim) -> ExclusiveClaim:
+        assigned = ExclusiveClaim(
+            claim.lot, claim.node, index, claim.holder, claim.session, claim.number
+        )
+        self.held[claim.lot] = assigned
+        return assigned
 
 
-def command_of(claim: Claim | Leaving) -> bytes:
+def command_of(claim: Claim | HandoverCommand) -> bytes:
     """Encode a command for the group's log."""
     return encode(write(claim))
 
 
 def claim_of(value: Value) -> Claim:
     """Parse the decoded output of `command_of`. Raises FormError."""
-    found: Claim = read(value, Claim)
-    return found
+    claim: Claim = read(value, Claim)
+    return claim

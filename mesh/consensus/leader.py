@@ -13,16 +13,16 @@ from attrs import Factory
 
 from capability.ids import NodeKey
 from crdt.classes import define
-from mesh.consensus.effects import Append, Appended, Install, Installed, RaftMessage, Tell
+from mesh.consensus.effects import Append, Appended, Install, Installed, RaftMessage, SendMessage
 from mesh.consensus.log import Log, Snapshot
 
 #: Entry bytes in an `Append` with several entries. An estimate: a few ms on a slow link.
 APPEND_BYTES_MAX: Final = 64 * 1024
 #: Unacknowledged non-empty `Append`s per follower, to avoid flooding a slow one. Further entries
 #: wait and are sent together.
-FLIGHTS_MAX: Final = 8
+IN_FLIGHT_MAX: Final = 8
 #: Size of a snapshot chunk, a few ms on a slow link. The next is sent after the response.
-PIECE_BYTES_MAX: Final = 64 * 1024
+CHUNK_BYTES_MAX: Final = 64 * 1024
 
 
 @define
@@ -33,14 +33,14 @@ class Follower:
     match: int = 0
     #: Responses to messages before this number are too old to affect `next`.
     since: int = 0
-    #: The last index of each unacknowledged `Append`. At most FLIGHTS_MAX.
-    flights: list[int] = Factory(list)
+    #: The last index of each unacknowledged `Append`. At most IN_FLIGHT_MAX.
+    in_flight: list[int] = Factory(list)
     #: The snapshot in transit, and how much of it has arrived.
     snapshot: Snapshot | None = None
     offset: int = 0
 
 
-class Leading:
+class LeaderState:
     """The leader's state for one term."""
 
     __slots__ = ("_log", "_own", "_term", "first", "followers", "number")
@@ -57,89 +57,93 @@ class Leading:
 
     # Sending
 
-    def beat(self) -> list[Tell]:
+    def heartbeat(self) -> list[SendMessage]:
         """Send every follower a heartbeat, with any entries that it lacks."""
         self.number += 1
-        return [Tell(node, self._next(each)) for node, each in self.followers.items()]
+        return [
+            SendMessage(node, self._next(follower)) for node, follower in self.followers.items()
+        ]
 
-    def spread(self) -> list[Tell]:
+    def replicate(self) -> list[SendMessage]:
         """Send new entries to the followers that have room in their pipeline."""
-        said = []
-        for node, each in self.followers.items():
-            while self._is_owed(each):
-                said.append(Tell(node, self._next(each)))
-        return said
+        messages = []
+        for node, follower in self.followers.items():
+            while self._can_send(follower):
+                messages.append(SendMessage(node, self._next(follower)))
+        return messages
 
-    def _is_owed(self, follower: Follower) -> bool:
-        has_room = len(follower.flights) < FLIGHTS_MAX
-        is_here = self._log.term_at(follower.next) is not None
-        return has_room and is_here and self._log.term_at(follower.next - 1) is not None
+    def _can_send(self, follower: Follower) -> bool:
+        has_room = len(follower.in_flight) < IN_FLIGHT_MAX
+        is_retained = self._log.term_at(follower.next) is not None
+        return has_room and is_retained and self._log.term_at(follower.next - 1) is not None
 
     def _next(self, follower: Follower) -> RaftMessage:
         log, after = self._log, follower.next - 1
         log_term = log.term_at(after)
         if log_term is None:
-            return self._piece(follower)
-        entries = log.batch(after, APPEND_BYTES_MAX) if self._is_owed(follower) else ()
+            return self._snapshot_chunk(follower)
+        entries = log.batch(after, APPEND_BYTES_MAX) if self._can_send(follower) else ()
         if entries:
             follower.next = entries[-1].index + 1
-            follower.flights.append(entries[-1].index)
+            follower.in_flight.append(entries[-1].index)
         return Append(self._term, self.number, after, log_term, entries, log.commit)
 
-    def _piece(self, follower: Follower) -> Install:
-        whole = follower.snapshot
+    def _snapshot_chunk(self, follower: Follower) -> Install:
+        snapshot = follower.snapshot
         # Continue a snapshot in transit if the entries after it are still retained.
-        if whole is None or self._log.term_at(whole.index) is None:
-            whole = follower.snapshot = self._log.snapshot
+        if snapshot is None or self._log.term_at(snapshot.index) is None:
+            snapshot = follower.snapshot = self._log.snapshot
             follower.offset = 0
-        end = follower.offset + PIECE_BYTES_MAX
-        piece = Snapshot(whole.index, whole.term, whole.voters, whole.state[follower.offset : end])
-        is_last = end >= len(whole.state)
-        return Install(self._term, self.number, piece, follower.offset, is_last)
+        end = follower.offset + CHUNK_BYTES_MAX
+        chunk = Snapshot(
+            snapshot.index, snapshot.term, snapshot.voters, snapshot.state[follower.offset : end]
+        )
+        is_last = end >= len(snapshot.state)
+        return Install(self._term, self.number, chunk, follower.offset, is_last)
 
     # Responses
 
-    def appended(self, sender: NodeKey, answer: Appended) -> list[Tell]:
+    def on_appended(self, sender: NodeKey, response: Appended) -> list[SendMessage]:
         """Handle a follower's response to an `Append`."""
         follower = self.followers.get(sender)
         if follower is None:
             return []
-        if answer.is_matching:
-            follower.match = max(follower.match, min(answer.index, self._log.last))
+        if response.is_matching:
+            follower.match = max(follower.match, min(response.index, self._log.last))
             follower.next = max(follower.next, follower.match + 1)
-            follower.flights = [last for last in follower.flights if last > follower.match]
+            follower.in_flight = [last for last in follower.in_flight if last > follower.match]
             if follower.snapshot is not None and follower.match >= follower.snapshot.index:
                 follower.snapshot = None
             return []
-        if answer.number < follower.since:
+        if response.number < follower.since:
             return []
         # The other appends in flight will be rejected too, so ignore their responses.
         self.number += 1
         follower.since = self.number
-        follower.flights.clear()
-        agreeing = self._log.agreeing(answer.index, answer.log_term)
-        follower.next = max(follower.match, min(agreeing, self._log.last)) + 1
-        return [Tell(sender, self._next(follower))]
+        follower.in_flight.clear()
+        match_hint = self._log.match_hint(response.index, response.log_term)
+        follower.next = max(follower.match, min(match_hint, self._log.last)) + 1
+        return [SendMessage(sender, self._next(follower))]
 
-    def installed(self, sender: NodeKey, answer: Installed) -> list[Tell]:
+    def on_installed(self, sender: NodeKey, response: Installed) -> list[SendMessage]:
         """Send the next snapshot chunk after an acknowledgement."""
         follower = self.followers.get(sender)
         if follower is None:
             return []
-        if follower.snapshot is None or follower.snapshot.index != answer.index:
+        if follower.snapshot is None or follower.snapshot.index != response.index:
             return []
-        has_more = answer.offset > follower.offset
-        follower.offset = answer.offset
+        has_more = response.offset > follower.offset
+        follower.offset = response.offset
         # A duplicate response triggers no chunk; heartbeats repeat lost ones.
-        return [Tell(sender, self._next(follower))] if has_more else []
+        return [SendMessage(sender, self._next(follower))] if has_more else []
 
-    def decided(self) -> int:
+    def commit_index(self) -> int:
         """
         Return the last index that a majority has.
 
         An entry from an earlier term commits only with a later one from this term (figure 8).
         """
-        matches = {node: each.match for node, each in self.followers.items()}
+        matches = {node: follower.match for node, follower in self.followers.items()}
         index = self._majority(matches, own=self._log.last)
         return max(index, self._log.commit) if index >= self.first else self._log.commit
 

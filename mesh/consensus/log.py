@@ -22,7 +22,7 @@ NO_KEY: Final = NodeKey(b"")
 ENTRY_BYTES: Final = 64
 #: Compacted entries retained for followers that are slightly behind. An estimate: the thousands of
 #: decisions made while a large snapshot is in transit.
-BEHIND_BYTES_MAX: Final = 4 * 1024 * 1024
+RETAINED_BYTES_MAX: Final = 4 * 1024 * 1024
 
 
 @frozen
@@ -66,8 +66,8 @@ class Log:
     """A snapshot, the entries after it and a few before, and the commit index."""
 
     __slots__ = (
-        "_behind_bytes",
         "_entries",
+        "_retained_bytes",
         "_start",
         "_start_term",
         "bytes",
@@ -75,7 +75,7 @@ class Log:
         "snapshot",
     )
 
-    def __init__(self, snapshot: Snapshot, kept: Iterable[Entry] = ()) -> None:
+    def __init__(self, snapshot: Snapshot, entries: Iterable[Entry] = ()) -> None:
         """
         Restore a stored log.
 
@@ -83,7 +83,7 @@ class Log:
             StorageError: The entries have a gap.
         """
         self.restore(snapshot)
-        for entry in kept:
+        for entry in entries:
             if entry.term == 0:
                 break
             if entry.index > self.last + 1:
@@ -96,7 +96,7 @@ class Log:
         self.snapshot = snapshot
         self.commit = snapshot.index
         #: The size of the entries after the snapshot, and of those before it.
-        self.bytes = self._behind_bytes = 0
+        self.bytes = self._retained_bytes = 0
         self._entries: list[Entry] = []
         #: The entry preceding the first retained one.
         self._start, self._start_term = snapshot.index, snapshot.term
@@ -117,20 +117,20 @@ class Log:
         """Return an entry's term, or None if it is missing or was compacted."""
         if index == self._start:
             return self._start_term
-        place = index - self._start - 1
-        return self._entries[place].term if 0 <= place < len(self._entries) else None
+        offset = index - self._start - 1
+        return self._entries[offset].term if 0 <= offset < len(self._entries) else None
 
-    def holds(self, index: int, term: int) -> bool:
+    def matches(self, index: int, term: int) -> bool:
         """Whether this log matches, up to *index*, a leader's log that has this entry."""
         # Compacted entries are committed, so every later leader has them.
         return index <= self.snapshot.index or self.term_at(index) == term
 
-    def agreeing(self, index: int, term: int) -> int:
+    def match_hint(self, index: int, term: int) -> int:
         """Return the last index up to *index* whose entry's term is at most *term*."""
-        place = bisect_right(self._entries, term, key=attrgetter("term"))
-        found = min(index, self._start + place)
+        offset = bisect_right(self._entries, term, key=attrgetter("term"))
+        hint = min(index, self._start + offset)
         # Nothing is known before the start; a follower that differs there needs the snapshot.
-        return found - (found == self._start and self._start_term > term)
+        return hint - (hint == self._start and self._start_term > term)
 
     def between(self, after: int, upto: int) -> tuple[Entry, ...]:
         return tuple(self._entries[after - self._start : upto - self._start])
@@ -146,19 +146,19 @@ class Log:
             end += 1
         return tuple(self._entries[first:end])
 
-    def lacking(self, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
+    def new_entries(self, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
         """Return a leader's *entries* starting at the first one that this log lacks."""
-        held = 0
-        while held < len(entries) and self.holds(entries[held].index, entries[held].term):
-            held += 1
-        return entries[held:]
+        count = 0
+        while count < len(entries) and self.matches(entries[count].index, entries[count].term):
+            count += 1
+        return entries[count:]
 
     def append(self, entries: tuple[Entry, ...]) -> None:
         """Append *entries*, replacing any at or after the first one's index."""
-        place = entries[0].index - self._start - 1
+        offset = entries[0].index - self._start - 1
         assert self.commit < entries[0].index <= self.last + 1, "what is decided stays"
-        self.bytes += _size(entries) - _size(self._entries[place:])
-        self._entries[place:] = entries
+        self.bytes += _size(entries) - _size(self._entries[offset:])
+        self._entries[offset:] = entries
 
     def compact(self, index: int, state: bytes) -> Snapshot:
         """Replace everything up to the committed *index* with *state*."""
@@ -167,16 +167,16 @@ class Log:
         assert index <= self.commit
         size = _size(self.between(self.snapshot.index, index))
         self.bytes -= size
-        self._behind_bytes += size
+        self._retained_bytes += size
         self.snapshot = Snapshot(index, term, self.voters, state)
-        self._forget()
+        self._trim()
         return self.snapshot
 
-    def _forget(self) -> None:
+    def _trim(self) -> None:
         """Drop the oldest compacted entries beyond the limit."""
         count = 0
-        while self._behind_bytes > BEHIND_BYTES_MAX:
-            self._behind_bytes -= _size(self._entries[count : count + 1])
+        while self._retained_bytes > RETAINED_BYTES_MAX:
+            self._retained_bytes -= _size(self._entries[count : count + 1])
             count += 1
         if count:
             self._start_term = self._entries[count - 1].term

@@ -8,16 +8,16 @@ from capability.form import Value, array
 from capability.ids import NodeKey, WorknodeId
 from capability.succession import read_voters
 from crdt.classes import frozen
-from mesh.consensus.codec import read_one, write_one
+from mesh.consensus.codec import read_tagged, write_tagged
 from mesh.consensus.effects import RaftMessage
 from mesh.consensus.log import NO_KEY
 
-#: Messages per `Ballot`, which bounds the receiver's work. More are split up. An estimate.
-SAID_MAX: Final = 16
+#: Messages per `VoterBatch`, which bounds the receiver's work. More are split up. An estimate.
+BATCH_MAX: Final = 16
 
 
 @frozen
-class Ask:
+class ClaimRequest:
     """A request to the voters for the exclusive task *node*; without `wants`, a withdrawal."""
 
     number: int
@@ -30,11 +30,11 @@ class Ask:
 
 
 @frozen
-class AskChange:
+class ChangeRequest:
     """
     A request to set the field *name* of *node* to the encoded *value*.
 
-    *after* is the last decision that the sender has seen for it, or 0. *is_again* marks a retry of
+    *after* is the last decision that the sender has seen for it, or 0. *is_retry* marks a retry of
     an unanswered request.
     """
 
@@ -45,11 +45,11 @@ class AskChange:
     name: bytes
     after: int
     value: bytes
-    is_again: bool = False
+    is_retry: bool = False
 
 
 @frozen
-class AskSuccession:
+class HandoverRequest:
     """A request to hand decisions about the task *node* over to the voters *keys*."""
 
     number: int
@@ -59,7 +59,7 @@ class AskSuccession:
 
 
 @frozen
-class Answer:
+class Response:
     """
     The response to a numbered request: the certificate, or the node that holds the task.
 
@@ -75,7 +75,7 @@ class Answer:
 
 
 @frozen
-class Vouched:
+class OutcomeSignature:
     """The sender's signature on the outcome of entry *index*, as persisted in *term*."""
 
     index: int
@@ -84,43 +84,43 @@ class Vouched:
 
 
 @frozen
-class Rest:
+class Suspend:
     """A message by which the leader suspends an idle Raft group. The next request resumes it."""
 
 
 @frozen
-class Passed:
+class Forwarded:
     """A message from *origin* to *to*, forwarded by a voter because the two have no link."""
 
     origin: NodeKey
     to: NodeKey
-    said: bytes
+    payload: bytes
 
 
-Question: TypeAlias = Ask | AskChange | AskSuccession
-Said: TypeAlias = Question | Answer | Vouched | Rest | RaftMessage | Passed
+Request: TypeAlias = ClaimRequest | ChangeRequest | HandoverRequest
+VoterMessage: TypeAlias = Request | Response | OutcomeSignature | Suspend | RaftMessage | Forwarded
 #: A class's position is its number on the wire.
 KINDS: Final[tuple[type, ...]] = (
-    *(Ask, Answer, Vouched, Rest),
+    *(ClaimRequest, Response, OutcomeSignature, Suspend),
     *get_args(RaftMessage),
-    *(AskChange, Passed, AskSuccession),
+    *(ChangeRequest, Forwarded, HandoverRequest),
 )
 
 
 @frozen
-class Ballot:
+class VoterBatch:
     """A batch of messages within, or addressed to, the group of these voters."""
 
     voters: tuple[NodeKey, ...]
-    said: tuple[Said, ...]
+    messages: tuple[VoterMessage, ...]
 
 
-def write_ballot(ballot: Ballot) -> tuple[Value, ...]:
+def write_voter_batch(batch: VoterBatch) -> tuple[Value, ...]:
     """Return the message's wire fields."""
-    return ballot.voters, *(write_one(said, KINDS) for said in ballot.said)
+    return batch.voters, *(write_tagged(message, KINDS) for message in batch.messages)
 
 
-def read_ballot(fields: tuple[Value, ...]) -> Ballot:
-    """Decode the output of `write_ballot`. Raises FormError."""
-    keys, *said = array(fields, "ballot", least=2, most=1 + SAID_MAX)
-    return Ballot(read_voters(keys), tuple(read_one(each, KINDS) for each in said))
+def read_voter_batch(fields: tuple[Value, ...]) -> VoterBatch:
+    """Decode the output of `write_voter_batch`. Raises FormError."""
+    keys, *messages = array(fields, "ballot", least=2, most=1 + BATCH_MAX)
+    return VoterBatch(read_voters(keys), tuple(read_tagged(item, KINDS) for item in messages))

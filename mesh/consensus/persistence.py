@@ -10,7 +10,7 @@ from capability.form import array, fixed, record, unsigned
 from capability.ids import NodeKey
 from crdt.classes import define, field
 from crdt.codec import decode, encode
-from mesh.consensus import Entry, KeepLog, KeepSnapshot, KeepVote, Saved, Snapshot
+from mesh.consensus import Entry, PersistLog, PersistSnapshot, PersistVote, Saved, Snapshot
 from mesh.consensus.codec import FIELD_BYTES_MAX, read, write
 from mesh.consensus.log import NO_KEY
 from mesh.core.records import PutMeta
@@ -18,13 +18,13 @@ from mesh.core.records import PutMeta
 #: Stored entries of a group's log. A snapshot frees slots long before they run out.
 SLOTS: Final = 4_096
 #: Decisions between two snapshots.
-COMPACTED_AFTER: Final = 256
+SNAPSHOT_INTERVAL: Final = 256
 
 Meta = Callable[[str], bytes | None]
 
 
 @define
-class Kept:
+class GroupStorage:
     """One group's storage. Entries are kept in a ring, so nothing has to be deleted."""
 
     name: str
@@ -35,38 +35,40 @@ class Kept:
     #: `SLOTS` + 2.
     written: dict[str, bytes] = field(factory=dict, repr=False)
 
-    def records(self, effect: KeepVote | KeepLog | KeepSnapshot) -> tuple[PutMeta, ...]:
+    def records(self, effect: PersistVote | PersistLog | PersistSnapshot) -> tuple[PutMeta, ...]:
         """Return the records that persist *effect*."""
-        found = []
+        records = []
         match effect:
-            case KeepVote(term=term, vote=vote):
+            case PersistVote(term=term, vote=vote):
                 self.term, self.vote = term, vote
-            case KeepLog(entries=entries):
+            case PersistLog(entries=entries):
                 self.last = entries[-1].index
-                found = [PutMeta(self._slot(one.index), encode(write(one))) for one in entries]
-            case KeepSnapshot(snapshot=snapshot):
+                records = [
+                    PutMeta(self._slot(entry.index), encode(write(entry))) for entry in entries
+                ]
+            case PersistSnapshot(snapshot=snapshot):
                 self.last = max(self.last, snapshot.index)
-                found = [PutMeta(f"{self.name}:state", encode(write(snapshot)))]
-        found.append(PutMeta(self.name, encode((self.term, self.vote, self.last))))
-        self.written |= {record.key: record.value for record in found}
-        return tuple(found)
+                records = [PutMeta(f"{self.name}:state", encode(write(snapshot)))]
+        records.append(PutMeta(self.name, encode((self.term, self.vote, self.last))))
+        self.written |= {record.key: record.value for record in records}
+        return tuple(records)
 
     def load(self, meta: Meta, voters: tuple[NodeKey, ...]) -> Saved:
         """Load the stored state. For a new group, return the initial state with *voters*."""
 
-        def now(name: str) -> bytes | None:
+        def lookup(name: str) -> bytes | None:
             return self.written.get(name) or meta(name)
 
         snapshot = Snapshot(0, 0, voters, b"")
-        head = now(self.name)
+        head = lookup(self.name)
         if head is None:
             return Saved(snapshot=snapshot)
         term, vote, last = record(decode(head, size_max=FIELD_BYTES_MAX), 3, "vote")
         self.term, self.last = unsigned(term, "term"), unsigned(last, "last")
         self.vote = NO_KEY if vote == NO_KEY else NodeKey(fixed(vote, 32, "vote"))
-        if (state := now(f"{self.name}:state")) is not None:
+        if (state := lookup(f"{self.name}:state")) is not None:
             snapshot = read(decode(state, size_max=2 * FIELD_BYTES_MAX), Snapshot)
-        entries = [self._entry(now, index) for index in range(snapshot.index + 1, self.last + 1)]
+        entries = [self._entry(lookup, index) for index in range(snapshot.index + 1, self.last + 1)]
         return Saved(term=self.term, vote=self.vote, snapshot=snapshot, entries=tuple(entries))
 
     def _slot(self, index: int) -> str:
@@ -74,10 +76,10 @@ class Kept:
 
     def _entry(self, meta: Meta, index: int) -> Entry:
         data = meta(self._slot(index))
-        found: Entry = read(decode(data or b"", size_max=FIELD_BYTES_MAX), Entry)
-        if found.index != index:
+        entry: Entry = read(decode(data or b"", size_max=FIELD_BYTES_MAX), Entry)
+        if entry.index != index:
             raise FormError(f"decision {index} of {self.name} is missing")
-        return found
+        return entry
 
 
 def names(value: bytes | None) -> tuple[tuple[NodeKey, ...], ...]:

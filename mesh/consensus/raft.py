@@ -23,83 +23,83 @@ from capability.ids import NodeKey
 from mesh.consensus.effects import (
     Append,
     Appended,
-    AskVote,
-    Decided,
+    Committed,
     Effect,
     Install,
     Installed,
-    KeepLog,
-    KeepSnapshot,
-    KeepVote,
+    PersistLog,
+    PersistSnapshot,
+    PersistVote,
     RaftMessage,
+    RequestVote,
     Restored,
-    TakeOver,
-    Tell,
+    SendMessage,
+    TimeoutNow,
     Vote,
 )
 from mesh.consensus.election import Election
 from mesh.consensus.errors import NotLeader
-from mesh.consensus.leader import Leading
+from mesh.consensus.leader import LeaderState
 from mesh.consensus.log import Entry, Log, Saved, Snapshot
 from mesh.consensus.timing import BEAT_MS, ELECTION_MS_MAX
 from mesh.consensus.validation import STATE_BYTES_MAX, check, check_command
 from mesh.core.errors import UsageError
 
 
-class Pieces:
+class SnapshotAssembler:
     """A partly received snapshot from one leader."""
 
-    __slots__ = ("_of", "_state")
+    __slots__ = ("_key", "_state")
 
     def __init__(self) -> None:
-        self._of = (0, 0)
+        self._key = (0, 0)
         self._state = bytearray()
 
-    def add(self, piece: Install) -> tuple[int, Snapshot | None]:
+    def add(self, chunk: Install) -> tuple[int, Snapshot | None]:
         """Add a chunk. Return the bytes received so far, and the snapshot once it is complete."""
         # Two leaders may encode the same state differently.
-        of = piece.term, piece.snapshot.index
-        if of != self._of:
-            self._of, self._state = of, bytearray()
-        if piece.offset != len(self._state):
+        key = chunk.term, chunk.snapshot.index
+        if key != self._key:
+            self._key, self._state = key, bytearray()
+        if chunk.offset != len(self._state):
             return len(self._state), None
-        self._state += piece.snapshot.state
-        here = len(self._state)
-        if not piece.is_last:
-            return here, None
-        whole = evolve(piece.snapshot, state=bytes(self._state))
-        self._of, self._state = (0, 0), bytearray()
-        return here, whole
+        self._state += chunk.snapshot.state
+        received = len(self._state)
+        if not chunk.is_last:
+            return received, None
+        snapshot = evolve(chunk.snapshot, state=bytes(self._state))
+        self._key, self._state = (0, 0), bytearray()
+        return received, snapshot
 
 
 class Raft:
     """One voter. The set of voters is fixed by the initial snapshot."""
 
     __slots__ = (
+        "_assembler",
         "_effects",
         "_election",
-        "_heard",
-        "_heir",
-        "_kept",
-        "_leading",
+        "_last_contact_ms",
+        "_leader_state",
         "_log",
         "_own",
-        "_pieces",
+        "_persisted",
+        "_transfer",
     )
 
     def __init__(self, own: NodeKey, saved: Saved, rng: Random, now_ms: int) -> None:
         self._own = own
         self._log = Log(saved.snapshot, saved.entries)
-        self._kept = saved.term, saved.vote
+        self._persisted = saved.term, saved.vote
         self._election = Election(
             own, self._log, rng, term=saved.term, vote=saved.vote, now_ms=now_ms
         )
-        self._leading: Leading | None = None
-        self._pieces = Pieces()
+        self._leader_state: LeaderState | None = None
+        self._assembler = SnapshotAssembler()
         #: The target of a leadership transfer, and its deadline.
-        self._heir: tuple[NodeKey, int] | None = None
+        self._transfer: tuple[NodeKey, int] | None = None
         #: When each voter was last heard.
-        self._heard: dict[NodeKey, int] = {}
+        self._last_contact_ms: dict[NodeKey, int] = {}
         self._effects: list[Effect] = []
 
     @classmethod
@@ -131,7 +131,7 @@ class Raft:
 
     @property
     def is_leader(self) -> bool:
-        return self._leading is not None
+        return self._leader_state is not None
 
     @property
     def deadline(self) -> int:
@@ -149,7 +149,7 @@ class Raft:
             return ()
         since = now_ms - ELECTION_MS_MAX * (1 if self.is_leader else 2)
         others = (node for node in self.voters if node != self._own)
-        return tuple(node for node in others if self._heard.get(node, since) <= since)
+        return tuple(node for node in others if self._last_contact_ms.get(node, since) <= since)
 
     # Requests from the caller
 
@@ -162,10 +162,10 @@ class Raft:
             BackPressure: Too many entries are uncommitted or waiting for `compact`.
             UsageError: The command is empty or larger than `COMMAND_BYTES_MAX`.
         """
-        leading = self._lead_on()
+        leader_state = self._require_leadership()
         check_command(command, self._log)
-        index = self._add(leading, command)
-        return index, self._done(now_ms)
+        index = self._add(leader_state, command)
+        return index, self._take_effects(now_ms)
 
     def compact(self, index: int, state: bytes) -> list[Effect]:
         """
@@ -181,9 +181,9 @@ class Raft:
             )
         if index <= self._log.snapshot.index:
             return []
-        return [KeepSnapshot(self._log.compact(index, state))]
+        return [PersistSnapshot(self._log.compact(index, state))]
 
-    def hand_over(self, to: NodeKey, now_ms: int) -> list[Effect]:
+    def transfer_leadership(self, to: NodeKey, now_ms: int) -> list[Effect]:
         """
         Transfer leadership. Proposals stop until that succeeds or an election timeout passes.
 
@@ -191,17 +191,17 @@ class Raft:
             NotLeader: This node is not the leader.
             UsageError: *to* is not one of the other voters.
         """
-        leading = self._lead_on()
+        leader_state = self._require_leadership()
         if to == self._own or to not in self.voters:
             raise UsageError(f"{to.hex()} is not one of the other voters")
-        self._heir = to, now_ms + ELECTION_MS_MAX
-        self._advance(leading)
-        return self._done(now_ms)
+        self._transfer = to, now_ms + ELECTION_MS_MAX
+        self._advance(leader_state)
+        return self._take_effects(now_ms)
 
-    def _lead_on(self) -> Leading:
-        if self._leading is None or self._heir is not None:
+    def _require_leadership(self) -> LeaderState:
+        if self._leader_state is None or self._transfer is not None:
             raise NotLeader(None if self.is_leader else self.leader)
-        return self._leading
+        return self._leader_state
 
     # Messages from other voters
 
@@ -214,33 +214,35 @@ class Raft:
         """
         check(message, self._log, self.term)
         if sender in self.voters:
-            self._heard[sender] = now_ms
+            self._last_contact_ms[sender] = now_ms
         match message:
-            case AskVote():
-                self._tell(sender, self._election.asked(sender, message, now_ms))
+            case RequestVote():
+                self._send(sender, self._election.on_request_vote(sender, message, now_ms))
             case Vote():
-                self._election.voted(sender, message)
-                self._count(now_ms)
+                self._election.on_vote(sender, message)
+                self._tally_votes(now_ms)
             case Append() | Install() if message.term < self.term:
                 # This tells a stale leader about the new term.
-                self._tell(sender, Appended(self.term, message.number, False, 0, 0))
+                self._send(sender, Appended(self.term, message.number, False, 0, 0))
             case Append():
-                self._election.led_by(sender, message.term, now_ms)
-                self._follow(sender, message)
+                self._election.follow(sender, message.term, now_ms)
+                self._on_append(sender, message)
             case Install():
-                self._election.led_by(sender, message.term, now_ms)
+                self._election.follow(sender, message.term, now_ms)
                 self._install(sender, message)
             case Appended() | Installed():
-                self._answered(sender, message)
-            case TakeOver():
+                self._on_response(sender, message)
+            case TimeoutNow():
                 if message.term == self.term:
-                    self._effects += self._election.call(now_ms, is_trial=False, is_handed=True)
-                    self._count(now_ms)
+                    self._effects += self._election.campaign(
+                        now_ms, is_pre_vote=False, is_transfer=True
+                    )
+                    self._tally_votes(now_ms)
             case _:
                 assert_never(message)
-        return self._done(now_ms)
+        return self._take_effects(now_ms)
 
-    def hurry(self, now_ms: int) -> None:
+    def campaign_soon(self, now_ms: int) -> None:
         """A voter has become reachable: if there is no leader, campaign at the next tick."""
         if self.leader is None:
             self._election.due_ms = min(self._election.due_ms, now_ms)
@@ -249,115 +251,118 @@ class Raft:
         """Send heartbeats or start an election, if due."""
         if now_ms < self.deadline:
             return []
-        if self._leading is None:
-            self._effects += self._election.call(now_ms, is_trial=True)
-            self._count(now_ms)
+        if self._leader_state is None:
+            self._effects += self._election.campaign(now_ms, is_pre_vote=True)
+            self._tally_votes(now_ms)
         elif 2 * len(self.missing(now_ms)) >= len(self.voters):
             # CheckQuorum: the others may have elected a leader, which this node's clients should
             # find.
-            self._election.see(self.term)
+            self._election.step_down(self.term)
         else:
             self._election.due_ms = now_ms + BEAT_MS
-            if self._heir is not None and now_ms >= self._heir[1]:
-                self._heir = None
-            self._effects += self._leading.beat()
-            self._advance(self._leading)
-        return self._done(now_ms)
+            if self._transfer is not None and now_ms >= self._transfer[1]:
+                self._transfer = None
+            self._effects += self._leader_state.heartbeat()
+            self._advance(self._leader_state)
+        return self._take_effects(now_ms)
 
-    def _tell(self, to: NodeKey, message: RaftMessage) -> None:
-        self._effects.append(Tell(to, message))
+    def _send(self, to: NodeKey, message: RaftMessage) -> None:
+        self._effects.append(SendMessage(to, message))
 
-    def _done(self, now_ms: int) -> list[Effect]:
+    def _take_effects(self, now_ms: int) -> list[Effect]:
         """Return the pending effects, preceded by persisting the term and vote."""
-        if self._leading is not None and self.leader != self._own:
-            self._leading = self._heir = None
-            self._election.wait(now_ms)
+        if self._leader_state is not None and self.leader != self._own:
+            self._leader_state = self._transfer = None
+            self._election.reset_timeout(now_ms)
         effects, self._effects = self._effects, []
-        if self._kept != (self.term, self._election.vote):
-            self._kept = self.term, self._election.vote
-            effects.insert(0, KeepVote(*self._kept))
+        if self._persisted != (self.term, self._election.vote):
+            self._persisted = self.term, self._election.vote
+            effects.insert(0, PersistVote(*self._persisted))
         return effects
 
     # Followers
 
-    def _follow(self, sender: NodeKey, message: Append) -> None:
+    def _on_append(self, sender: NodeKey, message: Append) -> None:
         log, upto = self._log, message.index + len(message.entries)
-        if not log.holds(message.index, message.log_term):
-            index = log.agreeing(message.index, message.log_term)
+        if not log.matches(message.index, message.log_term):
+            index = log.match_hint(message.index, message.log_term)
             term = log.term_at(index) or 0
-            self._tell(sender, Appended(self.term, message.number, False, index, term))
+            self._send(sender, Appended(self.term, message.number, False, index, term))
             return
         # A delayed message may be shorter than the log, so truncate only on a conflict.
-        if lacking := log.lacking(message.entries):
-            log.append(lacking)
-            self._effects.append(KeepLog(lacking))
-        self._tell(sender, Appended(self.term, message.number, True, upto, 0))
-        self._decide(min(message.commit, upto))
+        if new_entries := log.new_entries(message.entries):
+            log.append(new_entries)
+            self._effects.append(PersistLog(new_entries))
+        self._send(sender, Appended(self.term, message.number, True, upto, 0))
+        self._commit(min(message.commit, upto))
 
     def _install(self, sender: NodeKey, message: Install) -> None:
         log, index = self._log, message.snapshot.index
-        if log.holds(index, message.snapshot.term):
-            self._tell(sender, Appended(self.term, message.number, True, index, 0))
-            self._decide(index)
+        if log.matches(index, message.snapshot.term):
+            self._send(sender, Appended(self.term, message.number, True, index, 0))
+            self._commit(index)
             return
-        here, snapshot = self._pieces.add(message)
+        received, snapshot = self._assembler.add(message)
         if snapshot is None:
-            self._tell(sender, Installed(self.term, message.number, index, here))
+            self._send(sender, Installed(self.term, message.number, index, received))
             return
         if log.last >= index:
             # The stored entry conflicts, so drop it and all that follow.
-            self._effects.append(KeepLog((Entry(index, 0, b""),)))
+            self._effects.append(PersistLog((Entry(index, 0, b""),)))
         log.restore(snapshot)
-        self._effects += [KeepSnapshot(snapshot), Restored(snapshot)]
-        self._tell(sender, Appended(self.term, message.number, True, index, 0))
+        self._effects += [PersistSnapshot(snapshot), Restored(snapshot)]
+        self._send(sender, Appended(self.term, message.number, True, index, 0))
 
-    def _decide(self, upto: int) -> None:
+    def _commit(self, upto: int) -> None:
         log = self._log
         if upto > log.commit:
-            self._effects += map(Decided, log.between(log.commit, upto))
+            self._effects += map(Committed, log.between(log.commit, upto))
             log.commit = upto
 
     # Leaders
 
-    def _count(self, now_ms: int) -> None:
+    def _tally_votes(self, now_ms: int) -> None:
         """Advance a won ballot: from the trial to the real vote, and from there to leadership."""
         ballot = self._election.ballot
         if ballot is None or not self._election.is_won:
             return
-        if ballot.is_trial:
-            self._effects += self._election.call(now_ms, is_trial=False)
-            self._count(now_ms)
+        if ballot.is_pre_vote:
+            self._effects += self._election.campaign(now_ms, is_pre_vote=False)
+            self._tally_votes(now_ms)
             return
-        self._election.led_by(self._own, self.term, now_ms)
+        self._election.follow(self._own, self.term, now_ms)
         self._election.due_ms = now_ms + BEAT_MS
-        self._heard = dict.fromkeys(self.voters, now_ms)
-        self._leading = Leading(self._own, self.term, self._log)
-        self._add(self._leading, b"")
+        self._last_contact_ms = dict.fromkeys(self.voters, now_ms)
+        self._leader_state = LeaderState(self._own, self.term, self._log)
+        self._add(self._leader_state, b"")
 
-    def _answered(self, sender: NodeKey, answer: Appended | Installed) -> None:
-        if answer.term > self.term:
-            self._election.see(answer.term)
-        elif self._leading is not None and answer.term == self.term:
-            if isinstance(answer, Appended):
-                self._effects += self._leading.appended(sender, answer)
+    def _on_response(self, sender: NodeKey, response: Appended | Installed) -> None:
+        if response.term > self.term:
+            self._election.step_down(response.term)
+        elif self._leader_state is not None and response.term == self.term:
+            if isinstance(response, Appended):
+                self._effects += self._leader_state.on_appended(sender, response)
             else:
-                self._effects += self._leading.installed(sender, answer)
-            self._advance(self._leading)
+                self._effects += self._leader_state.on_installed(sender, response)
+            self._advance(self._leader_state)
 
-    def _add(self, leading: Leading, command: bytes) -> int:
+    def _add(self, leader_state: LeaderState, command: bytes) -> int:
         entry = Entry(self._log.last + 1, self.term, command)
         self._log.append((entry,))
-        self._effects += [*leading.spread(), KeepLog((entry,))]
-        self._advance(leading)
+        self._effects += [*leader_state.replicate(), PersistLog((entry,))]
+        self._advance(leader_state)
         return entry.index
 
-    def _advance(self, leading: Leading) -> None:
+    def _advance(self, leader_state: LeaderState) -> None:
         """
         Commit the entries that a majority has, and run whatever was waiting for that.
 
         Followers learn the commit index with the next append or heartbeat; nothing waits for them.
         """
-        self._decide(leading.decided())
-        self._effects += leading.spread()
-        if self._heir is not None and leading.followers[self._heir[0]].match == self._log.last:
-            self._tell(self._heir[0], TakeOver(self.term))
+        self._commit(leader_state.commit_index())
+        self._effects += leader_state.replicate()
+        if (
+            self._transfer is not None
+            and leader_state.followers[self._transfer[0]].match == self._log.last
+        ):
+            self._send(self._transfer[0], TimeoutNow(self.term))

@@ -23,22 +23,22 @@ from crdt.codec import decode, encode
 from crdt.errors import CodecError
 from mesh.consensus.codec import read, write
 from mesh.consensus.holdings import Ended
-from mesh.consensus.messages import AskChange
+from mesh.consensus.messages import ChangeRequest
 
 #: Fields whose values a group keeps: the most recently changed, and those not yet in the mesh's
-#: log. They fit one snapshot together with `HELD_MAX` tasks and `FADED_MAX` other fields.
+#: log. They fit one snapshot together with `CLAIMS_MAX` tasks and `EVICTED_MAX` other fields.
 REGISTERS_MAX: Final = 512
 #: Fields for which only the last decision number is kept. Others are looked up in the mesh's log.
-FADED_MAX: Final = 7_168
+EVICTED_MAX: Final = 7_168
 #: Recent changes per field whose identity is kept, to recognize retries. An estimate of how many
 #: other changes can intervene.
-MARKS_MAX: Final = 8
-_MARK: Final = b"worknode-mesh change of a register"
-_MARK_BYTES: Final = 8
+CHANGE_IDS_MAX: Final = 8
+_CHANGE_DOMAIN: Final = b"worknode-mesh change of a register"
+_CHANGE_ID_BYTES: Final = 8
 
 
 @frozen
-class Mark:
+class ChangeId:
     """Identifies the change that decision *index* applied, so that its retry is recognized."""
 
     index: int
@@ -51,8 +51,8 @@ class Register:
 
     index: int
     author: NodeKey
-    ask: AskChange
-    marks: tuple[Mark, ...] = ()
+    ask: ChangeRequest
+    change_ids: tuple[ChangeId, ...] = ()
 
     @property
     def key(self) -> bytes:
@@ -70,7 +70,7 @@ class Change:
     """
 
     author: NodeKey
-    ask: AskChange
+    ask: ChangeRequest
     is_last: bool = False
     ended: tuple[Ended, ...] = ()
 
@@ -78,16 +78,16 @@ class Change:
     def digest(self) -> bytes:
         """A hash that identifies the change across retries."""
         # Hash the content too: a clock that was set back may repeat a request number.
-        said = encode((self.author, write(evolve(self.ask, is_again=False))))
-        return digest(_MARK, said, _MARK_BYTES)
+        content = encode((self.author, write(evolve(self.ask, is_retry=False))))
+        return digest(_CHANGE_DOMAIN, content, _CHANGE_ID_BYTES)
 
 
 @frozen
 class Outcome:
     """The value after a change, and whether the change was made, now or on an earlier try."""
 
-    stands: Register
-    is_made: bool
+    current: Register
+    is_applied: bool
 
 
 @define
@@ -95,53 +95,57 @@ class Registers:
     """
     All registers of one group, most recently changed last.
 
-    For `faded` ones only the decision number is kept; the value is in the mesh's log.
+    For `evicted` ones only the decision number is kept; the value is in the mesh's log.
     """
 
     known: dict[bytes, Register] = field(factory=dict)
-    faded: dict[bytes, int] = field(factory=dict)
+    evicted: dict[bytes, int] = field(factory=dict)
 
     def apply(self, index: int, change: Change) -> Outcome | None:
         """Apply decision *index*. Return None if there is no room or the outcome is unknown."""
-        for one in change.ended:
-            if one.lot in self.known and self.known[one.lot].index == one.index:
-                del self.known[one.lot]
-                self.faded[one.lot] = one.index
-        while len(self.faded) > FADED_MAX:
-            del self.faded[next(iter(self.faded))]
-        key, mark, ask = key_of(change.ask), change.digest, change.ask
-        known = self.known.get(key)
-        if known is None:
-            is_last = change.is_last if key not in self.faded else self.faded[key] == ask.after
+        for item in change.ended:
+            if item.lot in self.known and self.known[item.lot].index == item.index:
+                del self.known[item.lot]
+                self.evicted[item.lot] = item.index
+        while len(self.evicted) > EVICTED_MAX:
+            del self.evicted[next(iter(self.evicted))]
+        key, change_id, request = key_of(change.ask), change.digest, change.ask
+        current = self.known.get(key)
+        if current is None:
+            is_last = (
+                change.is_last if key not in self.evicted else self.evicted[key] == request.after
+            )
             if not is_last or len(self.known) >= REGISTERS_MAX:
                 return None
-            marks: tuple[Mark, ...] = ()
-        elif any(one.digest == mark for one in known.marks):
-            return Outcome(known, is_made=True)
-        elif ask.after != known.index:
-            is_lost = ask.is_again and self._is_forgotten(known, ask.after)
-            return None if is_lost else Outcome(known, is_made=False)
+            change_ids: tuple[ChangeId, ...] = ()
+        elif any(item.digest == change_id for item in current.change_ids):
+            return Outcome(current, is_applied=True)
+        elif request.after != current.index:
+            is_lost = request.is_retry and self._is_forgotten(current, request.after)
+            return None if is_lost else Outcome(current, is_applied=False)
         else:
-            marks = known.marks[1 - MARKS_MAX :]
+            change_ids = current.change_ids[1 - CHANGE_IDS_MAX :]
             del self.known[key]
-        self.faded.pop(key, None)
-        made = Register(index, change.author, ask, (*marks, Mark(index, mark)))
-        self.known[key] = made
-        return Outcome(made, is_made=True)
+        self.evicted.pop(key, None)
+        register = Register(
+            index, change.author, request, (*change_ids, ChangeId(index, change_id))
+        )
+        self.known[key] = register
+        return Outcome(register, is_applied=True)
 
     def copy(self) -> Registers:
         """Return an independent copy."""
-        return Registers(dict(self.known), dict(self.faded))
+        return Registers(dict(self.known), dict(self.evicted))
 
     @staticmethod
-    def _is_forgotten(known: Register, after: int) -> bool:
+    def _is_forgotten(current: Register, after: int) -> bool:
         """Whether a retried change is too old to tell if it was already applied."""
-        return len(known.marks) == MARKS_MAX and after < known.marks[0].index
+        return len(current.change_ids) == CHANGE_IDS_MAX and after < current.change_ids[0].index
 
 
-def key_of(ask: AskChange) -> bytes:
-    """Return the key of the register that *ask* names."""
-    return register_id(ask.lot, ask.node, ask.ns, ask.name.decode())
+def key_of(request: ChangeRequest) -> bytes:
+    """Return the key of the register that *request* names."""
+    return register_id(request.lot, request.node, request.ns, request.name.decode())
 
 
 def command_of(change: Change) -> bytes:
@@ -156,19 +160,19 @@ def change_of(value: Value) -> Change:
     Raises:
         FormError: It is not a change, or its value is not valid for any field.
     """
-    found: Change = read(value, Change)
-    check_change(found.ask)
-    fixed(found.author, PUBLIC_BYTES, "author")
-    return found
+    change: Change = read(value, Change)
+    check_change(change.ask)
+    fixed(change.author, PUBLIC_BYTES, "author")
+    return change
 
 
-def check_change(ask: AskChange) -> None:
+def check_change(request: ChangeRequest) -> None:
     """Raise FormError if the requested value is not valid for any field."""
-    fixed(ask.lot, WORKNODE_BYTES, "lot")
-    fixed(ask.node, WORKNODE_BYTES, "node")
-    unsigned(ask.ns, "namespace", most=NS_MAX)
+    fixed(request.lot, WORKNODE_BYTES, "lot")
+    fixed(request.node, WORKNODE_BYTES, "node")
+    unsigned(request.ns, "namespace", most=NS_MAX)
     try:
-        ask.name.decode()
-        check_value(decode(ask.value, size_max=VALUE_BYTES_MAX))
+        request.name.decode()
+        check_value(decode(request.value, size_max=VALUE_BYTES_MAX))
     except (UnicodeDecodeError, CodecError) as error:
         raise FormError(f"a change of a field: {error}") from error

@@ -21,18 +21,18 @@ from crdt.codec import decode, encode
 from crdt.errors import CodecError
 from mesh.consensus.codec import read, write
 from mesh.consensus.holdings import (
-    HELD_MAX,
-    LEFT_MAX,
+    CLAIMS_MAX,
+    HANDOVERS_MAX,
     Claim,
-    Held,
+    ExclusiveClaim,
+    Handover,
+    HandoverCommand,
     Holdings,
-    Leaving,
-    Left,
     claim_of,
 )
 from mesh.consensus.log import NO_KEY
 from mesh.consensus.registers import (
-    FADED_MAX,
+    EVICTED_MAX,
     REGISTERS_MAX,
     Change,
     Register,
@@ -43,7 +43,7 @@ from mesh.consensus.registers import (
 from mesh.core.limits import MESSAGE_BYTES_MAX
 
 #: The most items in a snapshot.
-STATE_ITEMS_MAX: Final = HELD_MAX + LEFT_MAX + REGISTERS_MAX + FADED_MAX
+STATE_ITEMS_MAX: Final = CLAIMS_MAX + HANDOVERS_MAX + REGISTERS_MAX + EVICTED_MAX
 #: Parsed commands cached between being persisted and being committed.
 COMMANDS_MAX: Final = 64
 
@@ -51,7 +51,7 @@ Signatures: TypeAlias = tuple[tuple[NodeKey, bytes], ...]
 
 
 @frozen
-class Came:
+class Certifiable:
     """
     The outcome of a decision. Each voter signs it; a majority forms a certificate (`permit`).
 
@@ -71,27 +71,27 @@ class Refused:
 
 
 @lru_cache(maxsize=COMMANDS_MAX)
-def _read(command: bytes) -> Claim | Leaving | Change | None:
+def _read(command: bytes) -> Claim | HandoverCommand | Change | None:
     """Parse a command. Return None if it is from a newer version or malformed."""
     try:
         value = decode(command, size_max=MESSAGE_BYTES_MAX)
         if isinstance(value, tuple) and len(value) == len(fields(Change)):
             return change_of(value)
-        if isinstance(value, tuple) and len(value) == len(fields(Leaving)):
-            leaving: Leaving = read(value, Leaving)
-            return leaving
+        if isinstance(value, tuple) and len(value) == len(fields(HandoverCommand)):
+            handover: HandoverCommand = read(value, HandoverCommand)
+            return handover
         return claim_of(value)
     except (FormError, CodecError):
         return None
 
 
-def asker_of(command: bytes) -> tuple[NodeKey, int]:
+def requester_of(command: bytes) -> tuple[NodeKey, int]:
     """Return the requesting node and request number; no key if the command has none."""
     match _read(command):
         case Claim(holder=holder, number=number):
             return holder, number
-        case Change(author=author, ask=ask):
-            return author, ask.number
+        case Change(author=author, ask=request):
+            return author, request.number
     return NO_KEY, 0
 
 
@@ -102,45 +102,45 @@ class State:
     holdings: Holdings = field(factory=Holdings)
     registers: Registers = field(factory=Registers)
 
-    def apply(self, index: int, command: bytes) -> Came | Refused | None:
+    def apply(self, index: int, command: bytes) -> Certifiable | Refused | None:
         """Apply decision *index*. Return None if its outcome is unknown."""
         match _read(command):
             case Claim() as claim:
                 return self._claim(index, claim)
-            case Leaving() as leaving:
-                return self._leave(index, leaving)
+            case HandoverCommand() as handover:
+                return self._hand_over(index, handover)
             case Change() as change:
                 return self._change(index, change)
         return None
 
-    def _leave(self, index: int, leaving: Leaving) -> Came | Refused | None:
-        left = self.holdings.leave(index, leaving)
-        if isinstance(left, Held):
-            return Refused(left.holder)
-        return None if left is None else _word_of(left)
+    def _hand_over(self, index: int, command: HandoverCommand) -> Certifiable | Refused | None:
+        handover = self.holdings.hand_over(index, command)
+        if isinstance(handover, ExclusiveClaim):
+            return Refused(handover.holder)
+        return None if handover is None else _handover_outcome(handover)
 
-    def _claim(self, index: int, claim: Claim) -> Came | Refused:
-        if claim.wants and claim.lot in self.holdings.left:
-            return _word_of(self.holdings.left[claim.lot])
-        held = self.holdings.apply(index, claim)
-        if held is None:
+    def _claim(self, index: int, claim: Claim) -> Certifiable | Refused:
+        if claim.wants and claim.lot in self.holdings.handovers:
+            return _handover_outcome(self.holdings.handovers[claim.lot])
+        holding = self.holdings.apply(index, claim)
+        if holding is None:
             # A withdrawal is acknowledged with the requester's own key.
             return Refused(NO_KEY if claim.wants else claim.holder)
-        if (held.holder, held.session) != (claim.holder, claim.session):
-            return Refused(held.holder)
-        signed = statement(held.lot, held.holder, held.session, held.index)
-        return Came(signed, lambda signatures: Permit(held.index, signatures).encode())
+        if (holding.holder, holding.session) != (claim.holder, claim.session):
+            return Refused(holding.holder)
+        signed = statement(holding.lot, holding.holder, holding.session, holding.index)
+        return Certifiable(signed, lambda signatures: Permit(holding.index, signatures).encode())
 
-    def _change(self, index: int, change: Change) -> Came | None:
+    def _change(self, index: int, change: Change) -> Certifiable | None:
         outcome = self.registers.apply(index, change)
         if outcome is None:
             return None
-        ask, stands = change.ask, outcome.stands
-        name, value = ask.name.decode(), decode(stands.ask.value, size_max=VALUE_BYTES_MAX)
-        return Came(
-            decision_statement(stands.key, stands.index, stands.ask.value),
-            lambda signed: Decision(ask.ns, name, value, stands.index, signed).encode(),
-            NO_KEY if outcome.is_made else stands.author,
+        request, current = change.ask, outcome.current
+        name, value = request.name.decode(), decode(current.ask.value, size_max=VALUE_BYTES_MAX)
+        return Certifiable(
+            decision_statement(current.key, current.index, current.ask.value),
+            lambda signed: Decision(request.ns, name, value, current.index, signed).encode(),
+            NO_KEY if outcome.is_applied else current.author,
         )
 
     def copy(self) -> State:
@@ -149,14 +149,14 @@ class State:
 
     def encode(self) -> bytes:
         """Encode the state for a snapshot."""
-        held, left, fields_ = self.holdings.held, self.holdings.left, self.registers
+        claims, handovers, fields_ = self.holdings.held, self.holdings.handovers, self.registers
         return encode(
             (
-                *(write(held[lot]) for lot in sorted(held)),
-                *(write(left[lot]) for lot in sorted(left)),
+                *(write(claims[lot]) for lot in sorted(claims)),
+                *(write(handovers[lot]) for lot in sorted(handovers)),
                 # Keep the order, which determines the next field to fade.
                 *map(write, fields_.known.values()),
-                *fields_.faded.items(),
+                *fields_.evicted.items(),
             )
         )
 
@@ -166,28 +166,28 @@ class State:
         items = array(
             decode(data, size_max=MESSAGE_BYTES_MAX) if data else (), "state", most=STATE_ITEMS_MAX
         )
-        found = cls()
+        state = cls()
         for item in items:
             if isinstance(item, tuple) and len(item) == len(fields(Register)):
                 register: Register = read(item, Register)
                 check_change(register.ask)
-                found.registers.known[register.key] = register
-            elif isinstance(item, tuple) and len(item) == len(fields(Left)):
-                left: Left = read(item, Left)
-                found.holdings.left[left.lot] = left
+                state.registers.known[register.key] = register
+            elif isinstance(item, tuple) and len(item) == len(fields(Handover)):
+                handover: Handover = read(item, Handover)
+                state.holdings.handovers[handover.lot] = handover
             elif isinstance(item, tuple) and len(item) == 2:
                 key, index = fixed(item[0], WORKNODE_BYTES, "field"), unsigned(item[1], "decision")
-                found.registers.faded[key] = index
+                state.registers.evicted[key] = index
             else:
-                held: Held = read(item, Held)
-                found.holdings.held[held.lot] = held
-        return found
+                holding: ExclusiveClaim = read(item, ExclusiveClaim)
+                state.holdings.held[holding.lot] = holding
+        return state
 
 
-def _word_of(left: Left) -> Came:
+def _handover_outcome(handover: Handover) -> Certifiable:
     """Return the outcome that voters sign for a task handed over to other voters."""
-    index, keys = left.index, left.keys
-    return Came(
-        succession_statement(left.lot, index, keys),
+    index, keys = handover.index, handover.keys
+    return Certifiable(
+        succession_statement(handover.lot, index, keys),
         lambda signatures: Succession(index, keys, signatures).encode(),
     )

@@ -17,7 +17,7 @@ COMMAND_BYTES_MAX: Final = 64 * 1024
 #: kept in memory.
 LOG_BYTES_MAX: Final = 64 * 1024 * 1024
 #: Uncommitted entries. An estimate: one second's work, within which a majority should respond.
-UNDECIDED_MAX: Final = 512
+UNCOMMITTED_MAX: Final = 512
 
 
 def check(message: RaftMessage, log: Log, term: int) -> None:
@@ -31,7 +31,7 @@ def check(message: RaftMessage, log: Log, term: int) -> None:
         _check_entries(message)
         # A delayed message from an earlier leader may contain entries that never committed.
         if message.term >= term:
-            _check_decided(message, log)
+            _check_committed(message, log)
     elif isinstance(message, Install):
         if message.snapshot.voters != log.voters:
             raise ProtocolViolation("a snapshot of other voters")
@@ -49,9 +49,9 @@ def _check_entries(message: Append) -> None:
         term = entry.term
 
 
-def _check_decided(message: Append, log: Log) -> None:
+def _check_committed(message: Append, log: Log) -> None:
     for entry in message.entries:
-        if entry.index <= log.commit and not log.holds(entry.index, entry.term):
+        if entry.index <= log.commit and not log.matches(entry.index, entry.term):
             raise ProtocolViolation(f"entry {entry.index} is decided, and another one was sent")
 
 
@@ -65,7 +65,7 @@ def check_command(command: bytes, log: Log) -> None:
     """
     if not 0 < len(command) <= COMMAND_BYTES_MAX:
         raise UsageError(f"a command of {len(command)} bytes, expected 1–{COMMAND_BYTES_MAX}")
-    if log.last - log.commit >= UNDECIDED_MAX:
-        raise BackPressure(f"{UNDECIDED_MAX} proposals wait for a majority")
+    if log.last - log.commit >= UNCOMMITTED_MAX:
+        raise BackPressure(f"{UNCOMMITTED_MAX} proposals wait for a majority")
     if log.bytes >= LOG_BYTES_MAX:
         raise BackPressure(f"{log.bytes} bytes of decisions wait for a snapshot")

@@ -26,7 +26,7 @@ META_BEHIND: Final = "lent_behind"
 #: Index rows per chunk.
 TOUCHES_PAGE: Final = 4_096
 #: Maximum chunk size: an estimate for the snapshot of two million Worknodes.
-PIECE_BYTES_MAX: Final = 2 * 1024 * 1024 * 1024
+CHUNK_BYTES_MAX: Final = 2 * 1024 * 1024 * 1024
 _SIZE_BYTES: Final = 4
 
 
@@ -50,7 +50,7 @@ def read_pieces(file: BinaryIO) -> Iterator[tuple[Any, ...]]:
     """
     while sizes := file.read(2 * _SIZE_BYTES):
         head, length = (int.from_bytes(part, "big") for part in (sizes[:4], sizes[4:]))
-        if len(sizes) < 2 * _SIZE_BYTES or max(head, length) > PIECE_BYTES_MAX:
+        if len(sizes) < 2 * _SIZE_BYTES or max(head, length) > CHUNK_BYTES_MAX:
             raise ValueError(f"truncated or oversized chunk of {length} bytes")
         try:
             fields = decode(file.read(head), size_max=head, length_max=TOUCHES_PAGE + 1)
@@ -64,11 +64,15 @@ def read_pieces(file: BinaryIO) -> Iterator[tuple[Any, ...]]:
 
 def split(data: bytes) -> tuple[bytes, bytes]:
     """Split *data* into its complete chunks and the incomplete remainder."""
-    at = 0
-    while at + 2 * _SIZE_BYTES <= len(data):
-        sizes = data[at : at + 2 * _SIZE_BYTES]
-        end = at + len(sizes) + sum(int.from_bytes(part, "big") for part in (sizes[:4], sizes[4:]))
+    offset = 0
+    while offset + 2 * _SIZE_BYTES <= len(data):
+        sizes = data[offset : offset + 2 * _SIZE_BYTES]
+        end = (
+            offset
+            + len(sizes)
+            + sum(int.from_bytes(part, "big") for part in (sizes[:4], sizes[4:]))
+        )
         if end > len(data):
             break
-        at = end
-    return data[:at], data[at:]
+        offset = end
+    return data[:offset], data[offset:]

@@ -17,15 +17,15 @@ from typing import Final
 from crdt.errors import CodecError
 
 #: Compressed data starts with one of these bytes; no encoded array or record does.
-_SQUEEZED: Final = 0x78
-_IN_RUNS: Final = 0x01
+_ZLIB_MAGIC: Final = 0x78
+_RUNS_MAGIC: Final = 0x01
 _LEVEL: Final = 1
 #: Size of a part. Its first bytes decide whether the whole part is compressed.
 _PART_BYTES: Final = 64 * 1024
 _SAMPLE_BYTES: Final = 1_024
 _LENGTH_BYTES: Final = 8
 #: Approximate limit on the expansion ratio. Real data expands about four times.
-EXPANDED_TIMES_MAX: Final = 64
+EXPANSION_RATIO_MAX: Final = 64
 _EXPANDED_BYTES_MIN: Final = 64 * 1024
 
 
@@ -36,37 +36,41 @@ def squeeze(data: bytes) -> bytes:
     Cost: 25 ns per compressed byte. A part whose start does not compress is left as it is.
     """
     if len(data) <= _PART_BYTES:
-        return _packed(data)
-    parts = (data[at : at + _PART_BYTES] for at in range(0, len(data), _PART_BYTES))
-    found = [bytes((_IN_RUNS,))]
-    for packs, run in groupby(parts, key=_packs):
+        return _compress_if_smaller(data)
+    parts = (data[offset : offset + _PART_BYTES] for offset in range(0, len(data), _PART_BYTES))
+    output = [bytes((_RUNS_MAGIC,))]
+    for is_compressed, run in groupby(parts, key=_is_compressible):
         plain = b"".join(run)
-        some = _packed(plain) if packs else plain
-        found += (bytes((some is not plain,)), len(some).to_bytes(_LENGTH_BYTES, "big"), some)
-    if not _is_worth(sum(map(len, found)), len(data)):
+        stored = _compress_if_smaller(plain) if is_compressed else plain
+        output += (
+            bytes((stored is not plain,)),
+            len(stored).to_bytes(_LENGTH_BYTES, "big"),
+            stored,
+        )
+    if not _saves_enough(sum(map(len, output)), len(data)):
         return data
-    packed = b"".join(found)
+    packed = b"".join(output)
     return packed if len(data) <= _expanded_max(packed) else data
 
 
-def _packed(data: bytes) -> bytes:
+def _compress_if_smaller(data: bytes) -> bytes:
     """Compress *data*, unless that saves too little or exceeds the ratio that `expand` accepts."""
     packed = zlib.compress(data, _LEVEL)
     return packed if len(packed) < len(data) <= _expanded_max(packed) else data
 
 
-def _packs(part: bytes) -> bool:
+def _is_compressible(part: bytes) -> bool:
     sample = part[:_SAMPLE_BYTES]
-    return _is_worth(len(zlib.compress(sample, _LEVEL)), len(sample))
+    return _saves_enough(len(zlib.compress(sample, _LEVEL)), len(sample))
 
 
-def _is_worth(packed: int, plain: int) -> bool:
+def _saves_enough(packed: int, plain: int) -> bool:
     """Whether compression saves at least a fifth, which justifies the cost of decompressing."""
     return 5 * packed < 4 * plain
 
 
 def _expanded_max(packed: bytes) -> int:
-    return len(packed) * EXPANDED_TIMES_MAX + _EXPANDED_BYTES_MIN
+    return len(packed) * EXPANSION_RATIO_MAX + _EXPANDED_BYTES_MIN
 
 
 def expand(data: bytes) -> bytes:
@@ -76,31 +80,31 @@ def expand(data: bytes) -> bytes:
     Raises:
         CodecError: The data is damaged or is a decompression bomb.
     """
-    if data[:1] == bytes((_SQUEEZED,)):
+    if data[:1] == bytes((_ZLIB_MAGIC,)):
         return inflate(data, _expanded_max(data))
-    return b"".join(_runs(data)) if data[:1] == bytes((_IN_RUNS,)) else data
+    return b"".join(_runs(data)) if data[:1] == bytes((_RUNS_MAGIC,)) else data
 
 
 def _runs(data: bytes) -> Iterator[bytes | memoryview]:
     # The limit covers all runs together; otherwise many small runs could exhaust memory.
-    view, left, at = memoryview(data), _expanded_max(data), 1
-    while at < len(data):
-        start = at + 1 + _LENGTH_BYTES
-        packs, end = data[at], start + int.from_bytes(data[at + 1 : start], "big")
-        if packs > 1 or end > len(data):
+    view, budget, offset = memoryview(data), _expanded_max(data), 1
+    while offset < len(data):
+        start = offset + 1 + _LENGTH_BYTES
+        is_compressed, end = data[offset], start + int.from_bytes(data[offset + 1 : start], "big")
+        if is_compressed > 1 or end > len(data):
             raise CodecError(f"{len(data)} bytes are not a valid sequence of compressed runs")
-        found = inflate(view[start:end], left) if packs else view[start:end]
-        left, at = left - len(found), end
-        yield found
+        expanded = inflate(view[start:end], budget) if is_compressed else view[start:end]
+        budget, offset = budget - len(expanded), end
+        yield expanded
 
 
-def inflate(data: bytes | memoryview, most: int) -> bytes:
-    """Decompress a zlib stream. Raises CodecError if it is invalid or exceeds *most* bytes."""
-    opener = zlib.decompressobj()
+def inflate(data: bytes | memoryview, bytes_max: int) -> bytes:
+    """Decompress a zlib stream. Raises CodecError if it is invalid or exceeds *bytes_max* bytes."""
+    decompressor = zlib.decompressobj()
     try:
-        found = opener.decompress(data, max(most, 1))
+        expanded = decompressor.decompress(data, max(bytes_max, 1))
     except zlib.error as error:
         raise CodecError(f"{len(data)} bytes cannot be decompressed: {error}") from error
-    if not opener.eof:
+    if not decompressor.eof:
         raise CodecError(f"{len(data)} bytes are truncated or expand beyond the limit")
-    return found
+    return expanded

@@ -7,6 +7,6 @@ NAME_BYTES_MAX: Final = 200
 
 def safe_file_name(name: str) -> str:
     """Return *name* as a single path component that is neither hidden nor an option."""
-    kept = "".join(c if c.isprintable() and c not in "/\\" else "_" for c in name).strip()
-    kept = kept.encode()[:NAME_BYTES_MAX].decode(errors="ignore")
-    return f"_{kept[1:]}" if kept[:1] in {"", ".", "-"} else kept
+    cleaned = "".join(c if c.isprintable() and c not in "/\\" else "_" for c in name).strip()
+    cleaned = cleaned.encode()[:NAME_BYTES_MAX].decode(errors="ignore")
+    return f"_{cleaned[1:]}" if cleaned[:1] in {"", ".", "-"} else cleaned

@@ -13,22 +13,22 @@ REPORT_EVERY: Final = 4_096
 T = TypeVar("T")
 Report = Callable[[str], None]
 
-_WAITING: Final[ContextVar[Report | None]] = ContextVar("waiting", default=None)
+_REPORTER: Final[ContextVar[Report | None]] = ContextVar("waiting", default=None)
 
 
 @contextmanager
 def reported_to(report: Report) -> Iterator[None]:
     """Call *report* periodically with a progress message, from the thread doing the work."""
-    token = _WAITING.set(report)
+    token = _REPORTER.set(report)
     try:
         yield
     finally:
-        _WAITING.reset(token)
+        _REPORTER.reset(token)
 
 
 def counted(what: str, entries: Iterable[T], total: int) -> Iterator[T]:
     """Yield *entries*, reporting progress towards *total* under the label *what*."""
-    report = _WAITING.get()
+    report = _REPORTER.get()
     for done, entry in enumerate(entries, 1):
         yield entry
         if report is not None and done % REPORT_EVERY == 0:

@@ -39,17 +39,17 @@ def is_found(session: str) -> bool:
 
 def of_process(program: str, process: Process) -> str:
     """Return the name under which an agent that is a single process claims tasks."""
-    return f"{FOUND}{_plain(program)}:{process.text()}"
+    return f"{FOUND}{_sanitize(program)}:{process.text()}"
 
 
 def of_program(program: str, session_id: str) -> str:
     """Return the agent name for a program that has its own session id, such as Claude Code."""
-    return f"{FOUND}{_plain(program)}={session_id[:64]}"
+    return f"{FOUND}{_sanitize(program)}={session_id[:64]}"
 
 
 def of_person(user: str) -> str:
     """Return the agent name of an OS user, which is the same in every terminal."""
-    return f"{FOUND}{_plain(user)}"
+    return f"{FOUND}{_sanitize(user)}"
 
 
 def is_person(session: str) -> bool:
@@ -75,5 +75,5 @@ def label(session: str) -> str:
     return " ".join(session.removeprefix(FOUND).split(":")[:2])
 
 
-def _plain(program: str) -> str:
+def _sanitize(program: str) -> str:
     return "".join(c if c.isalnum() or c in "-_." else "-" for c in program)[:32] or "process"

@@ -25,7 +25,7 @@ class Timing:
         self.count += 1
         self.failures += failed
         self.total_s += took_s
-        self.steps[sum(took_s > step for step in STEPS_S)] += 1
+        self.steps[sum(took_s > bound for bound in STEPS_S)] += 1
 
     @property
     def mean_ms(self) -> float | None:

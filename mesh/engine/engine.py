@@ -49,7 +49,7 @@ from mesh.engine import hello as hellos
 from mesh.engine import peer_exchange
 from mesh.engine.hello import EngineConfig, Refused
 from mesh.engine.machines import Machines
-from mesh.engine.status import LinkState, able_alone, heard_at, status_of
+from mesh.engine.status import LinkState, exclude_backfilling, status_of, with_activity
 from mesh.engine.wire import Message, Unknown, decode_message, encode_message
 from mesh.gossip.broadcast import Broadcast, TreeMessage
 from mesh.gossip.limits import HELLO_BYTES_MAX
@@ -61,7 +61,7 @@ from mesh.replica.authority.requests import issue
 from mesh.replica.replica import Replica
 
 #: Goodbye messages kept for `status`.
-_FAREWELLS_MAX: Final = 16
+_GOODBYES_MAX: Final = 16
 
 
 @define
@@ -76,9 +76,9 @@ class Engine:
     reader: LogReader
     machines: Machines
     links: dict[int, LinkState] = field(factory=dict)
-    unheard: hellos.Unheard = field(factory=hellos.Unheard)
+    hello_timeouts: hellos.HelloTimeouts = field(factory=hellos.HelloTimeouts)
     #: (peer, code, text) of the latest goodbyes from peers whose hello was accepted.
-    farewells: list[tuple[NodeKey, int, str]] = field(factory=list)
+    goodbyes: list[tuple[NodeKey, int, str]] = field(factory=list)
     sent: tuple[int, int] = (0, 0)
     #: The frontier's version at the last flush.
     version: int = 0
@@ -115,7 +115,7 @@ class Engine:
 
     def start(self, now: Now) -> list[Effect]:
         """Return the initial effects. Call this once, after `load`."""
-        effects = self._take_in(hellos.chain_of(self.replica, self.reader)[1:], now, None)[1]
+        effects = self._ingest(hellos.chain_of(self.replica, self.reader)[1:], now, None)[1]
         effects += self.membership.handle(Tick(), now) + self.machines.tick(now)
         return effects + self._push(now)
 
@@ -162,21 +162,21 @@ class Engine:
             case Seal(request):
                 return [*self.replica.seal_pending(now), *self.replica.snapshot(), Reply(request)]
             case _:
-                return self.machines.do(item, now)
+                return self.machines.handle_local(item, now)
 
     def flush(self, now: Now) -> list[Effect]:
         """End a batch of inputs: sign the pending writes, broadcast them, and run what is due."""
         again = self.replica.say_again(self.reconcile.equal_peers, now)
         effects = again + self.replica.seal() + self._push(now)
         if self.replica.held.has_cut:
-            effects += self._let_go((), now)
+            effects += self._disconnect_former_members((), now)
         effects += self.replica.wake(now)
-        for link in self.unheard.overdue(now):
+        for link in self.hello_timeouts.overdue(now):
             self._forget(link)
             effects.append(Disconnect(link, hellos.NO_HELLO))
         if self.version != self.replica.port.version:
             self.version = self.replica.port.version
-            self.reconcile.moved(now)
+            self.reconcile.frontier_changed(now)
             effects += self.machines.tick(now)
         return effects
 
@@ -187,20 +187,24 @@ class Engine:
     @property
     def deadline(self) -> int | None:
         """When a `Tick` is due, in monotonic ms."""
-        dues = (
+        deadlines = (
             self.membership.deadline,
             self.broadcast.deadline,
             self.reconcile.deadline,
             self.replica.pending.deadline,
             self.replica.wake_mono_ms,
-            self.unheard.deadline,
+            self.hello_timeouts.deadline,
             self.machines.deadline,
         )
-        return min([due for due in dues if due is not None], default=None)
+        return min([due for due in deadlines if due is not None], default=None)
 
     def _tick(self, now: Now) -> list[Effect]:
         effects = self.membership.handle(Tick(), now) + self.machines.tick(now)
-        effects += self._let_go((), now) + self.broadcast.tick(now) + self.reconcile.tick(now)
+        effects += (
+            self._disconnect_former_members((), now)
+            + self.broadcast.tick(now)
+            + self.reconcile.tick(now)
+        )
         due = self.replica.pending.deadline
         if due is not None and due <= now.mono_ms:
             effects += self.replica.seal_pending(now, self.replica.pending.due(now.mono_ms))
@@ -208,24 +212,28 @@ class Engine:
 
     def status(self, now: Now, heard_ms: Mapping[int, int] | None = None) -> dict[str, object]:
         """Return the measured status. *heard_ms* gives the last activity on each link, if known."""
-        syncs, peers, said = self.reconcile.status(), self.membership.peers_view(), self.farewells
-        links = heard_at(self.links, heard_ms or {})
-        syncs = able_alone(syncs, self.machines.lending.owed(now))
-        return status_of(self.replica, links, syncs, peers, farewells=said, now=now)
+        syncs, peers, goodbyes = (
+            self.reconcile.status(),
+            self.membership.peers_view(),
+            self.goodbyes,
+        )
+        links = with_activity(self.links, heard_ms or {})
+        syncs = exclude_backfilling(syncs, self.machines.lending.owed(now))
+        return status_of(self.replica, links, syncs, peers, goodbyes=goodbyes, now=now)
 
     # -- links ----------------------------------------------------------------------------------
 
     def _opened(self, item: LinkOpened, now: Now) -> list[Effect]:
         self.links[item.link] = LinkState.opened(item, now)
-        self.unheard.opened(item.link, now)
+        self.hello_timeouts.opened(item.link, now)
         self.broadcast.opened(item.link)
         effects = self.membership.handle(item, now)
-        for gone in [effect.link for effect in effects if isinstance(effect, Disconnect)]:
-            self._forget(gone)
+        for closed in [effect.link for effect in effects if isinstance(effect, Disconnect)]:
+            self._forget(closed)
         if not self.membership.holds(item.link):
             return effects
         caller = hellos.Caller(item.peer, item.handshake_hash)
-        config = self.config.moved_to(item.listen)
+        config = self.config.with_listen(item.listen)
         hello = hellos.say(self.replica, self.reader, caller=caller, config=config, now=now)
         return [*effects, Send(item.link, encode_message(hello))]
 
@@ -240,7 +248,7 @@ class Engine:
     def _forget(self, link: int) -> None:
         """Forget a closing link, so that further messages on it are ignored."""
         self.links.pop(link, None)
-        self.unheard.heard(link)
+        self.hello_timeouts.cancel(link)
         self.broadcast.closed(link)
         self.machines.closed(link)
 
@@ -253,7 +261,7 @@ class Engine:
         state = self.links.get(link)
         self._forget(link)
         self.membership.refused(link)
-        return peer_exchange.farewell(
+        return peer_exchange.goodbye(
             link, state, self.replica, encode_message, code=code, text=text
         )
 
@@ -266,7 +274,7 @@ class Engine:
         size_max = HELLO_BYTES_MAX if state.hello is None else MESSAGE_BYTES_MAX
         try:
             message = self.decode(data, size_max=size_max)
-            if state.hello is not None and self.machines.hear(message):
+            if state.hello is not None and self.machines.handles(message):
                 return self.machines.handle(link, message, now)
         except ProtocolViolation as error:
             return self._refuse(link, GoodbyeCode.PROTOCOL_VIOLATION, error.message)
@@ -287,27 +295,27 @@ class Engine:
         if (
             state.hello is not None
         ):  # Anyone who knows the mesh id can connect; only members are trusted.
-            said = (state.peer, message.code, message.text)
-            self.farewells = [*self.farewells, said][-_FAREWELLS_MAX:]
-        fields = (*state.names(), ("code", message.code), ("reason", message.text))
+            goodbye = (state.peer, message.code, message.text)
+            self.goodbyes = [*self.goodbyes, goodbye][-_GOODBYES_MAX:]
+        fields = (*state.log_fields(), ("code", message.code), ("reason", message.text))
         return [Disconnect(link, "goodbye"), Log("warning", "peer.goodbye", fields)]
 
     def _hello(self, link: int, state: LinkState, hello: Hello, now: Now) -> list[Effect]:
         caller = hellos.Caller(state.peer, state.handshake_hash)
-        self.unheard.heard(link)
+        self.hello_timeouts.cancel(link)
         effects: list[Effect] = []
         try:
             chain = hellos.check(hello, replica=self.replica, caller=caller, now=now)
             hellos.check_heads(hello, self.replica, caller.key)
             if chain:
-                effects = self._take_in(chain, now, link)[1]
+                effects = self._ingest(chain, now, link)[1]
                 if link not in self.links:
                     return effects
                 # Check again: the stored chain may reveal that the join key's log has forked.
                 hellos.check(hello, replica=self.replica, caller=caller, now=now)
         except Refused as refused:
             return effects + self._refuse(link, refused.code, refused.text)
-        effects += state.greeted(hello, now)
+        effects += state.on_hello(hello, now)
         effects += self.membership.accepted(link, hello.addresses, hello.name, now)
         self.broadcast.ready(link, state.peer)
         effects += self._mark_sent() + self.machines.ready(link, state.peer, hello, now)
@@ -319,13 +327,13 @@ class Engine:
         if isinstance(message, TreeMessage):
             return self.broadcast.handle(link, message, now)
         if isinstance(message, Clock):
-            return self.links[link].hear_clock(message.wall_ms, now)
+            return self.links[link].on_clock(message.wall_ms, now)
         result = self.reconcile.handle(link, message, now)
         effects = result.effects
         if isinstance(message, Entries):
             effects += self._entries(link, message, result.entries, now)
         elif isinstance(message, Rows):
-            self.broadcast.heard(link, [(r.author, r.lane, r.seq) for r in message.rows])
+            self.broadcast.peer_has(link, [(r.author, r.lane, r.seq) for r in message.rows])
         if result.forks:
             effects += self._forks(link, result.forks, now)
         return effects
@@ -334,13 +342,13 @@ class Engine:
         self, link: int, message: Entries | Push, entries: Sequence[bytes], now: Now
     ) -> list[Effect]:
         hops = message.hops if isinstance(message, Push) else None
-        outcome, effects = self._take_in(entries, now, link, hops)
+        outcome, effects = self._ingest(entries, now, link, hops)
         if link not in self.links:
             return effects
-        places = [(e.header.author, e.header.lane, e.header.seq) for e in outcome.held]
-        effects += self.reconcile.entries_done(link, message, places, outcome.parted, now)
+        positions = [(e.header.author, e.header.lane, e.header.seq) for e in outcome.held]
+        effects += self.reconcile.entries_done(link, message, positions, outcome.parted, now)
         if isinstance(message, Push):
-            effects += self.broadcast.pushed(link, message.hops, places, outcome.shown)
+            effects += self.broadcast.pushed(link, message.hops, positions, outcome.shown)
             for author, lane in sorted(outcome.gaps):
                 seq = self.replica.lowest_deferred(author, lane)
                 effects += self.reconcile.gap(link, author, lane, seq, now)
@@ -349,38 +357,42 @@ class Engine:
     def _forks(self, link: int, forks: Sequence[ForkFound], now: Now) -> list[Effect]:
         effects: list[Effect] = []
         settled: set[tuple[NodeKey, int]] = set()
-        parted: list[tuple[tuple[int, NodeKey], int]] = []
+        mismatches: list[tuple[tuple[int, NodeKey], int]] = []
         for fork in forks:
-            outcome, more, offence = self.replica.receive_proof(fork.first, fork.second, now)
-            effects += more
+            outcome, new_effects, violation = self.replica.receive_proof(
+                fork.first, fork.second, now
+            )
+            effects += new_effects
             settled |= outcome.settled
-            parted += outcome.parted
-            if offence:
-                effects += self._refuse(link, GoodbyeCode.PROTOCOL_VIOLATION, offence)
-        effects += self.reconcile.forks_done(link, sorted(settled), now, mismatches=parted)
-        return effects + self._let_go(settled, now)
+            mismatches += outcome.parted
+            if violation:
+                effects += self._refuse(link, GoodbyeCode.PROTOCOL_VIOLATION, violation)
+        effects += self.reconcile.forks_done(link, sorted(settled), now, mismatches=mismatches)
+        return effects + self._disconnect_former_members(settled, now)
 
-    def _take_in(
+    def _ingest(
         self, batch: Sequence[bytes], now: Now, link: int | None, hops: int | None = None
     ) -> tuple[Outcome, list[Effect]]:
         """Pass entries to the replica and broadcast those that it accepts."""
-        outcome, effects, offence = self.replica.receive(batch, now)
+        outcome, effects, violation = self.replica.receive(batch, now)
         if outcome.held or outcome.brought:
             # A restored home is getting its own entries back, so update the sent mark.
             effects += self._mark_sent() if outcome.own_branch else []
             effects += self.broadcast.new_entries(outcome.held, link, now, hops, outcome.brought)
-            self.machines.beats.held(outcome.held, now)
+            self.machines.beats.on_entries(outcome.held, now)
         for author, lane in sorted(outcome.settled):
-            effects += self.reconcile.proof_held(author, lane)
-        if offence and link is not None:
-            effects += self._refuse(link, GoodbyeCode.PROTOCOL_VIOLATION, offence)
-        return outcome, effects + self._let_go(outcome.settled, now)
+            effects += self.reconcile.proof_stored(author, lane)
+        if violation and link is not None:
+            effects += self._refuse(link, GoodbyeCode.PROTOCOL_VIOLATION, violation)
+        return outcome, effects + self._disconnect_former_members(outcome.settled, now)
 
-    def _let_go(self, settled: Collection[tuple[NodeKey, int]], now: Now) -> list[Effect]:
+    def _disconnect_former_members(
+        self, settled: Collection[tuple[NodeKey, int]], now: Now
+    ) -> list[Effect]:
         """Disconnect peers that are no longer members after a revocation, expiry or log fork."""
         effects: list[Effect] = []
-        for link, void in peer_exchange.departed(self.links, self.replica, settled, now):
-            effects += self._refuse(link, GoodbyeCode.NOT_A_MEMBER, void)
+        for link, reason in peer_exchange.former_members(self.links, self.replica, settled, now):
+            effects += self._refuse(link, GoodbyeCode.NOT_A_MEMBER, reason)
         return effects
 
     def _push(self, now: Now) -> list[Effect]:

@@ -68,14 +68,14 @@ _CHAIN_BYTES_MAX: Final = 64 * 1024
 #: first message.
 HELLO_MS_MAX: Final = 15_000
 #: Space for the chain in a hello. The other fields take at most about 4 KiB.
-_SHOWN_BYTES_MAX: Final = HELLO_BYTES_MAX - 8 * 1024
+_HELLO_CHAIN_BYTES_MAX: Final = HELLO_BYTES_MAX - 8 * 1024
 _EXPIRED: Final = "your grant has expired: ask for a new one"
 
 NO_HELLO: Final = f"no hello within {HELLO_MS_MAX // 1000} s"
 
 
 @define
-class Unheard:
+class HelloTimeouts:
     """Links that are still waiting for the peer's hello, with their deadlines."""
 
     #: Deadline per link, in monotonic ms. Ascending, because the timeout is constant.
@@ -84,7 +84,7 @@ class Unheard:
     def opened(self, link: int, now: Now) -> None:
         self._due_ms[link] = now.mono_ms + HELLO_MS_MAX
 
-    def heard(self, link: int) -> None:
+    def cancel(self, link: int) -> None:
         """Stop waiting on a link that has sent its hello or closed."""
         self._due_ms.pop(link, None)
 
@@ -123,7 +123,7 @@ class EngineConfig:
     #: Whether to keep only the links that are needed, instead of one to every known peer.
     chooses_links: bool = True
 
-    def moved_to(self, listen: tuple[Address, ...] | None) -> EngineConfig:
+    def with_listen(self, listen: tuple[Address, ...] | None) -> EngineConfig:
         """Return a copy with other listen addresses. None keeps the current ones."""
         return self if listen is None else evolve(self, listen=listen)
 
@@ -185,9 +185,9 @@ def say(
 
 def chain_of(replica: Replica, reader: LogReader) -> tuple[bytes, ...]:
     """Return the grants that prove this node's membership, from its log or else its ticket."""
-    held = replica.own_chain()
-    if held:
-        return held if _fits(held) else _shorter(replica)
+    stored = replica.own_chain()
+    if stored:
+        return stored if _fits(stored) else _shorter_chain(replica)
     data = reader.meta("join_chain")
     if data is None:
         return ()
@@ -197,10 +197,10 @@ def chain_of(replica: Replica, reader: LogReader) -> tuple[bytes, ...]:
 
 
 def _fits(chain: tuple[bytes, ...]) -> bool:
-    return sum(map(len, chain)) <= _SHOWN_BYTES_MAX
+    return sum(map(len, chain)) <= _HELLO_CHAIN_BYTES_MAX
 
 
-def _shorter(replica: Replica) -> tuple[bytes, ...]:
+def _shorter_chain(replica: Replica) -> tuple[bytes, ...]:
     """Return another grant chain for this node that is short enough for a hello message."""
     leaves = replica.writer.standing.memberships()
     return next(filter(_fits, map(replica.port.chain_of, leaves)), ())
@@ -232,10 +232,10 @@ def check(hello: Hello, *, replica: Replica, caller: Caller, now: Now) -> tuple[
     evidence = read_chain(hello.join.chain, replica, caller.key)
     if evidence.grant is not None and evidence.grant.exp_ms <= now.wall_ms:
         raise Refused(GoodbyeCode.NOT_A_MEMBER, _EXPIRED)
-    if void := _void_link(evidence.entries, replica):
-        raise Refused(GoodbyeCode.NOT_A_MEMBER, void)
+    if reason := _invalid_grant_reason(evidence.entries, replica):
+        raise Refused(GoodbyeCode.NOT_A_MEMBER, reason)
     if evidence.join_grant is not None:
-        _check_use(evidence, hello.join.signature, replica, caller, now)
+        _check_ticket_use(evidence, hello.join.signature, replica, caller, now)
     return tuple(entry.encode() for entry in evidence.entries if entry.header.kind == KIND_GRANT)
 
 
@@ -256,15 +256,15 @@ def check_heads(hello: Hello, replica: Replica, key: NodeKey) -> None:
     Raises:
         Refused: The caller has more of the logs than this node, or reports an unsigned head.
     """
-    offence = replica.check_heads(hello.your_heads, key)
-    if offence == RESTORED:
-        raise Refused(GoodbyeCode.HEAD_MISMATCH, offence)
-    if offence:
+    violation = replica.check_heads(hello.your_heads, key)
+    if violation == RESTORED:
+        raise Refused(GoodbyeCode.HEAD_MISMATCH, violation)
+    if violation:
         text = "the head that you state of this node's log is not its own"
         raise Refused(GoodbyeCode.PROTOCOL_VIOLATION, text)
 
 
-def why_void(hello: Hello, replica: Replica, key: NodeKey, now: Now) -> str:
+def why_not_member(hello: Hello, replica: Replica, key: NodeKey, now: Now) -> str:
     """Return why an admitted peer is no longer a member, or an empty string if it still is."""
     if is_member(replica, key, now):
         return ""
@@ -283,10 +283,10 @@ def why_void(hello: Hello, replica: Replica, key: NodeKey, now: Now) -> str:
         return _EXPIRED if replica.held.ledger.grants_to(key) else refused.text
     if evidence.grant is not None and evidence.grant.exp_ms <= now.wall_ms:
         return _EXPIRED
-    return _void_link(evidence.entries, replica)
+    return _invalid_grant_reason(evidence.entries, replica)
 
 
-def _void_link(entries: tuple[Entry, ...], replica: Replica) -> str:
+def _invalid_grant_reason(entries: tuple[Entry, ...], replica: Replica) -> str:
     """Return why a grant in a peer's chain is invalid or revoked; empty if none is."""
     for entry in entries:
         if replica.held.ledger.grant(entry.id) is not None:
@@ -310,16 +310,16 @@ def read_chain(chain: tuple[bytes, ...], replica: Replica, peer: NodeKey) -> Evi
         entries = tuple(notary.read(data) for data in chain)
         for entry in entries:
             notary.check(entry, replica.mesh_id)
-        return _follow(entries, replica.mesh_id, peer)
+        return _verify_links(entries, replica.mesh_id, peer)
     except CapabilityError as error:
         raise Refused(GoodbyeCode.NOT_A_MEMBER, f"your chain is not in order: {error}") from None
 
 
-def _follow(entries: tuple[Entry, ...], mesh_id: bytes, peer: NodeKey) -> Evidence:
+def _verify_links(entries: tuple[Entry, ...], mesh_id: bytes, peer: NodeKey) -> Evidence:
     if not entries or entries[0].id != mesh_id:
         raise Refused(GoodbyeCode.NOT_A_MEMBER, "your chain is of another mesh")
     genesis = decode_genesis(entries[0].body)
-    under: Authority = root_authority(mesh_id)
+    authority: Authority = root_authority(mesh_id)
     author = peer if genesis.is_root(peer) else b""
     member = join_grant = None
     leaf, grant = b"", None
@@ -328,23 +328,25 @@ def _follow(entries: tuple[Entry, ...], mesh_id: bytes, peer: NodeKey) -> Eviden
             break
         if entry.header.kind != KIND_GRANT or entry.header.leaf != leaf:
             raise Refused(GoodbyeCode.NOT_A_MEMBER, "your chain has a gap")
-        is_theirs = entry.header.author == author if leaf else genesis.is_root(entry.header.author)
-        if not is_theirs:
+        is_right_issuer = (
+            entry.header.author == author if leaf else genesis.is_root(entry.header.author)
+        )
+        if not is_right_issuer:
             raise Refused(GoodbyeCode.NOT_A_MEMBER, "your chain has a link by the wrong key")
         join_grant = member if grant is not None and grant.akind == JOIN else None
         grant = decode_grant(entry.body)
-        passed = derive(under, grant, header=entry.header, grant_id=entry.id)
-        if isinstance(passed, Reason):
-            raise Refused(GoodbyeCode.NOT_A_MEMBER, f"your grant does not count: {passed}")
-        under, author, leaf, member = passed, grant.audience, entry.id, entry
+        derived = derive(authority, grant, header=entry.header, grant_id=entry.id)
+        if isinstance(derived, Reason):
+            raise Refused(GoodbyeCode.NOT_A_MEMBER, f"your grant does not count: {derived}")
+        authority, author, leaf, member = derived, grant.audience, entry.id, entry
     if peer != author or (grant is not None and grant.akind != MEMBER):
         raise Refused(GoodbyeCode.NOT_A_MEMBER, "your chain is not for the key that you hold")
-    if not under.perms & READ:
+    if not authority.perms & READ:
         raise Refused(GoodbyeCode.NOT_A_MEMBER, "your grant does not allow to read this mesh")
     return Evidence(entries, member, join_grant, grant)
 
 
-def _check_use(
+def _check_ticket_use(
     evidence: Evidence, signature: bytes, replica: Replica, caller: Caller, now: Now
 ) -> None:
     """Check the first use of a ticket, as the admitting node."""

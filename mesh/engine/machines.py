@@ -16,8 +16,8 @@ from capability.succession import read_voters
 from crdt.classes import frozen
 from crdt.codec import INT_MAX
 from mesh.consensus.group import MeshLog
-from mesh.consensus.holdings import Held
-from mesh.consensus.messages import Ask, AskChange, AskSuccession
+from mesh.consensus.holdings import ExclusiveClaim
+from mesh.consensus.messages import ChangeRequest, ClaimRequest, HandoverRequest
 from mesh.consensus.registers import check_change
 from mesh.consensus.voting import Voting
 from mesh.core.effects import Effect
@@ -28,7 +28,7 @@ from mesh.engine.peer_exchange import Introductions
 from mesh.engine.wire import encode_message
 from mesh.gossip.membership import Membership
 from mesh.gossip.messages import Hello
-from mesh.gossip.pinned_links import need
+from mesh.gossip.pinned_links import pin_link
 from mesh.gossip.views import Views
 from mesh.replica.bootstrap.backfill import Following
 from mesh.replica.bootstrap.sender import Lending
@@ -75,39 +75,39 @@ class Machines:
             encode=encode_message,
             random=membership.random,
             beat_ms=config.beat_ms,
-            chooses=FEATURE_BEATS,
+            selection_feature=FEATURE_BEATS,
         )
         # Link selection learns its candidates from heartbeats.
         is_choosing = config.chooses_links and config.beat_ms > 0
         if is_choosing:
             membership.choose = views.choose
-        introductions = Introductions(membership, replica, encode_message)
+        peer_exchange = Introductions(membership, replica, encode_message)
         chosen = (views,) if is_choosing else ()
         lending = Lending(replica, reader, encode_message)
-        following = Following.load(replica, reader, encode_message, partial(need, membership))
+        backfill = Following.load(replica, reader, encode_message, partial(pin_link, membership))
         voting = Voting(
             signer=replica.signer,
             log=MeshLog(
                 partial(_is_over, replica),
                 partial(_may_claim, replica),
-                partial(_may_leave, replica),
+                partial(_may_hand_over, replica),
                 partial(_may_change, replica),
                 partial(_decided, replica),
             ),
             meta=reader.meta,
             encode=encode_message,
             random=membership.random,
-            reach=partial(need, membership),
+            pin_link=partial(pin_link, membership),
         )
-        files = FileTransfer.create(replica.author, encode_message, partial(need, membership))
+        files = FileTransfer.create(replica.author, encode_message, partial(pin_link, membership))
         confirmations = Confirmations(replica.port, beats, encode_message)
         progress = Progress(beats, lambda: replica.store, replica.pending, encode_message)
-        machines = (introductions, *chosen, beats, lending, following, voting, files)
+        machines = (peer_exchange, *chosen, beats, lending, backfill, voting, files)
         return cls(
             (*machines, confirmations, progress), beats, voting, lending, files, confirmations
         )
 
-    def do(
+    def handle_local(
         self, item: Idle | Confirm | Leave | Decide | DecideValue | PassOn | FileInput, now: Now
     ) -> list[Effect]:
         """Route a local request to its state machine."""
@@ -115,7 +115,7 @@ class Machines:
             return self.files.local(item, now)
         match item:
             case Idle():
-                return self.beats.agents(item)
+                return self.beats.set_idle(item)
             case Confirm():
                 return self.confirmations.confirm(item, now)
             case Leave(request):
@@ -133,13 +133,13 @@ class Machines:
         for machine in self.all:
             machine.closed(link)
 
-    def hear(self, message: object) -> bool:
+    def handles(self, message: object) -> bool:
         """Whether one of the state machines handles this message."""
         return any(isinstance(message, machine.hears) for machine in self.all)
 
     def handle(self, link: int, message: object, now: Now) -> list[Effect]:
         """Route a message to its state machine. Raises ProtocolViolation."""
-        machine = next(each for each in self.all if isinstance(message, each.hears))
+        machine = next(candidate for candidate in self.all if isinstance(message, candidate.hears))
         return machine.handle(link, message, now)
 
     def tick(self, now: Now) -> list[Effect]:
@@ -149,64 +149,64 @@ class Machines:
     @property
     def deadline(self) -> int | None:
         """When a `tick` is due, in monotonic ms."""
-        dues = (machine.deadline for machine in self.all)
-        return min((due for due in dues if due is not None), default=None)
+        deadlines = (machine.deadline for machine in self.all)
+        return min((due for due in deadlines if due is not None), default=None)
 
 
-def _is_over(replica: Replica, held: Held) -> bool:
+def _is_over(replica: Replica, holding: ExclusiveClaim) -> bool:
     """Whether the log shows that a claim has ended: released, finished or taken over."""
     store = replica.store
-    record, course = store.worknodes.get(held.node), store.course(held.node)
+    record, state = store.worknodes.get(holding.node), store.course(holding.node)
     # Attempt numbers continue from those that earlier voters granted.
-    bases = [] if record is None else [s.base for s in record.seats if s.lot == held.lot]
-    claim = course.claims.get((held.holder, bases[0] + held.index)) if bases else None
-    if claim is None or claim is course.holder:
+    bases = [] if record is None else [s.base for s in record.seats if s.lot == holding.lot]
+    claim = state.claims.get((holding.holder, bases[0] + holding.index)) if bases else None
+    if claim is None or claim is state.holder:
         return False
     # A claim on an ended task may follow a reopening that has not arrived here yet.
-    return not (course.is_ended and claim.at in course.late)
+    return not (state.is_ended and claim.at in state.late)
 
 
-def _may_claim(replica: Replica, author: NodeKey, ask: Ask) -> bool:
+def _may_claim(replica: Replica, author: NodeKey, request: ClaimRequest) -> bool:
     """Whether a claim by *author* would be valid, and the lot matches the named task."""
-    claim = Op(OP_CLAIM, 0, ask.node, (), Claim(1, 0))
-    return _is_its_lot(replica, ask) and would_count(replica, author, claim)
+    claim = Op(OP_CLAIM, 0, request.node, (), Claim(1, 0))
+    return _lot_matches(replica, request) and would_count(replica, author, claim)
 
 
-def _is_its_lot(replica: Replica, ask: Ask | AskSuccession) -> bool:
-    record = replica.store.worknodes.get(ask.node)
-    return record is not None and any(seat.lot == ask.lot for seat in record.seats)
+def _lot_matches(replica: Replica, request: ClaimRequest | HandoverRequest) -> bool:
+    record = replica.store.worknodes.get(request.node)
+    return record is not None and any(seat.lot == request.lot for seat in record.seats)
 
 
-def _may_leave(replica: Replica, ask: AskSuccession) -> bool:
+def _may_hand_over(replica: Replica, request: HandoverRequest) -> bool:
     """Whether the lot matches the task, and the requested voters are its configured ones."""
     try:
-        read_voters(ask.keys)
+        read_voters(request.keys)
     except FormError:
         # The task would become permanently undecidable.
         return False
-    return _is_its_lot(replica, ask) and named(replica.store, ask.node)[1] == ask.keys
+    return _lot_matches(replica, request) and named(replica.store, request.node)[1] == request.keys
 
 
-def _may_change(replica: Replica, author: NodeKey, ask: AskChange) -> bool:
+def _may_change(replica: Replica, author: NodeKey, request: ChangeRequest) -> bool:
     """Whether these voters decide the field, and a write by *author* would be valid."""
     try:
-        check_change(ask)
+        check_change(request)
     except FormError:
         return False
-    name = ask.name.decode()
-    level = level_of(replica.store, ask.node, name)
+    name = request.name.decode()
+    level = level_of(replica.store, request.node, name)
     voters = None if level is None else level.voters
-    if voters is None or voters.lot != ask.lot:
+    if voters is None or voters.lot != request.lot:
         return False
     return would_count(
-        replica, author, Op(OP_REGISTER, 0, ask.node, (), Register(ask.ns, name, None))
+        replica, author, Op(OP_REGISTER, 0, request.node, (), Register(request.ns, name, None))
     )
 
 
-def _decided(replica: Replica, ask: AskChange) -> int:
+def _decided(replica: Replica, request: ChangeRequest) -> int:
     """Return the field's last decision in the log, or `INT_MAX` if other voters now decide."""
-    store, name = replica.store, ask.name.decode()
-    level = level_of(store, ask.node, name)
-    if level is None or level.voters is None or level.voters.lot != ask.lot:
+    store, name = replica.store, request.name.decode()
+    level = level_of(store, request.node, name)
+    if level is None or level.voters is None or level.voters.lot != request.lot:
         return INT_MAX
-    return seen(store, ask.node, level, ask.ns, name)
+    return seen(store, request.node, level, request.ns, name)

@@ -34,7 +34,7 @@ from mesh.worknode.node_profile import name_on_card
 from mesh.worknode.text import iso
 
 #: Revocations listed in a status.
-REVOCATIONS_TOLD_MAX: Final = 8
+REVOCATIONS_LISTED_MAX: Final = 8
 #: Length of the handshake hash prefix that identifies a link at both ends.
 LINK_NAME_BYTES: Final = 8
 #: Smallest clock adjustment that is reported to peers, in ms. An estimate: far below the skew
@@ -52,53 +52,55 @@ class LinkState:
     handshake_hash: bytes
     hello: Hello | None = None
     #: The peer's wall clock at this node's monotonic time 0, from its latest report.
-    peer_began_ms: int = 0
+    peer_epoch_ms: int = 0
     #: The same for this node's wall clock, as last reported to the peer.
-    own_began_ms: int = 0
+    own_epoch_ms: int = 0
     rtt_ms: float | None = None
     heard_ms: int = 0
     #: When to check the peer's membership again.
-    looked_ms: int = 0
+    next_check_ms: int = 0
 
     @classmethod
     def opened(cls, item: LinkOpened, now: Now) -> LinkState:
         """Return the state of a newly opened channel."""
         state = cls(item.peer, item.outbound, item.address, item.handshake_hash)
-        state.heard_ms, state.own_began_ms = now.mono_ms, now.wall_ms - now.mono_ms
+        state.heard_ms, state.own_epoch_ms = now.mono_ms, now.wall_ms - now.mono_ms
         return state
 
-    def greeted(self, hello: Hello, now: Now) -> list[Effect]:
+    def on_hello(self, hello: Hello, now: Now) -> list[Effect]:
         """Record the peer's accepted hello."""
         self.hello = hello
-        return self.hear_clock(hello.wall_ms, now)
+        return self.on_clock(hello.wall_ms, now)
 
-    def hear_clock(self, wall_ms: int, now: Now) -> list[Effect]:
+    def on_clock(self, wall_ms: int, now: Now) -> list[Effect]:
         """Record the peer's clock, and log a warning if the skew is large."""
-        self.peer_began_ms = wall_ms - now.mono_ms
+        self.peer_epoch_ms = wall_ms - now.mono_ms
         if abs(skew_ms := self.skew_ms(now)) <= SKEW_MS_MAX:
             return []
         return [Log("warning", "clock.differs", (("peer", self.peer.hex()), ("skew_ms", skew_ms)))]
 
     def skew_ms(self, now: Now) -> int:
         """Return the peer's clock minus this node's, allowing for later local adjustments."""
-        return self.peer_began_ms - (now.wall_ms - now.mono_ms)
+        return self.peer_epoch_ms - (now.wall_ms - now.mono_ms)
 
     def measured(self, rtt_ms: float, now: Now) -> Clock | None:
         """Record a round trip. Return a message for the peer if this node's clock was adjusted."""
         self.rtt_ms, self.heard_ms = rtt_ms, now.mono_ms
-        began_ms = now.wall_ms - now.mono_ms
+        epoch_ms = now.wall_ms - now.mono_ms
         # Compare with the last reported value, so that small adjustments accumulate.
-        if abs(began_ms - self.own_began_ms) < CLOCK_SET_MS_MIN:
+        if abs(epoch_ms - self.own_epoch_ms) < CLOCK_SET_MS_MIN:
             return None
-        self.own_began_ms = began_ms
+        self.own_epoch_ms = epoch_ms
         return Clock(max(now.wall_ms, 0))
 
-    def names(self) -> tuple[tuple[str, object], ...]:
+    def log_fields(self) -> tuple[tuple[str, object], ...]:
         """The log fields that identify this link at both ends."""
         return ("link", self.handshake_hash[:LINK_NAME_BYTES]), ("peer", self.peer)
 
 
-def heard_at(links: Mapping[int, LinkState], heard_ms: Mapping[int, int]) -> dict[int, LinkState]:
+def with_activity(
+    links: Mapping[int, LinkState], heard_ms: Mapping[int, int]
+) -> dict[int, LinkState]:
     """Return the links with activity times that include keepalives, which bypass the engine."""
     return {
         link: evolve(state, heard_ms=max(state.heard_ms, heard_ms.get(link, 0)))
@@ -106,9 +108,13 @@ def heard_at(links: Mapping[int, LinkState], heard_ms: Mapping[int, int]) -> dic
     }
 
 
-def able_alone(syncs: Iterable[LinkSync], owed: Collection[NodeKey]) -> tuple[LinkSync, ...]:
+def exclude_backfilling(
+    syncs: Iterable[LinkSync], backfilling: Collection[NodeKey]
+) -> tuple[LinkSync, ...]:
     """Report a new member that is still downloading the log as not in sync."""
-    return tuple(evolve(each, in_sync=each.in_sync and each.peer not in owed) for each in syncs)
+    return tuple(
+        evolve(sync, in_sync=sync.in_sync and sync.peer not in backfilling) for sync in syncs
+    )
 
 
 def status_of(
@@ -117,7 +123,7 @@ def status_of(
     syncs: Iterable[LinkSync],
     peers: Sequence[PeerView],
     *,
-    farewells: Sequence[tuple[NodeKey, int, str]],
+    goodbyes: Sequence[tuple[NodeKey, int, str]],
     now: Now,
 ) -> dict[str, object]:
     """Return the node's view of itself and its peers. Scripts rely on the keys."""
@@ -134,7 +140,7 @@ def status_of(
         "state_hash": replica.state_hash().hex(),
         "frontier_hash": replica.frontier_hash().hex(),
         **counts,
-        **_lent(replica),
+        **_bootstrap_status(replica),
         "clock": {
             "skew_ms": _median(skews),
             "ahead_ms": max(0, milliseconds(replica.held.clock.last) - now.wall_ms),
@@ -168,49 +174,51 @@ def status_of(
         "forked": [[author.hex(), lane] for author, lane in replica.forked()],
         "forks": [_fork(replica, author, lane) for author, lane in replica.forked()],
         "goodbyes": [
-            {"node_id": node.hex(), "code": code, "text": text} for node, code, text in farewells
+            {"node_id": node.hex(), "code": code, "text": text} for node, code, text in goodbyes
         ],
     }
 
 
-def _lent(replica: Replica) -> dict[str, object]:
+def _bootstrap_status(replica: Replica) -> dict[str, object]:
     """Return how much bootstrap data is unverified, and which peer is still sending the log."""
-    held = replica.held
-    said = held.reader.meta(META_BEHIND) if held.is_behind else None
-    return {"lent": held.lent_n, "lent_by": (said or b"")[:PUBLIC_BYTES].hex()}
+    entries = replica.held
+    marker = entries.reader.meta(META_BEHIND) if entries.is_behind else None
+    return {"lent": entries.lent_n, "lent_by": (marker or b"")[:PUBLIC_BYTES].hex()}
 
 
 def _revocations(replica: Replica, members: Collection[NodeKey]) -> list[dict[str, object]]:
     """Return the subjects of the latest revocations, newest first."""
     ledger = replica.held.ledger
-    links, named = ledger.links, {}
+    links, rows = ledger.links, {}
     if (rotation := ledger.rotation) is not None:
         for root in links.roots:
-            named[root, b""] = _put_out(replica, root, rotation, "the founder")
+            rows[root, b""] = _revocation_row(replica, root, rotation, "the founder")
     for act in sorted(links.cuts(), key=lambda act: act.header.hlc, reverse=True):
         target = links.acts.get(act.cut.target) if act.cut is not None else None
         grant = target.grant if target is not None else None
         if target is None or grant is None:
             continue
         # A ticket's grant names the join key; report the members that joined with it.
-        made = (below.grant for below in links.made_by(target.id) if below.grant is not None)
-        whom = next(made, grant).audience if grant.akind == JOIN else grant.audience
+        issued = (below.grant for below in links.made_by(target.id) if below.grant is not None)
+        subject = next(issued, grant).audience if grant.akind == JOIN else grant.audience
         session = session_of(grant)
         # A member with several grants has one revocation for each, or still has some.
-        if (whom, session) not in named and (session or whom not in members):
-            named[whom, session] = _put_out(replica, whom, act, grant.label, is_agent=bool(session))
-        if len(named) == REVOCATIONS_TOLD_MAX:
+        if (subject, session) not in rows and (session or subject not in members):
+            rows[subject, session] = _revocation_row(
+                replica, subject, act, grant.label, is_agent=bool(session)
+            )
+        if len(rows) == REVOCATIONS_LISTED_MAX:
             break
-    return sorted(named.values(), key=lambda each: str(each["at"]), reverse=True)
+    return sorted(rows.values(), key=lambda row: str(row["at"]), reverse=True)
 
 
-def _put_out(
-    replica: Replica, whom: NodeKey, act: Act, name: str, *, is_agent: bool = False
+def _revocation_row(
+    replica: Replica, subject: NodeKey, act: Act, name: str, *, is_agent: bool = False
 ) -> dict[str, object]:
     by = replica.label(act.header.author)
     return {
-        "node_id": whom.hex(),
-        "name": name if is_agent else replica.label(whom) or name,
+        "node_id": subject.hex(),
+        "name": name if is_agent else replica.label(subject) or name,
         "by": act.header.author.hex(),
         "by_name": "the recovery code" if act.rotates else by,
         "was_founder": act.rotates,
@@ -229,14 +237,14 @@ def _median(values: list[int]) -> int | None:
 
 def _fork(replica: Replica, author: NodeKey, lane: int) -> dict[str, object]:
     """Describe a fork: author, lane, position and invalid entries. Cost: O(entries after it)."""
-    held, table = replica.held.ledger.lane(author, lane), replica.table
-    assert held is not None and held.fork_seq is not None, "a lane that has forked"
-    numbers = (table.number[entry_id] for _, entry_id in held.held_from(held.fork_seq))
+    log, table = replica.held.ledger.lane(author, lane), replica.table
+    assert log is not None and log.fork_seq is not None, "a lane that has forked"
+    numbers = (table.number[entry_id] for _, entry_id in log.held_from(log.fork_seq))
     return {
         "node_id": author.hex(),
         "name": replica.label(author),
         "lane": lane,
-        "seq": held.fork_seq,
+        "seq": log.fork_seq,
         "void": sum(1 for n in numbers if table.verdicts[n] == Verdict.VOID),
     }
 
@@ -251,11 +259,11 @@ def _peers(
 ) -> list[dict[str, object]]:
     rows: dict[NodeKey, dict[str, object]] = {}
     for view in peers:
-        rows[view.node] = _known(replica, view)
+        rows[view.node] = _known_peer_row(replica, view)
     for link, state in links.items():
         if state.hello is None:
             continue
-        row = rows.setdefault(state.peer, _blank(replica, state.peer))
+        row = rows.setdefault(state.peer, _empty_peer_row(replica, state.peer))
         sync = syncs.get(link)
         row.update(
             name=name_on_card(replica.store, state.peer) or state.hello.name or row["name"],
@@ -302,7 +310,7 @@ def _dials(peers: Iterable[PeerView]) -> list[dict[str, object]]:
     ]
 
 
-def _blank(replica: Replica, node: NodeKey) -> dict[str, object]:
+def _empty_peer_row(replica: Replica, node: NodeKey) -> dict[str, object]:
     return {
         "node_id": node.hex(),
         "name": replica.label(node),
@@ -315,8 +323,8 @@ def _blank(replica: Replica, node: NodeKey) -> dict[str, object]:
     }
 
 
-def _known(replica: Replica, view: PeerView) -> dict[str, object]:
-    row = _blank(replica, view.node)
+def _known_peer_row(replica: Replica, view: PeerView) -> dict[str, object]:
+    row = _empty_peer_row(replica, view.node)
     row.update(
         name=name_on_card(replica.store, view.node) or view.name or row["name"],
         address=_text_of(view.addresses[0]) if view.addresses else None,

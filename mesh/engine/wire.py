@@ -23,7 +23,7 @@ from capability.limits import ENTRY_BYTES_MAX
 from crdt.classes import frozen
 from crdt.codec import Value, decode, encode
 from crdt.errors import CodecError
-from mesh.consensus.messages import Ballot, read_ballot, write_ballot
+from mesh.consensus.messages import VoterBatch, read_voter_batch, write_voter_batch
 from mesh.core.errors import ProtocolViolation
 from mesh.core.inputs import Address
 from mesh.core.limits import ADDRESSES_MAX, BEAT_MS_MAX, BEAT_MS_MIN
@@ -100,7 +100,7 @@ Message = (
     | BorrowPart
     | Lent
     | Relay
-    | Ballot
+    | VoterBatch
     | TransferMessage
     | Written
     | Seen
@@ -148,7 +148,7 @@ def _join(value: Value) -> Join | None:
 
 def _addresses(value: Value) -> tuple[Address, ...]:
     """Decode the first, preferred addresses. Extra ones are ignored rather than rejected."""
-    listed = array(value, "addresses", most=limits.ADDRESSES_HEARD_MAX)
+    listed = array(value, "addresses", most=limits.ADDRESSES_RECEIVED_MAX)
     return tuple(map(_address, listed))[:ADDRESSES_MAX]
 
 
@@ -327,8 +327,8 @@ def _write_fork_proof(proof: ForkProof) -> Fields:
 
 def _read_fork_proof(fields: Fields) -> ForkProof:
     first, second = map(decode_signed_header, record(fields, 2, "fork proof"))
-    one, two = first.header, second.header
-    if (one.author, one.lane, one.seq) != (two.author, two.lane, two.seq):
+    left, right = first.header, second.header
+    if (left.author, left.lane, left.seq) != (right.author, right.lane, right.seq):
         raise FormError("fork proof: the headers are not of one author, lane and number")
     if not first.id < second.id:
         raise FormError("fork proof: the headers are not ascending by id")
@@ -336,7 +336,7 @@ def _read_fork_proof(fields: Fields) -> ForkProof:
 
 
 def _write_peers(peers: Peers) -> Fields:
-    return (tuple((told.node, told.addresses) for told in peers.peers),)
+    return (tuple((peer.node, peer.addresses) for peer in peers.peers),)
 
 
 def _read_peers(fields: Fields) -> Peers:
@@ -345,7 +345,7 @@ def _read_peers(fields: Fields) -> Peers:
     for item in array(listed, "peers", most=limits.PEERS_TOLD_MAX):
         node, addresses = record(item, 2, "peer")
         read.append(Told(NodeKey(fixed(node, PUBLIC_BYTES, "peer")), _addresses(addresses)))
-    ascending((told.node for told in read), "peers")
+    ascending((peer.node for peer in read), "peers")
     return Peers(tuple(read))
 
 
@@ -397,7 +397,7 @@ _TABLE: Final[
     (20, Borrow, _plain, read_borrow),
     (21, Lent, _plain, read_lent),
     (22, Relay, _plain, read_relay),
-    (23, Ballot, write_ballot, read_ballot),
+    (23, VoterBatch, write_voter_batch, read_voter_batch),
     (24, BorrowPart, _plain, read_part),
     (25, Locate, _plain, read_locate),
     (26, Read, _plain, read_read),

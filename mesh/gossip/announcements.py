@@ -27,33 +27,33 @@ class _Announcer:
     last_ms: int
     hops: int
 
-    def moved(self, seq: int) -> None:
+    def advance(self, seq: int) -> None:
         """Record that this node now has the announced log up to entry *seq*."""
         if self.first <= seq:
             self.first, self.since_ms = self.last, self.last_ms
 
 
 @define
-class _Asked:
+class _Request:
     link: int
     after: int
     since_ms: int
 
 
 @define
-class _Awaited:
+class _AwaitedLane:
     announcers: dict[int, _Announcer] = field(factory=dict)
-    asked: _Asked | None = None
+    request: _Request | None = None
 
     @property
     def due_ms(self) -> int:
-        if self.asked is not None:
-            return self.asked.since_ms + REGRAFT_MS
+        if self.request is not None:
+            return self.request.since_ms + REGRAFT_MS
         return min(item.since_ms for item in self.announcers.values()) + GRAFT_MS
 
 
 @frozen
-class Ask:
+class GraftRequest:
     """A decision to ask one peer for the announced entries of an author's log (lane)."""
 
     link: int
@@ -63,15 +63,15 @@ class Ask:
     hops: int
 
 
-class Awaited:
+class MissingEntries:
     """The entries that peers have announced but that have not arrived, by author's log."""
 
-    __slots__ = ("_due_ms", "_lanes", "_of_link")
+    __slots__ = ("_due_ms", "_lanes", "_lanes_by_link")
 
     def __init__(self) -> None:
-        self._lanes: dict[Lane, _Awaited] = {}
+        self._lanes: dict[Lane, _AwaitedLane] = {}
         # Link → the lanes that it has announced; at most AWAITED_MAX each.
-        self._of_link: dict[int, set[Lane]] = {}
+        self._lanes_by_link: dict[int, set[Lane]] = {}
         # A lower bound on when the next lane is due.
         self._due_ms: int | None = None
 
@@ -84,7 +84,7 @@ class Awaited:
         return self._due_ms
 
     def announced(
-        self, link: int, lane: Lane, seq: int, hops: int, now_ms: int, *, at_once: bool
+        self, link: int, lane: Lane, seq: int, hops: int, now_ms: int, *, immediate: bool
     ) -> None:
         """
         Record that the peer on *link* has an entry that is missing here.
@@ -95,22 +95,22 @@ class Awaited:
             seq: The entry's position.
             hops: The hop count that it would have.
             now_ms: The monotonic time.
-            at_once: No other peer is expected to push it.
+            immediate: No other peer is expected to push it.
         """
-        lanes = self._of_link.setdefault(link, set())
+        lanes = self._lanes_by_link.setdefault(link, set())
         if lane not in lanes and len(lanes) >= AWAITED_MAX:
             return
         lanes.add(lane)
-        awaited = self._lanes.setdefault(lane, _Awaited())
-        since_ms = now_ms - GRAFT_MS if at_once else now_ms
+        awaited = self._lanes.setdefault(lane, _AwaitedLane())
+        since_ms = now_ms - GRAFT_MS if immediate else now_ms
         item = awaited.announcers.get(link)
         if item is None:
             awaited.announcers[link] = _Announcer(seq, since_ms, seq, now_ms, hops)
         elif seq > item.last:
             item.last, item.last_ms, item.hops = seq, now_ms, hops
-        self._sooner(awaited.due_ms)
+        self._lower_deadline(awaited.due_ms)
 
-    def _sooner(self, due_ms: int) -> None:
+    def _lower_deadline(self, due_ms: int) -> None:
         self._due_ms = due_ms if self._due_ms is None else min(self._due_ms, due_ms)
 
     def arrived(self, lane: Lane, seq: int) -> tuple[int, int] | None:
@@ -127,84 +127,87 @@ class Awaited:
         for link, item in sorted(awaited.announcers.items()):
             if item.first <= seq <= item.last:
                 nearest = min(nearest or (item.hops, link), (item.hops, link))
-            item.moved(seq)
+            item.advance(seq)
             if item.last <= seq:
-                self._strike(lane, awaited, link)
-        if awaited.asked is not None and awaited.asked.after < seq:
-            awaited.asked = None
-        self._end(lane, awaited)
+                self._remove_announcer(lane, awaited, link)
+        if awaited.request is not None and awaited.request.after < seq:
+            awaited.request = None
+        self._reschedule(lane, awaited)
         return nearest
 
     def closed(self, link: int) -> None:
         """Forget a closed link and its announcements (the paper's NeighborDown)."""
-        for lane in sorted(self._of_link.pop(link, ())):
+        for lane in sorted(self._lanes_by_link.pop(link, ())):
             awaited = self._lanes[lane]
             awaited.announcers.pop(link)
-            if awaited.asked is not None and awaited.asked.link == link:
-                awaited.asked = None
-            self._end(lane, awaited)
+            if awaited.request is not None and awaited.request.link == link:
+                awaited.request = None
+            self._reschedule(lane, awaited)
 
-    def _strike(self, lane: Lane, awaited: _Awaited, link: int) -> None:
+    def _remove_announcer(self, lane: Lane, awaited: _AwaitedLane, link: int) -> None:
         del awaited.announcers[link]
-        self._of_link[link].discard(lane)
+        self._lanes_by_link[link].discard(lane)
 
-    def _end(self, lane: Lane, awaited: _Awaited) -> None:
+    def _reschedule(self, lane: Lane, awaited: _AwaitedLane) -> None:
         if awaited.announcers:
-            self._sooner(awaited.due_ms)
+            self._lower_deadline(awaited.due_ms)
         else:
             del self._lanes[lane]
         if not self._lanes:
             self._due_ms = None
 
     def due(
-        self, now_ms: int, held: Callable[[Lane], int], rank: Callable[[int], tuple[bool, int]]
-    ) -> tuple[list[Ask], list[int]]:
+        self,
+        now_ms: int,
+        stored_seq: Callable[[Lane], int],
+        rank: Callable[[int], tuple[bool, int]],
+    ) -> tuple[list[GraftRequest], list[int]]:
         """
         Choose the peers to ask for announced log entries that are overdue.
 
         Args:
             now_ms: The monotonic time.
-            held: Returns the last stored seq of a lane.
+            stored_seq: Returns the last stored seq of a lane.
             rank: Orders the eligible links; the lowest is asked.
 
         Returns:
             At most GRAFTS_MAX lanes to request, and the links that did not respond.
         """
-        asks: list[Ask] = []
-        silent: list[int] = []
+        requests: list[GraftRequest] = []
+        unresponsive: list[int] = []
         for lane in sorted(lane for lane, item in self._lanes.items() if item.due_ms <= now_ms):
-            if len(asks) == GRAFTS_MAX:
+            if len(requests) == GRAFTS_MAX:
                 break
-            ask, failed = self._next(lane, held(lane), now_ms, rank)
-            asks += [] if ask is None else [ask]
-            silent += [] if failed is None else [failed]
+            request, failed = self._next_request(lane, stored_seq(lane), now_ms, rank)
+            requests += [] if request is None else [request]
+            unresponsive += [] if failed is None else [failed]
         self._due_ms = min((item.due_ms for item in self._lanes.values()), default=None)
-        return asks, silent
+        return requests, unresponsive
 
-    def _next(
+    def _next_request(
         self, lane: Lane, seq: int, now_ms: int, rank: Callable[[int], tuple[bool, int]]
-    ) -> tuple[Ask | None, int | None]:
+    ) -> tuple[GraftRequest | None, int | None]:
         awaited = self._lanes[lane]
         failed = None
-        if awaited.asked is not None and awaited.asked.after >= seq:
-            failed = awaited.asked.link
+        if awaited.request is not None and awaited.request.after >= seq:
+            failed = awaited.request.link
             if failed in awaited.announcers:
-                self._strike(lane, awaited, failed)
-        awaited.asked = None
+                self._remove_announcer(lane, awaited, failed)
+        awaited.request = None
         for link, item in sorted(awaited.announcers.items()):
-            item.moved(seq)
+            item.advance(seq)
             if item.last <= seq:
-                self._strike(lane, awaited, link)
+                self._remove_announcer(lane, awaited, link)
         # After one timeout the entry is overdue, so any announcer is eligible.
         ready = [
             (rank(link), item.hops, link)
             for link, item in awaited.announcers.items()
             if failed is not None or item.since_ms + GRAFT_MS <= now_ms
         ]
-        ask = None
+        request = None
         if ready:
             _, hops, link = min(ready)
-            awaited.asked = _Asked(link, seq, now_ms)
-            ask = Ask(link, lane, seq, hops)
-        self._end(lane, awaited)
-        return ask, failed
+            awaited.request = _Request(link, seq, now_ms)
+            request = GraftRequest(link, lane, seq, hops)
+        self._reschedule(lane, awaited)
+        return request, failed

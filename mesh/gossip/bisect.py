@@ -47,22 +47,22 @@ class Bisection:
     high: int
     low: int = 0
     request: int = -1
-    asked: tuple[int, ...] = ()
+    requested: tuple[int, ...] = ()
     steps: int = 0
 
     def ask(self, request: int) -> tuple[int, ...]:
         """Return the seqs to request, spread evenly over (low, high] and including high."""
         width = self.high - self.low
         parts = min(width, HEADERS_MAX)
-        self.asked = tuple(self.low + -(-width * i // parts) for i in range(1, parts + 1))
+        self.requested = tuple(self.low + -(-width * i // parts) for i in range(1, parts + 1))
         self.request = request
         self.steps += 1
-        return self.asked
+        return self.requested
 
     def answer(
         self,
         headers: Sequence[SignedHeader | None],
-        own: Callable[[int], SignedHeader | None],
+        local_header: Callable[[int], SignedHeader | None],
     ) -> ForkFound | Fruitless | None:
         """
         Narrow the search with the peer's headers. None means that another request is needed.
@@ -71,10 +71,10 @@ class Bisection:
         two signatures by the author.
         """
         lane, author = self.key
-        if len(headers) != len(self.asked):
-            return Fruitless(f"{len(headers)} headers for {len(self.asked)} numbers")
-        for seq, theirs in zip(self.asked, headers, strict=True):
-            mine = own(seq)
+        if len(headers) != len(self.requested):
+            return Fruitless(f"{len(headers)} headers for {len(self.requested)} numbers")
+        for seq, theirs in zip(self.requested, headers, strict=True):
+            mine = local_header(seq)
             if mine is None or theirs is None:
                 return Fruitless(f"no header at {seq}")
             if (theirs.header.author, theirs.header.lane, theirs.header.seq) != (author, lane, seq):

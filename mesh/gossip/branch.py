@@ -37,7 +37,7 @@ class BranchFetch:
     tip: bytes
     until_ms: int
     request: int = -1
-    asked: tuple[int, ...] = ()
+    requested: tuple[int, ...] = ()
     #: The known ids that are not stored yet, from the tip downwards.
     ids: deque[bytes] = field(factory=lambda: deque(maxlen=BRANCH_IDS_MAX))
     #: How many positions the walk has covered, including the tip.
@@ -52,32 +52,32 @@ class BranchFetch:
     def ask(self, request: int) -> tuple[int, ...]:
         """Return the seqs of the headers to request."""
         top = self.seq - self.depth
-        self.asked = tuple(range(max(top - HEADERS_MAX + 1, 1), top + 1))
+        self.requested = tuple(range(max(top - HEADERS_MAX + 1, 1), top + 1))
         self.request = request
-        return self.asked
+        return self.requested
 
     def answer(
         self,
         headers: Sequence[SignedHeader | None],
-        holds: Callable[[int, bytes], bool],
+        is_stored: Callable[[int, bytes], bool],
     ) -> Fruitless | None:
-        """Process the requested headers. *holds* tells whether (seq, id) is stored."""
-        if len(headers) != len(self.asked):
-            return Fruitless(f"{len(headers)} headers for {len(self.asked)} numbers")
-        for seq, found in zip(reversed(self.asked), reversed(headers), strict=True):
-            if found is None or found.id != self._next or found.header.seq != seq:
+        """Process the requested headers. *is_stored* tells whether (seq, id) is stored."""
+        if len(headers) != len(self.requested):
+            return Fruitless(f"{len(headers)} headers for {len(self.requested)} numbers")
+        for seq, signed in zip(reversed(self.requested), reversed(headers), strict=True):
+            if signed is None or signed.id != self._next or signed.header.seq != seq:
                 return Fruitless(f"no header of the branch at {seq}")
-            self.ids.append(found.id)
+            self.ids.append(signed.id)
             self.depth += 1
-            self._next = found.header.prev
-            if holds(seq - 1, self._next):
+            self._next = signed.header.prev
+            if is_stored(seq - 1, self._next):
                 self.is_whole = True
                 return None
-        return Fruitless("a branch that begins nowhere") if self.asked[0] == 1 else None
+        return Fruitless("a branch that begins nowhere") if self.requested[0] == 1 else None
 
-    def missing(self, holds: Callable[[int, bytes], bool]) -> tuple[bytes, ...]:
+    def missing(self, is_stored: Callable[[int, bytes], bool]) -> tuple[bytes, ...]:
         """Return the next ids to request, lowest first, dropping those that are now stored."""
-        while self.ids and holds(self.seq - self.depth + 1, self.ids[-1]):
+        while self.ids and is_stored(self.seq - self.depth + 1, self.ids[-1]):
             self.ids.pop()
             self.depth -= 1
         return tuple(islice(reversed(self.ids), IDS_MAX))

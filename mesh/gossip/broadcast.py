@@ -43,9 +43,9 @@ from crdt.classes import frozen
 from mesh.core.effects import Effect, Send
 from mesh.core.inputs import Now
 from mesh.core.ports import ReplicaPort
-from mesh.gossip.announcements import Ask, Awaited
+from mesh.gossip.announcements import GraftRequest, MissingEntries
 from mesh.gossip.limits import (
-    BARREN_MAX,
+    DUPLICATE_PUSHES_MAX,
     ENTRIES_MAX,
     GRAFT_BYTES_MAX,
     GRAFTS_MAX,
@@ -66,7 +66,7 @@ __all__ = ["Broadcast", "LinkPush", "TreeMessage"]
 TreeMessage: TypeAlias = Have | Graft | Prune
 
 #: author, lane, seq
-Place: TypeAlias = tuple[NodeKey, int, int]
+Position: TypeAlias = tuple[NodeKey, int, int]
 
 
 @frozen
@@ -88,7 +88,7 @@ class Broadcast:
         "_node",
         "_origins",
         "_replica",
-        "_turn",
+        "_rotation",
     )
 
     def __init__(
@@ -101,10 +101,10 @@ class Broadcast:
         self._links: dict[int, Link] = {}
         # At most TREES_MAX.
         self._origins: dict[NodeKey, _Origin] = {}
-        self._awaited = Awaited()
+        self._awaited = MissingEntries()
         # When to send the queued announcements; None if there are none.
         self._announce_ms: int | None = None
-        self._turn = 0
+        self._rotation = 0
 
     # Links
 
@@ -133,11 +133,11 @@ class Broadcast:
             if state.announcements.waiting:
                 self._announce_soon(now)
 
-    def heard(self, link: int, shown: Iterable[Place]) -> None:
+    def peer_has(self, link: int, positions: Iterable[Position]) -> None:
         """Record that the peer on *link* has each author's log up to the given entry."""
         state = self._links.get(link)
         if state is not None:
-            for author, lane, seq in shown:
+            for author, lane, seq in positions:
                 state.learn(author, lane, seq)
 
     # Entries
@@ -148,7 +148,7 @@ class Broadcast:
         source: int | None,
         now: Now,
         hops: int | None = None,
-        brought: Sequence[Place] = (),
+        received: Sequence[Position] = (),
     ) -> list[Effect]:
         """
         Push and announce newly stored entries.
@@ -158,37 +158,41 @@ class Broadcast:
             source: The link that delivered them, or None for local entries.
             now: Both clocks.
             hops: The hop count of the push that delivered them, or None if it was not a push.
-            brought: Those that *source* sent. The others were buffered, and are announced to it.
+            received: Those that *source* sent. The others were buffered, and are announced to it.
         """
         effects: list[Effect] = []
-        places = [place(entry) for entry in entries]
-        out = 0
+        positions = [position_of(entry) for entry in entries]
+        next_hops = 0
         if source is not None:
-            self.heard(source, brought)
-            far = [self._hops_of(author) for author, _, _ in places] if hops is None else [hops + 1]
-            out = min(max(far, default=0), HOPS_MAX)
-            effects += self._arrived(places, source, hops)
+            self.peer_has(source, received)
+            hop_counts = (
+                [self._hops_of(author) for author, _, _ in positions]
+                if hops is None
+                else [hops + 1]
+            )
+            next_hops = min(max(hop_counts, default=0), HOPS_MAX)
+            effects += self._arrived(positions, source, hops)
         # Most links lack the same entries, so most messages are encoded only once.
         encoded: dict[tuple[int, ...], list[bytes]] = {(): []}
         for link in sorted(number for number, state in self._links.items() if state.ready):
             state = self._links[link]
-            eager = tuple(self._split(link, places, source, out, now))
+            eager = tuple(self._push_or_announce(link, positions, source, next_hops, now))
             if eager not in encoded:
                 parts = batches([entries[i].encode() for i in eager])
-                encoded[eager] = [self._encode(Push(part, out)) for part in parts]
+                encoded[eager] = [self._encode(Push(part, next_hops)) for part in parts]
             effects += [Send(link, data) for data in encoded[eager]]
             state.pushed += len(eager)
             for i in eager:
-                state.learn(*places[i])
-                state.set_eager(places[i][0], to=True)
+                state.learn(*positions[i])
+                state.set_eager(positions[i][0], to=True)
         return effects
 
-    def _split(
-        self, link: int, places: Sequence[Place], source: int | None, hops: int, now: Now
+    def _push_or_announce(
+        self, link: int, positions: Sequence[Position], source: int | None, hops: int, now: Now
     ) -> Iterable[int]:
         """Select the entries to push on a link, and announce the others that its peer lacks."""
         state = self._links[link]
-        for i, (author, lane, seq) in enumerate(places):
+        for i, (author, lane, seq) in enumerate(positions):
             if not state.lacks(author, lane, seq):
                 continue
             # An author's own links start eager, regardless of the default for relays.
@@ -208,24 +212,28 @@ class Broadcast:
         origin = self._origins.get(author)
         return 1 if origin is None else min(origin.hops + 1, HOPS_MAX)
 
-    def _arrived(self, places: Sequence[Place], source: int, hops: int | None) -> list[Effect]:
+    def _arrived(
+        self, positions: Sequence[Position], source: int, hops: int | None
+    ) -> list[Effect]:
         """Cancel timers for arrived entries, and switch to a much closer announcer if any."""
-        nearer: dict[NodeKey, Ask] = {}
-        for author, lane, seq in places:
+        nearer: dict[NodeKey, GraftRequest] = {}
+        for author, lane, seq in positions:
             nearest = self._awaited.arrived((author, lane), seq)
             if hops is None:
                 continue
             put(self._origins, author, _Origin(source, hops), TREES_MAX)
             if nearest is not None and hops - nearest[0] >= OPTIMIZE_HOPS_MIN:
-                nearer[author] = Ask(nearest[1], (author, lane), seq, nearest[0])
+                nearer[author] = GraftRequest(nearest[1], (author, lane), seq, nearest[0])
         # A peer with unanswered grafts might attract the tree and then starve it.
-        able = {link for link, state in self._links.items() if not state.unanswered} - {source}
-        asks = [ask for _, ask in sorted(nearer.items()) if ask.link in able]
-        effects = self._graft(asks[:GRAFTS_MAX])
-        return effects + self._prune(source, [ask.lane[0] for ask in asks[:GRAFTS_MAX]])
+        responsive = {link for link, state in self._links.items() if not state.unanswered} - {
+            source
+        }
+        requests = [request for _, request in sorted(nearer.items()) if request.link in responsive]
+        effects = self._graft(requests[:GRAFTS_MAX])
+        return effects + self._prune(source, [request.lane[0] for request in requests[:GRAFTS_MAX]])
 
     def pushed(
-        self, link: int, hops: int, held: Sequence[Place], shown: Sequence[Place]
+        self, link: int, hops: int, stored: Sequence[Position], already_stored: Sequence[Position]
     ) -> list[Effect]:
         """
         Handle the outcome of a push, pruning a link that delivered duplicates.
@@ -233,41 +241,45 @@ class Broadcast:
         Args:
             link: The link that it arrived on.
             hops: Its hop count.
-            held: The newly stored entries.
-            shown: The entries that were already here.
+            stored: The newly stored entries.
+            already_stored: The entries that were already here.
         """
         state = self._links.get(link)
         if state is None:
             return []
-        self.heard(link, shown)
-        news = {author for author, _, _ in held}
-        relayed = news - {state.peer}
+        self.peer_has(link, already_stored)
+        new_authors = {author for author, _, _ in stored}
+        relayed = new_authors - {state.peer}
         # A relayed entry clears the count; the peer's own entries reduce it by one.
-        state.unanswered = 0 if relayed else max(state.unanswered - bool(news), 0)
-        rows = {(author, lane): self._replica.row(author, lane) for author, lane, _ in shown}
+        state.unanswered = 0 if relayed else max(state.unanswered - bool(new_authors), 0)
+        rows = {
+            (author, lane): self._replica.row(author, lane) for author, lane, _ in already_stored
+        }
         # A buffered entry is not a duplicate, and forked lanes are left to anti-entropy.
         duplicates = {
             author
-            for author, lane, seq in shown
+            for author, lane, seq in already_stored
             if seq <= rows[author, lane].seq and not rows[author, lane].proof
-        } - news
+        } - new_authors
         if relayed:
-            state.barren = 0
+            state.duplicate_pushes = 0
         elif duplicates - {state.peer}:
-            state.barren += 1
+            state.duplicate_pushes += 1
         effects: list[Effect] = []
-        spare = []
+        to_prune = []
         for author in sorted(duplicates):
-            loser = self._loser(link, state.peer, author)
-            if loser == link:
-                spare.append(author)
+            redundant = self._link_to_prune(link, state.peer, author)
+            if redundant == link:
+                to_prune.append(author)
                 continue
             put(self._origins, author, _Origin(link, hops), TREES_MAX)
-            if loser is not None:
-                effects += self._prune(loser, [author])
-        return effects + self._prune(link, spare, rest=state.barren >= BARREN_MAX)
+            if redundant is not None:
+                effects += self._prune(redundant, [author])
+        return effects + self._prune(
+            link, to_prune, rest=state.duplicate_pushes >= DUPLICATE_PUSHES_MAX
+        )
 
-    def _loser(self, link: int, peer: NodeKey, author: NodeKey) -> int | None:
+    def _link_to_prune(self, link: int, peer: NodeKey, author: NodeKey) -> int | None:
         """Choose which of two links should stop pushing an author's entries after a duplicate."""
         origin = self._origins.get(author)
         first = self._links.get(origin.link) if origin is not None else None
@@ -281,20 +293,20 @@ class Broadcast:
         if state is None or not authors:
             return []
         for author in authors:
-            state.refuse(author)
+            state.prune(author)
         if state.blocked:
             return []
         parts = (authors[i : i + PRUNES_MAX] for i in range(0, len(authors), PRUNES_MAX))
         return [Send(link, self._encode(Prune(tuple(part), rest))) for part in parts]
 
-    def _graft(self, asks: Sequence[Ask]) -> list[Effect]:
+    def _graft(self, requests: Sequence[GraftRequest]) -> list[Effect]:
         """Ask peers to push missing entries now and in future (a Plumtree graft)."""
         missed: dict[int, list[Missed]] = {}
-        for ask in asks:
-            author, lane = ask.lane
-            missed.setdefault(ask.link, []).append(Missed(author, lane, ask.after))
-            self._links[ask.link].want(author)
-            put(self._origins, author, _Origin(ask.link, ask.hops), TREES_MAX)
+        for request in requests:
+            author, lane = request.lane
+            missed.setdefault(request.link, []).append(Missed(author, lane, request.after))
+            self._links[request.link].graft(author)
+            put(self._origins, author, _Origin(request.link, request.hops), TREES_MAX)
         return [Send(link, self._encode(Graft(tuple(missed[link])))) for link in sorted(missed)]
 
     # Messages
@@ -320,19 +332,23 @@ class Broadcast:
         for number, author in enumerate(have.authors, have.first):
             state.numbered[number] = author
         for item in have.held:
-            named = state.numbered.get(item.number)
-            if named is None:
+            announced_author = state.numbered.get(item.number)
+            if announced_author is None:
                 # The message that assigned the number was dropped from a full send buffer.
                 continue
-            state.learn(named, item.lane, item.seq)
-            row = self._replica.row(named, item.lane)
+            state.learn(announced_author, item.lane, item.seq)
+            row = self._replica.row(announced_author, item.lane)
             is_missing = row.seq < item.seq and not row.proof
             if is_missing and state.unanswered < UNANSWERED_MAX:
-                lane = (named, item.lane)
-                alone = not state.unanswered and self._is_alone(link, named)
-                self._awaited.announced(link, lane, item.seq, item.hops, now.mono_ms, at_once=alone)
+                lane = (announced_author, item.lane)
+                is_only_source = not state.unanswered and self._is_only_source(
+                    link, announced_author
+                )
+                self._awaited.announced(
+                    link, lane, item.seq, item.hops, now.mono_ms, immediate=is_only_source
+                )
 
-    def _is_alone(self, link: int, author: NodeKey) -> bool:
+    def _is_only_source(self, link: int, author: NodeKey) -> bool:
         """Whether no other link is expected to push the author's entries."""
         origin = self._origins.get(author)
         if origin is None or origin.link == link or origin.link not in self._links:
@@ -342,22 +358,22 @@ class Broadcast:
     def _on_graft(self, link: int, state: Link, missed: Sequence[Missed], now: Now) -> list[Effect]:
         """Push the peer's missing entries from the log, and announce any beyond the budget."""
         effects: list[Effect] = []
-        left = GRAFT_BYTES_MAX
+        budget = GRAFT_BYTES_MAX
         for item in missed:
             author, lane, after = item.author, item.lane, item.after
             state.set_eager(author, to=True)
             # Anything sent beyond its reported position was lost.
             put(state.known, (author, lane), after, KNOWN_LANES_MAX)
             seq = self._replica.row(author, lane).seq
-            found: Sequence[bytes] = ()
+            entries: Sequence[bytes] = ()
             hops = self._hops_of(author)
-            if after < seq and left > 0 and not state.blocked:
-                found = self._replica.read_range(author, lane, after + 1, seq, left)
-            effects += [Send(link, self._encode(Push(part, hops))) for part in batches(found)]
-            left -= sum(map(len, found))
-            state.pushed += len(found)
-            state.learn(author, lane, after + len(found))
-            if after + len(found) < seq:
+            if after < seq and budget > 0 and not state.blocked:
+                entries = self._replica.read_range(author, lane, after + 1, seq, budget)
+            effects += [Send(link, self._encode(Push(part, hops))) for part in batches(entries)]
+            budget -= sum(map(len, entries))
+            state.pushed += len(entries)
+            state.learn(author, lane, after + len(entries))
+            if after + len(entries) < seq:
                 state.announcements.add((author, lane), seq, hops)
                 self._announce_soon(now)
         return effects
@@ -367,8 +383,8 @@ class Broadcast:
     @property
     def deadline(self) -> int | None:
         """When `tick` is due, in monotonic ms; None when idle."""
-        dues = (self._announce_ms, self._awaited.deadline)
-        return min([due for due in dues if due is not None], default=None)
+        deadlines = (self._announce_ms, self._awaited.deadline)
+        return min([due for due in deadlines if due is not None], default=None)
 
     def _announce_soon(self, now: Now) -> None:
         if self._announce_ms is None:
@@ -379,20 +395,20 @@ class Broadcast:
         effects: list[Effect] = []
         if self._announce_ms is not None and self._announce_ms <= now.mono_ms:
             self._announce_ms = None
-            self._turn += 1
+            self._rotation += 1
             effects += [
-                Send(link, self._encode(have)) for link, have in haves(self._links, self._turn)
+                Send(link, self._encode(have)) for link, have in haves(self._links, self._rotation)
             ]
         due_ms = self._awaited.deadline
         if due_ms is not None and due_ms <= now.mono_ms:
-            asks, silent = self._awaited.due(now.mono_ms, self._held, self._rank)
-            for link in silent:
+            requests, unresponsive = self._awaited.due(now.mono_ms, self._stored_seq, self._rank)
+            for link in unresponsive:
                 # With a full send buffer, the request may not have been sent.
                 self._links[link].unanswered += not self._links[link].blocked
-            effects += self._graft(asks)
+            effects += self._graft(requests)
         return effects
 
-    def _held(self, lane: Lane) -> int:
+    def _stored_seq(self, lane: Lane) -> int:
         return self._replica.row(*lane).seq
 
     def _rank(self, link: int) -> tuple[bool, int]:
@@ -404,7 +420,7 @@ class Broadcast:
         return tuple(self._links[link].status(link) for link in sorted(self._links))
 
 
-def place(entry: Entry) -> Place:
+def position_of(entry: Entry) -> Position:
     return entry.header.author, entry.header.lane, entry.header.seq
 
 

@@ -14,11 +14,19 @@ from mesh.core.effects import Effect, Send
 from mesh.core.inputs import Now
 from mesh.core.limits import REPAIR_INTERVAL_MS
 from mesh.core.ports import ReplicaPort
-from mesh.gossip.exchange import Answer, CommonRoots, Parts, all_rows, compare, key_of, parts_of
-from mesh.gossip.limits import CALM_MS, ROWS_LISTED_MAX
+from mesh.gossip.exchange import (
+    CommonRoots,
+    PartSequence,
+    RowMerge,
+    all_rows,
+    compare,
+    key_of,
+    parts_of,
+)
+from mesh.gossip.limits import IDLE_COMPARE_MS, ROWS_LISTED_MAX
 from mesh.gossip.messages import Message, NeedFull, Roots, RootsReply, Rows
 from mesh.gossip.serve import fork_proof
-from mesh.gossip.session import Asked, Session
+from mesh.gossip.session import RootsRequest, Session
 
 
 class Comparison:
@@ -34,14 +42,14 @@ class Comparison:
     def _send(self, session: Session, message: Message) -> Effect:
         return Send(session.link, self._encode(message))
 
-    def ask(self, session: Session, now: Now) -> list[Effect]:
+    def request_roots(self, session: Session, now: Now) -> list[Effect]:
         """Ask a peer whether the hashes that summarize its logs equal this node's."""
         session.compare_later(now.mono_ms)
         if session.blocked:
             return []
         roots = self._replica.roots()
-        nonce = session.number()
-        session.asked = Asked(nonce, roots, self._replica.version, now.mono_ms)
+        nonce = session.next_number()
+        session.roots_request = RootsRequest(nonce, roots, self._replica.version, now.mono_ms)
         return [self._send(session, Roots(*roots, nonce))]
 
     def on_roots(self, session: Session, message: Roots, now: Now) -> list[Effect]:
@@ -52,21 +60,21 @@ class Comparison:
         equal = roots == (message.auth_root, message.data_root)
         session.compared_ms = now.wall_ms
         if equal:
-            self._equal(session, roots, self._replica.version, now)
+            self._mark_equal(session, roots, self._replica.version, now)
         else:
             session.equal_version = None
         return [self._send(session, RootsReply(*roots, message.nonce, equal))]
 
     def on_reply(self, session: Session, message: RootsReply, now: Now) -> list[Effect]:
         """Compare the summary hashes in a peer's reply with ours, ignoring its equality flag."""
-        asked = session.asked
-        if asked is None or asked.nonce != message.nonce:
+        request = session.roots_request
+        if request is None or request.nonce != message.nonce:
             return []
-        session.asked = None
+        session.roots_request = None
         session.compared_ms = now.wall_ms
         roots = (message.auth_root, message.data_root)
-        if roots == asked.roots:
-            self._equal(session, roots, asked.version, now)
+        if roots == request.roots:
+            self._mark_equal(session, roots, request.version, now)
             return []
         if roots == self._replica.roots():
             # A push closed the gap after the request. The peer does not know that these roots are
@@ -81,12 +89,14 @@ class Comparison:
             return []
         return self.begin(session, now)
 
-    def _equal(self, session: Session, roots: tuple[bytes, bytes], version: int, now: Now) -> None:
+    def _mark_equal(
+        self, session: Session, roots: tuple[bytes, bytes], version: int, now: Now
+    ) -> None:
         self._common.remember(session.peer, roots, version)
         # Compare less often after two equal results; a node that changes compares promptly.
-        is_news = session.equal_version != version
+        has_changed = session.equal_version != version
         session.equal_version = version
-        session.compare_later(now.mono_ms, REPAIR_INTERVAL_MS if is_news else CALM_MS)
+        session.compare_later(now.mono_ms, REPAIR_INTERVAL_MS if has_changed else IDLE_COMPARE_MS)
         session.failures = 0
         session.full = False
 
@@ -101,17 +111,21 @@ class Comparison:
         else:
             base, version = common
             rows = list(self._replica.rows_since(version))
-        session.mine = Parts(session.exchange_number())
-        session.began = True
-        session.work(now.mono_ms)
+        session.own_exchange = PartSequence(session.exchange_number())
+        session.initiated = True
+        session.mark_progress(now.mono_ms)
         # The peer responds with any unlisted rows. Sending all at once would overflow a send buffer
         # on every attempt, and the last rows would never be compared.
-        parts = parts_of(session.mine.exchange, base, rows[:ROWS_LISTED_MAX])
+        parts = parts_of(session.own_exchange.exchange, base, rows[:ROWS_LISTED_MAX])
         return [self._send(session, part) for part in parts]
 
     def on_need_full(self, session: Session, exchange: int, now: Now) -> list[Effect]:
         """Resend all log heads to a peer that could not use the list of changed ones."""
-        if session.mine is None or session.mine.exchange != exchange or session.full:
+        if (
+            session.own_exchange is None
+            or session.own_exchange.exchange != exchange
+            or session.full
+        ):
             return []
         session.full = True
         return self.begin(session, now)
@@ -125,57 +139,59 @@ class Comparison:
             that the peer knows of them by the time it has the whole response.
         """
         if rows.exchange & 1 == session.parity:
-            return self._on_answer(session, rows, now), []
+            return self._on_response(session, rows, now), []
         if rows.part == 0:
-            session.answer = None
+            session.peer_exchange = None
             if session.blocked:
                 return [], []
-            mine = self._rows_beside(rows.base)
+            mine = self._rows_since(rows.base)
             if mine is None:
                 return [], [self._send(session, NeedFull(rows.exchange))]
-            session.answer = Answer(Parts(rows.exchange), mine)
-        walk = session.answer
-        if walk is None or not walk.parts.accept(rows):
-            session.answer = None
+            session.peer_exchange = RowMerge(PartSequence(rows.exchange), mine)
+        response = session.peer_exchange
+        if response is None or not response.parts.accept(rows):
+            session.peer_exchange = None
             return [], []
-        session.work(now.mono_ms)
-        offered = walk.beside(rows, self._replica)
-        proofs = self._take(session, rows.rows, now)
+        session.mark_progress(now.mono_ms)
+        offered = response.merge_part(rows, self._replica)
+        proofs = self._process_rows(session, rows.rows, now)
         if rows.last:
-            session.answer = None
-        return proofs, [self._send(session, part) for part in walk.messages(rows, offered)]
+            session.peer_exchange = None
+        return proofs, [self._send(session, part) for part in response.messages(rows, offered)]
 
-    def _rows_beside(self, base: bytes) -> list[FrontierRow] | None:
+    def _rows_since(self, base: bytes) -> list[FrontierRow] | None:
         if not base:
             return all_rows(self._replica)
         version = self._common.version(base)
         return None if version is None else list(self._replica.rows_since(version))
 
-    def _on_answer(self, session: Session, rows: Rows, now: Now) -> list[Effect]:
-        if session.mine is None or not session.mine.accept(rows):
+    def _on_response(self, session: Session, rows: Rows, now: Now) -> list[Effect]:
+        if session.own_exchange is None or not session.own_exchange.accept(rows):
             return []
-        session.work(now.mono_ms)
+        session.mark_progress(now.mono_ms)
         if rows.last:
-            session.mine = None
-        return self._take(session, rows.rows, now)
+            session.own_exchange = None
+        return self._process_rows(session, rows.rows, now)
 
-    def _take(self, session: Session, rows: Iterable[FrontierRow], now: Now) -> list[Effect]:
+    def _process_rows(
+        self, session: Session, rows: Iterable[FrontierRow], now: Now
+    ) -> list[Effect]:
         """Note the logs in which the peer is ahead, and send it the fork evidence it lacks."""
         effects: list[Effect] = []
-        trusted = now.mono_ms >= session.trust_ms
+        trusted = now.mono_ms >= session.backoff_until_ms
         for theirs in rows:
             key = key_of(theirs)
             mine = self._replica.row(theirs.author, theirs.lane)
             difference = compare(mine, theirs)
             if theirs.proof:
-                session.knows_proof(key, theirs.proof)
+                session.mark_proof_known(key, theirs.proof)
             if difference.proof and (proof := fork_proof(self._replica, key)) is not None:
-                session.knows_proof(key, mine.proof)
+                session.mark_proof_known(key, mine.proof)
                 effects.append(self._send(session, proof))
             if difference.want and trusted and (seq := self._target(mine, theirs)) > mine.seq:
                 session.wants.add(key, seq)
             if difference.split and trusted:
-                session.add_split(key, mine.seq)
+                session.add_bisection(key, mine.seq)
             if difference.branch and trusted and self._replica.awaits(theirs):
                 session.add_branch(key, (theirs.seq, theirs.head))
         return effects
@@ -191,12 +207,12 @@ class Comparison:
 
     def finish(self, session: Session, now: Now) -> list[Effect]:
         """End a round of anti-entropy and compare again, so "in sync" is reported promptly."""
-        gained, began, served = session.gained, session.began, session.served
-        session.busy = session.gained = session.began = session.served = False
+        gained, initiated, served = session.gained, session.initiated, session.served
+        session.busy = session.gained = session.initiated = session.served = False
         if gained:
             session.failures = 0
-            return self.ask(session, now)
-        if not began or served:
+            return self.request_roots(session, now)
+        if not initiated or served:
             # The peer initiated or is fetching, and will compare when it has finished.
             session.compare_ms = max(session.compare_ms, now.mono_ms + REPAIR_INTERVAL_MS)
             return []
@@ -204,4 +220,4 @@ class Comparison:
         # case the two disagreed about the base.
         session.full = True
         session.exchange_ms = max(session.exchange_ms, now.mono_ms + REPAIR_INTERVAL_MS)
-        return self.ask(session, now)
+        return self.request_roots(session, now)

@@ -74,7 +74,7 @@ def parts_of(exchange: int, base: bytes, rows: Sequence[FrontierRow]) -> Iterato
 
 
 @define
-class Parts:
+class PartSequence:
     """Checks that the messages of a peer's list of log heads arrive in order and sorted."""
 
     exchange: int
@@ -94,23 +94,25 @@ class Parts:
 
 
 @define
-class Answer:
+class RowMerge:
     """The state of a response that merges this node's log heads with a peer's sorted list."""
 
-    parts: Parts
+    parts: PartSequence
     #: The local rows that may differ: all, or those changed since the base.
     mine: Sequence[FrontierRow]
-    at: int = 0
+    position: int = 0
     sent: int = 0
 
-    def beside(self, rows: Rows, replica: ReplicaPort) -> list[FrontierRow]:
+    def merge_part(self, rows: Rows, replica: ReplicaPort) -> list[FrontierRow]:
         """Return the local log heads, within this message's range, that the peer lacks."""
         theirs = {key_of(row): row for row in rows.rows}
         end = max(theirs, default=(-1, NodeKey(b"")))
         offered = {}
-        while self.at < len(self.mine) and (rows.last or key_of(self.mine[self.at]) <= end):
-            row = self.mine[self.at]
-            self.at += 1
+        while self.position < len(self.mine) and (
+            rows.last or key_of(self.mine[self.position]) <= end
+        ):
+            row = self.mine[self.position]
+            self.position += 1
             # An unlisted row is unchanged since the base, or absent.
             if key_of(row) not in theirs:
                 offered[key_of(row)] = row

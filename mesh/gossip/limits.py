@@ -14,7 +14,7 @@ REASON_BYTES_MAX: Final = 200
 HOST_BYTES_MAX: Final = 253
 #: Addresses of one node in a message. Only the first `mesh.core.limits.ADDRESSES_MAX` are stored
 #: and forwarded, because older versions accept no more.
-ADDRESSES_HEARD_MAX: Final = 64
+ADDRESSES_RECEIVED_MAX: Final = 64
 #: Extension pairs of a hello. Leaves room for later versions.
 EXT_PAIRS_MAX: Final = 16
 #: Entries that a joining node presents: its ticket's chain and its member grant.
@@ -77,7 +77,7 @@ OPTIMIZE_HOPS_MIN: Final = 3
 #: Consecutive duplicate-only pushes after which a link is pruned for all authors that it has not
 #: delivered yet. With 2, a new author's first entry often waits for a graft; with 5, a mesh of 15
 #: sends twice as many duplicates while it forms.
-BARREN_MAX: Final = 3
+DUPLICATE_PUSHES_MAX: Final = 3
 #: Lanes wanted from one link at once, to bound memory. The next exchange finds the rest.
 WANTS_MAX: Final = 8192
 #: Retries of a stalled lane after others have advanced. Authority lanes introduce each other up to
@@ -107,7 +107,7 @@ IN_FLIGHT_MS_MAX: Final = 10_000
 SETTLE_MS: Final = 500
 #: Comparison interval, in ms, for two nodes that were equal twice and have not changed since. An
 #: estimate: the heartbeat interval.
-CALM_MS: Final = 15_000
+IDLE_COMPARE_MS: Final = 15_000
 #: Longest anti-entropy backoff for a peer that does not deliver what it advertises, in ms.
 REPAIR_BACKOFF_MS_MAX: Final = 60_000
 #: Nodes whose addresses fit one message; as many as `mesh.core.limits.LINKS_MAX`.
@@ -122,7 +122,7 @@ DIALS_MAX: Final = 16
 DIAL_MS_MAX: Final = 30_000
 #: If two nodes dial each other simultaneously, both links open within this time, in ms: a dial
 #: takes at most 3 s and its handshake 5 s.
-CROSSING_MS_MAX: Final = 10_000
+SIMULTANEOUS_DIAL_MS_MAX: Final = 10_000
 #: Addresses with no known node, and this node's own addresses, which must not be dialled.
 HINTS_MAX: Final = 64
 OWN_ADDRESSES_MAX: Final = 64
@@ -146,10 +146,10 @@ GATEWAY_LINKS_MAX: Final = 8
 #: Up to this many regions, every two are linked; beyond, those a power of two apart.
 REGIONS_ALL_MAX: Final = 8
 #: How often a node reviews its links, in ms. An estimate.
-LOOK_MS: Final = 5_000
+REVIEW_MS: Final = 5_000
 #: A non-gateway link to another region is closed after this time, in ms, which lets a new member
 #: learn of other peers first. An estimate.
-FAR_SETTLE_MS: Final = 30_000
+CROSS_REGION_GRACE_MS: Final = 30_000
 #: A peer that closes a link this soon after it opened is assumed to be full, and others are
 #: preferred for the same time, in ms. An estimate.
 FULL_MS: Final = 30_000

@@ -40,11 +40,11 @@ from mesh.core.inputs import (
 from mesh.core.limits import LINKS_MAX, PEERS_MAX
 from mesh.core.records import PutPeer
 from mesh.gossip.limits import (
-    CROSSING_MS_MAX,
     DIAL_MS_MAX,
     DIALS_MAX,
     HINTS_MAX,
     OWN_ADDRESSES_MAX,
+    SIMULTANEOUS_DIAL_MS_MAX,
     TEXT_BYTES_MAX,
 )
 from mesh.gossip.targets import PeerView, Target, decode_target
@@ -60,7 +60,7 @@ _Key = NodeKey | Address
 
 
 @frozen
-class HeldLink:
+class OpenLink:
     """A link to *peer*, and when it opened, in monotonic ms."""
 
     peer: NodeKey
@@ -75,11 +75,11 @@ class Membership:
         "_by_peer",
         "_dials",
         "_due_ms",
-        "_has_moved",
+        "_is_deadline_stale",
         "_links",
         "_node",
         "_order",
-        "_own",
+        "_own_addresses",
         "choose",
         "random",
         "targets",
@@ -95,16 +95,16 @@ class Membership:
         self.choose: Callable[[list[Target], Now], list[Target]] = lambda due, _now: due
         self._order = 0
         # The deadline is cached: it is needed after every batch but rarely changes.
-        self._has_moved = True
+        self._is_deadline_stale = True
         self._due_ms: int | None = None
         # At most PEERS_MAX remembered targets, HINTS_MAX others, and one per link.
         self.targets: dict[_Key, Target] = {}
-        self._links: dict[int, HeldLink] = {}
+        self._links: dict[int, OpenLink] = {}
         self._by_peer: dict[NodeKey, int] = {}
         # Address → the target being dialled there, and since when. At most DIALS_MAX.
         self._dials: dict[Address, tuple[_Key, int]] = {}
         # A dict used as an ordered set, oldest first. At most OWN_ADDRESSES_MAX.
-        self._own: dict[Address, None] = {}
+        self._own_addresses: dict[Address, None] = {}
         for peer, data in peers:
             target = decode_target(peer, data, self._next_order())
             if target is not None and peer != node and len(self.targets) < PEERS_MAX:
@@ -120,7 +120,7 @@ class Membership:
         self, event: LinkOpened | LinkClosed | DialFailed | Found | Forget | Tick, now: Now
     ) -> list[Effect]:
         """Handle one input, then dial the targets that are due."""
-        self._has_moved = True
+        self._is_deadline_stale = True
         effects: list[Effect] = []
         match event:
             case LinkOpened():
@@ -128,15 +128,15 @@ class Membership:
             case LinkClosed(link, reason):
                 effects = self._closed(link, reason, now)
             case DialFailed(address, reason, is_other, is_own):
-                called = self._dial_failed(address, reason, now)
+                dialled = self._dial_failed(address, reason, now)
                 if is_other:
-                    self._other_answered(address, called, now)
-                if is_own and called is not None and not called.node:
+                    self._other_answered(address, dialled, now)
+                if is_own and dialled is not None and not dialled.node:
                     # Another machine has the same address on its own network, as Docker hosts do. A
                     # peer's address is kept, because this machine may move and stop sharing it.
                     del self.targets[address]
             case Found(address, source, node):
-                self._found(address, node, now, source)
+                self._add_address(address, node, now, source)
             case Forget(request, node):
                 effects = [*self.forget(node), Reply(request)]
             case Tick():
@@ -147,50 +147,52 @@ class Membership:
         self, link: int, addresses: Iterable[Address], name: str, now: Now
     ) -> list[Effect]:
         """Remember a peer whose hello was accepted. A healthy link resets the backoff."""
-        self._has_moved = True
-        held = self._links.get(link)
-        if held is None:
+        self._is_deadline_stale = True
+        opened = self._links.get(link)
+        if opened is None:
             return []
-        target = self.targets[held.peer]
+        target = self.targets[opened.peer]
         target.accepted = True
         target.last_error = ""
         target.round.clear()
         target.name = name.encode()[:TEXT_BYTES_MAX].decode(errors="ignore")
         for address in addresses:
-            if address not in self._own:
+            if address not in self._own_addresses:
                 target.add(address)
         return self._remember(target, now)
 
     def refused(self, link: int) -> None:
         """Record that one side refused the other, so the next attempt will fail too."""
-        if (held := self._links.get(link)) is not None:
-            target = self.targets[held.peer]
+        if (opened := self._links.get(link)) is not None:
+            target = self.targets[opened.peer]
             target.accepted, target.refused = False, True
 
     def learned(self, node: NodeKey, addresses: Iterable[Address], now: Now) -> list[Effect]:
         """Add addresses that another node announced for a peer."""
-        self._has_moved, is_new = True, node not in self.targets
+        self._is_deadline_stale, is_new = True, node not in self.targets
         for address in addresses:
-            self._found(address, node, now)
+            self._add_address(address, node, now)
         target = self.targets.get(node)
         if is_new and target is not None:
             target.is_member = True
-            known = [key for key, each in self.targets.items() if each.is_member or each.remembered]
-            if len(known) > PEERS_MAX and (told := [key for key in known if self._is_hint(key)]):
-                del self.targets[told[0]]
+            known = [
+                key for key, other in self.targets.items() if other.is_member or other.remembered
+            ]
+            if len(known) > PEERS_MAX and (hints := [key for key in known if self._is_hint(key)]):
+                del self.targets[hints[0]]
         # Of hundreds announced at once, most are already linked or not needed.
         is_due = target is not None and target.idle and target.next_ms <= now.mono_ms
         return self._dial_due(now) if is_due else []
 
     def forget(self, node: NodeKey) -> list[Effect]:
         """Stop dialling this peer. An existing link stays open."""
-        self._has_moved = True
+        self._is_deadline_stale = True
         target = self.targets.get(node)
         if target is None:
             return []
         remembered, target.remembered = target.remembered, False
         target.addresses.clear()
-        target.named.clear()
+        target.configured.clear()
         if target.link is None:
             del self.targets[node]
         return [Persist((PutPeer(node, b""),))] if remembered else []
@@ -200,11 +202,11 @@ class Membership:
     @property
     def deadline(self) -> int | None:
         """When the next dial is due or times out, in monotonic ms."""
-        if self._has_moved:
+        if self._is_deadline_stale:
             due = [since + DIAL_MS_MAX for _, since in self._dials.values()]
             if self._may_dial():
                 due += [target.next_ms for target in self.targets.values() if target.idle]
-            self._due_ms, self._has_moved = min(due, default=None), False
+            self._due_ms, self._is_deadline_stale = min(due, default=None), False
         return self._due_ms
 
     def holds(self, link: int) -> bool:
@@ -220,9 +222,9 @@ class Membership:
         ordered = sorted(self.targets.values(), key=lambda target: target.order)
         return tuple(target.view() for target in ordered)
 
-    def moved(self) -> None:
+    def invalidate_deadline(self) -> None:
         """Invalidate the cached deadline after changing when targets are due."""
-        self._has_moved = True
+        self._is_deadline_stale = True
 
     # Links
 
@@ -232,13 +234,13 @@ class Membership:
             self._dial_ended(dialled)
         if event.peer == self._node:
             if dialled is not None:
-                self._is_own(dialled)
+                self._add_own_address(dialled)
             return [Disconnect(event.link, OWN_ADDRESS)]
         target = self._target(event.peer)
         if dialled is not None:
             hint = self.targets.pop(dialled, None)
             if hint is not None:
-                target.named |= hint.named
+                target.configured |= hint.configured
             target.add(dialled, now.wall_ms)
         effects: list[Effect] = []
         old = self._by_peer.get(event.peer)
@@ -247,57 +249,61 @@ class Membership:
                 return [Disconnect(event.link, DUPLICATE_LINK)]
             del self._links[old]
             effects.append(Disconnect(old, DUPLICATE_LINK))
-        elif len(self._links) >= LINKS_MAX and (idle := self._oldest_idle()) is not None:
+        elif (
+            len(self._links) >= LINKS_MAX and (unverified := self._oldest_unverified()) is not None
+        ):
             # Anyone can create a key, so an unverified link makes room for the next caller.
-            effects += self._turn_out(idle, now)
+            effects += self._evict_link(unverified, now)
         elif len(self._links) >= LINKS_MAX:
             target.failed(TOO_MANY_LINKS, now.mono_ms, self.random)
-            self._tidy(event.peer)
+            self._discard_if_unused(event.peer)
             return [Disconnect(event.link, TOO_MANY_LINKS)]
-        self._links[event.link] = HeldLink(event.peer, event.outbound, now.mono_ms)
+        self._links[event.link] = OpenLink(event.peer, event.outbound, now.mono_ms)
         self._by_peer[event.peer] = event.link
         target.link, target.accepted, target.reached = event.link, False, True
         return effects
 
-    def _oldest_idle(self) -> int | None:
+    def _oldest_unverified(self) -> int | None:
         """Return the oldest link whose hello has not been accepted."""
         links = self._links.items()
-        return next((link for link, held in links if not self.targets[held.peer].accepted), None)
+        return next(
+            (link for link, opened in links if not self.targets[opened.peer].accepted), None
+        )
 
-    def _turn_out(self, link: int, now: Now) -> list[Effect]:
+    def _evict_link(self, link: int, now: Now) -> list[Effect]:
         peer = self._links.pop(link).peer
         del self._by_peer[peer]
         target = self.targets[peer]
         target.link = None
         target.round.clear()
         target.failed(TOO_MANY_LINKS, now.mono_ms, self.random)
-        self._tidy(peer)
+        self._discard_if_unused(peer)
         return [Disconnect(link, TOO_MANY_LINKS)]
 
     def _closed(self, link: int, reason: str, now: Now) -> list[Effect]:
-        held = self._links.pop(link, None)
-        if held is None:
+        opened = self._links.pop(link, None)
+        if opened is None:
             return []
-        del self._by_peer[held.peer]
-        target = self.targets[held.peer]
+        del self._by_peer[opened.peer]
+        target = self.targets[opened.peer]
         accepted, target.accepted, target.link = target.accepted, False, None
         target.last_error = reason
         if not accepted:
             # One side refused, or no hello arrived. Count it as a failed attempt.
             target.round.clear()
             target.failed(reason, now.mono_ms, self.random)
-            self._tidy(held.peer)
+            self._discard_if_unused(opened.peer)
             return []
-        target.parted(held.opened_ms, now.mono_ms, self.random)
+        target.disconnected(opened.opened_ms, now.mono_ms, self.random)
         return self._remember(target, now)
 
-    def _is_own(self, address: Address) -> None:
-        self._own[address] = None
-        if len(self._own) > OWN_ADDRESSES_MAX:
-            del self._own[next(iter(self._own))]
+    def _add_own_address(self, address: Address) -> None:
+        self._own_addresses[address] = None
+        if len(self._own_addresses) > OWN_ADDRESSES_MAX:
+            del self._own_addresses[next(iter(self._own_addresses))]
         for key in list(self.targets):
             self.targets[key].drop(address)
-            self._tidy(key)
+            self._discard_if_unused(key)
 
     # Targets
 
@@ -308,7 +314,7 @@ class Membership:
         hints = [o for o, known in self.targets.items() if self._is_hint(o) and not known.is_member]
         if len(hints) >= HINTS_MAX:
             # Strangers can announce any number, but the user or a ticket names one only once.
-            rank = {o: (bool(self.targets[o].named), self.targets[o].order) for o in hints}
+            rank = {o: (bool(self.targets[o].configured), self.targets[o].order) for o in hints}
             del self.targets[min(rank, key=rank.__getitem__)]
         node = key if isinstance(key, bytes) else NodeKey(b"")
         self.targets[key] = Target(node, self._next_order())
@@ -318,7 +324,7 @@ class Membership:
         target = self.targets[key]
         return not target.remembered and target.link is None and target.dialing is None
 
-    def _tidy(self, key: _Key) -> None:
+    def _discard_if_unused(self, key: _Key) -> None:
         """Forget a peer to dial once it has no address, no link and no stored record."""
         target = self.targets[key]
         if target.link is None and not target.addresses and not target.remembered:
@@ -342,10 +348,12 @@ class Membership:
         del self.targets[oldest.node]
         return [PutPeer(oldest.node, b"")]
 
-    def _found(self, address: Address, node: NodeKey | None, now: Now, source: str = MDNS) -> None:
+    def _add_address(
+        self, address: Address, node: NodeKey | None, now: Now, source: str = MDNS
+    ) -> None:
         if node == self._node:
-            self._is_own(address)
-        if address in self._own:
+            self._add_own_address(address)
+        if address in self._own_addresses:
             return
         key: _Key = address if node is None else node
         if node is None:
@@ -355,7 +363,7 @@ class Membership:
             key = owners[0] if owners else address
         target = self._target(key)
         if source != MDNS:
-            target.named.add(address)
+            target.configured.add(address)
         target.asked = target.asked or source == USER
         target.hinted(address, now.mono_ms)
 
@@ -363,7 +371,7 @@ class Membership:
 
     def _may_dial(self) -> bool:
         # Unverified links also make room for outgoing dials.
-        has_room = len(self._links) < LINKS_MAX or self._oldest_idle() is not None
+        has_room = len(self._links) < LINKS_MAX or self._oldest_unverified() is not None
         return has_room and len(self._dials) < DIALS_MAX
 
     def _dial_due(self, now: Now) -> list[Effect]:
@@ -399,11 +407,11 @@ class Membership:
             target.failed(reason, now.mono_ms, self.random)
         return target
 
-    def _other_answered(self, address: Address, called: Target | None, now: Now) -> None:
+    def _other_answered(self, address: Address, dialled: Target | None, now: Now) -> None:
         """Handle a known peer's address that another node now uses, and dial that node."""
-        others = (target for target in self.targets.values() if target is not called)
-        here = [target for target in others if address in target.addresses]
-        if not any(target.link is not None or target.refused for target in here):
+        others = (target for target in self.targets.values() if target is not dialled)
+        owners = [target for target in others if address in target.addresses]
+        if not any(target.link is not None or target.refused for target in owners):
             self._target(address).hinted(address, now.mono_ms)
 
     def _expire(self, now: Now) -> None:
@@ -412,7 +420,7 @@ class Membership:
                 self._dial_failed(address, "no answer", now)
 
 
-def newer_wins(old: HeldLink, new: LinkOpened, *, node: NodeKey, now: Now) -> bool:
+def newer_wins(old: OpenLink, new: LinkOpened, *, node: NodeKey, now: Now) -> bool:
     """
     Whether a new link replaces the existing link to the same peer.
 
@@ -421,6 +429,6 @@ def newer_wins(old: HeldLink, new: LinkOpened, *, node: NodeKey, now: Now) -> bo
     The newer also wins if the old one predates its dial: either the old one is dead, or a copy of
     the peer's home is calling, which can only learn of the conflict by being heard.
     """
-    if old.outbound == new.outbound or now.mono_ms >= old.opened_ms + CROSSING_MS_MAX:
+    if old.outbound == new.outbound or now.mono_ms >= old.opened_ms + SIMULTANEOUS_DIAL_MS_MAX:
         return True
     return new.outbound == (node < new.peer)

@@ -11,22 +11,22 @@ from mesh.gossip.membership import Membership
 
 #: How long a needed link is kept. An estimate: the next request follows soon, and a voter has room
 #: for `LINKS_MAX`.
-NEEDED_MS: Final = 5_000
+PIN_MS: Final = 5_000
 
 
-def need(membership: Membership, node: NodeKey, now: Now) -> list[Effect]:
+def pin_link(membership: Membership, node: NodeKey, now: Now) -> list[Effect]:
     """Keep the link to *node*, dialling it if it was skipped as unneeded."""
     target = membership.targets.get(node)
     if target is None:
         return []
-    target.needed_ms = now.mono_ms + NEEDED_MS
-    if not (target.idle and target.rests):
+    target.pinned_until_ms = now.mono_ms + PIN_MS
+    if not (target.idle and target.is_postponed):
         return []
-    target.rests, target.next_ms = False, now.mono_ms
+    target.is_postponed, target.next_ms = False, now.mono_ms
     return membership.handle(Tick(), now)
 
 
-def is_needed(membership: Membership, node: NodeKey, now: Now) -> bool:
+def is_pinned(membership: Membership, node: NodeKey, now: Now) -> bool:
     """Whether a link to *node* was requested recently."""
     target = membership.targets.get(node)
-    return target is not None and target.needed_ms > now.mono_ms
+    return target is not None and target.pinned_until_ms > now.mono_ms

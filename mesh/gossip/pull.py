@@ -18,7 +18,7 @@ from mesh.gossip.branch import BranchFetch
 from mesh.gossip.limits import IN_FLIGHT_MS_MAX
 from mesh.gossip.messages import Entries, Get, GetById, GetHeaders, Headers, Message, Range
 from mesh.gossip.ranges import InFlight, LaneKey
-from mesh.gossip.serve import Question, answer
+from mesh.gossip.serve import PullRequest, respond
 from mesh.gossip.session import Session, Window
 
 
@@ -37,86 +37,86 @@ class Pull:
 
     # The peer's requests
 
-    def serve(self, session: Session, question: Question, now: Now) -> list[Effect]:
+    def serve(self, session: Session, request: PullRequest, now: Now) -> list[Effect]:
         """Respond to a request, or hold it until the link drains."""
         if session.blocked:
-            session.waiting[type(question)] = question
+            session.deferred_requests[type(request)] = request
             return []
         # The roots are expected to differ while the peer is fetching.
         session.exchange_ms = max(session.exchange_ms, now.mono_ms + REPAIR_INTERVAL_MS)
         session.served = session.busy
-        return [self._send(session, answer(question, self._replica))]
+        return [self._send(session, respond(request, self._replica))]
 
     # This node's requests
 
-    def more(self, session: Session, now: Now) -> list[Effect]:
+    def send_requests(self, session: Session, now: Now) -> list[Effect]:
         """Send a peer the next requests for missing entries, unless its send buffer is full."""
         if session.blocked:
             return []
         effects: list[Effect] = []
         while session.bisection is None and session.split:
             key = min(session.split)
-            high = min(session.split.pop(key), self._held(key))
+            high = min(session.split.pop(key), self._stored_seq(key))
             if high > 0:
                 session.bisection = Bisection(key, high)
-                effects.append(self._ask_headers(session, session.bisection))
+                effects.append(self._request_headers(session, session.bisection))
         if session.branch is None and session.branches:
-            effects.append(self._ask_headers(session, session.next_branch(now.mono_ms)))
+            effects.append(self._request_headers(session, session.next_branch(now.mono_ms)))
         if session.window is None and session.wants:
             effects += self._next_window(session, now)
         return effects
 
-    def _held(self, key: LaneKey) -> int:
+    def _stored_seq(self, key: LaneKey) -> int:
         return self._replica.row(key[1], key[0]).seq
 
     def _next_window(self, session: Session, now: Now) -> list[Effect]:
         ranges = self._choose(session, now)
         if not ranges and session.wants and not session.wants.free_ms:
             if not session.wants.next_pass():
-                return [self._unkept(session, now)]
+                return [self._report_undelivered(session, now)]
             ranges = self._choose(session, now)
         # Waiting for lanes reserved by other links is not this peer's failure.
-        session.moved_ms = now.mono_ms
+        session.progress_ms = now.mono_ms
         if not ranges:
             return []
-        session.window = Window(session.number(), ranges, now.mono_ms)
-        if now.mono_ms >= session.turn_ms:
-            session.turn_ms = now.mono_ms + IN_FLIGHT_MS_MAX
+        session.window = Window(session.next_number(), ranges, now.mono_ms)
+        if now.mono_ms >= session.reserved_until_ms:
+            session.reserved_until_ms = now.mono_ms + IN_FLIGHT_MS_MAX
         for item in ranges:
-            self._in_flight.take((item.lane, item.author), session.link, now.mono_ms)
+            self._in_flight.reserve((item.lane, item.author), session.link, now.mono_ms)
         return [self._send(session, Get(session.window.request, ranges, WINDOW_BYTES))]
 
     def _choose(self, session: Session, now: Now) -> tuple[Range, ...]:
         return session.wants.choose(
-            self._held,
-            lambda key: self._in_flight.free(key, session.link, now.mono_ms),
-            self._in_flight.until,
+            self._stored_seq,
+            lambda key: self._in_flight.is_available(key, session.link, now.mono_ms),
+            self._in_flight.reserved_until,
         )
 
-    def _unkept(self, session: Session, now: Now) -> Effect:
+    def _report_undelivered(self, session: Session, now: Now) -> Effect:
         lanes = len(session.wants)
         session.wants.clear()
         if session.gained:
             session.failures = 0
-        session.distrust(now.mono_ms)
+        session.suspend_requests(now.mono_ms)
         return _warn(session, "repair.unkept", ("lanes", lanes), now)
 
-    def settle(self, session: Session, message: Entries) -> bool:
+    def on_entries(self, session: Session, message: Entries) -> bool:
         """Record which logs a response advanced. Return whether it matched the open request."""
         window = session.window
         if window is None or window.request != message.request:
             return False
-        moved = [
+        advanced = [
             index
             for index, item in enumerate(window.ranges)
-            if self._held((item.lane, item.author)) >= item.first
+            if self._stored_seq((item.lane, item.author)) >= item.first
         ]
         # If the budget truncated the response, the ranges after that point are not stalled.
-        reached = len(window.ranges) if message.done else max(moved, default=0) + 1
+        reached = len(window.ranges) if message.done else max(advanced, default=0) + 1
         for index, item in enumerate(window.ranges[:reached]):
             key = (item.lane, item.author)
-            if index in moved:
-                session.wants.moved(key)
+            if index in advanced:
+                session.wants.advanced(key)
                 session.gained = True
             else:
                 session.wants.stall(key)
@@ -135,27 +135,27 @@ class Pull:
         self.release(session)
         lanes = len(session.wants)
         session.reset()
-        session.distrust(now.mono_ms)
+        session.suspend_requests(now.mono_ms)
         return _warn(session, "repair.timeout", ("lanes", lanes), now)
 
     # Forks
 
-    def mismatch(self, session: Session, key: LaneKey, seq: int, now: Now) -> None:
+    def on_mismatch(self, session: Session, key: LaneKey, seq: int, now: Now) -> None:
         """Start finding where a log forks, given that the peer's entry at *seq* is not ours."""
         session.wants.drop(key)
-        if now.mono_ms >= session.trust_ms and self._held(key) >= seq:
-            session.add_split(key, seq)
-            session.work(now.mono_ms)
+        if now.mono_ms >= session.backoff_until_ms and self._stored_seq(key) >= seq:
+            session.add_bisection(key, seq)
+            session.mark_progress(now.mono_ms)
 
-    def proved(self, session: Session, key: LaneKey) -> None:
+    def on_fork_proved(self, session: Session, key: LaneKey) -> None:
         """Stop requesting a log's entries beyond its proven fork, except a selected branch."""
         proof = self._replica.fork_proof(key[1], key[0])
         if proof is not None:
             session.wants.cap(key, proof[0].header.seq - 1)
 
-    def _ask_headers(self, session: Session, search: Bisection | BranchFetch) -> Effect:
+    def _request_headers(self, session: Session, search: Bisection | BranchFetch) -> Effect:
         lane, author = search.key
-        seqs = search.ask(session.number())
+        seqs = search.ask(session.next_number())
         return self._send(session, GetHeaders(search.request, author, lane, seqs))
 
     def on_headers(
@@ -164,25 +164,25 @@ class Pull:
         """Narrow the search for a log's fork with the headers that a peer has sent."""
         branch = session.branch
         if branch is not None and branch.request == message.request:
-            session.moved_ms = now.mono_ms
+            session.progress_ms = now.mono_ms
             return self._on_branch(session, branch, message, now), None
         search = session.bisection
         if search is None or search.request != message.request:
             return [], None
-        session.moved_ms = now.mono_ms
+        session.progress_ms = now.mono_ms
         lane, author = search.key
-        found = search.answer(
+        result = search.answer(
             message.headers, lambda seq: self._replica.header_at(author, lane, seq)
         )
-        match found:
+        match result:
             case None:
-                return [self._ask_headers(session, search)], None
+                return [self._request_headers(session, search)], None
             case ForkFound():
                 session.bisection = None
-                return [], found
+                return [], result
             case Fruitless(reason):
                 session.bisection = None
-                session.distrust(now.mono_ms)
+                session.suspend_requests(now.mono_ms)
                 return [_warn(session, "repair.no_fork", ("reason", reason), now)], None
 
     # Pinned branches
@@ -192,7 +192,7 @@ class Pull:
     ) -> list[Effect]:
         lane, author = branch.key
         failed = branch.answer(
-            message.headers, lambda seq, found: self._replica.holds(author, lane, seq, found)
+            message.headers, lambda seq, entry_id: self._replica.holds(author, lane, seq, entry_id)
         )
         if failed is not None:
             # Its row may have changed; the next comparison will find it again.
@@ -202,26 +202,28 @@ class Pull:
         if not branch.is_whole and now.mono_ms >= branch.until_ms:
             # An author can sign more headers than any node could walk.
             session.branch = None
-            session.walked_too_long(branch.key)
+            session.branch_timed_out(branch.key)
             session.failed(now.mono_ms)
             return [_warn(session, "repair.no_branch", ("reason", "it is too long"), now)]
         if not branch.is_whole:
-            return [self._ask_headers(session, branch)]
-        session.walks.pop(branch.key, None)
+            return [self._request_headers(session, branch)]
+        session.branch_timeouts.pop(branch.key, None)
         return self._fetch_branch(session, branch, now)
 
     def _fetch_branch(self, session: Session, branch: BranchFetch, now: Now) -> list[Effect]:
         """Request the missing entries of a forked log's selected branch, lowest first."""
         lane, author = branch.key
-        ids = branch.missing(lambda seq, found: self._replica.holds(author, lane, seq, found))
+        ids = branch.missing(lambda seq, entry_id: self._replica.holds(author, lane, seq, entry_id))
         if not ids:
             session.branch = None
             return []
         self._replica.expect(ids)
-        session.fetch = Window(session.number(), (), now.mono_ms)
+        session.fetch = Window(session.next_number(), (), now.mono_ms)
         return [self._send(session, GetById(session.fetch.request, ids))]
 
-    def fetched(self, session: Session, message: Entries, now: Now) -> list[Effect] | None:
+    def on_branch_entries(
+        self, session: Session, message: Entries, now: Now
+    ) -> list[Effect] | None:
         """Handle requested entries of a forked log's branch. Return None if unrequested."""
         if session.fetch is None or session.fetch.request != message.request:
             return None
@@ -229,11 +231,11 @@ class Pull:
         branch = session.branch
         if branch is None:
             return []
-        left = len(branch.ids)
+        remaining = len(branch.ids)
         effects = self._fetch_branch(session, branch, now)
-        if len(branch.ids) < left:
+        if len(branch.ids) < remaining:
             session.gained = True
-            session.moved_ms = now.mono_ms
+            session.progress_ms = now.mono_ms
             return effects
         session.branch = session.fetch = None
         session.failed(now.mono_ms)

@@ -63,27 +63,27 @@ def read_push(fields: Fields) -> Push:
 
 def write_have(have: Have) -> Fields:
     flat: list[int] = []
-    for held in have.held:
-        flat += (2 * held.number + held.lane, held.seq, held.hops)
+    for item in have.held:
+        flat += (2 * item.number + item.lane, item.seq, item.hops)
     return (have.first, have.authors, tuple(flat))
 
 
 def read_have(fields: Fields) -> Have:
     first, authors, flat = record(fields, 3, "have")
-    named = tuple(
+    keys = tuple(
         NodeKey(fixed(author, PUBLIC_BYTES, "author"))
         for author in array(authors, "authors", most=HAVE_AUTHORS_MAX)
     )
-    most = HAVE_AUTHORS_MAX - len(named) if named else 0
+    most = HAVE_AUTHORS_MAX - len(keys) if keys else 0
     items = array(flat, "have", least=3, most=3 * HAVES_MAX)
     if len(items) % 3:
         raise FormError(f"have: expected integers by threes, got {len(items)}")
-    held = tuple(map(_held, items[::3], items[1::3], items[2::3]))
-    ascending((2 * item.number + item.lane for item in held), "have")
-    return Have(unsigned(first, "first", most=most), named, held)
+    have_items = tuple(map(_read_have_item, items[::3], items[1::3], items[2::3]))
+    ascending((2 * item.number + item.lane for item in have_items), "have")
+    return Have(unsigned(first, "first", most=most), keys, have_items)
 
 
-def _held(key: Value, seq: Value, hops: Value) -> Held:
+def _read_have_item(key: Value, seq: Value, hops: Value) -> Held:
     number, lane = divmod(unsigned(key, "number", most=2 * HAVE_AUTHORS_MAX - 1), 2)
     return Held(
         number,
@@ -99,12 +99,12 @@ def write_graft(graft: Graft) -> Fields:
 
 def read_graft(fields: Fields) -> Graft:
     (missed,) = record(fields, 1, "graft")
-    read = tuple(map(_missed, array(missed, "graft", least=1, most=GRAFTS_MAX)))
+    read = tuple(map(_read_graft_item, array(missed, "graft", least=1, most=GRAFTS_MAX)))
     ascending(((item.author, item.lane) for item in read), "graft")
     return Graft(read)
 
 
-def _missed(value: Value) -> Missed:
+def _read_graft_item(value: Value) -> Missed:
     author, lane, after = record(value, 3, "missed")
     number = read_lane(lane)
     return Missed(
@@ -121,7 +121,7 @@ def write_prune(prune: Prune) -> Fields:
 def read_prune(fields: Fields) -> Prune:
     authors, rest = record(fields, 2, "prune")
     all_others = read_flag(rest, "rest")
-    named = array(authors, "authors", least=0 if all_others else 1, most=PRUNES_MAX)
-    read = tuple(NodeKey(fixed(author, PUBLIC_BYTES, "author")) for author in named)
+    keys = array(authors, "authors", least=0 if all_others else 1, most=PRUNES_MAX)
+    read = tuple(NodeKey(fixed(author, PUBLIC_BYTES, "author")) for author in keys)
     ascending(read, "authors")
     return Prune(read, all_others)

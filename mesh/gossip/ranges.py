@@ -22,29 +22,29 @@ LaneKey = tuple[int, NodeKey]
 class InFlight:
     """Tracks which link is fetching each author's log, so that no other requests it too."""
 
-    __slots__ = ("_asked",)
+    __slots__ = ("_reservations",)
 
     def __init__(self) -> None:
         # At most RANGES_MAX lanes per link.
-        self._asked: dict[LaneKey, tuple[int, int]] = {}
+        self._reservations: dict[LaneKey, tuple[int, int]] = {}
 
-    def take(self, key: LaneKey, link: int, now_ms: int) -> None:
-        self._asked[key] = (link, now_ms + IN_FLIGHT_MS_MAX)
+    def reserve(self, key: LaneKey, link: int, now_ms: int) -> None:
+        self._reservations[key] = (link, now_ms + IN_FLIGHT_MS_MAX)
 
-    def free(self, key: LaneKey, link: int, now_ms: int) -> bool:
+    def is_available(self, key: LaneKey, link: int, now_ms: int) -> bool:
         """Whether an author's log may be requested on *link*: no other link is fetching it."""
-        held = self._asked.get(key)
-        return held is None or held[0] == link or held[1] <= now_ms
+        reservation = self._reservations.get(key)
+        return reservation is None or reservation[0] == link or reservation[1] <= now_ms
 
     def release(self, keys: Sequence[LaneKey], link: int) -> None:
         for key in keys:
-            if key in self._asked and self._asked[key][0] == link:
-                del self._asked[key]
+            if key in self._reservations and self._reservations[key][0] == link:
+                del self._reservations[key]
 
-    def until(self, key: LaneKey) -> int:
+    def reserved_until(self, key: LaneKey) -> int:
         """Return when a link's reservation to fetch a log expires, or 0 if there is none."""
-        held = self._asked.get(key)
-        return 0 if held is None else held[1]
+        reservation = self._reservations.get(key)
+        return 0 if reservation is None else reservation[1]
 
 
 @define
@@ -60,7 +60,7 @@ class Wants:
 
     _targets: dict[LaneKey, int] = field(factory=dict)
     _stalled: set[LaneKey] = field(factory=set)
-    _moved: bool = False
+    _has_advanced: bool = False
     _passes: int = 0
     #: When the first lane reserved by another link becomes free; 0 if there is none.
     free_ms: int = 0
@@ -85,13 +85,13 @@ class Wants:
     def clear(self) -> None:
         self._targets.clear()
         self._stalled.clear()
-        self._moved = False
+        self._has_advanced = False
         self._passes = 0
         self.free_ms = 0
 
-    def moved(self, key: LaneKey) -> None:
+    def advanced(self, key: LaneKey) -> None:
         """Record that new entries of a requested log have arrived."""
-        self._moved = True
+        self._has_advanced = True
         self._stalled.discard(key)
 
     def cap(self, key: LaneKey, target: int) -> None:
@@ -106,38 +106,38 @@ class Wants:
 
     def next_pass(self) -> bool:
         """Retry the logs whose requests stalled, if others advanced. Return whether it did."""
-        if not self._moved or self._passes >= PASSES_MAX:
+        if not self._has_advanced or self._passes >= PASSES_MAX:
             return False
-        self._moved = False
+        self._has_advanced = False
         self._passes += 1
         self._stalled.clear()
         return True
 
     def choose(
         self,
-        held: Callable[[LaneKey], int],
-        free: Callable[[LaneKey], bool],
-        until: Callable[[LaneKey], int],
+        stored_seq: Callable[[LaneKey], int],
+        is_available: Callable[[LaneKey], bool],
+        reserved_until: Callable[[LaneKey], int],
     ) -> tuple[Range, ...]:
         """
         Return up to `RANGES_MAX` ranges of entries to request, and forget completed logs.
 
         Args:
-            held: Returns the last stored seq of a lane.
-            free: Whether no other link has reserved a lane.
-            until: Returns when a lane becomes free.
+            stored_seq: Returns the last stored seq of a lane.
+            is_available: Whether no other link has reserved a lane.
+            reserved_until: Returns when a lane becomes free.
         """
         chosen: list[Range] = []
         self.free_ms = 0
         for key in sorted(self._targets):
-            seq, target = held(key), self._targets[key]
+            seq, target = stored_seq(key), self._targets[key]
             if seq >= target:
                 self.drop(key)
-                self._moved = True
+                self._has_advanced = True
             elif key in self._stalled:
                 continue
-            elif not free(key):
-                self.free_ms = min(self.free_ms or until(key), until(key))
+            elif not is_available(key):
+                self.free_ms = min(self.free_ms or reserved_until(key), reserved_until(key))
             else:
                 chosen.append(Range(author=key[1], lane=key[0], first=seq + 1, last=target))
                 if len(chosen) == RANGES_MAX:

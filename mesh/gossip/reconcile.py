@@ -15,8 +15,8 @@ The engine drives it as follows. Each method returns effects or an `Outcome`.
   stored. Verify `Outcome.forks`, pass them to the replica and call `forks_done` in the same step,
   even if they were rejected; it notifies all links.
 - After a push: `gap` for an entry with missing predecessors, `entries_done` for entries whose
-  predecessor differs from the local one, and `proof_held` if the replica found a fork itself.
-- `moved` after a step that changed a frontier row.
+  predecessor differs from the local one, and `proof_stored` if the replica itself saw a fork.
+- `frontier_changed` after a step that changed a frontier row.
 - `blocked` and `drained` as the link's send buffer fills and empties.
 - `tick` at `deadline`.
 
@@ -75,7 +75,7 @@ class Reconcile:
 
     __slots__ = (
         "_comparison",
-        "_dues",
+        "_deadlines",
         "_encode",
         "_node",
         "_pull",
@@ -96,7 +96,7 @@ class Reconcile:
         self._sessions: dict[int, Session] = {}
         # The deadline of each link. Cached, because it is needed after every batch and most batches
         # touch at most one link.
-        self._dues: dict[int, int] = {}
+        self._deadlines: dict[int, int] = {}
         self._touched: dict[int, None] = {}
 
     def _session(self, link: int) -> Session | None:
@@ -123,7 +123,7 @@ class Reconcile:
         if parity:
             return []
         if (auth_root, data_root) == self._replica.roots():
-            return self._comparison.ask(session, now)
+            return self._comparison.request_roots(session, now)
         return self._comparison.begin(session, now)
 
     def link_closed(self, link: int, now: Now) -> list[Effect]:
@@ -133,7 +133,7 @@ class Reconcile:
         if session is None:
             return []
         self._pull.release(session)
-        return self._go_on_elsewhere(link, now)
+        return self._resume_others(link, now)
 
     def blocked(self, link: int) -> None:
         """Pause requests and responses on a link whose send buffer is full."""
@@ -146,11 +146,11 @@ class Reconcile:
         if session is None:
             return []
         session.blocked = False
-        waiting, session.waiting = session.waiting, {}
+        waiting, session.deferred_requests = session.deferred_requests, {}
         effects: list[Effect] = []
-        for question in waiting.values():
-            effects += self._pull.serve(session, question, now)
-        return effects + self._go_on(session, now)
+        for request in waiting.values():
+            effects += self._pull.serve(session, request, now)
+        return effects + self._resume(session, now)
 
     # Messages
 
@@ -161,25 +161,27 @@ class Reconcile:
             return Outcome([])
         match message:
             case Entries(request, entries):
-                known = session.window, session.fetch
-                asked = any(window is not None and window.request == request for window in known)
-                return Outcome([], entries=entries if asked else ())
+                windows = session.window, session.fetch
+                is_requested = any(
+                    window is not None and window.request == request for window in windows
+                )
+                return Outcome([], entries=entries if is_requested else ())
             case Headers():
                 effects, fork = self._pull.on_headers(session, message, now)
                 if fork is not None:
                     # The session continues in `forks_done`, once the proof is verified.
                     return Outcome(effects, forks=(fork,))
-                return Outcome(effects + self._go_on(session, now))
+                return Outcome(effects + self._resume(session, now))
             case Rows():
-                proofs, answer = self._comparison.on_rows(session, message, now)
-                questions = self._pull.more(session, now) if session.busy else []
-                effects = [*proofs, *questions, *answer]
-                return Outcome(effects + self._go_on(session, now))
+                proofs, response = self._comparison.on_rows(session, message, now)
+                requests = self._pull.send_requests(session, now) if session.busy else []
+                effects = [*proofs, *requests, *response]
+                return Outcome(effects + self._resume(session, now))
             case ForkProof(first, second):
                 return self._on_fork_proof(session, first, second)
             case _:
                 effects = self._compare_or_serve(session, message, now)
-                return Outcome(effects + self._go_on(session, now))
+                return Outcome(effects + self._resume(session, now))
 
     def _compare_or_serve(self, session: Session, message: object, now: Now) -> list[Effect]:
         match message:
@@ -199,7 +201,7 @@ class Reconcile:
     ) -> Outcome:
         header = first.header
         proof = proof_digest((first.id, second.id))
-        session.knows_proof((header.lane, header.author), proof)
+        session.mark_proof_known((header.lane, header.author), proof)
         if self._replica.row(header.author, header.lane).proof == proof:
             return Outcome([])
         return Outcome([], forks=(ForkFound(first, second),))
@@ -208,7 +210,7 @@ class Reconcile:
         self,
         link: int,
         message: Entries | Push,
-        held: Sequence[tuple[NodeKey, int, int]],
+        stored: Sequence[tuple[NodeKey, int, int]],
         mismatches: Sequence[tuple[LaneKey, int]],
         now: Now,
     ) -> list[Effect]:
@@ -218,7 +220,7 @@ class Reconcile:
         Args:
             link: The link that they arrived on.
             message: The response or push.
-            held: (author, lane, seq) of the newly stored entries.
+            stored: (author, lane, seq) of the newly stored entries.
             mismatches: ((lane, author), seq) where this node has a different entry.
             now: Both clocks.
         """
@@ -226,28 +228,28 @@ class Reconcile:
         if session is None:
             return []
         for key, seq in mismatches:
-            self._pull.mismatch(session, key, seq, now)
+            self._pull.on_mismatch(session, key, seq, now)
         if isinstance(message, Push):
-            return self._go_on(session, now)
-        if held:
+            return self._resume(session, now)
+        if stored:
             session.gained = True
-        settled = self._pull.settle(session, message)
+        matched = self._pull.on_entries(session, message)
         effects: list[Effect] = []
-        if not settled:
-            effects = self._pull.fetched(session, message, now) or []
-            return effects + self._go_on(session, now)
-        session.moved_ms = now.mono_ms
-        if now.mono_ms >= session.turn_ms:
+        if not matched:
+            effects = self._pull.on_branch_entries(session, message, now) or []
+            return effects + self._resume(session, now)
+        session.progress_ms = now.mono_ms
+        if now.mono_ms >= session.reserved_until_ms:
             # Otherwise a peer that trickles entries could keep all lanes from the others.
-            effects = self._go_on_elsewhere(link, now)
-            return effects + self._go_on(session, now)
-        effects = self._go_on(session, now)
-        return effects + self._go_on_elsewhere(link, now)
+            effects = self._resume_others(link, now)
+            return effects + self._resume(session, now)
+        effects = self._resume(session, now)
+        return effects + self._resume_others(link, now)
 
     def forks_done(
         self,
         link: int,
-        held: Sequence[tuple[NodeKey, int]],
+        stored: Sequence[tuple[NodeKey, int]],
         now: Now,
         *,
         mismatches: Sequence[tuple[LaneKey, int]] = (),
@@ -257,7 +259,7 @@ class Reconcile:
 
         Args:
             link: The link that they arrived on.
-            held: (author, lane) of the newly stored proofs.
+            stored: (author, lane) of the newly stored proofs.
             now: Both clocks.
             mismatches: ((lane, author), seq) where a fork's predecessor differs from the local
                 entry, so the copies diverge earlier.
@@ -265,24 +267,24 @@ class Reconcile:
         effects: list[Effect] = []
         session = self._session(link)
         if session is not None:
-            session.gained = session.gained or bool(session.busy and held)
+            session.gained = session.gained or bool(session.busy and stored)
             for key, seq in mismatches:
-                self._pull.mismatch(session, key, seq, now)
-        for author, lane in held:
-            effects += self.proof_held(author, lane)
-        return effects + (self._go_on(session, now) if session is not None else [])
+                self._pull.on_mismatch(session, key, seq, now)
+        for author, lane in stored:
+            effects += self.proof_stored(author, lane)
+        return effects + (self._resume(session, now) if session is not None else [])
 
     def gap(self, link: int, author: NodeKey, lane: int, seq: int, now: Now) -> list[Effect]:
         """Request the missing predecessors of a pushed entry at *seq* from its sender."""
         session = self._session(link)
-        if session is None or now.mono_ms < session.trust_ms:
+        if session is None or now.mono_ms < session.backoff_until_ms:
             return []
         if seq - 1 > self._replica.row(author, lane).seq:
             session.wants.add((lane, author), seq - 1)
-            session.work(now.mono_ms)
-        return self._go_on(session, now)
+            session.mark_progress(now.mono_ms)
+        return self._resume(session, now)
 
-    def proof_held(self, author: NodeKey, lane: int) -> list[Effect]:
+    def proof_stored(self, author: NodeKey, lane: int) -> list[Effect]:
         """
         Send new evidence that an author's log has forked to every peer that lacks it.
 
@@ -295,10 +297,10 @@ class Reconcile:
             return []
         proof = proof_digest((message.first.id, message.second.id))
         data = self._encode(message)
-        for link, session in self._all():
-            self._pull.proved(session, key)
+        for link, session in self._all_sessions():
+            self._pull.on_fork_proved(session, key)
             if session.proofs.get(key) != proof:
-                session.knows_proof(key, proof)
+                session.mark_proof_known(key, proof)
                 effects.append(Send(link, data))
         return effects
 
@@ -310,46 +312,46 @@ class Reconcile:
         for link in self._touched:
             session = self._sessions.get(link)
             if session is None:
-                self._dues.pop(link, None)
+                self._deadlines.pop(link, None)
             else:
-                self._dues[link] = session.deadline
+                self._deadlines[link] = session.deadline
         self._touched.clear()
-        return min(self._dues.values(), default=None)
+        return min(self._deadlines.values(), default=None)
 
     def tick(self, now: Now) -> list[Effect]:
         """Start the comparisons that are due, and abandon stalled sessions."""
         effects: list[Effect] = []
-        for link, session in self._all():
+        for link, session in self._all_sessions():
             if now.mono_ms < session.deadline:
                 continue
-            if not session.busy and session.asked is None:
-                effects += self._comparison.ask(session, now)
+            if not session.busy and session.roots_request is None:
+                effects += self._comparison.request_roots(session, now)
             elif not session.busy:
-                session.asked = None
+                session.roots_request = None
                 session.failed(now.mono_ms)
-            elif not session.working or now.mono_ms < session.patience_ms:
-                effects += self._go_on(session, now)
+            elif not session.has_work or now.mono_ms < session.timeout_ms:
+                effects += self._resume(session, now)
             else:
                 effects.append(self._pull.give_up(session, now))
-                effects += self._go_on_elsewhere(link, now)
+                effects += self._resume_others(link, now)
         return effects
 
     def sync_now(self, now: Now) -> list[Effect]:
         """Compare with every peer now, regardless of backoff and earlier results."""
         effects: list[Effect] = []
-        for _, session in self._all():
-            session.exchange_ms = session.trust_ms = now.mono_ms
+        for _, session in self._all_sessions():
+            session.exchange_ms = session.backoff_until_ms = now.mono_ms
             # The caller wants a current result; the peer may have new entries.
             session.equal_version = None
             if not session.busy:
-                effects += self._comparison.ask(session, now)
+                effects += self._comparison.request_roots(session, now)
         return effects
 
-    def moved(self, now: Now) -> None:
+    def frontier_changed(self, now: Now) -> None:
         """Note that the local logs changed, and schedule a comparison once changes stop."""
-        for _, session in self._all():
+        for _, session in self._all_sessions():
             if not session.busy:
-                session.has_moved(now.mono_ms)
+                session.frontier_changed(now.mono_ms)
 
     def equal_peers(self) -> list[NodeKey]:
         """Return the peers last found equal, if nothing has changed locally since."""
@@ -360,21 +362,21 @@ class Reconcile:
         version = self._replica.version
         return tuple(self._sessions[link].status(version) for link in sorted(self._sessions))
 
-    def _all(self) -> list[tuple[int, Session]]:
+    def _all_sessions(self) -> list[tuple[int, Session]]:
         """Return the sync state of all links for modification, least recently served first."""
         self._touched.update(dict.fromkeys(self._sessions))
-        return sorted(self._sessions.items(), key=lambda item: (item[1].turn_ms, item[0]))
+        return sorted(self._sessions.items(), key=lambda item: (item[1].reserved_until_ms, item[0]))
 
-    def _go_on(self, session: Session, now: Now) -> list[Effect]:
-        effects = self._pull.more(session, now) if session.busy else []
-        if session.busy and not session.working:
+    def _resume(self, session: Session, now: Now) -> list[Effect]:
+        effects = self._pull.send_requests(session, now) if session.busy else []
+        if session.busy and not session.has_work:
             effects += self._comparison.finish(session, now)
         return effects
 
-    def _go_on_elsewhere(self, link: int, now: Now) -> list[Effect]:
+    def _resume_others(self, link: int, now: Now) -> list[Effect]:
         """Let other links request the logs that *link* is no longer fetching."""
         effects: list[Effect] = []
-        for other, session in self._all():
+        for other, session in self._all_sessions():
             if other != link and session.wants.free_ms:
-                effects += self._go_on(session, now)
+                effects += self._resume(session, now)
         return effects

@@ -8,17 +8,17 @@ from mesh.gossip.limits import ENTRIES_MAX
 from mesh.gossip.messages import Entries, ForkProof, Get, GetById, GetHeaders, Headers
 from mesh.gossip.ranges import LaneKey
 
-Question = Get | GetById | GetHeaders
+PullRequest = Get | GetById | GetHeaders
 
 
-def answer(question: Question, replica: ReplicaPort) -> Entries | Headers:
+def respond(query: PullRequest, replica: ReplicaPort) -> Entries | Headers:
     """Build the response from the stored entries. Cost: at most one window, for any request."""
-    match question:
+    match query:
         case Get():
-            return _ranges(question, replica)
+            return _ranges(query, replica)
         case GetById(request, ids):
-            found = replica.entries_by_id(ids, WINDOW_BYTES)
-            return Entries(request, tuple(found[:ENTRIES_MAX]), done=True)
+            stored = replica.entries_by_id(ids, WINDOW_BYTES)
+            return Entries(request, tuple(stored[:ENTRIES_MAX]), done=True)
         case GetHeaders(request, author, lane, seqs):
             headers = tuple(replica.header_at(author, lane, seq) for seq in seqs)
             return Headers(request, author, lane, headers)
@@ -33,17 +33,17 @@ def fork_proof(replica: ReplicaPort, key: LaneKey) -> ForkProof | None:
 def _ranges(get: Get, replica: ReplicaPort) -> Entries:
     # One entry may exceed the remaining budget, so a response is at most a window plus the largest
     # entry: half a message.
-    left = min(get.budget, WINDOW_BYTES)
+    budget = min(get.budget, WINDOW_BYTES)
     entries: list[bytes] = []
     for item in get.ranges:
         last = min(item.last, replica.row(item.author, item.lane).seq)
         if item.first > last:
             continue
-        if left <= 0:
+        if budget <= 0:
             return Entries(get.request, tuple(entries), done=False)
-        found = replica.read_range(item.author, item.lane, item.first, last, left)
-        entries += found[: ENTRIES_MAX - len(entries)]
-        left -= sum(map(len, found))
-        if found and item.first + len(found) - 1 < last:
+        stored = replica.read_range(item.author, item.lane, item.first, last, budget)
+        entries += stored[: ENTRIES_MAX - len(entries)]
+        budget -= sum(map(len, stored))
+        if stored and item.first + len(stored) - 1 < last:
             return Entries(get.request, tuple(entries), done=False)
     return Entries(get.request, tuple(entries), done=True)

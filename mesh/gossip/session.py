@@ -7,7 +7,7 @@ from crdt.classes import define, field, frozen
 from mesh.core.limits import REPAIR_INTERVAL_MS, REPAIR_TIMEOUT_MS
 from mesh.gossip.bisect import Bisection
 from mesh.gossip.branch import BranchFetch
-from mesh.gossip.exchange import Answer, Parts
+from mesh.gossip.exchange import PartSequence, RowMerge
 from mesh.gossip.limits import (
     BISECTIONS_MAX,
     BRANCH_WALK_MS_MAX,
@@ -18,11 +18,11 @@ from mesh.gossip.limits import (
 )
 from mesh.gossip.messages import Range
 from mesh.gossip.ranges import LaneKey, Wants
-from mesh.gossip.serve import Question
+from mesh.gossip.serve import PullRequest
 
 
 @frozen
-class Asked:
+class RootsRequest:
     """An unanswered request to compare logs, with the local state when it was sent."""
 
     nonce: int
@@ -69,15 +69,15 @@ class Session:
     #: When to compare because of a local change; None if there was none.
     settle_ms: int | None = None
     blocked: bool = False
-    asked: Asked | None = None
+    roots_request: RootsRequest | None = None
     #: The expected response to this node's exchange.
-    mine: Parts | None = None
+    own_exchange: PartSequence | None = None
     #: The peer's exchange, which this node is answering.
-    answer: Answer | None = None
+    peer_exchange: RowMerge | None = None
     wants: Wants = field(factory=Wants)
     window: Window | None = None
     #: Until then, this link keeps its lanes even if other links are waiting for them.
-    turn_ms: int = 0
+    reserved_until_ms: int = 0
     fetch: Window | None = None
     bisection: Bisection | None = None
     #: Lanes queued for bisection, with a seq at which the copies differ.
@@ -86,24 +86,24 @@ class Session:
     branch: BranchFetch | None = None
     branches: dict[LaneKey, tuple[int, bytes]] = field(factory=dict)
     #: How often each lane's branch walk timed out; bounded like the queue.
-    walks: dict[LaneKey, int] = field(factory=dict)
+    branch_timeouts: dict[LaneKey, int] = field(factory=dict)
     #: Requests held until the link drains; at most one of each class.
-    waiting: dict[type, Question] = field(factory=dict)
+    deferred_requests: dict[type, PullRequest] = field(factory=dict)
     #: Digests of fork proofs that the peer was sent or has shown.
     proofs: dict[LaneKey, bytes] = field(factory=dict)
     busy: bool = False
     #: This node initiated an exchange in this session.
-    began: bool = False
+    initiated: bool = False
     #: The peer fetched from this node in this session.
     served: bool = False
     #: This session has gained something.
     gained: bool = False
     #: When the session last made progress.
-    moved_ms: int = 0
+    progress_ms: int = 0
     #: Do not initiate an exchange before this time.
     exchange_ms: int = 0
     #: Send no requests before this time: the peer did not deliver what it advertised.
-    trust_ms: int = 0
+    backoff_until_ms: int = 0
     failures: int = 0
     #: The next exchange sends all rows.
     full: bool = False
@@ -111,15 +111,15 @@ class Session:
     compared_ms: int | None = None
     _number: int = 0
 
-    def number(self) -> int:
+    def next_number(self) -> int:
         """Return a fresh number for a request, nonce or exchange on this link."""
         self._number += 1
         return self._number
 
     def exchange_number(self) -> int:
-        return self.number() * 2 + self.parity
+        return self.next_number() * 2 + self.parity
 
-    def add_split(self, key: LaneKey, seq: int) -> None:
+    def add_bisection(self, key: LaneKey, seq: int) -> None:
         """Queue a log for a search for its fork, unless the queue is full."""
         if seq > 0 and (key in self.split or len(self.split) < BISECTIONS_MAX):
             self.split[key] = seq
@@ -131,30 +131,30 @@ class Session:
 
     def next_branch(self, now_ms: int) -> BranchFetch:
         """Start downloading the queued branch of a forked log that has timed out least often."""
-        key = min(self.branches, key=lambda key: (self.walks.get(key, 0), key))
-        patience_ms = min(BRANCH_WALK_MS_MIN << self.walks.get(key, 0), BRANCH_WALK_MS_MAX)
-        self.branch = BranchFetch(key, *self.branches.pop(key), now_ms + patience_ms)
+        key = min(self.branches, key=lambda key: (self.branch_timeouts.get(key, 0), key))
+        timeout_ms = min(BRANCH_WALK_MS_MIN << self.branch_timeouts.get(key, 0), BRANCH_WALK_MS_MAX)
+        self.branch = BranchFetch(key, *self.branches.pop(key), now_ms + timeout_ms)
         return self.branch
 
-    def walked_too_long(self, key: LaneKey) -> None:
+    def branch_timed_out(self, key: LaneKey) -> None:
         """Record that a branch's download timed out: others go first, then it gets more time."""
         # This many doublings already exceed the maximum.
-        self.walks[key] = min(self.walks.pop(key, 0) + 1, 16)
-        if len(self.walks) > BISECTIONS_MAX:
-            del self.walks[next(iter(self.walks))]
+        self.branch_timeouts[key] = min(self.branch_timeouts.pop(key, 0) + 1, 16)
+        if len(self.branch_timeouts) > BISECTIONS_MAX:
+            del self.branch_timeouts[next(iter(self.branch_timeouts))]
 
-    def knows_proof(self, key: LaneKey, proof: bytes) -> None:
+    def mark_proof_known(self, key: LaneKey, proof: bytes) -> None:
         self.proofs.pop(key, None)
         self.proofs[key] = proof
         if len(self.proofs) > PROOFS_KNOWN_MAX:
             del self.proofs[next(iter(self.proofs))]
 
     @property
-    def working(self) -> bool:
+    def has_work(self) -> bool:
         """Whether this round of anti-entropy still has requests to send or to wait for."""
         return bool(
-            self.mine
-            or self.answer
+            self.own_exchange
+            or self.peer_exchange
             or self.window
             or self.bisection
             or self.split
@@ -169,24 +169,24 @@ class Session:
 
         The node with the lower key goes first, and its request serves both sides.
         """
-        patience = interval_ms // 4 if self.parity else 0
-        self.compare_ms = now_ms + interval_ms + patience
+        stagger_ms = interval_ms // 4 if self.parity else 0
+        self.compare_ms = now_ms + interval_ms + stagger_ms
         self.settle_ms = None
 
-    def has_moved(self, now_ms: int) -> None:
+    def frontier_changed(self, now_ms: int) -> None:
         """Schedule a comparison soon after a burst of changes, and within the interval."""
         if self.settle_ms is None:
             # After a long quiet period, the next comparison may be far in the future.
-            long_ms = self.compare_ms
+            scheduled_ms = self.compare_ms
             self.compare_later(now_ms)
-            self.compare_ms = min(long_ms, max(self.compare_ms, self.exchange_ms))
-        patience = SETTLE_MS // 2 if self.parity else 0
-        self.settle_ms = max(now_ms + SETTLE_MS + patience, self.exchange_ms)
+            self.compare_ms = min(scheduled_ms, max(self.compare_ms, self.exchange_ms))
+        stagger_ms = SETTLE_MS // 2 if self.parity else 0
+        self.settle_ms = max(now_ms + SETTLE_MS + stagger_ms, self.exchange_ms)
 
-    def work(self, now_ms: int) -> None:
+    def mark_progress(self, now_ms: int) -> None:
         """Mark this round of anti-entropy as active, and restart its timeout."""
         self.busy = True
-        self.moved_ms = now_ms
+        self.progress_ms = now_ms
 
     def failed(self, now_ms: int) -> None:
         """Back off: each failure in a row doubles the pause."""
@@ -195,39 +195,43 @@ class Session:
         self.exchange_ms = max(self.exchange_ms, now_ms + pause)
         self.compare_ms = self.exchange_ms
 
-    def distrust(self, now_ms: int) -> None:
+    def suspend_requests(self, now_ms: int) -> None:
         """Back off, and send this peer no requests until then, whatever it advertises."""
         self.failed(now_ms)
-        self.trust_ms = self.exchange_ms
+        self.backoff_until_ms = self.exchange_ms
 
     def reset(self) -> None:
         """Drop the unfinished requests of this round of anti-entropy."""
-        self.mine = self.answer = self.window = self.fetch = self.bisection = self.branch = None
+        self.own_exchange = self.peer_exchange = self.window = self.fetch = self.bisection = (
+            self.branch
+        ) = None
         self.wants.clear()
         self.split.clear()
         self.branches.clear()
-        self.busy = self.began = self.gained = self.served = False
+        self.busy = self.initiated = self.gained = self.served = False
 
     @property
-    def patience_ms(self) -> int:
+    def timeout_ms(self) -> int:
         """When to abandon this round of anti-entropy, in monotonic ms."""
         # A peer's comparisons count as progress, although it may still owe a response.
-        since = self.moved_ms if self.window is None else min(self.moved_ms, self.window.since_ms)
+        since = (
+            self.progress_ms if self.window is None else min(self.progress_ms, self.window.since_ms)
+        )
         return since + REPAIR_TIMEOUT_MS
 
     @property
     def deadline(self) -> int:
         """This link's next deadline, in monotonic ms."""
         if self.busy:
-            if not self.working:
+            if not self.has_work:
                 # Only a fork that the engine is verifying keeps the session open. If the engine
                 # does not report back, the next tick ends it.
-                return self.moved_ms
-            due = self.patience_ms
+                return self.progress_ms
+            due = self.timeout_ms
             waits = self.window is None and self.wants.free_ms and not self.blocked
             return min(due, self.wants.free_ms) if waits else due
-        if self.asked is not None:
-            return self.asked.since_ms + REPAIR_TIMEOUT_MS
+        if self.roots_request is not None:
+            return self.roots_request.since_ms + REPAIR_TIMEOUT_MS
         return self.compare_ms if self.settle_ms is None else min(self.compare_ms, self.settle_ms)
 
     def status(self, version: int) -> LinkSync:

@@ -55,7 +55,7 @@ class Target:
     #: Address → wall ms of its last success, 0 for none. At most ADDRESSES_MAX.
     addresses: dict[Address, int] = field(factory=dict)
     #: Addresses from the user or a ticket, as opposed to discovery or a peer.
-    named: set[Address] = field(factory=set)
+    configured: set[Address] = field(factory=set)
     asked: bool = False
     #: Whether it is stored on disk.
     remembered: bool = False
@@ -77,9 +77,9 @@ class Target:
     #: Verified as a member, not merely announced.
     is_member: bool = False
     #: Other targets are dialled first; see `mesh.gossip.views`.
-    rests: bool = False
+    is_postponed: bool = False
     #: Until when a local component needs a link to it; see `mesh.gossip.pinned_links`.
-    needed_ms: int = 0
+    pinned_until_ms: int = 0
     #: It is alive, but this node has enough links without it.
     is_spare: bool = False
 
@@ -96,15 +96,15 @@ class Target:
         self.addresses[address] = max(success_ms, self.addresses.get(address, 0))
         if len(self.addresses) > ADDRESSES_MAX:
             rank = {
-                known: (known in self.named, known == address, worked_ms)
-                for known, worked_ms in self.addresses.items()
+                known: (known in self.configured, known == address, succeeded_ms)
+                for known, succeeded_ms in self.addresses.items()
             }
             self.drop(min(rank, key=rank.__getitem__))
 
     def drop(self, address: Address) -> None:
         """Forget an address, if it is known."""
         self.addresses.pop(address, None)
-        self.named.discard(address)
+        self.configured.discard(address)
 
     def next_address(self) -> Address | None:
         """Return this round's next address, most recently successful first; None if it has none."""
@@ -125,7 +125,7 @@ class Target:
         self.failures += 1
         self.pause(now_ms, random)
 
-    def parted(self, opened_ms: int, now_ms: int, random: Random) -> None:
+    def disconnected(self, opened_ms: int, now_ms: int, random: Random) -> None:
         """Record the end of a healthy link, and redial soon if it is needed."""
         self.failures, self.refused = 0, False
         if now_ms < opened_ms + FULL_MS:
@@ -148,9 +148,9 @@ class Target:
         Reports about a peer that refused this node are ignored: each of its dials makes others
         announce it, which would defeat the backoff. So are reports about an unneeded peer.
         """
-        is_news = not (self.refused or self.rests) or address not in self.addresses
+        should_dial = not (self.refused or self.is_postponed) or address not in self.addresses
         self.add(address)
-        if is_news:
+        if should_dial:
             self._wake(now_ms)
 
     def _wake(self, now_ms: int) -> None:
@@ -165,14 +165,14 @@ class Target:
 
     def view(self) -> PeerView:
         waiting = self.link is None and self.dialing is None
-        rests = "spare" if self.is_spare else "waiting"
+        idle_state = "spare" if self.is_spare else "waiting"
         return PeerView(
             node=self.node,
             name=self.name,
             addresses=tuple(self._ranked()),
-            state="connected" if self.accepted else rests if waiting else "dialing",
+            state="connected" if self.accepted else idle_state if waiting else "dialing",
             link=self.link,
-            next_ms=self.next_ms if waiting and self.addresses and not self.rests else None,
+            next_ms=self.next_ms if waiting and self.addresses and not self.is_postponed else None,
             last_error=self.last_error,
             last_seen_ms=self.last_seen_ms,
             asked=self.asked,

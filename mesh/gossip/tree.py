@@ -29,11 +29,11 @@ V = TypeVar("V")
 Lane = tuple[NodeKey, int]
 
 
-def put(table: dict[K, V], key: K, value: V, most: int) -> None:
-    """Set a key and mark it newest. Evict the oldest key beyond *most*."""
+def put(table: dict[K, V], key: K, value: V, size_max: int) -> None:
+    """Set a key and mark it newest. Evict the oldest key beyond *size_max*."""
     table.pop(key, None)
     table[key] = value
-    if len(table) > most:
+    if len(table) > size_max:
         del table[next(iter(table))]
 
 
@@ -69,7 +69,7 @@ class Announcements:
         """Restart the authors' aliases, because a message that assigned one may have been lost."""
         self._numbers.clear()
 
-    def number(
+    def message_fields(
         self, lanes: list[tuple[Lane, tuple[int, int]]]
     ) -> tuple[int, tuple[NodeKey, ...], tuple[Held, ...]]:
         """Return the fields of one announcement, replacing authors' keys with short aliases."""
@@ -80,9 +80,9 @@ class Announcements:
         for (author, _), _ in lanes:
             self._numbers.setdefault(author, len(self._numbers))
         authors = tuple(self._numbers)[first:]
-        held = [Held(self._numbers[author], lane, *said) for (author, lane), said in lanes]
-        held.sort(key=lambda item: (item.number, item.lane))
-        return first if authors else 0, authors, tuple(held)
+        items = [Held(self._numbers[author], lane, *head) for (author, lane), head in lanes]
+        items.sort(key=lambda item: (item.number, item.lane))
+        return first if authors else 0, authors, tuple(items)
 
 
 @define
@@ -101,7 +101,7 @@ class Link:
     #: Authors that the peer was asked not to push; ≤ TREES_MAX.
     refused: dict[NodeKey, None] = field(factory=dict)
     #: Consecutive pushes from the peer that relayed nothing new.
-    barren: int = 0
+    duplicate_pushes: int = 0
     #: Consecutive grafts that the peer has not answered.
     unanswered: int = 0
     announcements: Announcements = field(factory=Announcements)
@@ -125,13 +125,13 @@ class Link:
     def set_eager(self, author: NodeKey, *, to: bool) -> None:
         put(self.eager, author, to, TREES_MAX)
 
-    def refuse(self, author: NodeKey) -> None:
+    def prune(self, author: NodeKey) -> None:
         """Stop pushing an author's entries on this link in both directions; only announce them."""
         put(self.refused, author, None, TREES_MAX)
         self.set_eager(author, to=False)
         self.pruned += 1
 
-    def want(self, author: NodeKey) -> None:
+    def graft(self, author: NodeKey) -> None:
         """Push an author's entries on this link in both directions."""
         self.refused.pop(author, None)
         self.set_eager(author, to=True)
@@ -141,28 +141,31 @@ class Link:
         return LinkPush(link, self.pushed, self.dropped, self.announced, self.grafted, self.pruned)
 
 
-def haves(links: Mapping[int, Link], turn: int) -> Iterator[tuple[int, Have]]:
+def haves(links: Mapping[int, Link], rotation: int) -> Iterator[tuple[int, Have]]:
     """
     Drain the queued announcements, by link.
 
-    Each *turn* starts with a different link, so that the same few are not always chosen.
+    Each *rotation* starts with a different link, so that the same few are not always chosen.
     """
     order = sorted(
         link for link, state in links.items() if state.announcements.waiting and not state.blocked
     )
-    start = turn % len(order) if order else 0
-    told: dict[Lane, int] = {}
+    start = rotation % len(order) if order else 0
+    counts: dict[Lane, int] = {}
     for link in order[start:] + order[:start]:
         state = links[link]
-        waiting, state.announcements.waiting = state.announcements.waiting, {}
+        queued, state.announcements.waiting = state.announcements.waiting, {}
         # Skip entries that the peer has since announced or been pushed.
-        news = [
-            (lane, said)
-            for lane, said in waiting.items()
-            if told.get(lane, 0) < HAVE_LINKS_MAX and state.lacks(*lane, said[0])
+        unsent = [
+            (lane, head)
+            for lane, head in queued.items()
+            if counts.get(lane, 0) < HAVE_LINKS_MAX and state.lacks(*lane, head[0])
         ]
-        for lane, _ in news:
-            told[lane] = told.get(lane, 0) + 1
-        state.announced += len(news)
-        for at in range(0, len(news), HAVES_MAX):
-            yield link, Have(*state.announcements.number(news[at : at + HAVES_MAX]))
+        for lane, _ in unsent:
+            counts[lane] = counts.get(lane, 0) + 1
+        state.announced += len(unsent)
+        for offset in range(0, len(unsent), HAVES_MAX):
+            yield (
+                link,
+                Have(*state.announcements.message_fields(unsent[offset : offset + HAVES_MAX])),
+            )

@@ -35,37 +35,37 @@ from mesh.core.limits import ADDRESSES_MAX, REDIAL_MS_MAX
 from mesh.core.ports import Peer
 from mesh.gossip.limits import (
     ALL_PAIRS_MAX,
+    CROSS_REGION_GRACE_MS,
     DENSE_MIN,
-    FAR_SETTLE_MS,
     GATEWAY_LINKS_MAX,
     GATEWAYS,
     LINKS_KEPT_MAX,
-    LOOK_MS,
     PEERS_TOLD_MAX,
     REGIONS_ALL_MAX,
+    REVIEW_MS,
     SHUFFLE_MS,
     VIEW_MAX,
     VIEW_MIN,
 )
 from mesh.gossip.membership import Membership
 from mesh.gossip.messages import Message, Peers, Told
-from mesh.gossip.pinned_links import is_needed
+from mesh.gossip.pinned_links import is_pinned
 from mesh.gossip.targets import Target
 
 #: How long the set of live nodes is cached, in ms. Many dials may need it at once.
-PLACES_MS: Final = 1_000
+REGIONS_CACHE_MS: Final = 1_000
 NOT_NEEDED: Final = "not needed: there are links enough"
 
 
 @frozen
-class Held:
+class LinkInfo:
     """A link considered for eviction."""
 
     key: NodeKey
     region: str
     since_ms: int
     #: Whether the peer can do without it.
-    may_end: bool
+    is_closable: bool
     #: The peer may know no other node, or redialled soon after being evicted.
     is_urgent: bool = False
 
@@ -85,17 +85,17 @@ class Views:
     beat_ms: int
     #: The hello feature bit of nodes that also select their links. Other nodes dial every peer, and
     #: would redial immediately.
-    chooses: int
-    links: dict[int, Held] = field(factory=dict)
+    selection_feature: int
+    links: dict[int, LinkInfo] = field(factory=dict)
     #: When to review the links, and when to send addresses next.
-    look_ms: int = 0
+    review_ms: int = 0
     shuffle_ms: int = 0
     #: Whether the mesh was large enough for link selection at the last review.
     is_large: bool = False
     #: When an absent node was last probed.
-    _sought_ms: int = -REDIAL_MS_MAX
-    _heard: Mapping[NodeKey, str] = field(factory=dict)
-    _heard_ms: int = -PLACES_MS
+    _probed_ms: int = -REDIAL_MS_MAX
+    _live_regions: Mapping[NodeKey, str] = field(factory=dict)
+    _live_regions_ms: int = -REGIONS_CACHE_MS
 
     hears: tuple[type, ...] = ()
 
@@ -103,77 +103,77 @@ class Views:
 
     def choose(self, due: Sequence[Target], now: Now) -> list[Target]:
         """Return the due targets that are needed, and postpone the others."""
-        places = self._places(now)
-        if len(places) <= ALL_PAIRS_MAX and not self._may_be_many(now):
-            return self._rest(due, due, places, now)
+        regions = self._regions(now)
+        if len(regions) <= ALL_PAIRS_MAX and not self._may_be_large(now):
+            return self._postpone_others(due, due, regions, now)
         # A postponed target may be needed early.
         orders = {target.order for target in due}
-        resting = [
+        postponed = [
             target
             for target in self.membership.targets.values()
-            if target.rests and target.idle and target.order not in orders
+            if target.is_postponed and target.idle and target.order not in orders
         ]
-        due = [*due, *resting]
+        due = [*due, *postponed]
         wanted: list[Target] = []
-        near: list[Target] = []
-        away: list[Target] = []
-        far: defaultdict[str, list[Target]] = defaultdict(list)
+        local: list[Target] = []
+        absent: list[Target] = []
+        remote: defaultdict[str, list[Target]] = defaultdict(list)
         for target in due:
-            region = places.get(target.node)
-            if (not target.node and target.named) or target.needed_ms > now.mono_ms:
+            region = regions.get(target.node)
+            if (not target.node and target.configured) or target.pinned_until_ms > now.mono_ms:
                 wanted.append(target)
             elif region is None:
-                away.append(target)
+                absent.append(target)
             elif region == self.region:
-                near.append(target)
+                local.append(target)
             else:
-                far[region].append(target)
-        self.random.shuffle(near)
-        linked = Counter(map(places.get, self._linked()))
+                remote[region].append(target)
+        self.random.shuffle(local)
+        linked = Counter(map(regions.get, self._linked()))
         if linked.total() >= VIEW_MIN:
-            near = [target for target in near if not target.is_full(now.mono_ms)]
-        if self._is_large(places):
+            local = [target for target in local if not target.is_full(now.mono_ms)]
+        if self._is_large(regions):
             lacking = VIEW_MIN - linked[self.region]
         else:
             lacking = DENSE_MIN - linked.total()
-        wanted += near[: max(0, lacking)]
-        for region, targets in sorted(far.items()):
-            wanted += self._gateway(region, targets, places, now, has_link=linked[region] > 0)
-        if away:
-            wanted += self._sought(away, now)
-        return self._rest(due, wanted, places, now)
+        wanted += local[: max(0, lacking)]
+        for region, targets in sorted(remote.items()):
+            wanted += self._gateway(region, targets, regions, now, has_link=linked[region] > 0)
+        if absent:
+            wanted += self._probes(absent, now)
+        return self._postpone_others(due, wanted, regions, now)
 
-    def _may_be_many(self, now: Now) -> bool:
+    def _may_be_large(self, now: Now) -> bool:
         """Whether the mesh may be large, with some heartbeats not received yet."""
         has_few = len(self._linked()) < DENSE_MIN
         if has_few and len(self.membership.targets) <= ALL_PAIRS_MAX:
             return False
-        return all(held.since_ms + self.beat_ms > now.mono_ms for held in self.links.values())
+        return all(info.since_ms + self.beat_ms > now.mono_ms for info in self.links.values())
 
-    def _sought(self, away: Sequence[Target], now: Now) -> list[Target]:
+    def _probes(self, absent: Sequence[Target], now: Now) -> list[Target]:
         """Choose absent nodes to probe: many while links are few, otherwise one at a time."""
         count = VIEW_MIN - len(self._linked())
-        if count <= 0 and now.mono_ms >= self._sought_ms + REDIAL_MS_MAX:
-            self._sought_ms, count = now.mono_ms, 1
+        if count <= 0 and now.mono_ms >= self._probed_ms + REDIAL_MS_MAX:
+            self._probed_ms, count = now.mono_ms, 1
         # Fewest failures first, so that every node gets a turn.
-        ranked = sorted((target.failures, self.random.random(), target.order) for target in away)
+        ranked = sorted((target.failures, self.random.random(), target.order) for target in absent)
         chosen = {order for _, _, order in ranked[: max(count, 0)]}
-        return [target for target in away if target.order in chosen]
+        return [target for target in absent if target.order in chosen]
 
-    def _rest(
+    def _postpone_others(
         self,
         due: Iterable[Target],
         wanted: Sequence[Target],
-        places: Mapping[NodeKey, str],
+        regions: Mapping[NodeKey, str],
         now: Now,
     ) -> list[Target]:
         orders = {target.order for target in wanted}
         for target in due:
-            target.rests = target.order not in orders
-            target.is_spare = target.rests and target.node in places
-            if target.rests:
+            target.is_postponed = target.order not in orders
+            target.is_spare = target.is_postponed and target.node in regions
+            if target.is_postponed:
                 # Postpone them all to the same time, so that an idle node wakes rarely.
-                target.next_ms = max(self.look_ms, now.mono_ms + LOOK_MS // 2)
+                target.next_ms = max(self.review_ms, now.mono_ms + REVIEW_MS // 2)
         return list(wanted)
 
     def _linked(self) -> list[NodeKey]:
@@ -181,19 +181,19 @@ class Views:
         targets = self.membership.targets.values()
         return [t.node for t in targets if t.link is not None or t.dialing is not None]
 
-    def _places(self, now: Now) -> dict[NodeKey, str]:
+    def _regions(self, now: Now) -> dict[NodeKey, str]:
         """Return the region of every live node, including this one."""
-        linked = {held.key: held.region for held in self.links.values()}
-        if now.mono_ms >= self._heard_ms + PLACES_MS:
-            self._heard_ms, known = now.mono_ms, self.membership.targets
+        linked = {info.key: info.region for info in self.links.values()}
+        if now.mono_ms >= self._live_regions_ms + REGIONS_CACHE_MS:
+            self._live_regions_ms, known = now.mono_ms, self.membership.targets
             # A node that fails to answer dials may be dead despite recent heartbeats.
             failing = {key for key, target in known.items() if target.failures and target.idle}
             alive = self.alive(now)
-            self._heard = {key: alive[key] for key in alive if key not in failing}
-        return {**self._heard, **linked, self.own: self.region}
+            self._live_regions = {key: alive[key] for key in alive if key not in failing}
+        return {**self._live_regions, **linked, self.own: self.region}
 
-    def _is_large(self, places: Mapping[NodeKey, str]) -> bool:
-        return sum(region == self.region for region in places.values()) > ALL_PAIRS_MAX
+    def _is_large(self, regions: Mapping[NodeKey, str]) -> bool:
+        return sum(region == self.region for region in regions.values()) > ALL_PAIRS_MAX
 
     # -- gateways -------------------------------------------------------------------------------
 
@@ -201,59 +201,66 @@ class Views:
         self,
         region: str,
         targets: Sequence[Target],
-        places: Mapping[NodeKey, str],
+        regions: Mapping[NodeKey, str],
         now: Now,
         *,
         has_link: bool,
     ) -> list[Target]:
         """Return the node to dial in another region, if this node is a gateway to it."""
-        partners = gateways(self.own, self.region, region, places)
+        partners = gateways(self.own, self.region, region, regions)
         free = [target for target in targets if not target.is_full(now.mono_ms)]
-        right = [target for target in free if target.node in partners and not target.failures]
-        if right or not partners or has_link:
-            return right
+        designated = [target for target in free if target.node in partners and not target.failures]
+        if designated or not partners or has_link:
+            return designated
         # The designated peer does not answer, or its address is unknown.
-        rank = {one.order: (one.failures, _share(one.node, region)) for one in free}
+        rank = {
+            candidate.order: (candidate.failures, _rendezvous_hash(candidate.node, region))
+            for candidate in free
+        }
         return [min(free, key=lambda target: rank[target.order])] if free else []
 
-    def _is_needed(self, held: Held, places: Mapping[NodeKey, str]) -> bool:
+    def _is_needed(self, info: LinkInfo, regions: Mapping[NodeKey, str]) -> bool:
         """Whether a link is within this region, or is one of those that connect two regions."""
-        if held.region == self.region:
+        if info.region == self.region:
             return True
-        ours = gateways(self.own, self.region, held.region, places)
-        if held.key in ours or self.own in gateways(held.key, held.region, self.region, places):
+        ours = gateways(self.own, self.region, info.region, regions)
+        if info.key in ours or self.own in gateways(info.key, info.region, self.region, regions):
             return True
-        others = (other for other in self.links.values() if other.region == held.region)
-        return bool(ours) and all(other is held for other in others)
+        others = (other for other in self.links.values() if other.region == info.region)
+        return bool(ours) and all(other is info for other in others)
 
     # -- links ----------------------------------------------------------------------------------
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
         target = self.membership.targets.get(peer.key)
-        self.links[link] = Held(
+        self.links[link] = LinkInfo(
             peer.key,
             peer.region,
             now.mono_ms,
-            may_end=bool(peer.features & self.chooses),
-            is_urgent=peer.key not in self._places(now)
+            is_closable=bool(peer.features & self.selection_feature),
+            is_urgent=peer.key not in self._regions(now)
             or (target is not None and target.is_full(now.mono_ms)),
         )
-        effects, places, links = self._tell(link, now), self._places(now), self._dispensable(now)
-        if len(places) <= ALL_PAIRS_MAX or len(links) <= LINKS_KEPT_MAX:
+        effects, regions, links = (
+            self._send_addresses(link, now),
+            self._regions(now),
+            self._dispensable(now),
+        )
+        if len(regions) <= ALL_PAIRS_MAX or len(links) <= LINKS_KEPT_MAX:
             return effects
-        needed = {other for other, held in links.items() if self._is_needed(held, places)}
-        over = surplus(links, needed, here=self.region, now_ms=now.mono_ms)
-        return effects + self._let_go(over)
+        needed = {other for other, info in links.items() if self._is_needed(info, regions)}
+        excess = surplus(links, needed, own_region=self.region, now_ms=now.mono_ms)
+        return effects + self._disconnect(excess)
 
-    def _dispensable(self, now: Now) -> dict[int, Held]:
+    def _dispensable(self, now: Now) -> dict[int, LinkInfo]:
         """Return the connections that may be closed because neither side has asked to keep them."""
         return {
-            link: held
-            for link, held in self.links.items()
-            if held.may_end and not is_needed(self.membership, held.key, now)
+            link: info
+            for link, info in self.links.items()
+            if info.is_closable and not is_pinned(self.membership, info.key, now)
         }
 
-    def _let_go(self, links: Iterable[int]) -> list[Effect]:
+    def _disconnect(self, links: Iterable[int]) -> list[Effect]:
         for link in links:
             del self.links[link]
         return [Disconnect(link, NOT_NEEDED) for link in links]
@@ -262,8 +269,8 @@ class Views:
         if self.links.pop(link, None) is not None:
             # Other targets may be needed now.
             for target in self.membership.targets.values():
-                target.next_ms = 0 if target.rests else target.next_ms
-            self.membership.moved()
+                target.next_ms = 0 if target.is_postponed else target.next_ms
+            self.membership.invalidate_deadline()
 
     def handle(self, link: int, message: object, now: Now) -> list[Effect]:  # noqa: ARG002
         raise AssertionError("it hears nothing")
@@ -271,85 +278,96 @@ class Views:
     @property
     def deadline(self) -> int | None:
         """The next review, in monotonic ms. A small mesh is reviewed only on other ticks."""
-        return self.look_ms if self.is_large else None
+        return self.review_ms if self.is_large else None
 
     def tick(self, now: Now) -> list[Effect]:
         """Close unneeded links, and send addresses to one peer."""
-        if now.mono_ms < self.look_ms:
+        if now.mono_ms < self.review_ms:
             return []
-        self.look_ms = now.mono_ms + LOOK_MS
-        places = self._places(now)
-        self.is_large = len(places) > ALL_PAIRS_MAX
+        self.review_ms = now.mono_ms + REVIEW_MS
+        regions = self._regions(now)
+        self.is_large = len(regions) > ALL_PAIRS_MAX
         if not self.is_large:
             return []
         effects: list[Effect] = []
         if self.links and now.mono_ms >= self.shuffle_ms:
             self.shuffle_ms = now.mono_ms + SHUFFLE_MS
-            effects = self._tell(self.random.choice(list(self.links)), now)
-        return effects + self._let_go(self._surplus(places, now))
+            effects = self._send_addresses(self.random.choice(list(self.links)), now)
+        return effects + self._disconnect(self._surplus(regions, now))
 
-    def _surplus(self, places: Mapping[NodeKey, str], now: Now) -> list[int]:
-        settled_ms = now.mono_ms - FAR_SETTLE_MS
+    def _surplus(self, regions: Mapping[NodeKey, str], now: Now) -> list[int]:
+        settled_ms = now.mono_ms - CROSS_REGION_GRACE_MS
         links = self._dispensable(now)
-        found = [
+        to_close = [
             link
-            for link, held in links.items()
-            if held.since_ms <= settled_ms and not self._is_needed(held, places)
+            for link, info in links.items()
+            if info.since_ms <= settled_ms and not self._is_needed(info, regions)
         ]
-        near = [link for link, held in links.items() if held.region == self.region]
-        room = LINKS_KEPT_MAX - (len(links) - len(found) - len(near))
-        most = max(VIEW_MIN, min(room, VIEW_MAX if self._is_large(places) else room))
-        return found + self.random.sample(near, max(0, len(near) - most))
+        local = [link for link, info in links.items() if info.region == self.region]
+        room = LINKS_KEPT_MAX - (len(links) - len(to_close) - len(local))
+        limit = max(VIEW_MIN, min(room, VIEW_MAX if self._is_large(regions) else room))
+        return to_close + self.random.sample(local, max(0, len(local) - limit))
 
-    def _tell(self, link: int, now: Now) -> list[Effect]:
+    def _send_addresses(self, link: int, now: Now) -> list[Effect]:
         """Send a peer the addresses of other live nodes (HyParView's shuffle)."""
-        alive, targets = self._places(now).keys() - {self.own}, self.membership.targets
+        alive, targets = self._regions(now).keys() - {self.own}, self.membership.targets
         if len(alive) < ALL_PAIRS_MAX:
             return []
-        found = ((key, targets.get(key)) for key in sorted(alive))
-        known = {key: tuple(one.addresses) for key, one in found if one and one.addresses}
+        pairs = ((key, targets.get(key)) for key in sorted(alive))
+        known = {
+            key: tuple(candidate.addresses)
+            for key, candidate in pairs
+            if candidate and candidate.addresses
+        }
         chosen = self.random.sample(list(known), min(len(known), PEERS_TOLD_MAX))
-        told = tuple(Told(key, known[key][:ADDRESSES_MAX]) for key in sorted(chosen))
-        return [Send(link, self.encode(Peers(told)))] if told else []
+        announced = tuple(Told(key, known[key][:ADDRESSES_MAX]) for key in sorted(chosen))
+        return [Send(link, self.encode(Peers(announced)))] if announced else []
 
 
-def gateways(node: NodeKey, here: str, there: str, places: Mapping[NodeKey, str]) -> set[NodeKey]:
+def gateways(
+    node: NodeKey, own_region: str, other_region: str, regions: Mapping[NodeKey, str]
+) -> set[NodeKey]:
     """
-    Return the nodes in region *there* that *node*, in region *here*, should link to.
+    Return the nodes in region *other_region* that *node*, in region *own_region*, should link to.
 
     Nodes that know the same members compute the same pairs. Cost: O(nodes).
     """
-    beside = _beside(here, places)
-    if there not in beside:
+    adjacent = _adjacent_regions(own_region, regions)
+    if other_region not in adjacent:
         return set()
-    pair = "\n".join(sorted((here, there)))
+    pair = "\n".join(sorted((own_region, other_region)))
     ours, theirs = (
-        sorted((key for key in places if places[key] == region), key=lambda key: _share(key, pair))
-        for region in (here, there)
+        sorted(
+            (key for key in regions if regions[key] == region),
+            key=lambda key: _rendezvous_hash(key, pair),
+        )
+        for region in (own_region, other_region)
     )
     if not ours or not theirs:
         return set()
     # Each node is in one pair per other region, and in more only if there are few regions.
-    most = max(min(len(ours), len(theirs)), GATEWAY_LINKS_MAX // len(beside))
-    turns = range(min(GATEWAYS, most))
-    return {theirs[n % len(theirs)] for n in turns if ours[n % len(ours)] == node}
+    limit = max(min(len(ours), len(theirs)), GATEWAY_LINKS_MAX // len(adjacent))
+    slots = range(min(GATEWAYS, limit))
+    return {theirs[n % len(theirs)] for n in slots if ours[n % len(ours)] == node}
 
 
-def _beside(here: str, places: Mapping[NodeKey, str]) -> set[str]:
+def _adjacent_regions(own_region: str, regions: Mapping[NodeKey, str]) -> set[str]:
     """Return the regions to link to: all if there are few, else those a power of two apart."""
-    names = sorted({*places.values(), here})
+    names = sorted({*regions.values(), own_region})
     if len(names) <= REGIONS_ALL_MAX:
-        return {*names} - {here}
-    at, steps = names.index(here), [1 << n for n in range((len(names) // 2).bit_length())]
-    return {names[(at + way * step) % len(names)] for step in steps for way in (1, -1)}
+        return {*names} - {own_region}
+    index, steps = names.index(own_region), [1 << n for n in range((len(names) // 2).bit_length())]
+    return {
+        names[(index + direction * step) % len(names)] for step in steps for direction in (1, -1)
+    }
 
 
-def _share(node: NodeKey, pair: str) -> bytes:
+def _rendezvous_hash(node: NodeKey, pair: str) -> bytes:
     return hashlib.blake2b(node + pair.encode(), digest_size=8).digest()
 
 
 def surplus(
-    links: Mapping[int, Held], needed: Collection[int], *, here: str, now_ms: int
+    links: Mapping[int, LinkInfo], needed: Collection[int], *, own_region: str, now_ms: int
 ) -> list[int]:
     """
     Choose the links to close so that at most `LINKS_KEPT_MAX` remain.
@@ -362,36 +380,38 @@ def surplus(
     Args:
         links: The closable links. Of those opened at the same time, the last is the newest.
         needed: The gateway links to other regions.
-        here: This node's region.
+        own_region: This node's region.
         now_ms: The monotonic time.
     """
-    left = dict(links)
-    found = []
-    while len(left) > LINKS_KEPT_MAX:
-        counts = Counter(held.region for held in left.values())
-        newest = max(left)
+    remaining = dict(links)
+    to_close = []
+    while len(remaining) > LINKS_KEPT_MAX:
+        counts = Counter(info.region for info in remaining.values())
+        newest = max(remaining)
         rank = {
             link: (
-                link == newest and held.is_urgent,
-                _worth(held, counts, is_needed=link in needed, here=here, now_ms=now_ms),
-                link if held.is_urgent else -link,
+                link == newest and info.is_urgent,
+                _link_value(
+                    info, counts, is_needed=link in needed, own_region=own_region, now_ms=now_ms
+                ),
+                link if info.is_urgent else -link,
             )
-            for link, held in left.items()
+            for link, info in remaining.items()
         }
-        found.append(min(left, key=rank.__getitem__))
-        del left[found[-1]]
-    return found
+        to_close.append(min(remaining, key=rank.__getitem__))
+        del remaining[to_close[-1]]
+    return to_close
 
 
-def _worth(
-    held: Held, counts: Mapping[str, int], *, is_needed: bool, here: str, now_ms: int
+def _link_value(
+    info: LinkInfo, counts: Mapping[str, int], *, is_needed: bool, own_region: str, now_ms: int
 ) -> int:
-    is_near = held.region == here
-    if held.is_urgent and now_ms < held.since_ms + FAR_SETTLE_MS:
+    is_local = info.region == own_region
+    if info.is_urgent and now_ms < info.since_ms + CROSS_REGION_GRACE_MS:
         # It first needs time to learn other addresses or to send its entries.
         return 2
-    if is_near:
-        return 1 if counts[here] > VIEW_MIN else 4
+    if is_local:
+        return 1 if counts[own_region] > VIEW_MIN else 4
     if not is_needed:
         return 0
-    return 3 if counts[held.region] > 1 else 5
+    return 3 if counts[info.region] > 1 else 5

@@ -34,10 +34,10 @@ class LogLimiter:
     def pass_on(self, line: Log, *, now_s: float) -> Log | None:
         """Return *line* with the last period's suppressed count, or None to suppress it."""
         count = self._counts.get(line.event)
-        swallowed = 0
+        suppressed = 0
         if count is None or now_s - count.since_s >= self.period_s:
             if count is not None:
-                swallowed = max(count.lines - self.lines_max, 0)
+                suppressed = max(count.lines - self.lines_max, 0)
             count = _Count(now_s, 0)
         count = _Count(count.since_s, count.lines + 1)
         self._counts[line.event] = count
@@ -45,6 +45,6 @@ class LogLimiter:
             self._counts.popitem(last=False)
         if count.lines > self.lines_max:
             return None
-        if swallowed:
-            return evolve(line, fields=(*line.fields, ("swallowed_before", swallowed)))
+        if suppressed:
+            return evolve(line, fields=(*line.fields, ("swallowed_before", suppressed)))
         return line

@@ -92,7 +92,7 @@ class NodeLog:
     """Writes `Log` effects. Each node has its own, even if several share a process."""
 
     file: RotatingFile
-    least: int = logging.INFO
+    level_min: int = logging.INFO
     #: Ids added to every line, to identify the node when several logs are merged.
     ids: Mapping[str, bytes] = field(factory=dict)
 
@@ -101,11 +101,11 @@ class NodeLog:
         cls, path: Path, *, level: str = "info", ids: Mapping[str, bytes] | None = None
     ) -> NodeLog:
         """Return a log that writes to *path*, creating the file with the first line."""
-        return cls(RotatingFile(path), least=_number(level), ids=ids or {})
+        return cls(RotatingFile(path), level_min=_number(level), ids=ids or {})
 
     def __call__(self, line: Log) -> None:
         """Write *line* unless it is below the minimum level."""
-        if _number(line.level) < self.least:
+        if _number(line.level) < self.level_min:
             return
         # The standard keys win, so a field cannot impersonate another event or node.
         record = {**dict(line.fields), "level": line.level, **self.ids}

@@ -16,7 +16,7 @@ HIDDEN: Final = "(hidden)"
 #: Shorter values, such as `true`, would mask ordinary text.
 SECRET_CHARACTERS_MIN: Final = 8
 #: A stream is masked line by line. A line or key block is held back only up to this length.
-_HELD_CHARACTERS_MAX: Final = 64 * 1024
+_BUFFER_CHARACTERS_MAX: Final = 64 * 1024
 #: When a longer one is cut, this much stays behind, so that no secret is split.
 _OVERLAP_CHARACTERS: Final = 8 * 1024
 
@@ -82,13 +82,13 @@ class Masker:
 
         *with_context* includes the text by which a secret was recognised, such as `Bearer`.
         """
-        found = sorted(
+        matches = sorted(
             match.span(0 if with_context else match.lastgroup or 0)
             for pattern in self._patterns
             for match in pattern.finditer(text)
         )
         merged: list[tuple[int, int]] = []
-        for start, end in found:
+        for start, end in matches:
             if merged and start < merged[-1][1]:
                 merged[-1] = merged[-1][0], max(end, merged[-1][1])
             else:
@@ -101,24 +101,24 @@ class MaskedStream:
 
     def __init__(self, masker: Masker) -> None:
         self._masker = masker
-        self._held = ""
+        self._buffer = ""
 
     def feed(self, chunk: str) -> str:
         """Return the masked text that is safe to release: normally the complete lines."""
-        text = self._held + chunk
+        text = self._buffer + chunk
         cut = max(text.rfind("\n"), text.rfind("\r")) + 1
         if open_key := _OPEN_KEY.search(text, 0, cut):
             cut = open_key.start()
-        if len(text) - cut > _HELD_CHARACTERS_MAX:
+        if len(text) - cut > _BUFFER_CHARACTERS_MAX:
             cut = len(text) - _OVERLAP_CHARACTERS
             spans = self._masker.spans(text, with_context=True)
             cut = next((end for start, end in spans if start < cut < end), cut)
-        self._held = text[cut:]
+        self._buffer = text[cut:]
         return self._masker.mask(text[:cut])
 
     def flush(self) -> str:
         """Return the rest, at the end of the stream."""
-        text, self._held = self._held, ""
+        text, self._buffer = self._buffer, ""
         return self._masker.mask(text)
 
 

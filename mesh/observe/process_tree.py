@@ -49,14 +49,14 @@ class ProcessTree(NamedTuple):
         """Return the live processes, except the caller. Cost: O(processes on the machine)."""
         session = self._session()
         children: defaultdict[int, list[int]] = defaultdict(list)
-        found = []
+        pids = []
         for entry in process_table():
             children[entry.parent].append(entry.pid)
             if entry.session == session or has_variable(entry.pid, self.marker):
-                found.append(entry.pid)
-        for pid in found:
-            found.extend(children.pop(pid, ()))
-        return sorted(set(found) - {os.getpid()})
+                pids.append(entry.pid)
+        for pid in pids:
+            pids.extend(children.pop(pid, ()))
+        return sorted(set(pids) - {os.getpid()})
 
     def _session(self) -> int | None:
         """The leader's session id, unless an unrelated process has reused that number."""

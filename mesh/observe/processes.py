@@ -53,25 +53,25 @@ class Usage(NamedTuple):
 def look(pid: int) -> Found | None:
     """Return the process with this id, or None if there is none."""
     if not _has_proc():
-        return _look_by_psutil(pid) if _psutil() else _look_by_ps(pid)
+        return _inspect_by_psutil(pid) if _psutil() else _inspect_by_ps(pid)
     fields, arguments = _stat(pid), _read(pid, "cmdline")
     if not fields or arguments is None:
         return None
     command = arguments.decode(errors="replace")
-    words = tuple(command.rstrip("\0").split("\0")) if command else ()
-    return Found(Process(pid, fields[19]), int(fields[1]), words, fields[0] == _ZOMBIE)
+    argv = tuple(command.rstrip("\0").split("\0")) if command else ()
+    return Found(Process(pid, fields[19]), int(fields[1]), argv, fields[0] == _ZOMBIE)
 
 
 def identity(pid: int) -> Process:
     """Identify the current process, or a child that has not been waited for."""
-    found = look(pid)
-    return Process(pid, "?") if found is None else found.process
+    info = look(pid)
+    return Process(pid, "?") if info is None else info.process
 
 
 def lives(process: Process) -> bool:
     """Whether *process* is still running, as opposed to a zombie or a later one with its id."""
-    found = look(process.pid)
-    return found is not None and found.process == process and not found.is_over
+    info = look(process.pid)
+    return info is not None and info.process == process and not info.is_over
 
 
 def user_of(process: Process) -> int | None:
@@ -79,8 +79,8 @@ def user_of(process: Process) -> int | None:
     try:
         return (_PROC / str(process.pid)).stat().st_uid
     except OSError:
-        found = () if _has_proc() else _ps("-o", "uid=", "-p", str(process.pid)).split()
-        return int(found[0]) if found else None
+        columns = () if _has_proc() else _ps("-o", "uid=", "-p", str(process.pid)).split()
+        return int(columns[0]) if columns else None
 
 
 def reads_terminal(process: Process) -> bool:
@@ -181,7 +181,7 @@ def _psutil() -> Any:
     return None
 
 
-def _look_by_psutil(pid: int) -> Found | None:
+def _inspect_by_psutil(pid: int) -> Found | None:
     import time  # noqa: PLC0415 - rarely needed
 
     psutil = _psutil()
@@ -192,9 +192,11 @@ def _look_by_psutil(pid: int) -> Found | None:
     if facts["create_time"] is None:
         return None
     # The same text as `ps` prints in UTC, so that both sources agree.
-    began = _start_time(time.asctime(time.gmtime(facts["create_time"])).split())
-    is_over = facts["status"] == psutil.STATUS_ZOMBIE
-    return Found(Process(pid, began), facts["ppid"] or 0, tuple(facts["cmdline"] or ()), is_over)
+    started = _start_time(time.asctime(time.gmtime(facts["create_time"])).split())
+    is_zombie = facts["status"] == psutil.STATUS_ZOMBIE
+    return Found(
+        Process(pid, started), facts["ppid"] or 0, tuple(facts["cmdline"] or ()), is_zombie
+    )
 
 
 def _rows_by_psutil() -> Iterator[tuple[int, int, str]]:
@@ -217,13 +219,13 @@ def _usage_by_psutil(leader: int) -> Usage:
 # -- ps -----------------------------------------------------------------------------------------
 
 
-def _look_by_ps(pid: int) -> Found | None:
-    found = _ps("-o", "ppid=,state=,lstart=,command=", "-p", str(pid)).split()
-    if not found:
+def _inspect_by_ps(pid: int) -> Found | None:
+    columns = _ps("-o", "ppid=,state=,lstart=,command=", "-p", str(pid)).split()
+    if not columns:
         return None
-    parent, state, *words = found
-    process = Process(pid, _start_time(words[:5]))
-    return Found(process, int(parent), tuple(words[5:]), state.startswith(_ZOMBIE))
+    parent, state, *argv = columns
+    process = Process(pid, _start_time(argv[:5]))
+    return Found(process, int(parent), tuple(argv[5:]), state.startswith(_ZOMBIE))
 
 
 def _rows_by_ps() -> Iterator[tuple[int, int, str]]:
@@ -232,8 +234,8 @@ def _rows_by_ps() -> Iterator[tuple[int, int, str]]:
         yield int(pid), int(parent), state
 
 
-def _start_time(words: list[str]) -> str:
-    return "-".join(words).replace(":", ".")
+def _start_time(argv: list[str]) -> str:
+    return "-".join(argv).replace(":", ".")
 
 
 def _ps(*arguments: str) -> str:

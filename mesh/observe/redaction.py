@@ -15,7 +15,7 @@ from mesh.observe.logs import SECRET_WORDS
 
 HIDDEN: Final = "(hidden)"
 #: The displayed length of one argument, which may be an entire prompt.
-WORD_CHARACTERS_MAX: Final = 200
+ARGUMENT_CHARACTERS_MAX: Final = 200
 _NAMES: Final = "|".join([*SECRET_WORDS, "key", "auth", "credential", "passwd", "pwd", "bearer"])
 #: An option such as `--api-key`, whose value is the next argument.
 _OPTION: Final = re.compile(rf"--?[\w-]*(?:{_NAMES})[\w-]*", re.IGNORECASE)
@@ -27,18 +27,22 @@ _USER: Final = re.compile(r"(?<=://)[^/@\s]+@")
 _RANDOM: Final = re.compile(r"\b(?=[A-Za-z]*\d)(?=\d*[A-Za-z])[A-Za-z0-9]{16,}")
 
 
-def redacted(words: Sequence[str]) -> str:
-    """Join the arguments *words* into one redacted line."""
+def redacted(arguments: Sequence[str]) -> str:
+    """Join the arguments *arguments* into one redacted line."""
     shown: list[str] = []
     is_value = False
-    for word in words:
-        shown.append(HIDDEN if is_value else _plain(word))
-        is_value = not is_value and _OPTION.fullmatch(word) is not None
+    for argument in arguments:
+        shown.append(HIDDEN if is_value else _redact_argument(argument))
+        is_value = not is_value and _OPTION.fullmatch(argument) is not None
     return " ".join(shown)
 
 
-def _plain(word: str) -> str:
-    word = _PAIR.sub(rf"\g<1>{HIDDEN}", word)
-    word = _RANDOM.sub(HIDDEN, _USER.sub(f"{HIDDEN}@", word))
-    cut = word if len(word) <= WORD_CHARACTERS_MAX else word[:WORD_CHARACTERS_MAX] + "…"
+def _redact_argument(argument: str) -> str:
+    argument = _PAIR.sub(rf"\g<1>{HIDDEN}", argument)
+    argument = _RANDOM.sub(HIDDEN, _USER.sub(f"{HIDDEN}@", argument))
+    cut = (
+        argument
+        if len(argument) <= ARGUMENT_CHARACTERS_MAX
+        else argument[:ARGUMENT_CHARACTERS_MAX] + "…"
+    )
     return f'"{cut}"' if " " in cut else cut

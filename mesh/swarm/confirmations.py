@@ -23,7 +23,7 @@ from mesh.core.effects import Effect, Reply, Send
 from mesh.core.inputs import Confirm, Now
 from mesh.core.ports import Peer, ReplicaPort
 from mesh.swarm.heartbeats import Beats
-from mesh.swarm.selection import heard_s
+from mesh.swarm.selection import propagation_s
 
 #: Hello feature bit: the node answers `Written`.
 FEATURE_CONFIRM: Final = 16
@@ -64,13 +64,13 @@ class _Link:
 
     peer: NodeKey
     #: Lengths of this node's log: the last that was sent, and the last fully confirmed.
-    asked: int = 0
+    requested: int = 0
     confirmed: int = 0
     #: An answer that names entries which have not arrived yet.
-    answer: Seen | None = None
+    response: Seen | None = None
     is_late: bool = False
     #: The peer's unanswered request.
-    owed: int | None = None
+    peer_request: int | None = None
 
 
 @frozen
@@ -98,7 +98,7 @@ class Confirmations:
         if peer.features & FEATURE_CONFIRM:
             # Requests that are in progress do not wait for a new link.
             seq = max((request.seq for request in self._requests), default=0)
-            self._links[link] = _Link(peer.key, asked=seq, confirmed=seq)
+            self._links[link] = _Link(peer.key, requested=seq, confirmed=seq)
         return []
 
     def closed(self, link: int) -> None:
@@ -109,14 +109,14 @@ class Confirmations:
         seq, beats = self._seq(self.beats.signer.public), self.beats
         others = {*beats.links.values(), *beats.alive(now)} if beats.links else set()
         is_partial = not others <= {state.peer for state in self._links.values()}
-        earliest_ms = now.mono_ms + (round(1000 * heard_s(beats)) if is_partial else 0)
+        earliest_ms = now.mono_ms + (round(1000 * propagation_s(beats)) if is_partial else 0)
         self._requests.append(
             _Request(item.request, seq, earliest_ms, now.mono_ms + CONFIRM_MS_MAX)
         )
         effects: list[Effect] = []
         for link, state in self._links.items():
-            if state.asked < seq:
-                state.asked = seq
+            if state.requested < seq:
+                state.requested = seq
                 effects.append(Send(link, self.encode(Written(seq))))
         return effects + self.tick(now)
 
@@ -125,25 +125,25 @@ class Confirmations:
         if state is None:
             return []
         if isinstance(message, Written):
-            state.owed = message.seq
+            state.peer_request = message.seq
         else:
-            state.answer = message
+            state.response = message
         return self.tick(now)
 
     @property
     def deadline(self) -> int | None:
-        dues = (
+        deadlines = (
             request.earliest_ms if request.earliest_ms > self._checked_ms else request.latest_ms
             for request in self._requests
         )
-        return min(dues, default=None)
+        return min(deadlines, default=None)
 
     def tick(self, now: Now) -> list[Effect]:
         """Answer peers whose entries have arrived, and finish the requests that are due."""
         self._checked_ms = now.mono_ms
         effects = [effect for link in self._links for effect in self._advance(link)]
-        waiting, self._requests = self._requests, []
-        for request in waiting:
+        pending, self._requests = self._requests, []
+        for request in pending:
             behind = [s for s in self._links.values() if s.confirmed < request.seq]
             if now.mono_ms >= request.latest_ms:
                 for state in behind:
@@ -156,16 +156,16 @@ class Confirmations:
 
     def _advance(self, link: int) -> list[Effect]:
         state = self._links[link]
-        if state.answer is None and state.owed is None:
+        if state.response is None and state.peer_request is None:
             return []
-        held = self._seq(state.peer)
-        if state.answer is not None and held >= state.answer.own_seq:
-            state.confirmed = max(state.confirmed, min(state.answer.seq, state.asked))
-            state.answer, state.is_late = None, False
-        if state.owed is None or held < state.owed:
+        stored = self._seq(state.peer)
+        if state.response is not None and stored >= state.response.own_seq:
+            state.confirmed = max(state.confirmed, min(state.response.seq, state.requested))
+            state.response, state.is_late = None, False
+        if state.peer_request is None or stored < state.peer_request:
             return []
-        state.owed = None
-        return [Send(link, self.encode(Seen(held, self._seq(self.beats.signer.public))))]
+        state.peer_request = None
+        return [Send(link, self.encode(Seen(stored, self._seq(self.beats.signer.public))))]
 
     def _seq(self, author: NodeKey) -> int:
         return self.port.row(author, LANE_DATA).seq

@@ -95,24 +95,35 @@ class Rights:
         ledger = self.ledger
         if ledger.leads(member) and (root := ledger.authority(b"", member)) is not None:
             yield root
-        for leaf, one in ledger.grants_to(member):
-            is_plain = one.akind == MEMBER and not one.caveats and one.denied is None
-            if is_plain and one.nbf_ms <= self.wall_ms < one.exp_ms and not ledger.cuts_of(leaf):
-                yield one
+        for leaf, authority in ledger.grants_to(member):
+            is_plain = (
+                authority.akind == MEMBER and not authority.caveats and authority.denied is None
+            )
+            if (
+                is_plain
+                and authority.nbf_ms <= self.wall_ms < authority.exp_ms
+                and not ledger.cuts_of(leaf)
+            ):
+                yield authority
 
     def on(self, member: NodeKey, node: WorknodeId, perms: int) -> list[Authority]:
         """Return the member's grants that give all of *perms* on *node*."""
         births = self.store.judging_births()
         return [
-            one
-            for one in self.of(member)
-            if not perms & ~one.perms and births.missing_ancestor(node, frozenset(one.scopes))[0]
+            authority
+            for authority in self.of(member)
+            if not perms & ~authority.perms
+            and births.missing_ancestor(node, frozenset(authority.scopes))[0]
         ]
 
-    def at_home(self, member: NodeKey) -> Authority | None:
+    def own_grant(self, member: NodeKey) -> Authority | None:
         """Return the longest-lasting grant that lets the member claim tasks, not as a helper."""
-        own = (one for one in self.of(member) if one.perms & CLAIM and not is_helper_grant(one))
-        return max(own, key=lambda one: one.exp_ms, default=None)
+        own = (
+            authority
+            for authority in self.of(member)
+            if authority.perms & CLAIM and not is_helper_grant(authority)
+        )
+        return max(own, key=lambda authority: authority.exp_ms, default=None)
 
     def opt_in(self, swarm: WorknodeId) -> RegisterCell | None:
         """Return the swarm's "accept helpers" setting, if its author may delegate there."""
@@ -124,26 +135,32 @@ class Rights:
 
     def offer(self, delegator: NodeKey, helper: NodeKey, swarm: WorknodeId) -> Lend | None:
         """Return the grant that *delegator* could issue now; None if none is due."""
-        opt_in, home = self.opt_in(swarm), self.at_home(helper)
-        if opt_in is None or home is None or self._is_barred(helper, swarm, opt_in.hlc):
+        opt_in, own_grant = self.opt_in(swarm), self.own_grant(helper)
+        if opt_in is None or own_grant is None or self._is_barred(helper, swarm, opt_in.hlc):
             return None
-        perms = HELPER_PERMS & home.perms
-        able = [one for one in self.on(delegator, swarm, perms | DELEGATE) if _has_depth(one)]
-        by = min(able, key=lambda one: one.rank, default=None)
-        if by is None:
+        perms = HELPER_PERMS & own_grant.perms
+        eligible = [
+            authority
+            for authority in self.on(delegator, swarm, perms | DELEGATE)
+            if _has_depth(authority)
+        ]
+        issuer = min(eligible, key=lambda authority: authority.rank, default=None)
+        if issuer is None:
             return None
-        exp_ms = min(self.wall_ms + GRANT_MS, home.exp_ms, by.exp_ms)
-        current_ms = max((one.exp_ms for one in self.on(helper, swarm, CLAIM)), default=None)
+        exp_ms = min(self.wall_ms + GRANT_MS, own_grant.exp_ms, issuer.exp_ms)
+        current_ms = max(
+            (authority.exp_ms for authority in self.on(helper, swarm, CLAIM)), default=None
+        )
         if current_ms is not None and exp_ms < current_ms + GRANT_MS // 2:
             return None
-        return Lend(helper, swarm, perms, by.rank + 1, exp_ms)
+        return Lend(helper, swarm, perms, issuer.rank + 1, exp_ms)
 
     def _is_barred(self, helper: NodeKey, swarm: WorknodeId, opt_in_hlc: int) -> bool:
         """Whether a person has revoked the helper's grant for this swarm since it opted in."""
         return any(
             cut.header.hlc > opt_in_hlc and cut.cut is not None and cut.cut.text != _WITHDRAWN
-            for leaf, one in self.ledger.grants_to(helper)
-            if swarm in one.scopes
+            for leaf, authority in self.ledger.grants_to(helper)
+            if swarm in authority.scopes
             for cut in self.ledger.cuts_of(leaf)
         )
 
@@ -158,41 +175,41 @@ class Delegation:
 
     backlog: Backlog
     #: Worknodes that have the opt-in register, and those not yet checked for it.
-    _marked: set[WorknodeId] = field(factory=set)
+    _opted_in: set[WorknodeId] = field(factory=set)
     _changed: set[WorknodeId] | None = None
     #: When each unanswered request was first seen, in monotonic ms.
     _since_ms: dict[tuple[NodeKey, WorknodeId], int] = field(factory=dict)
 
     def decide(self, ledger: Ledger, beats: Beats, now: Now) -> list[Lend | Withdraw]:
         """Return the grants to issue or revoke now. Any not carried out are returned again."""
-        rights, own = Rights(self.backlog.store, ledger, now.wall_ms), beats.signer.public
+        permissions, own = Rights(self.backlog.store, ledger, now.wall_ms), beats.signer.public
         alive, swarms = beats.alive(now), self._swarms()
         due: list[Lend | Withdraw] = []
         waiting, self._since_ms = self._since_ms, {}
         for helper in sorted(alive):
-            due += self._withdrawals(rights, own, helper)
+            due += self._withdrawals(permissions, own, helper)
             for swarm in swarms:
-                lend = rights.offer(own, helper, swarm)
-                if lend is None or not self._is_needed(beats, helper, swarm, now):
+                grant = permissions.offer(own, helper, swarm)
+                if grant is None or not self._is_needed(beats, helper, swarm, now):
                     continue
                 since_ms = self._since_ms[helper, swarm] = waiting.get((helper, swarm), now.mono_ms)
                 ahead = sum(
                     weight(other, helper) < weight(own, helper)
-                    and rights.offer(other, helper, swarm) is not None
+                    and permissions.offer(other, helper, swarm) is not None
                     for other in alive
                 )
                 if now.mono_ms >= since_ms + TURN_MS * min(ahead, TURNS_MAX):
-                    due.append(lend)
+                    due.append(grant)
         return due
 
     def expected(self, ledger: Ledger, beats: Beats, now: Now) -> list[WorknodeId]:
         """Return the swarms to which another node will soon give this idle node access."""
-        rights, own = Rights(self.backlog.store, ledger, now.wall_ms), beats.signer.public
+        permissions, own = Rights(self.backlog.store, ledger, now.wall_ms), beats.signer.public
         return [
             swarm
             for swarm in self._swarms()
-            if not rights.on(own, swarm, CLAIM)
-            and any(rights.offer(other, own, swarm) for other in beats.alive(now))
+            if not permissions.on(own, swarm, CLAIM)
+            and any(permissions.offer(other, own, swarm) for other in beats.alive(now))
             and self._has_work_for(beats.region, swarm, now)
         ]
 
@@ -206,8 +223,8 @@ class Delegation:
         while self._changed:
             row = backlog.row(node := self._changed.pop())
             if row and not row.is_task and store.cell(node, (NS_PLAIN, OPT_IN, REGISTER)):
-                self._marked.add(node)
-        return sorted(self._marked)
+                self._opted_in.add(node)
+        return sorted(self._opted_in)
 
     def _is_needed(self, beats: Beats, helper: NodeKey, swarm: WorknodeId, now: Now) -> bool:
         beat = beats.last_beat(helper)
@@ -216,10 +233,10 @@ class Delegation:
 
     def _has_work_for(self, region: str, swarm: WorknodeId, now: Now) -> bool:
         """Whether the swarm is in another region than *region*, and has a ready task."""
-        there = self.backlog.region(swarm)
-        if region in {"", there}:
+        swarm_region = self.backlog.region(swarm)
+        if region in {"", swarm_region}:
             return False
-        return self._any_within(swarm, self.backlog.ready(now.wall_ms, (there,)))
+        return self._any_within(swarm, self.backlog.ready(now.wall_ms, (swarm_region,)))
 
     def _is_working(self, helper: NodeKey, swarm: WorknodeId) -> bool:
         return self._any_within(swarm, self.backlog.held.tasks((helper,)))
@@ -228,12 +245,14 @@ class Delegation:
         births, scope = self.backlog.store.judging_births(), frozenset((swarm,))
         return any(births.missing_ancestor(task, scope)[0] for task in tasks)
 
-    def _withdrawals(self, rights: Rights, own: NodeKey, helper: NodeKey) -> Iterator[Withdraw]:
-        for one in filter(is_helper_grant, rights.of(helper)):
-            if rights.ledger.links.acts[one.leaf].header.author != own:
+    def _withdrawals(
+        self, permissions: Rights, own: NodeKey, helper: NodeKey
+    ) -> Iterator[Withdraw]:
+        for authority in filter(is_helper_grant, permissions.of(helper)):
+            if permissions.ledger.links.acts[authority.leaf].header.author != own:
                 continue
-            swarm = one.scopes[0]
+            swarm = authority.scopes[0]
             # After an opt-out the helper may finish its tasks: it could not even release them.
-            is_over = rights.opt_in(swarm) is None and not self._is_working(helper, swarm)
-            if is_over or rights.at_home(helper) is None:
-                yield Withdraw(helper, swarm, one.leaf)
+            has_ended = permissions.opt_in(swarm) is None and not self._is_working(helper, swarm)
+            if has_ended or permissions.own_grant(helper) is None:
+                yield Withdraw(helper, swarm, authority.leaf)

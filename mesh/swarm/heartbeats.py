@@ -35,7 +35,7 @@ FEATURE_BEATS: Final = 1
 #: Minimum missed heartbeats before a node is unresponsive, whatever its lease.
 MISSED_MIN: Final = 3
 #: Periods for which a node that hears nobody assumes that it may be the one cut off.
-ALONE_MIN: Final = 24
+ISOLATED_PERIODS_MIN: Final = 24
 #: Each takeover doubles the silence required for the next, up to this limit, in ms. An estimate.
 SILENCE_MS_MAX: Final = 2 * 3_600_000
 _DOUBLINGS_MAX: Final = 32
@@ -61,7 +61,7 @@ class Beat:
 
 
 @define
-class _Heard:
+class _Liveness:
     """The liveness record of one member. Times are in monotonic ms."""
 
     heard_ms: int = 0
@@ -89,15 +89,15 @@ class Beats:
     #: Links whose peers relay heartbeats.
     links: dict[int, NodeKey] = field(factory=dict)
     #: At most `PEERS_MAX`.
-    heard: dict[NodeKey, _Heard] = field(factory=dict)
+    heard: dict[NodeKey, _Liveness] = field(factory=dict)
     #: The nodes heard in the current period.
-    near: set[NodeKey] = field(factory=set)
+    heard_this_period: set[NodeKey] = field(factory=set)
     #: Total time of the periods in which any node was heard, and the time since then.
     counted_ms: int = 0
     alone_ms: int = 0
-    began: Now | None = None
-    own: Beat | None = None
-    #: When `own` was sent, in monotonic ms.
+    period_start: Now | None = None
+    own_beat: Beat | None = None
+    #: When `own_beat` was sent, in monotonic ms.
     sent_ms: int = 0
     relays: Relays = field(factory=Relays)
 
@@ -118,10 +118,10 @@ class Beats:
             return False
         known = self.heard.get(author, _NEVER)
         beat_ms = max(self.beat_ms, known.beat.beat_ms if known.beat is not None else 0)
-        missed_ms = 0 if author in self.near else self.counted_ms - known.counted_ms
+        missed_ms = 0 if author in self.heard_this_period else self.counted_ms - known.counted_ms
         return missed_ms >= _doubled(
             max(lease_ms, MISSED_MIN * beat_ms), lapses
-        ) or self.alone_ms >= _doubled(max(lease_ms, ALONE_MIN * beat_ms), lapses)
+        ) or self.alone_ms >= _doubled(max(lease_ms, ISOLATED_PERIODS_MIN * beat_ms), lapses)
 
     def last_heard_s(self, author: NodeKey, now: Now) -> float | None:
         """Return the seconds since *author* was alive; None if unheard since start-up."""
@@ -130,7 +130,7 @@ class Beats:
         known = self.heard.get(author)
         return None if known is None else (now.mono_ms - known.heard_ms) / 1000
 
-    def unheard(self, for_ms: int, now: Now) -> set[NodeKey]:
+    def not_heard_for(self, for_ms: int, now: Now) -> set[NodeKey]:
         """Return the nodes that were heard once, but not within the last *for_ms*."""
         since_ms = now.mono_ms - for_ms
         return {author for author, known in self.heard.items() if known.heard_ms < since_ms}
@@ -147,7 +147,7 @@ class Beats:
     def last_beat(self, author: NodeKey) -> Beat | None:
         """Return a node's latest heartbeat, with its region and idle agents."""
         if author == self.signer.public:
-            return self.own
+            return self.own_beat
         return self.heard.get(author, _NEVER).beat
 
     # -- links ----------------------------------------------------------------------------------
@@ -156,16 +156,18 @@ class Beats:
         """Count a new connection as a sign of life, and send the peer the known heartbeats."""
         known = self.heard.get(peer.key, _NEVER)
         # A peer whose heartbeats arrive here already receives those of others.
-        is_near = known.beat is not None and now.mono_ms < known.beat_heard_ms + self.beat_ms
-        self._hear(peer.key, now)
+        is_covered = known.beat is not None and now.mono_ms < known.beat_heard_ms + self.beat_ms
+        self._mark_alive(peer.key, now)
         if not peer.features & FEATURE_BEATS:
             return []
         self.links[link] = peer.key
-        own = b"" if self.own is None else self.encode(self.own)
-        others = {} if is_near else self.heard
+        own = b"" if self.own_beat is None else self.encode(self.own_beat)
+        others = {} if is_covered else self.heard
         last = [known.data for key, known in others.items() if key != peer.key]
-        has = self.relays.opened(link, peer.key)
-        return [Send(link, data) for data in (own, *last, self.encode(has) if has else b"") if data]
+        prune = self.relays.opened(link, peer.key)
+        return [
+            Send(link, data) for data in (own, *last, self.encode(prune) if prune else b"") if data
+        ]
 
     def closed(self, link: int) -> None:
         self.links.pop(link, None)
@@ -179,12 +181,12 @@ class Beats:
             ProtocolViolation: The heartbeat's signature is invalid.
         """
         if isinstance(message, Relay):
-            missed = map(self.last_beat, self.relays.asked(link, message))
+            missed = map(self.last_beat, self.relays.on_request(link, message))
             return [Send(link, self.encode(beat)) for beat in missed if beat is not None]
         author = message.author
         known = self.heard.get(author, _NEVER)
         if known.beat == message:
-            self.relays.came_again(
+            self.relays.on_duplicate(
                 link, author, is_own=self.links.get(link) == author, now_ms=now.mono_ms
             )
             return []
@@ -203,40 +205,40 @@ class Beats:
             return []
         if not self.verify(author, message.signed_bytes(self.mesh_id), message.signature):
             raise ProtocolViolation("a beat that its author has not signed")
-        known = self._hear(author, now, ago_ms=-ahead_ms)
+        known = self._mark_alive(author, now, ago_ms=-ahead_ms)
         known.beat, known.beat_heard_ms = message, now.mono_ms
         known.data = self.encode(message)
-        self.relays.came(link, author)
+        self.relays.on_first_arrival(link, author)
         skipped = {link, *(n for n, key in self.links.items() if key == author)}
         return self._send(known.data, author, skipped)
 
-    def agents(self, told: Idle) -> list[Effect]:
+    def set_idle(self, item: Idle) -> list[Effect]:
         """Record how many agents are idle. If the last beat reported none, the next is early."""
-        self.idle = told.agents
+        self.idle = item.agents
         return []
 
-    def held(self, entries: Sequence[Entry], now: Now) -> None:
+    def on_entries(self, entries: Sequence[Entry], now: Now) -> None:
         """Count new log entries as signs that their authors are alive."""
         for entry in entries:
             header = entry.header
             beat = self.heard.get(header.author, _NEVER).beat
-            is_news = beat is None or milliseconds(header.hlc) > beat.wall_ms
-            if is_news and header.lane == LANE_DATA and header.author != self.signer.public:
-                self._hear(header.author, now, now.wall_ms - milliseconds(header.hlc))
+            is_new = beat is None or milliseconds(header.hlc) > beat.wall_ms
+            if is_new and header.lane == LANE_DATA and header.author != self.signer.public:
+                self._mark_alive(header.author, now, now.wall_ms - milliseconds(header.hlc))
 
-    def _hear(self, author: NodeKey, now: Now, ago_ms: int = 0) -> _Heard:
+    def _mark_alive(self, author: NodeKey, now: Now, ago_ms: int = 0) -> _Liveness:
         # Entries from a new link may be hours old, but small differences may be clock skew.
-        said_ms = now.mono_ms - (ago_ms if ago_ms > SKEW_MS_MAX else 0)
+        alive_ms = now.mono_ms - (ago_ms if ago_ms > SKEW_MS_MAX else 0)
         known = self.heard.get(author)
         if known is None:
             if len(self.heard) >= PEERS_MAX:
                 oldest = min(self.heard, key=lambda key: self.heard[key].heard_ms)
                 del self.heard[oldest]
-                self.near.discard(oldest)
+                self.heard_this_period.discard(oldest)
                 self.relays.forget(oldest)
-            known = self.heard[author] = _Heard(said_ms)
-        known.heard_ms = max(known.heard_ms, said_ms)
-        self.near.add(author)
+            known = self.heard[author] = _Liveness(alive_ms)
+        known.heard_ms = max(known.heard_ms, alive_ms)
+        self.heard_this_period.add(author)
         self.alone_ms = 0
         return known
 
@@ -245,72 +247,72 @@ class Beats:
     @property
     def deadline(self) -> int | None:
         """The end of this period in monotonic ms, or earlier if a message is due."""
-        if self.began is None:
+        if self.period_start is None:
             return None
-        dues = (self.relays.due_ms, self._early_ms, self.began.mono_ms + self.beat_ms)
-        return min(due for due in dues if due is not None)
+        deadlines = (self.relays.due_ms, self._early_ms, self.period_start.mono_ms + self.beat_ms)
+        return min(due for due in deadlines if due is not None)
 
     @property
     def _early_ms(self) -> int | None:
-        is_news = self.idle and self.own is not None and not self.own.idle
-        return self.sent_ms + EARLY_BEAT_MS if is_news else None
+        is_new = self.idle and self.own_beat is not None and not self.own_beat.idle
+        return self.sent_ms + EARLY_BEAT_MS if is_new else None
 
     def tick(self, now: Now) -> list[Effect]:
         """At the end of a period, count the missed heartbeats and send this node's."""
         if self.beat_ms == 0:
             return []
-        if self.began is not None and now.mono_ms < self.began.mono_ms + self.beat_ms:
+        if self.period_start is not None and now.mono_ms < self.period_start.mono_ms + self.beat_ms:
             is_early = self._early_ms is not None and self._early_ms <= now.mono_ms
             return self._announce(now) if is_early else self._relay(now)
-        if self.began is not None:
-            self._count(self.began, now)
+        if self.period_start is not None:
+            self._end_period(self.period_start, now)
         for author, known in self.heard.items():
             beat = known.beat
             if beat is not None and now.mono_ms > known.beat_heard_ms + beat.beat_ms * 5 // 4:
                 self.relays.miss(author)
-        self.began = now
+        self.period_start = now
         return self._announce(now)
 
     def _announce(self, now: Now) -> list[Effect]:
-        self.own, self.sent_ms = self._beat(now), now.mono_ms
-        return [*self._relay(now), *self._send(self.encode(self.own), self.signer.public)]
+        self.own_beat, self.sent_ms = self._beat(now), now.mono_ms
+        return [*self._relay(now), *self._send(self.encode(self.own_beat), self.signer.public)]
 
     def _relay(self, now: Now) -> list[Effect]:
         """Ask other links for missed heartbeats, and prune links that deliver duplicates."""
-        said = self.relays.say(self.links, now.mono_ms)
-        return [Send(link, self.encode(relay)) for link, relay in said]
+        requests = self.relays.take_requests(self.links, now.mono_ms)
+        return [Send(link, self.encode(relay)) for link, relay in requests]
 
-    def _count(self, began: Now, now: Now) -> None:
+    def _end_period(self, period_start: Now, now: Now) -> None:
         # A stopped process or a sleeping machine hears nothing, which proves nothing.
-        took_ms = max(now.mono_ms - began.mono_ms, now.wall_ms - began.wall_ms)
+        took_ms = max(now.mono_ms - period_start.mono_ms, now.wall_ms - period_start.wall_ms)
         if took_ms < 2 * self.beat_ms:
-            if self.near:
+            if self.heard_this_period:
                 self.counted_ms += self.beat_ms
             else:
                 self.alone_ms += self.beat_ms
-        for author in self.near:
+        for author in self.heard_this_period:
             self.heard[author].counted_ms = self.counted_ms
-        self.near.clear()
+        self.heard_this_period.clear()
 
     def _beat(self, now: Now) -> Beat:
         wall_ms = max(now.wall_ms, 0)
-        last_ms = 0 if self.own is None else self.own.wall_ms
+        last_ms = 0 if self.own_beat is None else self.own_beat.wall_ms
         if wall_ms <= last_ms <= wall_ms + SKEW_MS_MAX:
             # The clock was set back slightly; peers would discard the heartbeat as stale.
             wall_ms = last_ms + 1
         beat = Beat(self.signer.public, wall_ms, self.region, self.idle, self.beat_ms)
         return evolve(beat, signature=self.signer.sign(beat.signed_bytes(self.mesh_id)))
 
-    def _send(self, data: bytes, author: NodeKey, but: Collection[int] = ()) -> list[Effect]:
-        spares = self.relays.spares
+    def _send(self, data: bytes, author: NodeKey, skip: Collection[int] = ()) -> list[Effect]:
+        spares = self.relays.is_pruned
         return [
-            Send(link, data) for link in self.links if link not in but and not spares(link, author)
+            Send(link, data) for link in self.links if link not in skip and not spares(link, author)
         ]
 
 
-_NEVER: Final = _Heard()
+_NEVER: Final = _Liveness()
 
 
-def _doubled(least_ms: int, lapses: int) -> int:
+def _doubled(least_ms: int, takeovers: int) -> int:
     # The limit never shortens a lease that the user chose.
-    return max(least_ms, min(least_ms << min(lapses, _DOUBLINGS_MAX), SILENCE_MS_MAX))
+    return max(least_ms, min(least_ms << min(takeovers, _DOUBLINGS_MAX), SILENCE_MS_MAX))

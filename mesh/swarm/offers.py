@@ -17,7 +17,7 @@ from crdt.cells import dot_entry
 from crdt.classes import define, field
 from mesh.core.inputs import Now
 from mesh.swarm.heartbeats import Beats
-from mesh.swarm.regions import is_patient, task_to_help_with, whom_to_help
+from mesh.swarm.regions import has_waited_enough, overloaded_regions, task_to_help_with
 from mesh.swarm.selection import choose, missing
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.store import Store
@@ -32,12 +32,12 @@ def _is_any(_task: WorknodeId) -> bool:
 
 def is_silent(beats: Beats, store: Store, task: WorknodeId) -> bool:
     """Whether a claimed task is offered to others because its holder is unresponsive."""
-    course = store.course(task)
-    claim = course.holder
+    state = store.course(task)
+    claim = state.holder
     if claim is None or not isinstance(claim.value, int):
         return False
     author = store.order(dot_entry(claim.at))[0]
-    return beats.silent(author, lease_ms=claim.value, lapses=course.lapses)
+    return beats.silent(author, lease_ms=claim.value, lapses=state.lapses)
 
 
 @define
@@ -54,8 +54,8 @@ class Offers:
 
     def is_elsewhere(self, task: WorknodeId) -> bool:
         """Whether *task* belongs to a region other than this node's."""
-        home = self.beats.region
-        return bool(home) and self.backlog.region(task) not in {"", home}
+        own_region = self.beats.region
+        return bool(own_region) and self.backlog.region(task) not in {"", own_region}
 
     # -- all ------------------------------------------------------------------------------------
 
@@ -66,33 +66,33 @@ class Offers:
         Those of this node's region, or of none, come first. Within a priority, tasks with an
         unresponsive holder follow the unclaimed ones.
         """
-        yield from self.at_home()
-        home = self.beats.region
-        if home:
-            others = {name for name in self.backlog.regions() if name not in {"", home}}
+        yield from self.local_tasks()
+        own_region = self.beats.region
+        if own_region:
+            others = {name for name in self.backlog.regions() if name not in {"", own_region}}
             yield from self._offered(others, self.is_elsewhere)
 
-    def at_home(self) -> Iterator[WorknodeId]:
+    def local_tasks(self) -> Iterator[WorknodeId]:
         """Yield the tasks of this node's region or of none; all, if the node has no region."""
-        home = self.beats.region
-        regions = {"", home} if home else None
+        own_region = self.beats.region
+        regions = {"", own_region} if own_region else None
         return self._offered(regions, lambda task: not self.is_elsewhere(task))
 
     def _offered(
-        self, regions: Collection[str] | None, is_there: Callable[[WorknodeId], bool]
+        self, regions: Collection[str] | None, in_regions: Callable[[WorknodeId], bool]
     ) -> Iterator[WorknodeId]:
         backlog, missed = self.backlog, missing(self.beats, self.backlog, self.now)
-        held = backlog.claimed(missed) if missed else ()
-        silent = [
+        claimed = backlog.claimed(missed) if missed else ()
+        abandoned = [
             task
-            for task in held
-            if is_silent(self.beats, backlog.store, task) and self.wanted(task) and is_there(task)
+            for task in claimed
+            if is_silent(self.beats, backlog.store, task) and self.wanted(task) and in_regions(task)
         ]
         for task in filter(self.wanted, backlog.ready(self.now.wall_ms, regions)):
-            while silent and backlog.priority(silent[0]) < backlog.priority(task):
-                yield silent.pop(0)
+            while abandoned and backlog.priority(abandoned[0]) < backlog.priority(task):
+                yield abandoned.pop(0)
             yield task
-        yield from silent
+        yield from abandoned
 
     # -- one ------------------------------------------------------------------------------------
 
@@ -106,30 +106,32 @@ class Offers:
             is_bound: Its filter is so narrow that regions are ignored.
         """
         if not self.beats.region or is_bound:
-            return self._one_of(self.everywhere()), 0.0
-        task = self._one_of(self.at_home())
+            return self._choose(self.everywhere()), 0.0
+        task = self._choose(self.local_tasks())
         if task is not None:
             return task, 0.0
-        task, pause = self._of_a_region_in_need(waited_ms)
-        if task is not None or (waits and not is_patient(self.beats, waited_ms)):
+        task, pause = self._from_overloaded_region(waited_ms)
+        if task is not None or (waits and not has_waited_enough(self.beats, waited_ms)):
             return task, pause
         # Include tasks with an unresponsive holder, whose whole region may be gone.
-        return self._one_of(self.everywhere()), 0.0
+        return self._choose(self.everywhere()), 0.0
 
     def elsewhere(self) -> Choice:
         """Choose a task of another region, preferring one that needs help."""
-        task, pause = self._of_a_region_in_need(0)
+        task, pause = self._from_overloaded_region(0)
         if task is not None:
             return task, pause
         return next(filter(self.is_elsewhere, self.everywhere()), None), 0.0
 
-    def _one_of(self, offered: Iterator[WorknodeId]) -> WorknodeId | None:
+    def _choose(self, offered: Iterator[WorknodeId]) -> WorknodeId | None:
         return choose(self.beats, self.backlog, offered, self.now, self.random)
 
-    def _of_a_region_in_need(self, waited_ms: int) -> Choice:
+    def _from_overloaded_region(self, waited_ms: int) -> Choice:
         beats, backlog, now = self.beats, self.backlog, self.now
-        for region in whom_to_help(beats, backlog, now, far=self.far, waited_ms=waited_ms):
-            found = task_to_help_with(beats, backlog, region, now, self.wanted)
-            if found is not None:
-                return found
+        for region in overloaded_regions(
+            beats, backlog, now, distances=self.far, waited_ms=waited_ms
+        ):
+            choice = task_to_help_with(beats, backlog, region, now, self.wanted)
+            if choice is not None:
+                return choice
         return None, 0.0

@@ -158,12 +158,12 @@ class Progress:
             oldest = next(iter(self._numbers))
             del self._numbers[oldest]
             reported.pop(oldest, None)
-        known = {} if message.is_full else reported.get(author, {})
-        reported[author] = _join(known, message, now)
+        current = {} if message.is_full else reported.get(author, {})
+        reported[author] = _join(current, message, now)
         return self._send(message, source=link)
 
     def _send(self, report: Report, *, source: int | None) -> list[Effect]:
-        spares = self.beats.relays.spares
+        spares = self.beats.relays.is_pruned
         links = [
             link
             for link, peer in self._links.items()
@@ -173,8 +173,8 @@ class Progress:
         return [Send(link, data) for link in links]
 
 
-def _join(known: Mapping[WorknodeId, tuple[int, int]], report: Report, now: Now) -> Reported:
-    joined = dict(known)
+def _join(current: Mapping[WorknodeId, tuple[int, int]], report: Report, now: Now) -> Reported:
+    joined = dict(current)
     for task, hlc, percent in report.items:
         # A stamp far in the future would hide the log's later values.
         is_plausible = milliseconds(hlc) <= now.wall_ms + SKEW_MS_MAX

@@ -24,7 +24,7 @@ from mesh.worknode.backlog import Backlog
 
 #: Helpers choose among this many of the least urgent tasks, because a region's own agents start
 #: with the most urgent. An estimate.
-HELPED_MAX: Final = 64
+CANDIDATES_MAX: Final = 64
 #: A helper counts the rivals ahead of it only for this many of its best-ranked tasks. An estimate:
 #: with a hundred helpers, this misses the best task once in a thousand times.
 COUNTED_MAX: Final = 8
@@ -51,7 +51,7 @@ def survey(beats: Beats, backlog: Backlog, now: Now) -> dict[str, Region]:
     cut off entirely keeps its last known state.
     """
     backlog.refresh()
-    return {name: _region(beats, there, backlog) for name, there in _ages(beats, now).items()}
+    return {name: _region(beats, ages, backlog) for name, ages in _ages(beats, now).items()}
 
 
 def _ages(beats: Beats, now: Now) -> Mapping[str, dict[NodeKey, float]]:
@@ -82,8 +82,8 @@ def _region(beats: Beats, ages: Mapping[NodeKey, float], backlog: Backlog) -> Re
     return Region(nodes, running, idle, heard_s)
 
 
-def whom_to_help(
-    beats: Beats, backlog: Backlog, now: Now, *, far: Mapping[str, float], waited_ms: int = 0
+def overloaded_regions(
+    beats: Beats, backlog: Backlog, now: Now, *, distances: Mapping[str, float], waited_ms: int = 0
 ) -> list[str]:
     """
     Return the other regions with more ready tasks than idle agents, nearest first.
@@ -92,15 +92,15 @@ def whom_to_help(
         beats: The nodes' heartbeats.
         backlog: The open tasks.
         now: Both clocks.
-        far: The distance to other regions. Unlisted ones are the farthest.
+        distances: The distance to other regions. Unlisted ones are the farthest.
         waited_ms: How long the helper has been idle. After a few heartbeats it takes any ready
             task, assuming that the region's idle agents will not.
     """
     others = [name for name in backlog.regions() if name not in {"", beats.region}]
     if not others:
         return []
-    others.sort(key=lambda name: (far.get(name, math.inf), name))
-    ages = {} if is_patient(beats, waited_ms) else _ages(beats, now)
+    others.sort(key=lambda name: (distances.get(name, math.inf), name))
+    ages = {} if has_waited_enough(beats, waited_ms) else _ages(beats, now)
     backlog.refresh()
     return [
         name
@@ -111,7 +111,7 @@ def whom_to_help(
     ]
 
 
-def is_patient(beats: Beats, waited_ms: int) -> bool:
+def has_waited_enough(beats: Beats, waited_ms: int) -> bool:
     """Whether other regions' agents have had enough time to take their own tasks."""
     return waited_ms >= MISSED_MIN * beats.beat_ms
 
@@ -133,24 +133,24 @@ def task_to_help_with(
     own, others = beats.signer.public, competitors(beats, backlog, now)
     # Few nodes rank ahead where this node's hash is low, so only those tasks need counting.
     shares = nsmallest(
-        COUNTED_MAX, ((weight(own, task), task) for task in islice(last, HELPED_MAX))
+        COUNTED_MAX, ((weight(own, task), task) for task in islice(last, CANDIDATES_MAX))
     )
     best: tuple[int, WorknodeId] | None = None
     for share, task in shares:
-        before = _before(others, task, share, len(others) + 1 if best is None else best[0])
-        if best is None or before < best[0]:
-            best = before, task
-        if not before:
+        ahead = _count_ahead(others, task, share, len(others) + 1 if best is None else best[0])
+        if best is None or ahead < best[0]:
+            best = ahead, task
+        if not ahead:
             break
     return None if best is None else (best[1], _PAUSE_S * math.log2(1 + best[0]))
 
 
-def _before(others: Iterable[NodeKey], task: WorknodeId, share: bytes, most: int) -> int:
-    """Count the *others* that rank before *share* for *task*, up to *most*."""
+def _count_ahead(others: Iterable[NodeKey], task: WorknodeId, share: bytes, limit: int) -> int:
+    """Count the *others* that rank before *share* for *task*, up to *limit*."""
     count = 0
     for other in others:
         if weight(other, task) < share:
             count += 1
-            if count >= most:
+            if count >= limit:
                 break
     return count

@@ -40,35 +40,35 @@ class Relays:
     """The relay requests that one node has sent and received."""
 
     #: Link → authors whose heartbeats its peer gets elsewhere; ≤ PEERS_MAX, oldest first.
-    spared: dict[int, dict[NodeKey, None]] = field(factory=dict)
+    pruned: dict[int, dict[NodeKey, None]] = field(factory=dict)
     #: Author → the link that delivers its heartbeats; one per node heard.
     source: dict[NodeKey, int] = field(factory=dict)
     #: Author → a fallback link for its heartbeats.
-    spare: dict[NodeKey, int] = field(factory=dict)
+    fallback: dict[NodeKey, int] = field(factory=dict)
     #: Link → authors whose heartbeats it duplicated, and that are not pruned yet.
-    _late: dict[int, set[NodeKey]] = field(factory=dict)
-    _late_ms: int = 0
+    _duplicates: dict[int, set[NodeKey]] = field(factory=dict)
+    _prune_ms: int = 0
     #: Authors with no source link, and the link to ask; None for all links.
     missing: dict[NodeKey, int | None] = field(factory=dict)
 
     def opened(self, link: int, peer: NodeKey) -> Relay | None:
         """Return a request that a new peer not forward heartbeats that already arrive here."""
-        has = sorted(author for author in self.source if author != peer)
-        self.spare.update(dict.fromkeys(has, link))
-        return Relay(wanted=False, authors=tuple(has)) if has else None
+        sourced = sorted(author for author in self.source if author != peer)
+        self.fallback.update(dict.fromkeys(sourced, link))
+        return Relay(wanted=False, authors=tuple(sourced)) if sourced else None
 
     def closed(self, link: int) -> None:
         """Find other sources for the heartbeats that a closed link delivered."""
-        self.spared.pop(link, None)
-        self._late.pop(link, None)
-        for author in [author for author, spare in self.spare.items() if spare == link]:
-            del self.spare[author]
+        self.pruned.pop(link, None)
+        self._duplicates.pop(link, None)
+        for author in [author for author, fallback in self.fallback.items() if fallback == link]:
+            del self.fallback[author]
         for author in [author for author, source in self.source.items() if source == link]:
-            if (spare := self.spare.pop(author, None)) is None:
+            if (fallback := self.fallback.pop(author, None)) is None:
                 self.miss(author)
             else:
-                self.source[author] = self.missing[author] = spare
-        for author in [author for author, asked in self.missing.items() if asked == link]:
+                self.source[author] = self.missing[author] = fallback
+        for author in [author for author, target in self.missing.items() if target == link]:
             self.missing[author] = None
 
     def miss(self, author: NodeKey) -> None:
@@ -76,12 +76,12 @@ class Relays:
         if self.source.pop(author, None) is not None:
             self.missing[author] = None
 
-    def came(self, link: int, author: NodeKey) -> None:
+    def on_first_arrival(self, link: int, author: NodeKey) -> None:
         """Record the first link to deliver a heartbeat of *author*."""
         self.source[author] = link
         self.missing.pop(author, None)
 
-    def came_again(self, link: int, author: NodeKey, *, is_own: bool, now_ms: int) -> None:
+    def on_duplicate(self, link: int, author: NodeKey, *, is_own: bool, now_ms: int) -> None:
         """Record a duplicate heartbeat. *is_own* means that it came directly from the author."""
         source = self.source.get(author)
         if source is None and not is_own:
@@ -92,55 +92,57 @@ class Relays:
             return
         if is_own:
             self.source[author], link = link, source
-        if not self._late:
-            self._late_ms = now_ms + GATHER_MS
-        self._late.setdefault(link, set()).add(author)
+        if not self._duplicates:
+            self._prune_ms = now_ms + GATHER_MS
+        self._duplicates.setdefault(link, set()).add(author)
 
     def forget(self, author: NodeKey) -> None:
         """Forget an author."""
         self.source.pop(author, None)
-        self.spare.pop(author, None)
+        self.fallback.pop(author, None)
         self.missing.pop(author, None)
 
-    def asked(self, link: int, relay: Relay) -> list[NodeKey]:
+    def on_request(self, link: int, relay: Relay) -> list[NodeKey]:
         """Apply a peer's request. Return the authors whose latest heartbeat it may lack."""
-        spared = self.spared.setdefault(link, {})
+        pruned = self.pruned.setdefault(link, {})
         if relay.wanted:
-            missed = [author for author in relay.authors if author in spared]
+            missed = [author for author in relay.authors if author in pruned]
             for author in missed:
-                del spared[author]
+                del pruned[author]
             return missed
         for author in relay.authors:
-            spared[author] = None
-            if len(spared) > PEERS_MAX:
-                del spared[next(iter(spared))]
+            pruned[author] = None
+            if len(pruned) > PEERS_MAX:
+                del pruned[next(iter(pruned))]
         return []
 
-    def spares(self, link: int, author: NodeKey) -> bool:
+    def is_pruned(self, link: int, author: NodeKey) -> bool:
         """Whether the peer on *link* has asked not to be sent the heartbeats of *author*."""
-        return author in self.spared.get(link, ())
+        return author in self.pruned.get(link, ())
 
     @property
     def due_ms(self) -> int | None:
         """When the next request to start or stop forwarding is due, in monotonic ms."""
-        return 0 if self.missing else self._late_ms if self._late else None
+        return 0 if self.missing else self._prune_ms if self._duplicates else None
 
-    def say(self, links: Collection[int], now_ms: int) -> Iterator[tuple[int, Relay]]:
+    def take_requests(self, links: Collection[int], now_ms: int) -> Iterator[tuple[int, Relay]]:
         """Yield each due request once, with the link among *links* to send it on."""
         missing, self.missing = self.missing, {}
         for link in links if missing else ():
-            named = sorted(author for author, whom in missing.items() if whom in {None, link})
-            if named:
-                yield link, Relay(wanted=True, authors=tuple(named))
-        if not self._late or now_ms < self._late_ms:
+            selected = sorted(
+                author for author, target in missing.items() if target in {None, link}
+            )
+            if selected:
+                yield link, Relay(wanted=True, authors=tuple(selected))
+        if not self._duplicates or now_ms < self._prune_ms:
             return
-        late, self._late = self._late, {}
-        for link, authors in late.items():
+        duplicates, self._duplicates = self._duplicates, {}
+        for link, authors in duplicates.items():
             # Authors that have since lost their source are wanted from every link.
-            named = sorted(author for author in authors if self.source.get(author, link) != link)
-            if named:
-                self.spare.update(dict.fromkeys(named, link))
-                yield link, Relay(wanted=False, authors=tuple(named))
+            selected = sorted(author for author in authors if self.source.get(author, link) != link)
+            if selected:
+                self.fallback.update(dict.fromkeys(selected, link))
+                yield link, Relay(wanted=False, authors=tuple(selected))
 
 
 def read_relay(fields: tuple[Value, ...]) -> Relay:

@@ -25,17 +25,17 @@ from mesh.swarm.heartbeats import Beats
 from mesh.worknode.backlog import Backlog
 
 #: A node is assumed to be still choosing tasks for this long after a claim, in ms.
-_CROWD_MS: Final = 1_000
+_CONTENTION_MS: Final = 1_000
 #: Time for a claim to reach linked nodes, in seconds. An estimate: ten times a LAN's worst case.
 HEARD_S: Final = 0.1
 #: Above this many nodes not every pair is linked, and a claim takes several hops. An estimate: five
 #: intercontinental hops, or two and a graft.
 PAIRS_NODES_MAX: Final = 16
-FAR_HEARD_S: Final = 0.5
+MULTI_HOP_PROPAGATION_S: Final = 0.5
 #: A node unheard for longer than this is considered gone rather than away.
 _GONE_S: Final = 3_600.0
 #: Missed heartbeats after which a node is away.
-_AWAY_BEATS: Final = 2
+_PARTITIONED_BEATS: Final = 2
 #: Equally urgent tasks searched for this node's share. An estimate: an hour's work for one node.
 _SHARED_MAX: Final = 256
 #: Tasks per competing node among which a connected node looks for its own; it finds one 99.97 % of
@@ -45,9 +45,9 @@ _WINDOW_PER_NODE: Final = 8
 _ACTIVE_MS: Final = 60_000
 
 
-def heard_s(beats: Beats) -> float:
+def propagation_s(beats: Beats) -> float:
     """Return the time that a claim is given to reach nodes which cannot confirm it."""
-    return HEARD_S if len(beats.heard) < PAIRS_NODES_MAX else FAR_HEARD_S
+    return HEARD_S if len(beats.heard) < PAIRS_NODES_MAX else MULTI_HOP_PROPAGATION_S
 
 
 def choose(
@@ -59,13 +59,13 @@ def choose(
         return None
     priority = backlog.priority(best)
     equal = takewhile(lambda task: backlog.priority(task) == priority, offered)
-    away = _away(beats, backlog, now)
-    if away:
+    partitioned = _partitioned(beats, backlog, now)
+    if partitioned:
         shared = [best, *islice(equal, _SHARED_MAX)]
-        everybody = [beats.signer.public, *beats.heard]
-        own = [task for task in shared if _whose(task, everybody) not in away]
+        nodes = [beats.signer.public, *beats.heard]
+        own = [task for task in shared if _owner(task, nodes) not in partitioned]
         # Any node may take the leftovers, so randomize to avoid the other side's choice.
-        return random.choice(own[: 1 + _choosing(beats, backlog, now)] or shared)
+        return random.choice(own[: 1 + _recent_claim_count(beats, backlog, now)] or shared)
     rivals = competitors(beats, backlog, now)
     if not rivals:
         return best
@@ -78,28 +78,28 @@ def competitors(beats: Beats, backlog: Backlog, now: Now) -> dict[NodeKey, int]:
     """Return the other nodes that may be picking tasks, with their idle agents."""
     alive = beats.alive(now)
     active = _recent_claimants(beats, backlog, now.wall_ms - _ACTIVE_MS) if alive else ()
-    found = {}
+    idle_by_node = {}
     for key in alive:
         beat = beats.last_beat(key)
         if beat is not None and (beat.idle or key in active):
-            found[key] = beat.idle
-    return found
+            idle_by_node[key] = beat.idle
+    return idle_by_node
 
 
 def _own_share(
     own: NodeKey, rivals: Collection[NodeKey], tasks: Iterable[WorknodeId]
 ) -> WorknodeId:
     """Return the first task that hashes to this node, or else the one it ranks best for."""
-    passed = []
+    skipped = []
     for task in tasks:
         mine = weight(own, task)
         if all(mine < weight(rival, task) for rival in rivals):
             return task
-        passed.append((mine, task))
-    return min(passed)[1]
+        skipped.append((mine, task))
+    return min(skipped)[1]
 
 
-def _away(beats: Beats, backlog: Backlog, now: Now) -> set[NodeKey]:
+def _partitioned(beats: Beats, backlog: Backlog, now: Now) -> set[NodeKey]:
     """Return the unreachable nodes that may be working on the same backlog."""
     lost = missing(beats, backlog, now)
     return {key for key in lost if (beats.last_heard_s(key, now) or _GONE_S) < _GONE_S}
@@ -107,11 +107,11 @@ def _away(beats: Beats, backlog: Backlog, now: Now) -> set[NodeKey]:
 
 def missing(beats: Beats, backlog: Backlog, now: Now) -> set[NodeKey]:
     """Return the nodes that have missed several heartbeats, or were not heard since start-up."""
-    gone = beats.unheard(_AWAY_BEATS * beats.beat_ms, now)
+    gone = beats.not_heard_for(_PARTITIONED_BEATS * beats.beat_ms, now)
     return (gone | (backlog.holders() - beats.heard.keys())) - {beats.signer.public}
 
 
-def _whose(task: WorknodeId, nodes: list[NodeKey]) -> NodeKey:
+def _owner(task: WorknodeId, nodes: list[NodeKey]) -> NodeKey:
     return min(nodes, key=lambda key: weight(key, task))
 
 
@@ -120,9 +120,9 @@ def weight(node: NodeKey, item: bytes) -> bytes:
     return hashlib.blake2b(node + item, digest_size=8).digest()
 
 
-def _choosing(beats: Beats, backlog: Backlog, now: Now) -> int:
+def _recent_claim_count(beats: Beats, backlog: Backlog, now: Now) -> int:
     """Count the claims that other nodes have just made."""
-    return len(_recent_claimants(beats, backlog, now.wall_ms - _CROWD_MS))
+    return len(_recent_claimants(beats, backlog, now.wall_ms - _CONTENTION_MS))
 
 
 def _recent_claimants(beats: Beats, backlog: Backlog, since_ms: int) -> list[NodeKey]:

@@ -55,7 +55,7 @@ class Transfer:
         corrupt: Holders whose copy is known to be wrong.
     """
 
-    wanted: FetchFile | ReadRemote
+    spec: FetchFile | ReadRemote
     requests: list[int]
     offset: int = 0
     phase: Phase = Phase.STORING
@@ -82,21 +82,21 @@ class Client:
     def deadline(self) -> int | None:
         return min((t.due_ms for t in self.transfers if t.due_ms is not None), default=None)
 
-    def start(self, wanted: FetchFile | ReadRemote, now: Now) -> list[Effect]:
+    def start(self, spec: FetchFile | ReadRemote, now: Now) -> list[Effect]:
         """Begin a transfer. Requests for the same content share one download."""
-        digest = wanted.digest if isinstance(wanted, FetchFile) else None
+        digest = spec.digest if isinstance(spec, FetchFile) else None
         for other in self.transfers:
-            if isinstance(other.wanted, FetchFile) and other.wanted.digest == digest:
-                other.requests.append(wanted.request)
+            if isinstance(other.spec, FetchFile) and other.spec.digest == digest:
+                other.requests.append(spec.request)
                 return []
         if len(self.transfers) >= TRANSFERS_MAX:
             busy = BackPressure(f"{TRANSFERS_MAX} transfers are in progress", hint="try again")
-            return [Reply(wanted.request, error=busy)]
-        transfer = Transfer(wanted, [wanted.request])
+            return [Reply(spec.request, error=busy)]
+        transfer = Transfer(spec, [spec.request])
         self.transfers.append(transfer)
-        if isinstance(wanted, FetchFile):
-            return self._store(transfer, wanted, b"", now)
-        transfer.offset, transfer.route = wanted.offset, self.routes.pop(wanted.subject, ())
+        if isinstance(spec, FetchFile):
+            return self._store(transfer, spec, b"", now)
+        transfer.offset, transfer.route = spec.offset, self.routes.pop(spec.subject, ())
         return self._read(transfer, now)
 
     def linked(self, peer: NodeKey) -> list[Effect]:
@@ -129,19 +129,19 @@ class Client:
             return self._located(transfer, message, now)
         if message.route != transfer.route:
             return []
-        wanted = transfer.wanted
+        spec = transfer.spec
         if message.size is None:
             return self._fail_over(transfer, now)
-        if isinstance(wanted, ReadRemote):
-            self.routes[wanted.subject] = transfer.route
+        if isinstance(spec, ReadRemote):
+            self.routes[spec.subject] = transfer.route
             if len(self.routes) > ROUTES_MAX:
                 del self.routes[next(iter(self.routes))]
-            return self._finish(transfer, value=(message.size, message.data[: wanted.length]))
-        if (message.size, len(message.data)) != (wanted.size, _length(transfer)):
+            return self._finish(transfer, value=(message.size, message.data[: spec.length]))
+        if (message.size, len(message.data)) != (spec.size, _length(transfer)):
             return self._reject(transfer, message.route[-1]) + self._fail_over(transfer, now)
         transfer.failures = 0
         transfer.suppliers.add(message.route[-1])
-        return self._store(transfer, wanted, message.data, now)
+        return self._store(transfer, spec, message.data, now)
 
     def range_stored(self, result: RangeStored, now: Now) -> list[Effect]:
         transfer = self._awaiting(result.job)
@@ -163,10 +163,10 @@ class Client:
         return next((transfer for transfer in self.transfers if number in transfer.awaited), None)
 
     def _located(self, transfer: Transfer, offer: Chunk, now: Now) -> list[Effect]:
-        holder, wanted = offer.route[-1], transfer.wanted
+        holder, spec = offer.route[-1], transfer.spec
         if offer.size is None or holder in transfer.corrupt:
             return []
-        if isinstance(wanted, FetchFile) and offer.size != wanted.size:
+        if isinstance(spec, FetchFile) and offer.size != spec.size:
             return self._reject(transfer, holder)
         transfer.route = offer.route
         return self._read(transfer, now)
@@ -183,7 +183,7 @@ class Client:
 
     def _reject(self, transfer: Transfer, holder: NodeKey) -> list[Effect]:
         transfer.corrupt.add(holder)
-        fields = (("peer", holder), ("subject", transfer.wanted.subject))
+        fields = (("peer", holder), ("subject", transfer.spec.subject))
         return [Log("warning", "file.bad_copy", fields)]
 
     def _fail_over(self, transfer: Transfer, now: Now) -> list[Effect]:
@@ -198,7 +198,7 @@ class Client:
         if number == 0:
             # Within one search, a late answer to an earlier round is as good as any.
             transfer.awaited.clear()
-        holders = [key for key in transfer.wanted.holders if key not in transfer.corrupt]
+        holders = [key for key in transfer.spec.holders if key not in transfer.corrupt]
         effects: list[Effect] = []
         if not any(map(self.neighbours.has, holders)):
             number = max(number, 1)
@@ -210,7 +210,7 @@ class Client:
 
     def _query(self, transfer: Transfer) -> Locate:
         hops = SEARCH_ROUNDS[transfer.round][0]
-        return Locate((self.neighbours.own,), max(transfer.awaited), transfer.wanted.subject, hops)
+        return Locate((self.neighbours.own,), max(transfer.awaited), transfer.spec.subject, hops)
 
     def _read(self, transfer: Transfer, now: Now) -> list[Effect]:
         route = transfer.route
@@ -219,13 +219,13 @@ class Client:
         query = self.neighbours.next_number(now)
         transfer.phase, transfer.awaited = Phase.READING, {query}
         transfer.due_ms = now.mono_ms + READ_MS_MAX
-        read = Read(route, query, transfer.wanted.subject, transfer.offset, _length(transfer))
+        read = Read(route, query, transfer.spec.subject, transfer.offset, _length(transfer))
         return self.neighbours.send(route[1], read)
 
-    def _store(self, transfer: Transfer, wanted: FetchFile, data: bytes, now: Now) -> list[Effect]:
+    def _store(self, transfer: Transfer, spec: FetchFile, data: bytes, now: Now) -> list[Effect]:
         job = self.neighbours.next_number(now)
         transfer.phase, transfer.awaited, transfer.due_ms = Phase.STORING, {job}, None
-        return [StoreRange(job, wanted.digest, wanted.size, transfer.offset, data)]
+        return [StoreRange(job, spec.digest, spec.size, transfer.offset, data)]
 
     def _give_up(self, transfer: Transfer) -> list[Effect]:
         is_corrupt = bool(transfer.corrupt or transfer.mismatches)
@@ -241,6 +241,6 @@ class Client:
 
 def _length(transfer: Transfer) -> int:
     """How many bytes the next read asks for."""
-    wanted = transfer.wanted
-    left = wanted.size - transfer.offset if isinstance(wanted, FetchFile) else wanted.length
-    return min(left, CHUNK_BYTES)
+    spec = transfer.spec
+    remaining = spec.size - transfer.offset if isinstance(spec, FetchFile) else spec.length
+    return min(remaining, CHUNK_BYTES)

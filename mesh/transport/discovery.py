@@ -93,23 +93,27 @@ class Announcement:
         no longer has are omitted.
         """
         hosts = [host for host, _ in self.addresses]
-        is_inner = bool(hosts) and all(is_loopback(host) for host in hosts)
-        here = [host for host in own if is_loopback(host) is is_inner]
-        return tuple(host for host in here if ":" not in host) or tuple(here)
+        is_loopback_only = bool(hosts) and all(is_loopback(host) for host in hosts)
+        usable = [host for host in own if is_loopback(host) is is_loopback_only]
+        return tuple(host for host in usable if ":" not in host) or tuple(usable)
 
     def info(self, interfaces: Sequence[str]) -> ServiceInfo | None:
         """Return the record to register, or None if the node is unreachable."""
         from zeroconf import ServiceInfo  # noqa: PLC0415 - 85 ms that a node without mDNS saves
 
-        here = [(host, port) for host, port in self.addresses if host in interfaces]
-        if not here:
+        usable = [(host, port) for host, port in self.addresses if host in interfaces]
+        if not usable:
             return None
         # One record has one port; a node that listens on several announces the first.
-        port = here[0][1]
+        port = usable[0][1]
         return ServiceInfo(
             SERVICE,
             self.name,
-            addresses=[ipaddress.ip_address(host).packed for host, each in here if each == port],
+            addresses=[
+                ipaddress.ip_address(host).packed
+                for host, other_port in usable
+                if other_port == port
+            ],
             port=port,
             properties={
                 b"mesh": mesh_tag(self.mesh_id).encode(),
@@ -141,8 +145,8 @@ def read_request(info: ServiceInfo, mesh_id: bytes) -> Request | None:
 
 def text_in(info: ServiceInfo, key: bytes) -> str:
     """Return a name from a record, restricted to what is allowed in a name."""
-    found = info.properties.get(key) or b""
-    return found[:_NAME_BYTES_MAX].decode(errors="ignore")
+    value = info.properties.get(key) or b""
+    return value[:_NAME_BYTES_MAX].decode(errors="ignore")
 
 
 def addresses_in(info: ServiceInfo) -> tuple[Address, ...]:
@@ -152,9 +156,9 @@ def addresses_in(info: ServiceInfo) -> tuple[Address, ...]:
         return ()
     from zeroconf import IPVersion  # noqa: PLC0415 - see `Announcement.info`
 
-    every = map(ipaddress.ip_address, info.addresses_by_version(IPVersion.All))
+    ips = map(ipaddress.ip_address, info.addresses_by_version(IPVersion.All))
     # A link-local address is useless without its interface, which the record omits.
-    hosts = [str(ip) for ip in every if not (ip.version == 6 and ip.is_link_local)]
+    hosts = [str(ip) for ip in ips if not (ip.version == 6 and ip.is_link_local)]
     return tuple((host, port) for host in hosts[:ADDRESSES_PER_NAME_MAX])
 
 
@@ -246,14 +250,17 @@ class Discovery:
             except (trio.WouldBlock, trio.BrokenResourceError, trio.ClosedResourceError):
                 return
 
-        def on_change(name: str, tell: Callable[[str], None]) -> None:
+        def on_change(name: str, callback: Callable[[str], None]) -> None:
             try:
-                token.run_sync_soon(tell, name)
+                token.run_sync_soon(callback, name)
             except trio.RunFinishedError:
                 return
 
         browser = await trio.to_thread.run_sync(
-            _browser, zeroconf, partial(on_change, tell=notice), partial(on_change, tell=self._gone)
+            _browser,
+            zeroconf,
+            partial(on_change, callback=notice),
+            partial(on_change, callback=self._on_removed),
         )
         try:
             async with trio.open_nursery() as nursery:
@@ -280,9 +287,9 @@ class Discovery:
                 for address in read(info, announcement):
                     await self._report(address)
                 if (request := read_request(info, announcement.mesh_id)) is not None:
-                    self._asked(name, request)
+                    self._record_request(name, request)
 
-    def _asked(self, name: str, request: Request) -> None:
+    def _record_request(self, name: str, request: Request) -> None:
         if self.requests.pop(name, None) is None:
             fields = (("name", request.name), ("address", request.address))
             self._log(Log("info", "join.requested", fields))
@@ -290,7 +297,7 @@ class Discovery:
         if len(self.requests) > REQUESTS_MAX:
             self.requests.popitem(last=False)
 
-    def _gone(self, name: str) -> None:
+    def _on_removed(self, name: str) -> None:
         """Handle a withdrawn record."""
         self.requests.pop(name, None)
 

@@ -16,7 +16,7 @@ from mesh.transport.tcp import is_loopback
 _ROUTES: Final = (Path("/proc/net/route"), Path("/proc/net/ipv6_route"))
 _INTERFACES: Final = Path("/sys/class/net")
 #: Bridges for containers and virtual machines, which have the same addresses on every host.
-_INNER_NAMES: Final = ("docker", "br-", "virbr", "veth", "cni", "podman", "lxc", "bridge", "vmnet")
+_BRIDGE_NAMES: Final = ("docker", "br-", "virbr", "veth", "cni", "podman", "lxc", "bridge", "vmnet")
 
 
 def own_addresses() -> tuple[str, ...]:
@@ -27,36 +27,36 @@ def own_addresses() -> tuple[str, ...]:
     address of each family precedes its other addresses. Link-local addresses (`fe80::`) are
     omitted. Cost: a few ms, with no DNS lookups.
     """
-    outward = _with_default_route()
+    routed = _with_default_route()
     ranked: list[tuple[tuple[int, int, int], str]] = []
     for position, adapter in enumerate(ifaddr.get_adapters()):
-        place = 0 if adapter.name in outward else 2 if _is_inner(adapter.name) else 1
+        priority = 0 if adapter.name in routed else 2 if _is_bridge(adapter.name) else 1
         seen = {True: 0, False: 0}
         for ip in adapter.ips:
             host = ip.ip if isinstance(ip.ip, str) else ip.ip[0]
             if ipaddress.ip_address(host).is_link_local and ":" in host:
                 continue
-            ranked.append(((place, seen[ip.is_IPv4], position), host))
+            ranked.append(((priority, seen[ip.is_IPv4], position), host))
             seen[ip.is_IPv4] += 1
     # The sort is stable, so ties keep the system's order.
-    return tuple(dict.fromkeys(host for _, host in sorted(ranked, key=lambda each: each[0])))
+    return tuple(dict.fromkeys(host for _, host in sorted(ranked, key=lambda item: item[0])))
 
 
 def _with_default_route() -> frozenset[str]:
-    found = set()
+    names = set()
     for path in _ROUTES:
         try:
             rows = [line.split() for line in path.read_text().splitlines()]
         except OSError:
             continue
         # IPv4: name, destination, …, mask in the eighth. IPv6: destination, its length, …, name.
-        found |= {row[0] for row in rows if row[1:2] == ["00000000"] and row[7:8] == ["00000000"]}
-        found |= {row[-1] for row in rows if row[:2] == ["0" * 32, "00"]}
-    return frozenset(found - {"lo"})
+        names |= {row[0] for row in rows if row[1:2] == ["00000000"] and row[7:8] == ["00000000"]}
+        names |= {row[-1] for row in rows if row[:2] == ["0" * 32, "00"]}
+    return frozenset(names - {"lo"})
 
 
-def _is_inner(name: str) -> bool:
-    return name.startswith(_INNER_NAMES) or (_INTERFACES / name / "bridge").exists()
+def _is_bridge(name: str) -> bool:
+    return name.startswith(_BRIDGE_NAMES) or (_INTERFACES / name / "bridge").exists()
 
 
 def reachable_at(bound: Sequence[Address], own: Sequence[str]) -> tuple[Address, ...]:
@@ -66,21 +66,21 @@ def reachable_at(bound: Sequence[Address], own: Sequence[str]) -> tuple[Address,
     A wildcard socket is reachable at each of the machine's addresses in its family. Loopback
     addresses are included only if there are no others.
     """
-    named = [(host, port) for host, port in bound if not _is_anywhere(host)]
-    anywhere = [(host, port) for host, port in bound if _is_anywhere(host)]
-    found = [
+    specific = [(host, port) for host, port in bound if not _is_wildcard(host)]
+    wildcards = [(host, port) for host, port in bound if _is_wildcard(host)]
+    expanded = [
         (name, port)
         for name in own
-        for host, port in anywhere
+        for host, port in wildcards
         if (":" in name) == (":" in host) and not is_loopback(name)
     ]
-    if anywhere and not found:
-        host, port = anywhere[0]
-        found = [("::1" if ":" in host else "127.0.0.1", port)]
-    return tuple(dict.fromkeys((*named, *found)))
+    if wildcards and not expanded:
+        host, port = wildcards[0]
+        expanded = [("::1" if ":" in host else "127.0.0.1", port)]
+    return tuple(dict.fromkeys((*specific, *expanded)))
 
 
-def _is_anywhere(host: str) -> bool:
+def _is_wildcard(host: str) -> bool:
     return host in {"0.0.0.0", "::"}  # noqa: S104 - compared with, not bound to
 
 

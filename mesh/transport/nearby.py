@@ -42,40 +42,40 @@ class Network:
 
     zeroconf: Zeroconf
     own: tuple[str, ...]
-    _heard: dict[str, ServiceInfo] = field(factory=dict)
+    _records: dict[str, ServiceInfo] = field(factory=dict)
     _lock: threading.Lock = field(factory=threading.Lock)
 
-    def hear(self, name: str) -> None:
+    def resolve(self, name: str) -> None:
         """Resolve an announced name."""
         info = self.zeroconf.get_service_info(SERVICE, name, _DETAILS_MS)
         if info is not None:
             with self._lock:
-                self._heard[name] = info
+                self._records[name] = info
 
     def meshes(self) -> list[Nearby]:
         """Return the meshes discovered so far, sorted by name."""
-        found: dict[str, Nearby] = {}
+        meshes: dict[str, Nearby] = {}
         with self._lock:
-            records = list(self._heard.values())
+            records = list(self._records.values())
         for info in records:
             tag, name = text_in(info, b"mesh"), text_in(info, b"name")
             if tag and name and addresses_in(info):
-                known = found.get(tag, Nearby(tag, name, 0))
-                found[tag] = Nearby(tag, known.name, known.members + 1)
-        return sorted(found.values(), key=lambda each: (each.name, each.tag))[:MESHES_MAX]
+                known = meshes.get(tag, Nearby(tag, name, 0))
+                meshes[tag] = Nearby(tag, known.name, known.members + 1)
+        return sorted(meshes.values(), key=lambda mesh: (mesh.name, mesh.tag))[:MESHES_MAX]
 
     def ask(self, tag: str, who: str, port: int) -> None:
         """Announce to a mesh's members that *who* is waiting at *port* to join."""
         from zeroconf import ServiceInfo  # noqa: PLC0415 - 85 ms
 
-        word = os.urandom(8).hex()
+        token = os.urandom(8).hex()
         info = ServiceInfo(
             SERVICE,
-            f"{word}-joins.{SERVICE}",
+            f"{token}-joins.{SERVICE}",
             addresses=[ipaddress.ip_address(host).packed for host in self.own],
             port=port,
             properties={b"wants": tag.encode(), b"who": who.encode(), b"v": VERSION},
-            server=f"{word}.local.",
+            server=f"{token}.local.",
         )
         self.zeroconf.register_service(info, cooperating_responders=True)
 
@@ -100,7 +100,7 @@ def look(own: Sequence[str] | None = None) -> Iterator[Network]:
     def changed(name: str, state_change: ServiceStateChange, **_: object) -> None:
         if state_change is not ServiceStateChange.Removed:
             # Resolve in another thread, because this one must receive the response.
-            threading.Thread(target=network.hear, args=(name,), daemon=True).start()
+            threading.Thread(target=network.resolve, args=(name,), daemon=True).start()
 
     browser = ServiceBrowser(zeroconf, SERVICE, handlers=[changed])
     try:

@@ -41,21 +41,21 @@ class TokenBucket:
     rate: float
     burst: float
     _tokens: float = field(init=False)
-    _told_s: float = field(init=False, default=float("-inf"))
+    _refilled_s: float = field(init=False, default=float("-inf"))
 
     def __attrs_post_init__(self) -> None:
         self._tokens = self.burst
 
-    def has_one(self, now_s: float) -> bool:
+    def has_token(self, now_s: float) -> bool:
         """Whether a token is available."""
-        if now_s > self._told_s:
-            gained = (now_s - self._told_s) * self.rate
+        if now_s > self._refilled_s:
+            gained = (now_s - self._refilled_s) * self.rate
             self._tokens = min(self.burst, self._tokens + gained)
-            self._told_s = now_s
+            self._refilled_s = now_s
         return self._tokens >= 1
 
     def take(self) -> None:
-        """Take a token after `has_one` returned True."""
+        """Take a token after `has_token` returned True."""
         assert self._tokens >= 1, "no token was left"
         self._tokens -= 1
 
@@ -82,7 +82,7 @@ class HandshakePace:
         # All of 127.0.0.0/8 is this one machine.
         name = "loopback" if is_loopback(host) else host
         bucket = self._hosts.get(name) or _bucket_of(name)
-        if not bucket.has_one(now_s) or not self._all.has_one(now_s):
+        if not bucket.has_token(now_s) or not self._all.has_token(now_s):
             self.refused += 1
             return False
         bucket.take()

@@ -253,32 +253,32 @@ class HandshakeGate:
     per_host_max: int = HANDSHAKES_PER_HOST_MAX
     loopback_max: int = HANDSHAKES_LOOPBACK_MAX
     dropped: int = 0
-    _inside: OrderedDict[trio.CancelScope, str] = field(factory=OrderedDict)
+    _active: OrderedDict[trio.CancelScope, str] = field(factory=OrderedDict)
 
     def __len__(self) -> int:
-        return len(self._inside)
+        return len(self._active)
 
     @contextlib.contextmanager
     def enter(self, host: str) -> Iterator[trio.CancelScope]:
         """Track one handshake. The scope is cancelled if a newer one needs its slot."""
         self._make_room(host)
         with trio.CancelScope() as scope:
-            self._inside[scope] = host
+            self._active[scope] = host
             try:
                 yield scope
             finally:
-                self._inside.pop(scope, None)
+                self._active.pop(scope, None)
 
     def _make_room(self, host: str) -> None:
         host_max = self.loopback_max if is_loopback(host) else self.per_host_max
-        same = [scope for scope, inside in self._inside.items() if inside == host]
+        same = [scope for scope, other in self._active.items() if other == host]
         if len(same) >= host_max:
             self._drop(same[0])
-        elif len(self._inside) >= self.total_max:
-            self._drop(next(iter(self._inside)))
+        elif len(self._active) >= self.total_max:
+            self._drop(next(iter(self._active)))
 
     def _drop(self, scope: trio.CancelScope) -> None:
         # Remove it now: its task runs later, and the count must be right until then.
-        del self._inside[scope]
+        del self._active[scope]
         self.dropped += 1
         scope.cancel()

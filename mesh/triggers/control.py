@@ -3,8 +3,8 @@ The controller interface: a controller returns the writes that are due now.
 
 It reads the replica and the time, and never writes or waits itself, so both a node and the
 simulator can run it. Every node runs the same controllers, even when partitioned. Their writes are
-idempotent, because keys and timestamps are derived from the cause. `turn_ms` staggers the nodes, so
-that usually one acts and the next only if it has failed.
+idempotent, because keys and timestamps are derived from the cause. `stagger_ms` orders the nodes,
+so that usually one acts and the next only if it has failed.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from mesh.core.writes import Write
 from mesh.worknode.reading import Readable
 
 #: The delay between the turns of two nodes, long enough for an entry to reach every node.
-TURN_MS: Final = 5_000
+STAGGER_MS: Final = 5_000
 _ORDER: Final = b"worknode-mesh controller order"
 
 
@@ -73,7 +73,7 @@ class Controller(Protocol):
         """Return the due actions. Any that are not carried out are returned again later."""
 
 
-def said_of(error: Exception) -> str:
+def describe_error(error: Exception) -> str:
     """
     Describe a failure for the log.
 
@@ -87,8 +87,10 @@ def said_of(error: Exception) -> str:
     return f"it cannot be read: {type(error).__name__}: {error}"
 
 
-def turn_ms(view: View, cause: bytes) -> int:
+def stagger_ms(view: View, cause: bytes) -> int:
     """Return how long this node waits before acting, so that usually only one node acts."""
     me = view.replica.author
     mine = digest(_ORDER, me + cause)
-    return TURN_MS * sum(digest(_ORDER, one + cause) < mine for one in view.live() if one != me)
+    return STAGGER_MS * sum(
+        digest(_ORDER, node + cause) < mine for node in view.live() if node != me
+    )

@@ -45,7 +45,7 @@ _KEY: Final = b"worknode-mesh firing"
 #: The origin key of the folder of processes below the root.
 PROCESSES: Final = "processes"
 #: The field that names the trigger that created a Worknode.
-MADE_BY: Final = "trigger"
+CREATED_BY: Final = "trigger"
 #: A recipient that stands for the subject's assignees.
 ASSIGNEES: Final = "assignees"
 #: Marks the alerts that `mesh.triggers.escalations` handles.
@@ -90,12 +90,12 @@ def effects(replica: Readable, trigger: Trigger, cause: Cause) -> Iterator[Effec
         LocalError: A field of a new Worknode is invalid or refers to something missing.
     """
     action = trigger.action
-    if isinstance(made := action.get("create"), dict):
-        yield _create(replica, trigger, cause, made)
-    if isinstance(told := action.get("notify"), dict):
-        yield _notify(replica, trigger, cause, told)
-    if isinstance(said := action.get("escalate"), dict):
-        yield _escalate(replica, trigger, cause, said)
+    if isinstance(create := action.get("create"), dict):
+        yield _create(replica, trigger, cause, create)
+    if isinstance(notify := action.get("notify"), dict):
+        yield _notify(replica, trigger, cause, notify)
+    if isinstance(escalate := action.get("escalate"), dict):
+        yield _escalate(replica, trigger, cause, escalate)
     if trigger.program and trigger.owner == replica.author:
         yield _start(replica, trigger, cause)
 
@@ -105,18 +105,18 @@ def key_of(trigger: Trigger, cause: Cause, what: str) -> bytes:
     return digest(_KEY, trigger.node + f"{what}\0{cause.name}".encode())
 
 
-def filled(replica: Readable, text: str, trigger: Trigger, cause: Cause) -> str:
+def expand_placeholders(replica: Readable, text: str, trigger: Trigger, cause: Cause) -> str:
     """Substitute `{date}`, `{time}`, `{title}` and `{id}` in *text*, leaving other braces."""
     at = datetime.fromtimestamp(cause.at_ms / 1_000, zone_of(trigger.zone))
-    found = {"date": f"{at:%Y-%m-%d}", "time": f"{at:%H:%M}"}
+    values = {"date": f"{at:%Y-%m-%d}", "time": f"{at:%H:%M}"}
     if cause.about is not None:
-        found |= {"title": title_of(replica, cause.about), "id": short_id(replica, cause.about)}
-    for name, value in found.items():
+        values |= {"title": title_of(replica, cause.about), "id": short_id(replica, cause.about)}
+    for name, value in values.items():
         text = text.replace(f"{{{name}}}", value)
     return text
 
 
-def _create(replica: Readable, trigger: Trigger, cause: Cause, made: dict[str, Json]) -> Effect:
+def _create(replica: Readable, trigger: Trigger, cause: Cause, spec: dict[str, Json]) -> Effect:
     parsing = ParseContext(
         registry=KindRegistry.from_store(replica.store),
         now_ms=cause.at_ms,
@@ -124,50 +124,55 @@ def _create(replica: Readable, trigger: Trigger, cause: Cause, made: dict[str, J
         find=partial(resolve, replica),
     )
     fields = {
-        name: filled(replica, value, trigger, cause) if isinstance(value, str) else value
-        for name, value in (made.get("fields") or {}).items()
+        name: expand_placeholders(replica, value, trigger, cause)
+        if isinstance(value, str)
+        else value
+        for name, value in (spec.get("fields") or {}).items()
     }
     composed = create_writes(
         parsing,
         author=replica.author,
         parent=trigger.place,
-        kind=str(made.get("kind") or "task"),
-        title=filled(replica, str(made.get("title") or ""), trigger, cause),
+        kind=str(spec.get("kind") or "task"),
+        title=expand_placeholders(replica, str(spec.get("title") or ""), trigger, cause),
         fields=fields,
         key=key_of(trigger, cause, "create"),
     )
-    writes = [*composed.writes, *_marks(replica, trigger, cause, composed.node)]
-    return Effect(composed.node, trigger.place, _as_old_as(trigger, writes))
+    writes = [*composed.writes, *_origin_writes(replica, trigger, cause, composed.node)]
+    return Effect(composed.node, trigger.place, _backdate(trigger, writes))
 
 
-def _notify(replica: Readable, trigger: Trigger, cause: Cause, told: dict[str, Json]) -> Effect:
+def _notify(replica: Readable, trigger: Trigger, cause: Cause, spec: dict[str, Json]) -> Effect:
     """Build a message below the trigger, like those of `mesh tell`."""
     key = key_of(trigger, cause, "notify")
     message = worknode_id(trigger.node, CLASS_SHARED, key)
-    text = filled(replica, str(told.get("text") or trigger.title), trigger, cause)
+    text = expand_placeholders(replica, str(spec.get("text") or trigger.title), trigger, cause)
     writes: list[Write] = [
         Create(trigger.node, "message", shared_key=key),
         SetRegister(message, NS_PLAIN, "title", " ".join(text.split())[:_TITLE_CHARACTERS]),
         SetRegister(message, NS_PLAIN, "body", text),
         SetRegister(message, NS_PLAIN, "sender", f"trigger {trigger.title}"),
-        *(AddToSet(message, NS_PLAIN, "recipients", one) for one in _to(replica, told, cause)),
-        *_marks(replica, trigger, cause, message),
+        *(
+            AddToSet(message, NS_PLAIN, "recipients", recipient)
+            for recipient in _recipients(replica, spec, cause)
+        ),
+        *_origin_writes(replica, trigger, cause, message),
     ]
-    return Effect(message, trigger.node, _as_old_as(trigger, writes))
+    return Effect(message, trigger.node, _backdate(trigger, writes))
 
 
-def _escalate(replica: Readable, trigger: Trigger, cause: Cause, said: dict[str, Json]) -> Effect:
+def _escalate(replica: Readable, trigger: Trigger, cause: Cause, spec: dict[str, Json]) -> Effect:
     """Build an alert that escalates through its recipients."""
     key = key_of(trigger, cause, "escalate")
     alert = worknode_id(trigger.place, CLASS_SHARED, key)
-    text = filled(replica, str(said.get("text") or trigger.title), trigger, cause)
+    text = expand_placeholders(replica, str(spec.get("text") or trigger.title), trigger, cause)
     writes: list[Write] = [
         Create(trigger.place, "alert", shared_key=key),
         SetRegister(alert, NS_PLAIN, "title", " ".join(text.split())[:_TITLE_CHARACTERS]),
         SetRegister(alert, NS_PLAIN, ESCALATES, True),
-        *_marks(replica, trigger, cause, alert),
+        *_origin_writes(replica, trigger, cause, alert),
     ]
-    return Effect(alert, trigger.place, _as_old_as(trigger, writes))
+    return Effect(alert, trigger.place, _backdate(trigger, writes))
 
 
 def _start(replica: Readable, trigger: Trigger, cause: Cause) -> Effect:
@@ -178,33 +183,39 @@ def _start(replica: Readable, trigger: Trigger, cause: Cause) -> Effect:
     elsewhere does not allow running code here.
     """
     name = f"trigger-{id_text(WorknodeId(key_of(trigger, cause, 'program')[:16]))}"
-    place = folder_named(replica.store, PROCESSES)
-    node = worknode_id(place, CLASS_OWN, own_key(replica.author, session_id(name)))
-    words = trigger.program.get("command")
+    folder = folder_named(replica.store, PROCESSES)
+    node = worknode_id(folder, CLASS_OWN, own_key(replica.author, session_id(name)))
+    arguments = trigger.program.get("command")
     command = tuple(
-        filled(replica, str(word), trigger, cause)
-        for word in (words if isinstance(words, list) else ())
+        expand_placeholders(replica, str(argument), trigger, cause)
+        for argument in (arguments if isinstance(arguments, list) else ())
     )
     time_s = trigger.program.get("time_s")
-    return Effect(node, place, (), Program(name, command, time_s if type(time_s) is int else 0))
+    return Effect(node, folder, (), Program(name, command, time_s if type(time_s) is int else 0))
 
 
-def _to(replica: Readable, told: dict[str, Json], cause: Cause) -> list[str]:
-    found: list[str] = []
-    for one in told.get("to") or ():
-        if one != ASSIGNEES:
-            found.append(str(one))
+def _recipients(replica: Readable, spec: dict[str, Json], cause: Cause) -> list[str]:
+    recipients: list[str] = []
+    for recipient in spec.get("to") or ():
+        if recipient != ASSIGNEES:
+            recipients.append(str(recipient))
         elif cause.about is not None:
             assigned = read_fields(replica, cause.about).members(NS_PLAIN, "assignees", SET)
-            found += [PERSON + searchable(one) for one in assigned if isinstance(one, str)]
+            recipients += [
+                PERSON + searchable(recipient)
+                for recipient in assigned
+                if isinstance(recipient, str)
+            ]
             # Notify its holder too.
-            found.append(id_text(cause.about))
-    return list(dict.fromkeys(found))
+            recipients.append(id_text(cause.about))
+    return list(dict.fromkeys(recipients))
 
 
-def _marks(replica: Readable, trigger: Trigger, cause: Cause, node: WorknodeId) -> list[Write]:
+def _origin_writes(
+    replica: Readable, trigger: Trigger, cause: Cause, node: WorknodeId
+) -> list[Write]:
     """Return the writes that link a new Worknode to its trigger and subject."""
-    writes: list[Write] = [SetRegister(node, NS_PLAIN, MADE_BY, node_value(trigger.node))]
+    writes: list[Write] = [SetRegister(node, NS_PLAIN, CREATED_BY, node_value(trigger.node))]
     if cause.about is not None:
         generation = generation_of(replica, cause.about) + 1
         writes.append(SetRegister(node, NS_PLAIN, _GENERATION, generation))
@@ -212,19 +223,19 @@ def _marks(replica: Readable, trigger: Trigger, cause: Cause, node: WorknodeId) 
     return writes
 
 
-def _as_old_as(trigger: Trigger, writes: list[Write]) -> tuple[Write, ...]:
+def _backdate(trigger: Trigger, writes: list[Write]) -> tuple[Write, ...]:
     return tuple(
         evolve(write, at_ms=trigger.since_ms) if isinstance(write, SetRegister) else write
         for write in writes
     )
 
 
-def is_made_by(replica: Readable, node: WorknodeId, trigger: WorknodeId) -> bool:
+def is_created_by(replica: Readable, node: WorknodeId, trigger: WorknodeId) -> bool:
     """Whether *trigger* created *node*. A trigger never fires on its own output."""
-    return read_fields(replica, node).register(NS_PLAIN, MADE_BY) == node_value(trigger)
+    return read_fields(replica, node).register(NS_PLAIN, CREATED_BY) == node_value(trigger)
 
 
 def generation_of(replica: Readable, node: WorknodeId) -> int:
     """Return the length of the chain of firings that created *node*."""
-    found = read_fields(replica, node).register(NS_PLAIN, _GENERATION)
-    return found if type(found) is int else 0
+    generation = read_fields(replica, node).register(NS_PLAIN, _GENERATION)
+    return generation if type(generation) is int else 0

@@ -21,9 +21,9 @@ from mesh.core.errors import LocalError
 from mesh.core.inputs import Now
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
 from mesh.triggers.agenda import NO_WORKNODE, Agenda
-from mesh.triggers.control import Act, View, said_of, turn_ms
-from mesh.triggers.effects import ESCALATES, MADE_BY, PERSON
-from mesh.triggers.seen import Seen, is_open_task
+from mesh.triggers.control import Act, View, describe_error, stagger_ms
+from mesh.triggers.effects import CREATED_BY, ESCALATES, PERSON
+from mesh.triggers.seen import ConditionEvaluator, is_open_task
 from mesh.triggers.trigger import read_trigger
 from mesh.worknode.names import above, is_archived, short_id, title_of
 from mesh.worknode.reading import Readable, read_fields
@@ -35,12 +35,12 @@ KIND: Final = "alert"
 #: The field that sets the escalation path for a subtree.
 PATH: Final = "escalation"
 #: Changed Worknodes scanned for escalations per step, which keeps a step to a few milliseconds.
-CHANGED_AT_ONCE_MAX: Final = 2_000
+CHANGES_PER_STEP_MAX: Final = 2_000
 _KEY: Final = b"worknode-mesh escalation"
 
 
 @frozen
-class Station:
+class EscalationStep:
     """One step of an escalation: a recipient, and the delay after the previous step."""
 
     to: str
@@ -48,20 +48,20 @@ class Station:
     after_s: int
 
 
-def path_of(replica: Readable, node: WorknodeId) -> tuple[WorknodeId | None, list[Station]]:
+def path_of(replica: Readable, node: WorknodeId) -> tuple[WorknodeId | None, list[EscalationStep]]:
     """Return the nearest of *node* and its ancestors that has escalation steps, and the steps."""
-    for place in (node, *above(replica.store, node)):
-        said = to_json(read_fields(replica, place).register(NS_PLAIN, PATH))
-        if isinstance(said, list):
-            return place, [station for one in said if (station := _station(one)) is not None]
+    for scope in (node, *above(replica.store, node)):
+        value = to_json(read_fields(replica, scope).register(NS_PLAIN, PATH))
+        if isinstance(value, list):
+            return scope, [step for item in value if (step := _parse_step(item)) is not None]
     return None, []
 
 
-def _station(said: object) -> Station | None:
+def _parse_step(value: object) -> EscalationStep | None:
     """Parse an escalation step. Any member can write one, so a malformed value gives None."""
-    match said:
-        case {"to": str(to), "called": str(called), "after_s": int(after_s)}:
-            return Station(to, called, max(0, after_s))
+    match value:
+        case {"to": str(to), "called": str(label), "after_s": int(after_s)}:
+            return EscalationStep(to, label, max(0, after_s))
     return None
 
 
@@ -72,7 +72,7 @@ class Escalations:
     store: Store
     _agenda: Agenda = field(factory=Agenda)
     #: Subject → its escalations.
-    _about: dict[WorknodeId, set[WorknodeId]] = field(factory=dict)
+    _by_subject: dict[WorknodeId, set[WorknodeId]] = field(factory=dict)
     _changed: set[WorknodeId] = field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
@@ -86,9 +86,9 @@ class Escalations:
 
     def decide(self, view: View, now: Now) -> list[Act]:
         """Return the notifications that are due and that no node has sent."""
-        for _ in range(min(len(self._changed), CHANGED_AT_ONCE_MAX)):
+        for _ in range(min(len(self._changed), CHANGES_PER_STEP_MAX)):
             node = self._changed.pop()
-            for alert in self._about.get(node, ()):
+            for alert in self._by_subject.get(node, ()):
                 self._agenda.put((alert, NO_WORKNODE), now.wall_ms)
             if kind_of(self.store, node) == KIND and _escalates(view.replica, node):
                 self._agenda.put((node, NO_WORKNODE), now.wall_ms)
@@ -97,78 +97,87 @@ class Escalations:
             self._changed.clear()
         if (self._agenda.next_ms or now.wall_ms + 1) > now.wall_ms:
             return []
-        seen = Seen(view, now.wall_ms)
-        acts: list[Act] = []
+        evaluator = ConditionEvaluator(view, now.wall_ms)
+        actions: list[Act] = []
         while (item := self._agenda.take(now.wall_ms)) is not None:
             try:
-                acts += self._look(seen, item[0])
+                actions += self._evaluate(evaluator, item[0])
             except Exception as error:  # noqa: BLE001 - what members have written ends no node
-                acts.append(Act(item[0], item[0], (), said_of(error)))
-        return acts
+                actions.append(Act(item[0], item[0], (), describe_error(error)))
+        return actions
 
-    def _look(self, seen: Seen, alert: WorknodeId) -> Iterator[Act]:
-        replica = seen.view.replica
-        about = _about(replica, alert)
+    def _evaluate(self, evaluator: ConditionEvaluator, alert: WorknodeId) -> Iterator[Act]:
+        replica = evaluator.view.replica
+        subject = _subject_of(replica, alert)
         if read_fields(replica, alert).register(NS_WORK, "status") == "over" or is_archived(
             self.store, alert
         ):
-            self._about.get(about or NO_WORKNODE, set()).discard(alert)
+            self._by_subject.get(subject or NO_WORKNODE, set()).discard(alert)
             return
-        if about is not None:
-            self._about.setdefault(about, set()).add(alert)
-        place = self.store.parent(alert)
-        assert place is not None, "it is not archived"
-        if self._is_over(seen, alert, about, place):
-            if self._is_turn(seen, alert, alert, seen.wall_ms - 1):
-                yield Act(alert, place, (SetRegister(alert, NS_WORK, "status", "over"),))
+        if subject is not None:
+            self._by_subject.setdefault(subject, set()).add(alert)
+        scope = self.store.parent(alert)
+        assert scope is not None, "it is not archived"
+        if self._is_resolved(evaluator, alert, subject, scope):
+            if self._is_turn(evaluator, alert, alert, evaluator.wall_ms - 1):
+                yield Act(alert, scope, (SetRegister(alert, NS_WORK, "status", "over"),))
             return
         at_ms = self._created_ms(alert)
-        _, stations = path_of(replica, about or place)
-        for number, station in enumerate(stations):
-            at_ms += 1_000 * station.after_s
-            if seen.wall_ms < at_ms:
+        _, steps = path_of(replica, subject or scope)
+        for number, step in enumerate(steps):
+            at_ms += 1_000 * step.after_s
+            if evaluator.wall_ms < at_ms:
                 self._agenda.put((alert, NO_WORKNODE), at_ms)
                 return
-            key = digest(_KEY, alert + f"{number} {station.to}".encode())
+            key = digest(_KEY, alert + f"{number} {step.to}".encode())
             message = worknode_id(alert, CLASS_SHARED, key)
-            if not self.store.exists(message) and self._is_turn(seen, alert, key, at_ms):
-                writes = _call(replica, alert, message, key, station)
-                call = title_of(replica, alert) if station.to.startswith(PERSON) else ""
+            if not self.store.exists(message) and self._is_turn(evaluator, alert, key, at_ms):
+                writes = _notification_writes(replica, alert, message, key, step)
+                call = title_of(replica, alert) if step.to.startswith(PERSON) else ""
                 yield Act(alert, alert, writes, call=call)
 
-    def _is_turn(self, seen: Seen, alert: WorknodeId, cause: bytes, at_ms: int) -> bool:
-        due_ms = at_ms + turn_ms(seen.view, cause)
+    def _is_turn(
+        self, evaluator: ConditionEvaluator, alert: WorknodeId, cause: bytes, at_ms: int
+    ) -> bool:
+        due_ms = at_ms + stagger_ms(evaluator.view, cause)
         # Retry later in case the write fails now.
         self._agenda.put(
-            (alert, NO_WORKNODE), due_ms if seen.wall_ms < due_ms else seen.wall_ms + 60_000
+            (alert, NO_WORKNODE),
+            due_ms if evaluator.wall_ms < due_ms else evaluator.wall_ms + 60_000,
         )
-        return seen.wall_ms >= due_ms
+        return evaluator.wall_ms >= due_ms
 
     def _created_ms(self, alert: WorknodeId) -> int:
         creation = self.store.creation(alert)
         return 0 if creation is None else milliseconds(creation[1].hlc)
 
-    def _is_over(
-        self, seen: Seen, alert: WorknodeId, about: WorknodeId | None, place: WorknodeId
+    def _is_resolved(
+        self,
+        evaluator: ConditionEvaluator,
+        alert: WorknodeId,
+        subject: WorknodeId | None,
+        scope: WorknodeId,
     ) -> bool:
         """Whether the escalation needs no further notifications."""
-        replica = seen.view.replica
-        made_by = node_of(read_fields(replica, alert).register(NS_PLAIN, MADE_BY))
-        trigger = None if made_by is None else read_trigger(replica, made_by, is_any=True)
-        if about is None:
+        replica = evaluator.view.replica
+        created_by = node_of(read_fields(replica, alert).register(NS_PLAIN, CREATED_BY))
+        trigger = None if created_by is None else read_trigger(replica, created_by, is_any=True)
+        if subject is None:
             # An idle alert ends when activity resumes.
-            return trigger is not None and trigger.type == "idle" and self._has_moved(alert, place)
-        if is_archived(self.store, about) or not is_open_task(self.store, about):
+            return (
+                trigger is not None and trigger.type == "idle" and self._has_activity(alert, scope)
+            )
+        if is_archived(self.store, subject) or not is_open_task(self.store, subject):
             return True
         try:
-            return trigger is not None and not seen.fulfils(trigger, about)
+            return trigger is not None and not evaluator.matches(trigger, subject)
         except LocalError:
             return False
 
-    def _has_moved(self, alert: WorknodeId, place: WorknodeId) -> bool:
-        """Whether a task below *place* has changed since the alert."""
+    def _has_activity(self, alert: WorknodeId, scope: WorknodeId) -> bool:
+        """Whether a task below *scope* has changed since the alert."""
         since_ms = self._created_ms(alert)
-        for _, node in walk(self.store, place):
+        for _, node in walk(self.store, scope):
             if is_open_task(self.store, node):
                 record = self.store.worknodes.get(node)
                 if record is not None and milliseconds(record.updated[0]) > since_ms:
@@ -180,24 +189,24 @@ def _escalates(replica: Readable, alert: WorknodeId) -> bool:
     return read_fields(replica, alert).register(NS_PLAIN, ESCALATES) is True
 
 
-def _about(replica: Readable, alert: WorknodeId) -> WorknodeId | None:
+def _subject_of(replica: Readable, alert: WorknodeId) -> WorknodeId | None:
     related = read_fields(replica, alert).members(NS_PLAIN, "related", SET)
     return next(filter(None, map(node_of, related)), None)
 
 
-def _call(
-    replica: Readable, alert: WorknodeId, message: WorknodeId, key: bytes, station: Station
+def _notification_writes(
+    replica: Readable, alert: WorknodeId, message: WorknodeId, key: bytes, step: EscalationStep
 ) -> tuple[Write, ...]:
-    about = _about(replica, alert)
+    subject = _subject_of(replica, alert)
     text = title_of(replica, alert)
-    if about is not None:
-        text += f"\nmesh show {short_id(replica, about)}"
+    if subject is not None:
+        text += f"\nmesh show {short_id(replica, subject)}"
     text += f"\nmesh escalation end {short_id(replica, alert)} ends this"
     return (
         Create(alert, "message", shared_key=key),
         SetRegister(message, NS_PLAIN, "title", title_of(replica, alert)),
         SetRegister(message, NS_PLAIN, "body", text),
         SetRegister(message, NS_PLAIN, "sender", "the mesh"),
-        SetRegister(message, NS_PLAIN, "_called", station.called),
-        AddToSet(message, NS_PLAIN, "recipients", station.to),
+        SetRegister(message, NS_PLAIN, "_called", step.called),
+        AddToSet(message, NS_PLAIN, "recipients", step.to),
     )

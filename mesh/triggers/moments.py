@@ -24,7 +24,7 @@ from mesh.core.errors import UsageError
 CATCH_UP_MS: Final = 300_000
 #: The longest schedule accepted. An estimate.
 SCHEDULE_CHARACTERS_MAX: Final = 200
-_SHORT: Final = {
+_ALIASES: Final = {
     "@hourly": "0 * * * *",
     "@daily": "0 0 * * *",
     "@midnight": "0 0 * * *",
@@ -36,7 +36,7 @@ _SHORT: Final = {
 
 
 @frozen
-class Moment:
+class Firing:
     """One firing: its time, and its name in local time."""
 
     at_ms: int
@@ -53,10 +53,12 @@ def zone_of(name: str) -> ZoneInfo:
         raise UsageError(f"there is no time zone {name!r:.60}", hint=hint) from error
 
 
-def following(schedule: str, zone: str, after_ms: int) -> Moment | None:
+def following(schedule: str, zone: str, after_ms: int) -> Firing | None:
     """Return the first firing after *after_ms*, or None if there is none within 50 years."""
     # In a repeated hour, cronsim may return a firing from the hour's first pass, which is over.
-    return next((one for one in _each(schedule, zone, after_ms) if one.at_ms > after_ms), None)
+    return next(
+        (firing for firing in _firings(schedule, zone, after_ms) if firing.at_ms > after_ms), None
+    )
 
 
 def check_schedule(schedule: str, zone: str, now_ms: int) -> None:
@@ -77,27 +79,29 @@ def check_schedule(schedule: str, zone: str, now_ms: int) -> None:
         )
 
 
-def missed(schedule: str, zone: str, since_ms: int, now_ms: int) -> list[Moment]:
+def missed_firings(schedule: str, zone: str, since_ms: int, now_ms: int) -> list[Firing]:
     """
     Return the past firings to catch up on, latest first.
 
     These are the firings of the last `CATCH_UP_MS` and one more, but none before *since_ms*.
     """
-    found: list[Moment] = []
+    firings: list[Firing] = []
     minute_ms = now_ms - now_ms % 60_000 + 60_000
     # cronsim searches by the local clock. In the second pass of a repeated hour, start after that
     # hour, or the firings of its first pass would be skipped.
     local = datetime.fromtimestamp(minute_ms // 1_000, zone_of(zone))
     repeated_ms = minute_ms - round(local.replace(fold=0).timestamp() * 1_000)
-    for moment in _each(schedule, zone, minute_ms + repeated_ms, is_reverse=True):
-        if moment.at_ms <= since_ms or (found and moment.at_ms <= now_ms - CATCH_UP_MS):
+    for firing in _firings(schedule, zone, minute_ms + repeated_ms, is_reverse=True):
+        if firing.at_ms <= since_ms or (firings and firing.at_ms <= now_ms - CATCH_UP_MS):
             break
-        if moment.at_ms <= now_ms:
-            found.append(moment)
-    return found
+        if firing.at_ms <= now_ms:
+            firings.append(firing)
+    return firings
 
 
-def _each(schedule: str, zone: str, from_ms: int, *, is_reverse: bool = False) -> Iterator[Moment]:
+def _firings(
+    schedule: str, zone: str, from_ms: int, *, is_reverse: bool = False
+) -> Iterator[Firing]:
     from cronsim import CronSim, CronSimError  # noqa: PLC0415 - only where there is a schedule
 
     if len(schedule) > SCHEDULE_CHARACTERS_MAX:
@@ -105,18 +109,18 @@ def _each(schedule: str, zone: str, from_ms: int, *, is_reverse: bool = False) -
             f"the schedule is too long: {len(schedule)} characters", hint="use one cron expression"
         )
     begin = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=from_ms)
-    words = _SHORT.get(schedule.strip().lower(), schedule)
+    expression = _ALIASES.get(schedule.strip().lower(), schedule)
     try:
-        every = CronSim(words, begin.astimezone(zone_of(zone)), reverse=is_reverse)
+        times = CronSim(expression, begin.astimezone(zone_of(zone)), reverse=is_reverse)
     except CronSimError as error:
         raise UsageError(
             f"{schedule!r:.80} is not a valid schedule: {error}",
             hint="use five fields: minute hour day month weekday, such as '0 9 * * 1-5' or @daily",
         ) from error
-    for at in every:
+    for at in times:
         # When the clock is set back, the same local time occurs twice.
         name = at.strftime("%Y-%m-%dT%H:%M") + ("+" if at.fold else "")
-        yield Moment(round(at.timestamp() * 1_000), name)
+        yield Firing(round(at.timestamp() * 1_000), name)
 
 
-__all__ = ["CATCH_UP_MS", "Moment", "check_schedule", "following", "missed", "zone_of"]
+__all__ = ["CATCH_UP_MS", "Firing", "check_schedule", "following", "missed_firings", "zone_of"]

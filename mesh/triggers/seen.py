@@ -21,37 +21,37 @@ from mesh.worknode.view import Views, kind_of
 
 
 @define
-class Seen:
+class ConditionEvaluator:
     """Evaluates triggers' conditions on Worknodes, with a cache that lasts one evaluation."""
 
     view: View
     wall_ms: int
     _views: Views = field(init=False)
     _registry: KindRegistry = field(init=False)
-    _tests: dict[WorknodeId, Predicate] = field(factory=dict)
+    _predicates: dict[WorknodeId, Predicate] = field(factory=dict)
 
     def __attrs_post_init__(self) -> None:
         replica = self.view.replica
         self._registry = KindRegistry.from_store(replica.store)
         self._views = Views(replica, registry=self._registry)
 
-    def fulfils(self, trigger: Trigger, node: WorknodeId) -> bool:
+    def matches(self, trigger: Trigger, node: WorknodeId) -> bool:
         """Whether *node* matches the trigger's condition. Raises UsageError if that is invalid."""
         if not trigger.condition:
             return True
-        test = self._tests.get(trigger.node)
-        if test is None:
+        predicate = self._predicates.get(trigger.node)
+        if predicate is None:
             find = partial(resolve, self.view.replica)
             parsing = ParseContext(self._registry, self.wall_ms, zone_of(trigger.zone), find)
-            test = self._tests[trigger.node] = Predicate(trigger.condition, parsing)
-        return test(with_failures(self._views, node))
+            predicate = self._predicates[trigger.node] = Predicate(trigger.condition, parsing)
+        return predicate(with_failures(self._views, node))
 
 
 def with_failures(views: Views, node: WorknodeId) -> dict[str, Json]:
     """Return a Worknode's view, extended with its number of consecutive failures."""
-    found = views.view(node)
+    view = views.view(node)
     failures = views.replica.store.course(node).failures
-    return {**found, "fields": {**found["fields"], "failures": failures}}
+    return {**view, "fields": {**view["fields"], "failures": failures}}
 
 
 def is_open(store: Store, node: WorknodeId) -> bool:

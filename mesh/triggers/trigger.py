@@ -83,7 +83,7 @@ def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -
     values["title"] = reader.register(NS_PLAIN, "title")
     text = {name: value if isinstance(value, str) else "" for name, value in values.items()}
     action, span, program = to_json(values["action"]), values["span"], to_json(values[PROGRAM])
-    stamps = [reader.stamp(ns, name) for ns, name in _defining(replica, node)]
+    stamps = [reader.stamp(ns, name) for ns, name in _defining_fields(replica, node)]
     return Trigger(
         node=node,
         place=birth.parent,
@@ -122,7 +122,7 @@ def defining_entries(replica: Readable, node: WorknodeId) -> list[int]:
     """Return the local numbers of the entries that wrote the settings in force, oldest first."""
     creation = replica.store.creation(node)
     writes = [] if creation is None else [(creation[1].hlc, creation[0])]
-    cells = (_cell(replica.store, node, ns, name) for ns, name in _defining(replica, node))
+    cells = (_cell(replica.store, node, ns, name) for ns, name in _defining_fields(replica, node))
     writes += [(cell.hlc, cell.dot) for cell in cells if cell is not None]
     return [dot_entry(dot) for _, dot in sorted(writes)]
 
@@ -134,7 +134,7 @@ def _approved(replica: Readable, node: WorknodeId) -> dict[Value, Value] | None:
     return {pair[0]: pair[1] for pair in value[1:] if isinstance(pair, tuple)}
 
 
-def _defining(replica: Readable, node: WorknodeId) -> list[tuple[int, str]]:
+def _defining_fields(replica: Readable, node: WorknodeId) -> list[tuple[int, str]]:
     if _approved(replica, node) is not None:
         return [(NS_SELF, APPROVED)]
     return [(ns, name) for name, ns in SETTINGS.items() if name != PROGRAM]

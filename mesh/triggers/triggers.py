@@ -18,10 +18,10 @@ from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.inputs import Now
 from mesh.triggers.agenda import NO_WORKNODE, Agenda, Item
-from mesh.triggers.control import Act, View, said_of, turn_ms
-from mesh.triggers.effects import Cause, effects, generation_of, is_made_by, key_of
-from mesh.triggers.moments import following, missed
-from mesh.triggers.seen import Seen, is_open, is_open_task
+from mesh.triggers.control import Act, View, describe_error, stagger_ms
+from mesh.triggers.effects import Cause, effects, generation_of, is_created_by, key_of
+from mesh.triggers.moments import following, missed_firings
+from mesh.triggers.seen import ConditionEvaluator, is_open, is_open_task
 from mesh.triggers.trigger import KIND, Trigger, read_trigger
 from mesh.worknode.names import above, is_archived
 from mesh.worknode.reading import read_fields
@@ -34,16 +34,16 @@ from mesh.worknode.view import kind_of, walk
 #: Active triggers per mesh. Further ones do not fire.
 TRIGGERS_MAX: Final = 1_024
 #: Worknodes examined per step (about 20 ms), so that other work is not starved.
-LOOKS_MAX: Final = 200
+EVALUATIONS_MAX: Final = 200
 #: Actions per step. Each one costs a commit.
-ACTS_MAX: Final = 50
+ACTIONS_MAX: Final = 50
 #: After start-up or sleep, a node waits this long to learn what other nodes have done.
 SETTLE_MS: Final = 10_000
 #: A longer gap between two steps means that the node slept or its clock was set. A busy machine may
 #: stall for several seconds, which must not count as sleep.
 GAP_MS_MAX: Final = 30_000
 #: Delay before a failed action is retried.
-AGAIN_MS: Final = 60_000
+RETRY_MS: Final = 60_000
 #: The longest chain of triggers that fire on each other's output.
 GENERATIONS_MAX: Final = 8
 #: Firings of one trigger per minute on one node that start a program, or are caused by what another
@@ -61,14 +61,14 @@ class Triggers:
     _agenda: Agenda = field(factory=Agenda)
     _changed: set[WorknodeId] = field(init=False, repr=False)
     #: Changed Worknodes that triggers may be watching.
-    _concerned: set[WorknodeId] = field(factory=set, repr=False)
+    _candidates: set[WorknodeId] = field(factory=set, repr=False)
     #: For each idle trigger, when a task in its subtree last changed.
-    _busy: dict[WorknodeId, int] = field(factory=dict)
+    _last_activity_ms: dict[WorknodeId, int] = field(factory=dict)
     #: The times of each trigger's latest rate-limited firings.
     _fired: dict[WorknodeId, deque[int]] = field(factory=dict)
-    _asked_ms: int = 0
-    _began_ms: int = 0
-    _step: Seen = field(init=False, repr=False)
+    _last_step_ms: int = 0
+    _resumed_ms: int = 0
+    _evaluator: ConditionEvaluator = field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
         self._changed = self.store.follow()
@@ -77,48 +77,48 @@ class Triggers:
     @property
     def deadline_ms(self) -> int | None:
         """The next deadline; immediately if changes are still unprocessed."""
-        return 0 if self._changed or self._concerned else self._agenda.next_ms
+        return 0 if self._changed or self._candidates else self._agenda.next_ms
 
     def decide(self, view: View, now: Now) -> list[Act]:
         """Return the firings that are due and that no node has carried out."""
         wall_ms = now.wall_ms
-        if not 0 <= wall_ms - self._asked_ms <= GAP_MS_MAX:
-            self._began_ms = wall_ms
+        if not 0 <= wall_ms - self._last_step_ms <= GAP_MS_MAX:
+            self._resumed_ms = wall_ms
             for node in self.known:
                 self._agenda.put((node, NO_WORKNODE), wall_ms)
-        self._asked_ms = wall_ms
+        self._last_step_ms = wall_ms
         self.store.tree  # noqa: B018 - looking at it says what has moved
         if self.deadline_ms is None or self.deadline_ms > wall_ms:
             return []
-        self._step = Seen(view, wall_ms)
-        self._learn(wall_ms)
-        self._concern(wall_ms)
-        acts: list[Act] = []
-        for _ in range(LOOKS_MAX):
-            item = self._agenda.take(wall_ms) if len(acts) < ACTS_MAX else None
+        self._evaluator = ConditionEvaluator(view, wall_ms)
+        self._load_changed(wall_ms)
+        self._schedule_watchers(wall_ms)
+        actions: list[Act] = []
+        for _ in range(EVALUATIONS_MAX):
+            item = self._agenda.take(wall_ms) if len(actions) < ACTIONS_MAX else None
             if item is None:
                 break
             trigger = self.known.get(item[0])
             if trigger is not None and not is_archived(self.store, trigger.node):
-                acts += self._look(trigger, item)
-        return acts
+                actions += self._evaluate(trigger, item)
+        return actions
 
     # -- following ------------------------------------------------------------------------------
 
-    def _learn(self, wall_ms: int) -> None:
+    def _load_changed(self, wall_ms: int) -> None:
         """Find the triggers among the changed Worknodes."""
         is_watched = any(trigger.type != "cron" for trigger in self.known.values())
-        for _ in range(min(len(self._changed), 10 * LOOKS_MAX)):
+        for _ in range(min(len(self._changed), 10 * EVALUATIONS_MAX)):
             node = self._changed.pop()
             if kind_of(self.store, node) != KIND:
                 if is_watched:
-                    self._concerned.add(node)
+                    self._candidates.add(node)
                 continue
-            trigger = read_trigger(self._step.view.replica, node)
+            trigger = read_trigger(self._evaluator.view.replica, node)
             if trigger == self.known.get(node) or len(self.known) >= TRIGGERS_MAX:
                 continue
             self.known.pop(node, None)
-            self._busy.pop(node, None)
+            self._last_activity_ms.pop(node, None)
             self._fired.pop(node, None)
             if trigger is None:
                 continue
@@ -126,21 +126,21 @@ class Triggers:
             self._agenda.put((node, NO_WORKNODE), wall_ms)
             if trigger.type != "cron":
                 is_watched = True
-                self._concerned.update(self.store.worknodes)
+                self._candidates.update(self.store.worknodes)
 
-    def _concern(self, wall_ms: int) -> None:
+    def _schedule_watchers(self, wall_ms: int) -> None:
         """Schedule the triggers that watch the changed Worknodes."""
         if self._changed:
             return
         # An emptied set keeps its memory until it is cleared.
         self._changed.clear()
         watching = [trigger for trigger in self.known.values() if trigger.type != "cron"]
-        for _ in range(min(len(self._concerned), LOOKS_MAX)):
-            node = self._concerned.pop()
-            places, updated_ms = set(above(self.store, node)), self._updated_ms(node)
+        for _ in range(min(len(self._candidates), EVALUATIONS_MAX)):
+            node = self._candidates.pop()
+            ancestors, updated_ms = set(above(self.store, node)), self._updated_ms(node)
             for trigger in watching:
                 is_old = trigger.type == "event" and updated_ms < trigger.since_ms
-                if is_old or trigger.place not in places:
+                if is_old or trigger.place not in ancestors:
                     continue
                 if trigger.type == "idle":
                     self._note_work(trigger, node, wall_ms)
@@ -148,11 +148,11 @@ class Triggers:
                     self._agenda.put((trigger.node, node), wall_ms)
 
     def _note_work(self, trigger: Trigger, node: WorknodeId, wall_ms: int) -> None:
-        if kind_of(self.store, node) in CLAIMABLE and not is_made_by(
-            self._step.view.replica, node, trigger.node
+        if kind_of(self.store, node) in CLAIMABLE and not is_created_by(
+            self._evaluator.view.replica, node, trigger.node
         ):
-            last_ms = max(self._busy.get(trigger.node, 0), self._updated_ms(node))
-            self._busy[trigger.node] = last_ms
+            last_ms = max(self._last_activity_ms.get(trigger.node, 0), self._updated_ms(node))
+            self._last_activity_ms[trigger.node] = last_ms
             self._agenda.put(
                 (trigger.node, NO_WORKNODE), max(last_ms + 1_000 * trigger.span_s, wall_ms)
             )
@@ -163,24 +163,24 @@ class Triggers:
 
     # -- firing ---------------------------------------------------------------------------------
 
-    def _look(self, trigger: Trigger, item: Item) -> Iterator[Act]:
+    def _evaluate(self, trigger: Trigger, item: Item) -> Iterator[Act]:
         try:
             if trigger.type == "cron":
-                causes = self._by_time(trigger, item)
+                causes = self._cron_causes(trigger, item)
             elif trigger.type == "idle":
-                causes = self._by_standstill(trigger, item)
+                causes = self._idle_causes(trigger, item)
             elif item[1]:
-                causes = self._by_worknode(trigger, item)
+                causes = self._worknode_causes(trigger, item)
             else:
                 return
             for cause in causes:
                 yield from self._fire(trigger, item, cause)
         except Exception as error:  # noqa: BLE001 - what members have written ends no node
-            yield Act(trigger.node, trigger.place, (), said_of(error))
+            yield Act(trigger.node, trigger.place, (), describe_error(error))
 
     def _fire(self, trigger: Trigger, item: Item, cause: Cause) -> Iterator[Act]:
         """Yield the outstanding actions of one firing, if it is this node's turn."""
-        view, wall_ms = self._step.view, self._step.wall_ms
+        view, wall_ms = self._evaluator.view, self._evaluator.wall_ms
         missing = [
             effect
             for effect in effects(view.replica, trigger, cause)
@@ -193,17 +193,17 @@ class Triggers:
             problem = f"trigger loop: {GENERATIONS_MAX} triggers fired each other in a row"
             yield Act(trigger.node, trigger.place, (), problem)
             return
-        since_ms = max(cause.at_ms, self._began_ms + SETTLE_MS)
-        turn = turn_ms(view, key_of(trigger, cause, ""))
+        since_ms = max(cause.at_ms, self._resumed_ms + SETTLE_MS)
+        delay_ms = stagger_ms(view, key_of(trigger, cause, ""))
         for effect in missing:
             # Only this node can start its program, so it need not wait for a turn.
-            due_ms = since_ms + (0 if effect.program else turn)
+            due_ms = since_ms + (0 if effect.program else delay_ms)
             if wall_ms >= due_ms and (generation or effect.program):
                 due_ms = self._reserve(trigger, wall_ms)
             if wall_ms < due_ms:
                 self._agenda.put(item, due_ms)
                 continue
-            self._agenda.put(item, wall_ms + AGAIN_MS)
+            self._agenda.put(item, wall_ms + RETRY_MS)
             yield Act(trigger.node, effect.place, effect.writes, program=effect.program)
 
     def _reserve(self, trigger: Trigger, wall_ms: int) -> int:
@@ -214,47 +214,51 @@ class Triggers:
         fired.append(wall_ms)
         return wall_ms
 
-    def _by_time(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
-        wall_ms = self._step.wall_ms
-        coming = following(trigger.schedule, trigger.zone, wall_ms)
-        if coming is not None:
-            self._agenda.put(item, coming.at_ms)
-        for moment in missed(trigger.schedule, trigger.zone, trigger.since_ms, wall_ms):
-            yield Cause(moment.name, moment.at_ms)
+    def _cron_causes(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
+        wall_ms = self._evaluator.wall_ms
+        upcoming = following(trigger.schedule, trigger.zone, wall_ms)
+        if upcoming is not None:
+            self._agenda.put(item, upcoming.at_ms)
+        for firing in missed_firings(trigger.schedule, trigger.zone, trigger.since_ms, wall_ms):
+            yield Cause(firing.name, firing.at_ms)
 
-    def _by_standstill(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
+    def _idle_causes(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
         """Fire once per period in which the subtree has open tasks but none has changed."""
         span_ms = 1_000 * max(1, trigger.span_s)
-        last_ms = max(self._busy.get(trigger.node, 0), trigger.since_ms)
-        if self._step.wall_ms < last_ms + span_ms:
+        last_ms = max(self._last_activity_ms.get(trigger.node, 0), trigger.since_ms)
+        if self._evaluator.wall_ms < last_ms + span_ms:
             self._agenda.put(item, last_ms + span_ms)
         elif any(is_open_task(self.store, node) for _, node in walk(self.store, trigger.place)):
             # Partitions see different last changes, but these usually fall in the same period.
             yield Cause(str(last_ms // span_ms), last_ms + span_ms)
 
-    def _by_worknode(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
+    def _worknode_causes(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
         """Yield the reasons, if any, why an event or deadline trigger fires for one Worknode."""
-        about, replica = item[1], self._step.view.replica
-        if is_made_by(replica, about, trigger.node) or is_archived(self.store, about):
+        subject, replica = item[1], self._evaluator.view.replica
+        if is_created_by(replica, subject, trigger.node) or is_archived(self.store, subject):
             return
-        found = self._due(trigger, about) if trigger.type == "deadline" else self._held(about)
-        if found is None:
+        timing = (
+            self._due(trigger, subject)
+            if trigger.type == "deadline"
+            else self._state_since(subject)
+        )
+        if timing is None:
             return
-        name, at_ms, since_ms = found
+        name, at_ms, since_ms = timing
         if trigger.type == "event":
             at_ms += 1_000 * trigger.span_s
-        if since_ms < trigger.since_ms or not self._step.fulfils(trigger, about):
+        if since_ms < trigger.since_ms or not self._evaluator.matches(trigger, subject):
             return
-        if self._step.wall_ms < at_ms:
+        if self._evaluator.wall_ms < at_ms:
             self._agenda.put(item, at_ms)
             return
-        yield Cause(f"{id_text(about)} {name}", at_ms, about)
+        yield Cause(f"{id_text(subject)} {name}", at_ms, subject)
 
     def _due(self, trigger: Trigger, node: WorknodeId) -> tuple[str, int, int] | None:
         """Return an open Worknode's due date as (firing name, warning time, due time)."""
         if trigger.schedule:
             return self._overrun(trigger, node)
-        match read_fields(self._step.view.replica, node).register(NS_PLAIN, "due"):
+        match read_fields(self._evaluator.view.replica, node).register(NS_PLAIN, "due"):
             case (_, int(due_ms)) if is_open(self.store, node):
                 return str(due_ms), due_ms - 1_000 * trigger.span_s, due_ms
         return None
@@ -262,14 +266,14 @@ class Triggers:
     def _overrun(self, trigger: Trigger, node: WorknodeId) -> tuple[str, int, int] | None:
         """Return when work exceeds its estimate by the set percentage, once per attempt."""
         claim = self.store.course(node).holder
-        estimate_s = read_fields(self._step.view.replica, node).register(NS_PLAIN, "estimate")
+        estimate_s = read_fields(self._evaluator.view.replica, node).register(NS_PLAIN, "estimate")
         if claim is None or type(estimate_s) is not int:
             return None
         percent = 100 + int(trigger.schedule.removesuffix("%"))
         at_ms = milliseconds(claim.hlc) + 10 * estimate_s * percent
         return f"attempt {claim.attempt}", at_ms, at_ms
 
-    def _held(self, node: WorknodeId) -> tuple[str, int, int] | None:
+    def _state_since(self, node: WorknodeId) -> tuple[str, int, int] | None:
         """
         Return an id for the Worknode's current state (its count of resets), and its start time.
 
@@ -278,6 +282,6 @@ class Triggers:
         record = self.store.worknodes.get(node)
         if record is None:
             return None
-        rounds = sum(is_word(step) and step.value in FREE for step in record.steps)
+        resets = sum(is_word(step) and step.value in FREE for step in record.steps)
         at_ms = milliseconds(record.updated[0])
-        return str(rounds), at_ms, at_ms
+        return str(resets), at_ms, at_ms

@@ -116,11 +116,11 @@ def test_entries_after_the_fork_and_off_the_branch_are_stray(mesh: Mesh) -> None
     ann = mesh.log("ann")
     main, branch = chain(ann.twin(), "main", 5), chain(ann.twin(), "branch", 3)
     lane = fill(Lane(mesh.id), *main)
-    assert lane.stray(None) == 0
+    assert lane.count_off_path(None) == 0
     fill(lane, *branch)
-    assert lane.stray(None) == 8
-    assert lane.stray(lane.path(4, main[3].id)) == 4
-    assert lane.stray(lane.path(2, branch[1].id)) == 6
+    assert lane.count_off_path(None) == 8
+    assert lane.count_off_path(lane.path(4, main[3].id)) == 4
+    assert lane.count_off_path(lane.path(2, branch[1].id)) == 6
 
 
 def test_fork_and_proof_do_not_depend_on_the_order(mesh: Mesh) -> None:
@@ -230,7 +230,7 @@ def test_a_proof_alone_is_no_stray_entry(mesh: Mesh) -> None:
     lane = fill(Lane(mesh.id), ann.data())
     left, right = ann.twin().data("left"), ann.twin().data("right")
     assert lane.add_proof(left.signed_header, right.signed_header)
-    assert lane.stray(None) == 0
+    assert lane.count_off_path(None) == 0
 
 
 def test_only_missing_halves_of_a_proof_are_kept(mesh: Mesh) -> None:

@@ -12,7 +12,7 @@ from capability.bodies import LIMIT_VOID_SUFFIX
 from capability.entry import LANE_DATA, Entry
 from capability.ids import ZERO_ID
 from capability.lane import Lane, Place
-from capability.lane_ends import Ends
+from capability.lane_ends import LaneEnds
 from capability.ledger import Change, Ledger
 from capability.verdict import Reason, Verdict
 from tests.capability.story import COUNTS, Log, Mesh, deliver, void
@@ -265,10 +265,12 @@ def test_end_is_recomputed_only_for_cited_grants() -> None:
     def settle(**leaves: bool) -> tuple[bool, list[bytes]]:
         names = {"other": other.id, "live": ann.leaf, "late": NOBODYS}
         looked_at.clear()
-        moved = ends.settle(ann.author, lane, {names[k]: counts for k, counts in leaves.items()})
+        moved = ends.on_grants_changed(
+            ann.author, lane, {names[k]: counts for k, counts in leaves.items()}
+        )
         return moved, list(looked_at)
 
-    ends = Ends(is_dead, 2)
+    ends = LaneEnds(is_dead, 2)
     # Nobody has looked yet.
     assert settle(other=True) == (False, [ann.leaf, NOBODYS, ann.leaf])
     assert settle(other=True) == settle(other=False) == (False, [])
@@ -285,7 +287,7 @@ def test_end_is_recomputed_only_for_cited_grants() -> None:
     assert ends.of(ann.author, lane) == 3
     dead.clear()
     assert settle(live=True) == (True, [ann.leaf, ann.leaf])
-    assert ends.known(ann.author) is None
+    assert ends.cached_end(ann.author) is None
 
 
 @given(st.data())
@@ -304,7 +306,7 @@ def test_incremental_end_matches_a_full_recomputation(data: st.DataObject) -> No
         return not counting[leaf] or stamps[hlc] in late
 
     lane = Lane(mesh.id)
-    kept = Ends(is_dead, DEAD_MAX)
+    kept = LaneEnds(is_dead, DEAD_MAX)
     for _ in range(data.draw(st.integers(1, 12))):
         entry = ann.data(leaf=data.draw(st.sampled_from(leaves)))
         stamps[entry.header.hlc] = entry.header.seq
@@ -312,11 +314,13 @@ def test_incremental_end_matches_a_full_recomputation(data: st.DataObject) -> No
         if data.draw(st.booleans()):
             kept.of(ann.author, lane)
         changed = data.draw(st.sets(st.sampled_from(leaves)))
-        was = kept.known(ann.author)
+        was = kept.cached_end(ann.author)
         for leaf in changed:
             counting[leaf] = not counting[leaf]
-        moved = kept.settle(ann.author, lane, {leaf: counting[leaf] for leaf in sorted(changed)})
-        now = Ends(is_dead, DEAD_MAX).of(ann.author, lane)
+        moved = kept.on_grants_changed(
+            ann.author, lane, {leaf: counting[leaf] for leaf in sorted(changed)}
+        )
+        now = LaneEnds(is_dead, DEAD_MAX).of(ann.author, lane)
         assert kept.of(ann.author, lane) == now
         assert moved == (was != now)
 

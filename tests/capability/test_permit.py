@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from capability.errors import FormError
 from capability.keys import SeedSigner
-from capability.permit import VOTERS_MAX, Permit, Voters, allowed, statement
+from capability.permit import VOTERS_MAX, Permit, Voters, statement, verify_permit
 
 SIGNERS = sorted((SeedSigner(bytes([n]) * 32) for n in range(5)), key=lambda one: one.public)
 LOT, HOLDER, SESSION = b"l" * 16, b"h" * 32, b"s" * 16
@@ -21,8 +21,8 @@ def permit(*signers: SeedSigner, index: int = 7, lot: bytes = LOT, holder: bytes
 
 
 def test_a_majority_of_the_named_voters_is_enough() -> None:
-    assert allowed(GROUP.encode(), permit(*SIGNERS[:2]), HOLDER, SESSION) == 7
-    assert allowed(GROUP.encode(), permit(*SIGNERS[:3]), HOLDER, SESSION) == 7
+    assert verify_permit(GROUP.encode(), permit(*SIGNERS[:2]), HOLDER, SESSION) == 7
+    assert verify_permit(GROUP.encode(), permit(*SIGNERS[:3]), HOLDER, SESSION) == 7
 
 
 @pytest.mark.parametrize(
@@ -39,19 +39,19 @@ def test_a_majority_of_the_named_voters_is_enough() -> None:
     ],
 )
 def test_an_unsigned_permit_allows_nothing(forged: bytes) -> None:
-    assert allowed(GROUP.encode(), forged, HOLDER, SESSION) is None
+    assert verify_permit(GROUP.encode(), forged, HOLDER, SESSION) is None
 
 
 def test_certificate_is_bound_to_one_session() -> None:
     found = permit(*SIGNERS[:2])
-    assert allowed(GROUP.encode(), found, HOLDER, b"") is None
-    assert allowed(GROUP.encode(), found, HOLDER, b"t" * 16) is None
+    assert verify_permit(GROUP.encode(), found, HOLDER, b"") is None
+    assert verify_permit(GROUP.encode(), found, HOLDER, b"t" * 16) is None
 
 
 @given(st.binary(max_size=400))
 def test_arbitrary_bytes_are_decoded_or_refused(data: bytes) -> None:
-    assert allowed(data, permit(*SIGNERS[:2]), HOLDER, SESSION) is None
-    assert allowed(GROUP.encode(), data, HOLDER, SESSION) is None
+    assert verify_permit(data, permit(*SIGNERS[:2]), HOLDER, SESSION) is None
+    assert verify_permit(GROUP.encode(), data, HOLDER, SESSION) is None
 
 
 def test_voters_are_limited_and_unique() -> None:

@@ -177,7 +177,7 @@ def test_every_possible_long_array_header_byte_is_counted() -> None:
     header = b"\xdc\x00\x05"
 
     def claimed(data: bytes) -> int:
-        return next(slots for slots in range(99) if not codec._claims_beyond(data, slots))
+        return next(slots for slots in range(99) if not codec._declares_more_than(data, slots))
 
     assert claimed(header + bytes(4)) == 5
     assert claimed(b"\xcc\xdc" + header + bytes(4)) == 5

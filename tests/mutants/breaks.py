@@ -145,7 +145,7 @@ BREAKS: Final = (
         "P3",
         "what was revoked counts if it is dated back",
         "capability/judging.py",
-        "header.seq > self._reach(cuts, under, key, lane):",
+        "header.seq > self._cutoff(cuts, authority, key, lane):",
         "header.hlc > cuts[0].header.hlc:",
         (_REVOKING,),
     ),

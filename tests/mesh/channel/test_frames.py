@@ -51,7 +51,7 @@ def test_chunks_are_full_and_come_together_again(size: int) -> None:
     assembler = MessageAssembler()
     results = [assembler.add(*part) for part in parts]
     assert results == [None] * (len(parts) - 1) + [message]
-    assert not assembler.is_inside
+    assert not assembler.is_partial
 
 
 def test_message_at_its_limit_is_accepted_and_one_byte_more_refused() -> None:

@@ -7,16 +7,16 @@ from random import Random
 from mesh.consensus import (
     Append,
     Appended,
-    AskVote,
-    Decided,
+    Committed,
     Effect,
     Entry,
-    KeepLog,
+    PersistLog,
     Raft,
     RaftMessage,
+    RequestVote,
     Saved,
+    SendMessage,
     Snapshot,
-    Tell,
     Vote,
 )
 from mesh.consensus.timing import ELECTION_MS_MAX
@@ -53,29 +53,31 @@ def append(
     return Append(term, number, *after, entries(*terms, after=after[0]), commit)
 
 
-def ask(term: int, last: tuple[int, int], *, trial: bool = False, handed: bool = False) -> AskVote:
+def ask(
+    term: int, last: tuple[int, int], *, trial: bool = False, handed: bool = False
+) -> RequestVote:
     """A request for votes; *last* is (index, term) of the candidate's last entry."""
-    return AskVote(term, *last, trial, handed)
+    return RequestVote(term, *last, trial, handed)
 
 
 def answer(effects: list[Effect]) -> RaftMessage:
     """The one message among *effects*."""
-    (tell,) = (effect for effect in effects if isinstance(effect, Tell))
+    (tell,) = (effect for effect in effects if isinstance(effect, SendMessage))
     return tell.message
 
 
 def told(effects: list[Effect]) -> dict[bytes, RaftMessage]:
     """The last message to each."""
-    return {effect.to: effect.message for effect in effects if isinstance(effect, Tell)}
+    return {effect.to: effect.message for effect in effects if isinstance(effect, SendMessage)}
 
 
 def decided(effects: list[Effect]) -> list[int]:
-    return [effect.entry.index for effect in effects if isinstance(effect, Decided)]
+    return [effect.entry.index for effect in effects if isinstance(effect, Committed)]
 
 
 def kept(effects: list[Effect]) -> list[tuple[int, int]]:
     """Index and term of what is kept of the log."""
-    logs = [effect.entries for effect in effects if isinstance(effect, KeepLog)]
+    logs = [effect.entries for effect in effects if isinstance(effect, PersistLog)]
     return [(entry.index, entry.term) for log in logs for entry in log]
 
 

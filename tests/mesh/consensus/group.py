@@ -8,17 +8,17 @@ from random import Random
 from attrs import define, field
 
 from mesh.consensus import (
-    Decided,
+    Committed,
     Effect,
-    KeepLog,
-    KeepSnapshot,
-    KeepVote,
+    PersistLog,
+    PersistSnapshot,
+    PersistVote,
     Raft,
     RaftMessage,
     Restored,
     Saved,
+    SendMessage,
     Snapshot,
-    Tell,
 )
 
 A, B, C, D, E = b"a", b"b", b"c", b"d", b"e"
@@ -38,12 +38,12 @@ class Disk:
     def keep(self, effect: Effect) -> None:
         old = self.saved
         match effect:
-            case KeepVote(term, vote):
+            case PersistVote(term, vote):
                 self.saved = Saved(old.snapshot, term, vote, old.entries)
-            case KeepLog(entries):
+            case PersistLog(entries):
                 stay = tuple(e for e in old.entries if e.index < entries[0].index)
                 self.saved = Saved(old.snapshot, old.term, old.vote, stay + entries)
-            case KeepSnapshot(snapshot):
+            case PersistSnapshot(snapshot):
                 stay = tuple(e for e in old.entries if e.index > snapshot.index)
                 self.saved = Saved(snapshot, old.term, old.vote, stay)
 
@@ -70,9 +70,9 @@ class Group:
         self.nodes: dict[bytes, Node] = {}
         self.parted: set[bytes] = set()
         #: What else is lost on the way.
-        self.is_lost: Callable[[bytes, Tell], bool] = lambda _sender, _tell: False
-        self.said: list[tuple[bytes, Tell]] = []
-        self._flying: list[tuple[bytes, Tell]] = []
+        self.is_lost: Callable[[bytes, SendMessage], bool] = lambda _sender, _tell: False
+        self.said: list[tuple[bytes, SendMessage]] = []
+        self._flying: list[tuple[bytes, SendMessage]] = []
         for own in voters:
             self.start(own, begin(*voters))
 
@@ -88,13 +88,13 @@ class Group:
     def do(self, own: bytes, effects: list[Effect]) -> None:
         node = self.nodes[own]
         for effect in effects:
-            if self.keeps_votes or not isinstance(effect, KeepVote):
+            if self.keeps_votes or not isinstance(effect, PersistVote):
                 node.disk.keep(effect)
             match effect:
-                case Tell():
+                case SendMessage():
                     self.said.append((own, effect))
                     self._flying.append((own, effect))
-                case Decided(entry):
+                case Committed(entry):
                     node.decided.append(entry.command)
                 case Restored(snapshot):
                     node.restored.append(snapshot.state)

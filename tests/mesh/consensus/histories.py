@@ -125,11 +125,11 @@ class Trouble:
     def _hand_over(self, machine: Machine) -> None:
         leader = self._leader()
         raft = leader.raft
-        if raft is not None and raft.is_leader and raft._heir is None:
+        if raft is not None and raft.is_leader and raft._transfer is None:
             heirs = [node for node in raft.voters if node != leader.key]
             if heirs:
                 heir = self._world.random.choice(heirs)
-                self._world.do(leader, lambda raft, now: raft.hand_over(heir, now))
+                self._world.do(leader, lambda raft, now: raft.transfer_leadership(heir, now))
 
     def _change_weather(self, _machine: Machine) -> None:
         self._world.weather = Weather.draw(self._world.random)
@@ -143,8 +143,8 @@ def run(seed: int) -> Result:
         AssertionError: A promise was broken. Which one, when, and by which seed is said.
     """
     # Those who are behind get entries or a snapshot, by how much of the log is still there.
-    behind = (0, 500, log.BEHIND_BYTES_MAX)[seed % 3]
-    with patch.object(log, "BEHIND_BYTES_MAX", behind):
+    behind = (0, 500, log.RETAINED_BYTES_MAX)[seed % 3]
+    with patch.object(log, "RETAINED_BYTES_MAX", behind):
         return _run(World(seed, voters=5 if seed % 4 == 0 else 3), seed)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mesh.consensus import Effect, Entry, KeepLog, Raft, Saved, Snapshot
+from mesh.consensus import Effect, Entry, PersistLog, Raft, Saved, Snapshot
 
 
 class Promises:
@@ -36,7 +36,7 @@ class Promises:
 
     def kept(self, saved: Saved, effect: Effect) -> None:
         """Log matching: equal index and term, equal entry, and an equal one before it."""
-        if not isinstance(effect, KeepLog):
+        if not isinstance(effect, PersistLog):
             return
         terms = {entry.index: entry.term for entry in saved.entries}
         terms[saved.snapshot.index] = saved.snapshot.term

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from mesh.consensus import Append, Entry, Install, Installed, Snapshot
-from mesh.consensus.leader import APPEND_BYTES_MAX, FLIGHTS_MAX
+from mesh.consensus.leader import APPEND_BYTES_MAX, IN_FLIGHT_MAX
 from mesh.consensus.log import ENTRY_BYTES, Log
 from mesh.consensus.validation import (
     COMMAND_BYTES_MAX,
     LOG_BYTES_MAX,
     STATE_BYTES_MAX,
-    UNDECIDED_MAX,
+    UNCOMMITTED_MAX,
 )
 from mesh.core.errors import BackPressure, ProtocolViolation, StorageError, UsageError
 from tests.mesh.consensus.alone import (
@@ -68,7 +68,7 @@ def test_command_size_is_limited() -> None:
 
 def test_unacknowledged_proposals_are_limited() -> None:
     raft, _ = leader()
-    for _ in range(UNDECIDED_MAX - 1):
+    for _ in range(UNCOMMITTED_MAX - 1):
         raft.propose(b"x", LATE)
     with pytest.raises(BackPressure):
         raft.propose(b"x", LATE)
@@ -92,12 +92,12 @@ def test_slow_follower_gets_large_batches_with_few_in_flight() -> None:
     raft.handle(B, matching(1, 1), LATE)
     raft.handle(C, matching(1, 1), LATE)
     sent = [told(raft.propose(bytes(1000), LATE)[1]) for _ in range(200)]
-    assert sum(B in each for each in sent) == FLIGHTS_MAX
-    effects = raft.handle(B, matching(1, 1 + FLIGHTS_MAX), LATE)
+    assert sum(B in each for each in sent) == IN_FLIGHT_MAX
+    effects = raft.handle(B, matching(1, 1 + IN_FLIGHT_MAX), LATE)
     batches = [e.message for e in effects if getattr(e, "to", None) == B]
     sizes = [sum(len(entry.command) for entry in batch.entries) for batch in batches]
     assert APPEND_BYTES_MAX * 0.9 < sizes[0] <= APPEND_BYTES_MAX
-    assert sum(len(batch.entries) for batch in batches) == 200 - FLIGHTS_MAX
+    assert sum(len(batch.entries) for batch in batches) == 200 - IN_FLIGHT_MAX
 
 
 def test_only_committed_entries_can_be_compacted() -> None:
@@ -135,5 +135,5 @@ def test_leadership_transfers_only_to_another_voter() -> None:
     raft, _ = leader()
     for node in (A, b"stranger"):
         with pytest.raises(UsageError):
-            raft.hand_over(node, LATE)
+            raft.transfer_leadership(node, LATE)
     assert raft.propose(b"x", LATE)[0] == 2

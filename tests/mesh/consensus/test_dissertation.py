@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from mesh.consensus import (
-    AskVote,
-    KeepVote,
     NotLeader,
-    TakeOver,
-    Tell,
+    PersistVote,
+    RequestVote,
+    SendMessage,
+    TimeoutNow,
     Vote,
 )
 from mesh.consensus.timing import BEAT_MS, ELECTION_MS_MAX, ELECTION_MS_MIN
@@ -30,10 +30,10 @@ from tests.mesh.consensus.group import A, B, C, D, E, Group
 
 def test_prevote_changes_no_term() -> None:
     raft = voter(1)
-    asked = AskVote(2, 1, 1, True, False)
-    assert raft.tick(LATE) == [Tell(B, asked), Tell(C, asked)]
+    asked = RequestVote(2, 1, 1, True, False)
+    assert raft.tick(LATE) == [SendMessage(B, asked), SendMessage(C, asked)]
     assert raft.term == 1
-    assert voter(1).handle(B, asked, LATE) == [Tell(B, Vote(2, True, True))]
+    assert voter(1).handle(B, asked, LATE) == [SendMessage(B, Vote(2, True, True))]
 
 
 def test_prevote_is_denied_while_a_leader_is_active() -> None:
@@ -65,7 +65,7 @@ def test_partitioned_voter_causes_no_election() -> None:
 def test_vote_requests_are_ignored_while_a_leader_is_active() -> None:
     raft = voter()
     raft.handle(B, append(1), 0)
-    assert raft.handle(C, ask(5, (9, 1)), 10) == [Tell(C, Vote(1, False, False))]
+    assert raft.handle(C, ask(5, (9, 1)), 10) == [SendMessage(C, Vote(1, False, False))]
     assert raft.term == 1 and raft.leader == B
 
 
@@ -103,13 +103,13 @@ def test_unreachable_voters_are_reported() -> None:
 def test_transfer_target_first_gets_the_whole_log() -> None:
     raft, _ = leader()
     raft.handle(C, matching(1, 1), LATE)
-    assert TakeOver(1) not in told(raft.hand_over(B, LATE)).values()
-    assert told(raft.handle(B, matching(1, 1), LATE))[B] == TakeOver(1)
+    assert TimeoutNow(1) not in told(raft.transfer_leadership(B, LATE)).values()
+    assert told(raft.handle(B, matching(1, 1), LATE))[B] == TimeoutNow(1)
 
 
 def test_transfer_blocks_proposals_and_times_out() -> None:
     raft, _ = leader()
-    raft.hand_over(B, LATE)
+    raft.transfer_leadership(B, LATE)
     with pytest.raises(NotLeader):
         raft.propose(b"x", LATE)
     for now_ms in range(LATE, LATE + ELECTION_MS_MAX + BEAT_MS + 1, BEAT_MS):
@@ -121,8 +121,12 @@ def test_transfer_blocks_proposals_and_times_out() -> None:
 def test_transfer_target_is_elected_despite_an_active_leader() -> None:
     raft = voter()
     raft.handle(B, append(1), 0)
-    asked = AskVote(2, 0, 0, False, True)
-    assert raft.handle(B, TakeOver(1), 1) == [KeepVote(2, A), Tell(B, asked), Tell(C, asked)]
+    asked = RequestVote(2, 0, 0, False, True)
+    assert raft.handle(B, TimeoutNow(1), 1) == [
+        PersistVote(2, A),
+        SendMessage(B, asked),
+        SendMessage(C, asked),
+    ]
     other = voter()
     other.handle(B, append(1), 0)
     assert answer(other.handle(C, asked, 1)) == Vote(2, True, False)
@@ -132,7 +136,7 @@ def test_leadership_transfer_takes_few_messages() -> None:
     group = Group(A, B, C)
     group.lead(A)
     group.propose(A, b"x")
-    group.do(A, group[A].hand_over(C, group.now))
+    group.do(A, group[A].transfer_leadership(C, group.now))
     group.run(10)
     assert group.leaders == [C]
     assert group.nodes[C].decided == [b"", b"x", b""]

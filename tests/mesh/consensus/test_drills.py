@@ -9,8 +9,8 @@ from collections.abc import Callable
 
 import pytest
 
-from mesh.consensus import Append, NotLeader, Tell
-from mesh.consensus.leader import APPEND_BYTES_MAX, Leading
+from mesh.consensus import Append, NotLeader, SendMessage
+from mesh.consensus.leader import APPEND_BYTES_MAX, LeaderState
 from tests.mesh.consensus.claims import Act, Call, Tasks
 from tests.mesh.consensus.group import A, B, C, D, E, Group
 from tests.mesh.consensus.linear import is_linear
@@ -70,11 +70,11 @@ def twice_in_a_term(desk: Desk) -> None:
 
 
 def earlier_terms_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    def decided(self: Leading) -> int:
+    def commit_index(self: LeaderState) -> int:
         matches = {node: each.match for node, each in self.followers.items()}
         return max(self._majority(matches, own=self._log.last), self._log.commit)
 
-    monkeypatch.setattr(Leading, "decided", decided)
+    monkeypatch.setattr(LeaderState, "commit_index", commit_index)
 
 
 def figure_8(desk: Desk) -> None:
@@ -99,7 +99,7 @@ def figure_8(desk: Desk) -> None:
     desk.wait(10)
 
 
-def _has_entries(tell: Tell, term: int = 0) -> bool:
+def _has_entries(tell: SendMessage, term: int = 0) -> bool:
     message = tell.message
     return isinstance(message, Append) and any(entry.term >= term for entry in message.entries)
 

@@ -7,16 +7,16 @@ import pytest
 from mesh.consensus import (
     Append,
     Appended,
-    AskVote,
     Entry,
     Install,
     Installed,
-    KeepLog,
-    KeepSnapshot,
-    KeepVote,
+    PersistLog,
+    PersistSnapshot,
+    PersistVote,
+    RequestVote,
     Restored,
+    SendMessage,
     Snapshot,
-    Tell,
     Vote,
     log,
 )
@@ -42,12 +42,12 @@ from tests.mesh.consensus.group import A, B, C, D, E
 
 def test_vote_is_persisted_before_it_is_sent() -> None:
     effects = voter().handle(B, ask(1, (0, 0)), 0)
-    assert effects == [KeepVote(1, B), Tell(B, Vote(1, True, False))]
+    assert effects == [PersistVote(1, B), SendMessage(B, Vote(1, True, False))]
 
 
 def test_entries_are_persisted_before_they_are_acknowledged() -> None:
     effects = voter(term=1).handle(B, append(1, 1), 0)
-    assert effects == [KeepLog(entries(1)), Tell(B, matching(1, 1))]
+    assert effects == [PersistLog(entries(1)), SendMessage(B, matching(1, 1))]
 
 
 # AppendEntries, as it is received.
@@ -125,7 +125,7 @@ def test_committed_entries_are_delivered_once_and_in_order() -> None:
 
 def test_later_term_makes_a_voter_a_follower() -> None:
     raft, _ = leader()
-    assert raft.handle(B, Appended(7, 1, False, 0, 0), LATE) == [KeepVote(7, b"")]
+    assert raft.handle(B, Appended(7, 1, False, 0, 0), LATE) == [PersistVote(7, b"")]
     assert not raft.is_leader and raft.term == 7
 
 
@@ -153,8 +153,8 @@ def test_granting_a_vote_resets_the_election_timer() -> None:
 def test_candidate_votes_for_itself_and_requests_all_votes() -> None:
     raft, effects = candidate(1)
     assert raft.term == 2 and not raft.is_leader
-    wish = AskVote(2, 1, 1, False, False)
-    assert effects == [KeepVote(2, A), Tell(B, wish), Tell(C, wish)]
+    wish = RequestVote(2, 1, 1, False, False)
+    assert effects == [PersistVote(2, A), SendMessage(B, wish), SendMessage(C, wish)]
 
 
 def test_majority_elects_the_candidate() -> None:
@@ -180,7 +180,7 @@ def test_candidate_follows_the_leader_of_its_term() -> None:
 def test_candidate_retries_without_a_majority() -> None:
     raft, _ = candidate()
     again = raft.tick(raft.deadline)
-    assert told(again)[C] == AskVote(2, 0, 0, True, False)
+    assert told(again)[C] == RequestVote(2, 0, 0, True, False)
 
 
 # Leaders.
@@ -190,7 +190,7 @@ def test_new_leader_immediately_appends_an_entry_of_its_term() -> None:
     _, effects = leader(1)
     first = Entry(2, 2, b"")
     said = Append(2, 0, 1, 1, (first,), 0)
-    assert effects == [Tell(B, said), Tell(C, said), KeepLog((first,))]
+    assert effects == [SendMessage(B, said), SendMessage(C, said), PersistLog((first,))]
 
 
 def test_idle_leader_sends_heartbeats() -> None:
@@ -246,7 +246,7 @@ def test_2_to_5_chunks_are_assembled_in_order() -> None:
     assert answer(raft.handle(B, first, 0)) == Installed(2, 1, 3, 2)
     assert answer(raft.handle(B, first, 0)) == Installed(2, 1, 3, 2)
     whole = raft.handle(B, install(2, b"ate", offset=2), 0)
-    assert whole == [KeepSnapshot(STATE), Restored(STATE), Tell(B, matching(2, 3))]
+    assert whole == [PersistSnapshot(STATE), Restored(STATE), SendMessage(B, matching(2, 3))]
 
 
 def test_6_log_with_the_snapshots_last_entry_is_kept() -> None:
@@ -260,15 +260,15 @@ def test_7_and_8_conflicting_log_is_discarded_and_state_is_reset() -> None:
     raft = voter(1, 1, 1, 1)
     effects = raft.handle(B, install(2, b"state"), 0)
     # Also if the machine stops in between, nothing false is left on disk.
-    assert effects[1] == KeepLog((Entry(3, 0, b""),))
-    assert effects[2:4] == [KeepSnapshot(STATE), Restored(STATE)]
+    assert effects[1] == PersistLog((Entry(3, 0, b""),))
+    assert effects[2:4] == [PersistSnapshot(STATE), Restored(STATE)]
     assert (raft._log.last, raft.commit) == (3, 3)
 
 
 def test_follower_diverging_before_the_snapshot_receives_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(log, "BEHIND_BYTES_MAX", 0)
+    monkeypatch.setattr(log, "RETAINED_BYTES_MAX", 0)
     raft, _ = leader(1, 2, 2)
     raft.handle(B, matching(3, 4), LATE)
     raft.compact(3, b"state")

@@ -67,7 +67,7 @@ def away(group: Group) -> None:
 
 
 def test_long_absent_follower_gets_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(log, "BEHIND_BYTES_MAX", 0)
+    monkeypatch.setattr(log, "RETAINED_BYTES_MAX", 0)
     group = Group(A, B, C)
     away(group)
     assert group.nodes[C].restored == [b"state" * 50_000]
@@ -84,7 +84,7 @@ def test_briefly_absent_follower_gets_the_missed_entries() -> None:
 def test_snapshot_in_transit_completes_despite_a_newer_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(log, "BEHIND_BYTES_MAX", 2_000)
+    monkeypatch.setattr(log, "RETAINED_BYTES_MAX", 2_000)
     group = Group(A, B, C)
     group.lead(A)
     group.parted = {C}

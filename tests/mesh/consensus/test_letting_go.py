@@ -9,7 +9,7 @@ from capability import ops
 from capability.keys import SeedSigner
 from capability.ops import MODE_CONSENSUS, NS_SELF, NS_WORK, OP_CLAIM, Claim, Op
 from capability.permit import Permit, Voters, statement
-from mesh.consensus.holdings import Held
+from mesh.consensus.holdings import ExclusiveClaim
 from mesh.engine import machines
 from mesh.worknode.record import PERMITS, VOTERS
 from tests.mesh.replica.hand import add, create, hand, put
@@ -40,7 +40,7 @@ def test_claimant_of_a_seemingly_finished_task_may_have_seen_it_reopened(
     claimed = bob.data(permit, Op(OP_CLAIM, 0, task, (), Claim(1, 0)), hlc=stamp + 9)
     stage.node.receive([stage.root.grant(carl), made, claimed])
     replica = stage.node.replica
-    held = Held(LOT, task, 1, bob.author, b"", 1)
+    held = ExclusiveClaim(LOT, task, 1, bob.author, b"", 1)
     assert replica.store.course(task).claims and replica.store.course(task).holder is None
     assert not machines._is_over(replica, held)
     # It comes last, whether Bob had seen it or not.

@@ -12,20 +12,20 @@ from capability.limits import NAME_BYTES_MAX
 from capability.permit import VOTERS_MAX
 from crdt.codec import INT_MAX, encode
 from mesh.consensus.codec import FIELD_BYTES_MAX
-from mesh.consensus.holdings import HELD_MAX, LEFT_MAX, Ended, Held, Left
-from mesh.consensus.messages import AskChange
+from mesh.consensus.holdings import CLAIMS_MAX, HANDOVERS_MAX, Ended, ExclusiveClaim, Handover
+from mesh.consensus.messages import ChangeRequest
 from mesh.consensus.registers import (
-    FADED_MAX,
-    MARKS_MAX,
+    CHANGE_IDS_MAX,
+    EVICTED_MAX,
     REGISTERS_MAX,
     Change,
-    Mark,
+    ChangeId,
     Register,
     Registers,
     command_of,
     key_of,
 )
-from mesh.consensus.state import Came, State
+from mesh.consensus.state import Certifiable, State
 
 LOT, NODE = b"l" * 16, b"n" * 16
 
@@ -34,32 +34,32 @@ def change(
     who: str, number: int, after: int, value: str = "", *, is_again: bool = False, **more: Any
 ) -> Change:
     asked, node = encode(value or f"{who} {number}"), more.pop("node", NODE)
-    ask = AskChange(number, LOT, node, 0, b"live", after, asked, is_again)
+    ask = ChangeRequest(number, LOT, node, 0, b"live", after, asked, is_again)
     return Change(who.encode() * 32, ask, **{"is_last": True, **more})
 
 
 def test_first_of_two_concurrent_writers_wins() -> None:
     fields = Registers()
     first, late = fields.apply(4, change("a", 1, 0)), fields.apply(5, change("b", 1, 0))
-    assert first is not None and first.is_made
-    assert late is not None and not late.is_made
-    assert (late.stands.index, late.stands.author) == (4, b"a" * 32)
+    assert first is not None and first.is_applied
+    assert late is not None and not late.is_applied
+    assert (late.current.index, late.current.author) == (4, b"a" * 32)
     then = fields.apply(6, change("b", 2, 4))
-    assert then is not None and then.is_made
+    assert then is not None and then.is_applied
 
 
 def test_retry_gets_the_same_result_after_later_writes() -> None:
     fields = Registers()
     fields.apply(1, change("a", 1, 0))
-    for index in range(2, MARKS_MAX + 1):
+    for index in range(2, CHANGE_IDS_MAX + 1):
         fields.apply(index, change("b", index, index - 1))
         again = fields.apply(100 + index, change("a", 1, 0, is_again=True))
-        assert again is not None and again.is_made and again.stands.index == index
-    fields.apply(MARKS_MAX + 1, change("b", MARKS_MAX + 1, MARKS_MAX))
+        assert again is not None and again.is_applied and again.current.index == index
+    fields.apply(CHANGE_IDS_MAX + 1, change("b", CHANGE_IDS_MAX + 1, CHANGE_IDS_MAX))
     # Nobody can tell any more, so nobody says that it was not made.
     assert fields.apply(200, change("a", 1, 0, is_again=True)) is None
     late = fields.apply(201, change("c", 1, 0))
-    assert late is not None and not late.is_made
+    assert late is not None and not late.is_applied
 
 
 def test_logged_value_frees_capacity_and_is_still_compared() -> None:
@@ -68,10 +68,10 @@ def test_logged_value_frees_capacity_and_is_still_compared() -> None:
     (key,) = fields.known
     other = change("b", 1, 0, node=b"m" * 16, ended=(Ended(key, 7), Ended(key, 6)))
     fields.apply(8, other)
-    assert (set(fields.known), fields.faded) == ({key_of(other.ask)}, {key: 7})
+    assert (set(fields.known), fields.evicted) == ({key_of(other.ask)}, {key: 7})
     assert fields.apply(9, change("b", 2, 0)) is None, "he has not seen the last one"
     made = fields.apply(10, change("b", 3, 7))
-    assert made is not None and made.is_made and not fields.faded
+    assert made is not None and made.is_applied and not fields.evicted
     # Of one that is long forgotten the log is asked, by who proposes the change.
     fields = Registers()
     assert fields.apply(11, change("a", 1, 3, is_last=False)) is None
@@ -83,27 +83,27 @@ def test_field_count_is_limited() -> None:
     for number in range(REGISTERS_MAX):
         fields.apply(1, change("a", 1, 0, node=number.to_bytes(16, "big")))
     assert fields.apply(2, change("a", 1, 0)) is None
-    fields.faded = {bytes((n >> 8, n & 255)): 1 for n in range(FADED_MAX)}
+    fields.evicted = {bytes((n >> 8, n & 255)): 1 for n in range(EVICTED_MAX)}
     fields.apply(3, change("b", 1, 0, ended=(Ended(next(iter(fields.known)), 1),)))
-    assert len(fields.known) == REGISTERS_MAX and len(fields.faded) == FADED_MAX
+    assert len(fields.known) == REGISTERS_MAX and len(fields.evicted) == EVICTED_MAX
 
 
 def test_a_full_group_fits_into_one_snapshot() -> None:
-    marks, key = (Mark(INT_MAX, bytes(8)),) * MARKS_MAX, bytes(32)
+    marks, key = (ChangeId(INT_MAX, bytes(8)),) * CHANGE_IDS_MAX, bytes(32)
     value = encode("x" * (VALUE_BYTES_MAX - 3))
     state = State()
-    for number in range(HELD_MAX):
+    for number in range(CLAIMS_MAX):
         lot = number.to_bytes(16, "big")
-        state.holdings.held[lot] = Held(lot, NODE, INT_MAX, key, NODE, INT_MAX)
+        state.holdings.held[lot] = ExclusiveClaim(lot, NODE, INT_MAX, key, NODE, INT_MAX)
     for number in range(REGISTERS_MAX):
         node, name = number.to_bytes(16, "big"), b"n" * NAME_BYTES_MAX
-        ask = AskChange(INT_MAX, LOT, node, 0, name, INT_MAX, value)
+        ask = ChangeRequest(INT_MAX, LOT, node, 0, name, INT_MAX, value)
         state.registers.known[key_of(ask)] = Register(INT_MAX, key, ask, marks)
-    for number in range(LEFT_MAX):
+    for number in range(HANDOVERS_MAX):
         lot = b"left" + number.to_bytes(12, "big")
         keys = tuple(bytes([n]) * 32 for n in range(VOTERS_MAX))
-        state.holdings.left[lot] = Left(lot, INT_MAX, keys)
-    state.registers.faded = {n.to_bytes(16, "big"): INT_MAX for n in range(FADED_MAX)}
+        state.holdings.handovers[lot] = Handover(lot, INT_MAX, keys)
+    state.registers.evicted = {n.to_bytes(16, "big"): INT_MAX for n in range(EVICTED_MAX)}
     data = state.encode()
     assert len(data) < FIELD_BYTES_MAX and State.decode(data) == state
 
@@ -116,7 +116,7 @@ def test_all_voters_reach_the_same_state(asked: list[tuple[str, int, int]]) -> N
         command = command_of(wanted)
         came, same = one.apply(index, command), other.apply(index, command)
         assert (came is None) == (same is None)
-        if isinstance(came, Came) and isinstance(same, Came):
+        if isinstance(came, Certifiable) and isinstance(same, Certifiable):
             assert (came.signed, came.holder) == (same.signed, same.holder)
         other = State.decode(other.encode())
     assert one == other
@@ -125,6 +125,6 @@ def test_all_voters_reach_the_same_state(asked: list[tuple[str, int, int]]) -> N
 def test_invalid_field_value_is_ignored() -> None:
     state = State()
     assert state.apply(1, command_of(change("a", 1, 0, "x" * VALUE_BYTES_MAX))) is None
-    bad = Change(b"a" * 32, AskChange(1, LOT, NODE, 0, b"\xff", 0, encode("x")), is_last=True)
+    bad = Change(b"a" * 32, ChangeRequest(1, LOT, NODE, 0, b"\xff", 0, encode("x")), is_last=True)
     assert state.apply(2, command_of(bad)) is None
     assert state.apply(3, b"\xc1") is None and state == State()

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from capability.permit import Permit, Voters, allowed
+from capability.permit import Permit, Voters, verify_permit
 from mesh.consensus.effects import Append, Appended
-from mesh.consensus.messages import Ask, Ballot, Vouched
+from mesh.consensus.messages import ClaimRequest, OutcomeSignature, VoterBatch
 from mesh.core.errors import Unavailable
 from tests.mesh.consensus.voters import Room
 
@@ -14,8 +14,8 @@ LOT, OTHER = b"l" * 16, b"m" * 16
 def lose(room: Room, kind: type) -> None:
     """Nobody hears any such thing that is on its way."""
     for at, (sender, to, ballot) in enumerate(room.flying):
-        heard = tuple(said for said in ballot.said if not isinstance(said, kind))
-        room.flying[at] = sender, to, Ballot(ballot.voters, heard)
+        heard = tuple(said for said in ballot.messages if not isinstance(said, kind))
+        room.flying[at] = sender, to, VoterBatch(ballot.voters, heard)
 
 
 def test_decision_takes_one_round_plus_a_round_trip_to_the_leader() -> None:
@@ -44,14 +44,16 @@ def test_permit_is_valid_and_issued_on_commit() -> None:
     room.run(1)
     # All others have kept it and signed what it comes to; their word that they have is lost.
     lose(room, Appended)
-    assert [type(said) for _, _, ballot in room.flying for said in ballot.said] == [Vouched] * 2
+    assert [type(said) for _, _, ballot in room.flying for said in ballot.messages] == [
+        OutcomeSignature
+    ] * 2
     room.run(2)
     assert request not in room.nodes[leader].replies, "nobody knows yet that it is decided"
     room.run(100)  # The next beat is answered.
     permit = room.nodes[leader].replies[request].value
     assert isinstance(permit, bytes)
     group = Voters(OTHER, voters).encode()
-    assert allowed(group, permit, room.key(leader), b"") == Permit.decode(permit).index
+    assert verify_permit(group, permit, room.key(leader), b"") == Permit.decode(permit).index
 
 
 def test_request_repeated_in_flight_is_decided_once() -> None:
@@ -71,7 +73,7 @@ def test_request_repeated_in_flight_is_decided_once() -> None:
     entries = [
         entry.index
         for _, _, ballot in room.said
-        for said in ballot.said
+        for said in ballot.messages
         if isinstance(said, Append)
         for entry in said.entries
     ]
@@ -152,10 +154,10 @@ def test_only_voters_may_relay_for_others() -> None:
     voters = room.voters(0, 1, 2)
     room.answer(0, voters)
     leader = room.leader(voters)
-    ask = Ask(1, OTHER, b"n" * 16, b"", is_alone=True)
+    ask = ClaimRequest(1, OTHER, b"n" * 16, b"", is_alone=True)
     for to in range(3):
         # Node 3 says that node 4 wants it.
-        passed = room.nodes[4].voting.passing.wrap(room.key(leader), ask)
-        room.do(to, room.nodes[to].voting.handle(3, Ballot(voters, (passed,)), room.now))
+        passed = room.nodes[4].voting.router.wrap(room.key(leader), ask)
+        room.do(to, room.nodes[to].voting.handle(3, VoterBatch(voters, (passed,)), room.now))
     room.run(20)
     assert OTHER not in room.nodes[leader].voting.groups[voters].state.holdings.held

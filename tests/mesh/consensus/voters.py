@@ -10,7 +10,7 @@ from attrs import define, field
 
 from capability.keys import SeedSigner
 from mesh.consensus.group import MeshLog
-from mesh.consensus.messages import Ballot
+from mesh.consensus.messages import VoterBatch
 from mesh.consensus.voting import Voting
 from mesh.core.effects import Effect, Persist, Reply, Send
 from mesh.core.inputs import Decide, Now
@@ -37,9 +37,9 @@ class Room:
     now_ms: int = 0
     nodes: list[Node] = field(factory=list)
     #: Messages that arrive in the next ms, by sender and receiver.
-    flying: list[tuple[int, int, Ballot]] = field(factory=list)
+    flying: list[tuple[int, int, VoterBatch]] = field(factory=list)
     #: All that was ever said.
-    said: list[tuple[int, int, Ballot]] = field(factory=list)
+    said: list[tuple[int, int, VoterBatch]] = field(factory=list)
     asked: int = 0
     #: Links that are being opened, and when they are; and pairs that cannot have one.
     dialled: dict[tuple[int, int], int] = field(factory=dict)

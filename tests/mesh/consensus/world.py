@@ -16,15 +16,15 @@ from random import Random
 from attrs import define, field, frozen
 
 from mesh.consensus import (
-    Decided,
+    Committed,
     Effect,
-    KeepLog,
-    KeepSnapshot,
-    KeepVote,
+    PersistLog,
+    PersistSnapshot,
+    PersistVote,
     Raft,
     Restored,
     Saved,
-    Tell,
+    SendMessage,
 )
 from tests.mesh.consensus.claims import Tasks
 from tests.mesh.consensus.group import Disk, begin
@@ -198,7 +198,7 @@ class World:
     def _work(self, machine: Machine) -> None:
         while machine.queue and not machine.is_keeping:
             effect = machine.queue[0]
-            if isinstance(effect, KeepVote | KeepLog | KeepSnapshot):
+            if isinstance(effect, PersistVote | PersistLog | PersistSnapshot):
                 machine.is_keeping, life = True, machine.life
                 takes = 1 + int(self.random.expovariate(1 / self.weather.fsync))
                 self.after(takes, partial(self._kept, machine, life))
@@ -218,9 +218,9 @@ class World:
 
     def _happen(self, machine: Machine, effect: Effect) -> None:
         match effect:
-            case Tell():
+            case SendMessage():
                 self._carry(machine.key, effect)
-            case Decided(entry):
+            case Committed(entry):
                 assert entry.index == machine.applied + 1, "each once, and in order"
                 machine.applied = entry.index
                 result = machine.tasks.apply(entry.command)
@@ -245,7 +245,7 @@ class World:
             assert machine.raft is not None
             machine.queue += machine.raft.compact(index, state)
 
-    def _carry(self, sender: bytes, tell: Tell) -> None:
+    def _carry(self, sender: bytes, tell: SendMessage) -> None:
         weather, random = self.weather, self.random
         copies = 2 if random.random() < weather.doubling else 1
         for _ in range(copies):
@@ -256,7 +256,7 @@ class World:
                 delay += random.randrange(1500 * MS)
             self.after(delay, lambda: self._arrive(sender, tell))
 
-    def _arrive(self, sender: bytes, tell: Tell) -> None:
+    def _arrive(self, sender: bytes, tell: SendMessage) -> None:
         machine = next((m for m in self.machines if m.key == tell.to), None)
         if machine is None or (sender, tell.to) in self.cuts:
             return

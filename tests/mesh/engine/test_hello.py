@@ -373,7 +373,7 @@ def test_missing_hello_times_out_without_mentioning_a_ticket(world: World) -> No
     ann = world.hosts["ann"]
     caller = Caller(ann, NEW)
     caller.tell(encode((99,)))
-    due = ann.engine.unheard.deadline
+    due = ann.engine.hello_timeouts.deadline
     assert due == world.now_ms + HELLO_MS_MAX
     assert ann.engine.deadline is not None
     assert ann.engine.deadline <= due
@@ -384,4 +384,4 @@ def test_missing_hello_times_out_without_mentioning_a_ticket(world: World) -> No
     ann.batch([Tick()])
     assert caller.link not in ann.engine.links
     assert caller.here() == [Disconnect(caller.link, NO_HELLO)]
-    assert ann.engine.unheard.deadline is None
+    assert ann.engine.hello_timeouts.deadline is None

@@ -15,7 +15,15 @@ from capability.frontier import FrontierRow
 from capability.keys import SeedSigner
 from crdt.codec import encode
 from mesh.consensus import Append, Entry
-from mesh.consensus.messages import Ask, AskChange, AskSuccession, Ballot, Passed, Said, Vouched
+from mesh.consensus.messages import (
+    ChangeRequest,
+    ClaimRequest,
+    Forwarded,
+    HandoverRequest,
+    OutcomeSignature,
+    VoterBatch,
+    VoterMessage,
+)
 from mesh.core.errors import ProtocolViolation
 from mesh.core.limits import ADDRESSES_MAX, BEAT_MS_MAX, BEAT_MS_MIN, PEERS_MAX
 from mesh.engine.wire import TAGS, Message, Unknown, decode_message, encode_message
@@ -31,8 +39,11 @@ from tests.vectors.naive import pack
 
 VECTORS = Path(__file__).resolve().parents[2] / "vectors" / "wire.json"
 SIZE_MAX, MESH, LOT = 1 << 20, b"M" * 32, b"l" * 16
-ASK, CHANGE = Ask(7, LOT, LOT, b"", is_alone=True), AskChange(7, LOT, LOT, 0, b"f", 3, b"\xa12")
-SUCCESSION = AskSuccession(7, LOT, LOT, (b"\x02" * 32,))
+ASK, CHANGE = (
+    ClaimRequest(7, LOT, LOT, b"", is_alone=True),
+    ChangeRequest(7, LOT, LOT, 0, b"f", 3, b"\xa12"),
+)
+SUCCESSION = HandoverRequest(7, LOT, LOT, (b"\x02" * 32,))
 ALICE = SeedSigner(b"a" * 32)
 
 
@@ -179,17 +190,20 @@ CASES: dict[str, tuple[Message, list[object]]] = {
     "clock": (m.Clock(300), [18, 300]),
     "beat": (Beat(*BEAT), [19, *BEAT]),
     "relay": (Relay(wanted=True, authors=(A, B)), [22, True, [A, B]]),
-    "ask": (Ballot((A, B), (ASK,)), [23, [A, B], [0, [7, LOT, LOT, b"", True, True]]]),
+    "ask": (VoterBatch((A, B), (ASK,)), [23, [A, B], [0, [7, LOT, LOT, b"", True, True]]]),
 }
 _APPEND = Append(3, 9, 1, 2, (Entry(2, 3, b"c"), Entry(3, 3, b"")), 1)
 #: What is said to the voter A alone.
-_SAID: dict[str, tuple[tuple[Said, ...], list[object]]] = {
+_SAID: dict[str, tuple[tuple[VoterMessage, ...], list[object]]] = {
     "change": ((CHANGE,), [[11, [7, LOT, LOT, 0, b"f", 3, b"\xa12", False]]]),
-    "passed": ((Passed(A, B, b"\x90"),), [[12, [A, B, b"\x90"]]]),
+    "passed": ((Forwarded(A, B, b"\x90"),), [[12, [A, B, b"\x90"]]]),
     "raft": ((_APPEND,), [[6, [3, 9, 1, 2, [[2, 3, b"c"], [3, 3, b""]], 1]]]),
-    "together": ((Vouched(3, 1, b"s"), SUCCESSION), [[2, [3, 1, b"s"]], [13, [7, LOT, LOT, [B]]]]),
+    "together": (
+        (OutcomeSignature(3, 1, b"s"), SUCCESSION),
+        [[2, [3, 1, b"s"]], [13, [7, LOT, LOT, [B]]]],
+    ),
 }
-CASES |= {name: (Ballot((A,), said), [23, [A], *told]) for name, (said, told) in _SAID.items()}
+CASES |= {name: (VoterBatch((A,), said), [23, [A], *told]) for name, (said, told) in _SAID.items()}
 
 
 @pytest.mark.parametrize("name", CASES)
@@ -269,7 +283,7 @@ def wrong_forms() -> list[object]:
         (1, *hello_fields(region=long_text)),
         (1, *hello_fields(addresses=(("h", 0),))),
         (1, *hello_fields(addresses=(("h", 65_536),))),
-        (1, *hello_fields(addresses=(("h", 1),) * (limits.ADDRESSES_HEARD_MAX + 1))),
+        (1, *hello_fields(addresses=(("h", 1),) * (limits.ADDRESSES_RECEIVED_MAX + 1))),
         (1, *hello_fields(addresses=(("h" * 254, 1),))),
         (1, *hello_fields(heads=(None,))),
         (1, *hello_fields(join=((), b"short"))),

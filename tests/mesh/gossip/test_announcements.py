@@ -5,7 +5,7 @@ from __future__ import annotations
 from mesh.core.effects import Send
 from mesh.core.limits import MESSAGE_BYTES_MAX
 from mesh.engine.wire import decode_message, encode_message
-from mesh.gossip.announcements import Ask, Awaited
+from mesh.gossip.announcements import GraftRequest, MissingEntries
 from mesh.gossip.limits import (
     ANNOUNCED_MAX,
     AWAITED_MAX,
@@ -28,18 +28,18 @@ def lane(number: int) -> Lane:
     return number.to_bytes(32, "big"), 1
 
 
-def ask(awaited: Awaited, now_ms: int, seq: int = 0) -> tuple[list[Ask], list[int]]:
+def ask(awaited: MissingEntries, now_ms: int, seq: int = 0) -> tuple[list[GraftRequest], list[int]]:
     return awaited.due(now_ms, lambda _: seq, lambda _: (False, 0))
 
 
 def test_announced_logs_per_link_are_limited_and_freed_on_close() -> None:
-    awaited = Awaited()
+    awaited = MissingEntries()
     for number in range(AWAITED_MAX + 5):
-        awaited.announced(1, lane(number), 1, 0, 0, at_once=False)
+        awaited.announced(1, lane(number), 1, 0, 0, immediate=False)
     assert len(awaited) == AWAITED_MAX
     # Another link's are its own, and a lane that is known already takes no room.
-    awaited.announced(2, lane(AWAITED_MAX), 1, 0, 0, at_once=False)
-    awaited.announced(1, lane(0), 9, 0, 0, at_once=False)
+    awaited.announced(2, lane(AWAITED_MAX), 1, 0, 0, immediate=False)
+    awaited.announced(1, lane(0), 9, 0, 0, immediate=False)
     assert len(awaited) == AWAITED_MAX + 1
     awaited.closed(1)
     assert len(awaited) == 1
@@ -48,27 +48,27 @@ def test_announced_logs_per_link_are_limited_and_freed_on_close() -> None:
 
 
 def test_requests_are_batched_and_the_rest_follow_immediately() -> None:
-    awaited = Awaited()
+    awaited = MissingEntries()
     for number in range(GRAFTS_MAX + 1):
-        awaited.announced(1, lane(number), 1, 0, 0, at_once=False)
+        awaited.announced(1, lane(number), 1, 0, 0, immediate=False)
     asks, _ = ask(awaited, GRAFT_MS)
     assert [item.lane for item in asks] == [lane(number) for number in range(GRAFTS_MAX)]
     assert awaited.deadline == GRAFT_MS
-    assert ask(awaited, GRAFT_MS) == ([Ask(1, lane(GRAFTS_MAX), 0, 0)], [])
+    assert ask(awaited, GRAFT_MS) == ([GraftRequest(1, lane(GRAFTS_MAX), 0, 0)], [])
     assert awaited.deadline == GRAFT_MS + REGRAFT_MS
 
 
 def test_later_announcement_does_not_defer_the_first() -> None:
-    awaited = Awaited()
-    awaited.announced(1, LANE, 1, 4, 0, at_once=False)
-    awaited.announced(1, LANE, 2, 2, GRAFT_MS - 1, at_once=False)
-    assert ask(awaited, GRAFT_MS) == ([Ask(1, LANE, 0, 2)], [])
+    awaited = MissingEntries()
+    awaited.announced(1, LANE, 1, 4, 0, immediate=False)
+    awaited.announced(1, LANE, 2, 2, GRAFT_MS - 1, immediate=False)
+    assert ask(awaited, GRAFT_MS) == ([GraftRequest(1, LANE, 0, 2)], [])
 
 
 def test_entries_from_repair_satisfy_an_announcement() -> None:
-    awaited = Awaited()
-    awaited.announced(1, LANE, 3, 0, 0, at_once=False)
-    awaited.announced(1, LANE, 5, 0, 100, at_once=False)
+    awaited = MissingEntries()
+    awaited.announced(1, LANE, 3, 0, 0, immediate=False)
+    awaited.announced(1, LANE, 5, 0, 100, immediate=False)
     # Up to 4 it is here: the fifth has its own time, from when it was announced.
     assert ask(awaited, GRAFT_MS, seq=4) == ([], [])
     assert awaited.deadline == GRAFT_MS + 100
@@ -77,34 +77,34 @@ def test_entries_from_repair_satisfy_an_announcement() -> None:
 
 
 def test_partial_response_triggers_a_request_for_the_rest() -> None:
-    awaited = Awaited()
-    awaited.announced(1, LANE, 9, 0, 0, at_once=True)
-    assert ask(awaited, 0) == ([Ask(1, LANE, 0, 0)], [])
+    awaited = MissingEntries()
+    awaited.announced(1, LANE, 9, 0, 0, immediate=True)
+    assert ask(awaited, 0) == ([GraftRequest(1, LANE, 0, 0)], [])
     for seq in (1, 2, 3):
         assert awaited.arrived(LANE, seq) == ((0, 1) if seq == 9 else None)
-    assert ask(awaited, GRAFT_MS, seq=3) == ([Ask(1, LANE, 3, 0)], [])
+    assert ask(awaited, GRAFT_MS, seq=3) == ([GraftRequest(1, LANE, 3, 0)], [])
 
 
 def test_older_announcement_is_ignored() -> None:
-    awaited = Awaited()
-    awaited.announced(1, LANE, 5, 1, 0, at_once=False)
-    awaited.announced(1, LANE, 2, 9, 1, at_once=False)
-    assert ask(awaited, GRAFT_MS, seq=3) == ([Ask(1, LANE, 3, 1)], [])
+    awaited = MissingEntries()
+    awaited.announced(1, LANE, 5, 1, 0, immediate=False)
+    awaited.announced(1, LANE, 2, 9, 1, immediate=False)
+    assert ask(awaited, GRAFT_MS, seq=3) == ([GraftRequest(1, LANE, 3, 1)], [])
 
 
 def test_next_announcer_is_asked_after_a_disconnect() -> None:
-    awaited = Awaited()
-    awaited.announced(1, LANE, 1, 0, 0, at_once=True)
-    awaited.announced(2, LANE, 1, 0, 0, at_once=True)
-    assert ask(awaited, 0) == ([Ask(1, LANE, 0, 0)], [])
+    awaited = MissingEntries()
+    awaited.announced(1, LANE, 1, 0, 0, immediate=True)
+    awaited.announced(2, LANE, 1, 0, 0, immediate=True)
+    assert ask(awaited, 0) == ([GraftRequest(1, LANE, 0, 0)], [])
     awaited.closed(1)
     assert awaited.deadline == 0
-    assert ask(awaited, 0) == ([Ask(2, LANE, 0, 0)], [])
+    assert ask(awaited, 0) == ([GraftRequest(2, LANE, 0, 0)], [])
 
 
 def test_empty_response_removes_the_announcer() -> None:
-    awaited = Awaited()
-    awaited.announced(1, LANE, 9, 0, 0, at_once=True)
+    awaited = MissingEntries()
+    awaited.announced(1, LANE, 9, 0, 0, immediate=True)
     ask(awaited, 0)
     assert ask(awaited, REGRAFT_MS) == ([], [1])
     assert (len(awaited), awaited.deadline) == (0, None)
@@ -147,7 +147,7 @@ def test_author_table_is_bounded() -> None:
     assert node.take(2, last) == []
     state = node.machine._links[1]
     for number in range(TREES_MAX + 1):
-        state.refuse(lane(number)[0])
+        state.prune(lane(number)[0])
     assert len(state.refused) == len(state.eager) == TREES_MAX
 
 

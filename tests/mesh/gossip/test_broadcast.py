@@ -5,7 +5,7 @@ from __future__ import annotations
 from mesh.gossip.bisect import ForkFound
 from mesh.gossip.broadcast import LinkPush, batches
 from mesh.gossip.limits import (
-    BARREN_MAX,
+    DUPLICATE_PUSHES_MAX,
     ENTRIES_MAX,
     HAVE_DELAY_MS,
     HOPS_MAX,
@@ -55,9 +55,9 @@ def test_sender_of_a_missing_predecessor_learns_of_unblocked_entries() -> None:
 
 def test_entry_is_not_sent_to_its_author_or_a_peer_that_has_it() -> None:
     node, entries = Node(1, 2, 3), chain(A, 2)
-    node.machine.heard(1, [(A, 1, 1)])
-    node.machine.heard(2, [(A, 0, 9), (B, 1, 9)])
-    node.machine.heard(9, [(A, 1, 1)])
+    node.machine.peer_has(1, [(A, 1, 1)])
+    node.machine.peer_has(2, [(A, 0, 9), (B, 1, 9)])
+    node.machine.peer_has(9, [(A, 1, 1)])
     node.machine.ready(4, A)
     assert node.take(3, *entries, hops=1) == [
         push(1, entries[1], hops=2),
@@ -67,8 +67,8 @@ def test_entry_is_not_sent_to_its_author_or_a_peer_that_has_it() -> None:
 
 def test_an_older_row_does_not_undo_what_is_known() -> None:
     node, entries = Node(1), chain(ME, 2)
-    node.machine.heard(1, [(ME, 1, 5)])
-    node.machine.heard(1, [(ME, 1, 1)])
+    node.machine.peer_has(1, [(ME, 1, 5)])
+    node.machine.peer_has(1, [(ME, 1, 1)])
     assert node.write(*entries) == []
 
 
@@ -154,7 +154,7 @@ def test_buffered_or_forked_entry_is_not_a_duplicate() -> None:
 
 def test_link_that_relays_nothing_new_is_pruned_for_all_authors() -> None:
     node = Node(1, 2)
-    authors = [name(number) for number in range(BARREN_MAX)]
+    authors = [name(number) for number in range(DUPLICATE_PUSHES_MAX)]
     for author in authors[:-1]:
         (entry,) = chain(author, 1)
         node.take(1, entry, hops=1)
@@ -167,13 +167,13 @@ def test_link_that_relays_nothing_new_is_pruned_for_all_authors() -> None:
 def test_only_relayed_entries_make_a_link_useful() -> None:
     for relayed, rest in ((name("peer 2"), True), (C, False)):
         node = Node(1, 2)
-        for number in range(BARREN_MAX):
+        for number in range(DUPLICATE_PUSHES_MAX):
             (entry,) = chain(name(number), 1)
             node.take(1, entry, hops=1)
-            if number == BARREN_MAX - 1:
+            if number == DUPLICATE_PUSHES_MAX - 1:
                 node.take(2, *chain(relayed, 1))
             last = node.take(2, entry, hops=1)
-        assert last == [say(2, Prune((name(BARREN_MAX - 1),), rest=rest))]
+        assert last == [say(2, Prune((name(DUPLICATE_PUSHES_MAX - 1),), rest=rest))]
 
 
 def test_wildcard_prune_spares_pushed_authors_and_own_entries() -> None:
@@ -197,7 +197,7 @@ def test_wildcard_prune_survives_later_author_prunes() -> None:
 def test_duplicates_from_their_author_do_not_mark_the_link_useless() -> None:
     node = Node(1)
     node.machine.ready(2, A)
-    entries = chain(A, BARREN_MAX)
+    entries = chain(A, DUPLICATE_PUSHES_MAX)
     for entry in entries:
         node.take(1, entry, hops=1)
         node.take(2, entry)
@@ -255,7 +255,7 @@ def test_a_new_neighbour_is_eager() -> None:
 def test_memory_of_a_link_is_bounded() -> None:
     node = Node(1, 2)
     shown = [(index.to_bytes(32, "big"), 1, 1) for index in range(KNOWN_LANES_MAX + 1)]
-    node.machine.heard(1, shown)
+    node.machine.peer_has(1, shown)
     (first,), (last,) = (chain(place[0], 1) for place in (shown[0], shown[-1]))
     # The lane learnt first is the one that was forgotten.
     assert node.take(2, last) == []

@@ -6,7 +6,7 @@ from mesh.core.effects import Send
 from mesh.core.inputs import Now
 from mesh.core.limits import REPAIR_INTERVAL_MS
 from mesh.engine.wire import encode_message
-from mesh.gossip.limits import CALM_MS, SETTLE_MS
+from mesh.gossip.limits import IDLE_COMPARE_MS, SETTLE_MS
 from mesh.gossip.messages import Roots, RootsReply
 from mesh.gossip.reconcile import Reconcile
 from tests.mesh.gossip.replicas import FakeReplica
@@ -26,11 +26,11 @@ def test_equal_peers_compare_rarely_until_one_changes() -> None:
         assert machine.tick(Now(at, 0)) == [
             Send(1, encode_message(Roots(*replica.roots(), nonce + 1)))
         ]
-    assert pauses == [REPAIR_INTERVAL_MS, CALM_MS, CALM_MS]
+    assert pauses == [REPAIR_INTERVAL_MS, IDLE_COMPARE_MS, IDLE_COMPARE_MS]
     machine.handle(1, RootsReply(*replica.roots(), 4, equal=True), Now(at, 0))
-    for later in range(at, at + CALM_MS, SETTLE_MS // 2):
+    for later in range(at, at + IDLE_COMPARE_MS, SETTLE_MS // 2):
         # It is never quiet.
-        machine.moved(Now(later, 0))
+        machine.frontier_changed(Now(later, 0))
         if machine.tick(Now(later, 0)):
             break
     assert later - at == REPAIR_INTERVAL_MS

@@ -118,7 +118,7 @@ def test_timed_out_branch_is_requeued_last_with_double_the_time() -> None:
         assert keys == ([other, slow] if attempt else [slow, other])
         session.add_branch(slow, (9, ROOT))
         given.append(session.next_branch(0).until_ms)
-        session.walked_too_long(slow)
+        session.branch_timed_out(slow)
     assert given[:3] == [BRANCH_WALK_MS_MIN << attempt for attempt in range(3)]
     assert given[-1] == BRANCH_WALK_MS_MAX
 
@@ -127,6 +127,6 @@ def test_timed_out_branch_is_requeued_last_with_double_the_time() -> None:
 def test_slow_branch_table_is_bounded(beyond: int) -> None:
     session = Session(1, PEER, 0)
     for number in range(BISECTIONS_MAX + beyond):
-        session.walked_too_long((1, number.to_bytes(32, "big")))
-    assert len(session.walks) == BISECTIONS_MAX
-    assert ((1, bytes(32)) in session.walks) is not bool(beyond)
+        session.branch_timed_out((1, number.to_bytes(32, "big")))
+    assert len(session.branch_timeouts) == BISECTIONS_MAX
+    assert ((1, bytes(32)) in session.branch_timeouts) is not bool(beyond)

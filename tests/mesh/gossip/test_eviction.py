@@ -7,9 +7,9 @@ from random import Random
 import pytest
 
 from mesh.gossip import views
-from mesh.gossip.limits import FAR_SETTLE_MS, FULL_MS, LINKS_KEPT_MAX, VIEW_MIN
+from mesh.gossip.limits import CROSS_REGION_GRACE_MS, FULL_MS, LINKS_KEPT_MAX, VIEW_MIN
 from mesh.gossip.targets import Target
-from mesh.gossip.views import Held, surplus
+from mesh.gossip.views import LinkInfo, surplus
 from simulations.overlay import chosen
 from simulations.spread import links_of
 from simulations.world import World
@@ -21,12 +21,12 @@ MOST = 4
 SMALL = {"ALL_PAIRS_MAX": 4, "VIEW_MIN": 2, "VIEW_MAX": 3, "DENSE_MIN": 3, "LINKS_KEPT_MAX": MOST}
 
 
-def held(region: str, *, is_urgent: bool = False, since_ms: int = NOW_MS) -> Held:
-    return Held(b"", region, since_ms, may_end=True, is_urgent=is_urgent)
+def held(region: str, *, is_urgent: bool = False, since_ms: int = NOW_MS) -> LinkInfo:
+    return LinkInfo(b"", region, since_ms, is_closable=True, is_urgent=is_urgent)
 
 
-def gone(*links: Held, needed: set[int] | None = None) -> list[int]:
-    return surplus(dict(enumerate(links)), needed or set(), here="eu", now_ms=NOW_MS)
+def gone(*links: LinkInfo, needed: set[int] | None = None) -> list[int]:
+    return surplus(dict(enumerate(links)), needed or set(), own_region="eu", now_ms=NOW_MS)
 
 
 def test_node_below_the_limit_keeps_all_links() -> None:
@@ -56,15 +56,15 @@ def test_new_member_is_admitted_with_a_grace_period() -> None:
     links = [held("eu")] * LINKS_KEPT_MAX
     assert gone(*links, held("asia", is_urgent=True)) == [LINKS_KEPT_MAX - 1]
     assert gone(held("asia", is_urgent=True), *links) == [LINKS_KEPT_MAX]
-    settled = held("asia", is_urgent=True, since_ms=NOW_MS - FAR_SETTLE_MS)
+    settled = held("asia", is_urgent=True, since_ms=NOW_MS - CROSS_REGION_GRACE_MS)
     assert gone(settled, *links) == [0]
 
 
 def test_full_peer_is_temporarily_dialled_last() -> None:
     target = Target(b"", 0)
-    target.parted(0, FULL_MS, Random(1))
+    target.disconnected(0, FULL_MS, Random(1))
     assert not target.is_full(FULL_MS), "they had been linked for long"
-    target.parted(NOW_MS - 1, NOW_MS, Random(1))
+    target.disconnected(NOW_MS - 1, NOW_MS, Random(1))
     assert target.is_full(NOW_MS)
     assert not target.is_full(NOW_MS + FULL_MS)
 

@@ -155,6 +155,6 @@ def test_oldest_common_root_is_evicted_at_the_limit() -> None:
 def test_oldest_known_proof_is_evicted_and_resent() -> None:
     session = Session(1, PEER, 0)
     for number in range(PROOFS_KNOWN_MAX + 3):
-        session.knows_proof((1, number.to_bytes(32, "big")), b"p")
+        session.mark_proof_known((1, number.to_bytes(32, "big")), b"p")
     assert len(session.proofs) == PROOFS_KNOWN_MAX
     assert next(iter(session.proofs)) == (1, (3).to_bytes(32, "big"))

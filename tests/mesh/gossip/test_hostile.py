@@ -307,13 +307,13 @@ def test_found_fork_is_verified_and_sent_once_per_link() -> None:
     fork = ForkFound(*halves)
     assert machine.handle(1, headers, Now(0, 0)).forks == (fork,)
     # Nothing is told before the replica holds it.
-    assert machine.proof_held(AUTHOR, 1) == []
+    assert machine.proof_stored(AUTHOR, 1) == []
     replica.add_proof(fork)
     proof = encode_message(ForkProof(*halves))
     effects = machine.forks_done(1, [(AUTHOR, 1)], Now(0, 0))
     assert effects[:2] == [Send(1, proof), Send(2, proof)]
     assert [type(m) for m in sent(effects[2:])] == [Roots]
-    assert machine.proof_held(AUTHOR, 1) == []
+    assert machine.proof_stored(AUTHOR, 1) == []
     # A peer that sends it back is not believed to have something new.
     assert machine.handle(2, ForkProof(*halves), Now(0, 0)) == Outcome([])
 

@@ -17,12 +17,12 @@ from mesh.core.limits import (
 )
 from mesh.core.records import PutPeer
 from mesh.gossip.limits import (
-    CROSSING_MS_MAX,
     DIAL_MS_MAX,
     DIALS_MAX,
     HINTS_MAX,
     OWN_ADDRESSES_MAX,
     PEER_BYTES_MAX,
+    SIMULTANEOUS_DIAL_MS_MAX,
 )
 from mesh.gossip.membership import Membership
 from mesh.gossip.targets import Target, decode_target
@@ -258,7 +258,7 @@ def test_redial_is_accepted_whichever_side_opened_the_existing_link() -> None:
     machine.handle(Tick(), at(0))
     machine.handle(opened(1, HIGH, outbound=True, address=HERE), at(0))
     machine.accepted(1, (), "", at(0))
-    crossing, later = at(CROSSING_MS_MAX - 1), at(CROSSING_MS_MAX)
+    crossing, later = at(SIMULTANEOUS_DIAL_MS_MAX - 1), at(SIMULTANEOUS_DIAL_MS_MAX)
     assert machine.handle(opened(2, HIGH), crossing) == [Disconnect(2, "duplicate link")]
     assert machine.handle(opened(3, HIGH), later) == [Disconnect(1, "duplicate link")]
 

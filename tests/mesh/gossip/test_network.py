@@ -13,7 +13,7 @@ import pytest
 
 from capability.entry import Entry
 from mesh.core.limits import REPAIR_INTERVAL_MS
-from mesh.gossip.limits import CALM_MS, GRAFT_MS, HAVE_DELAY_MS, HAVE_LINKS_MAX
+from mesh.gossip.limits import GRAFT_MS, HAVE_DELAY_MS, HAVE_LINKS_MAX, IDLE_COMPARE_MS
 from tests.mesh.gossip.network import (
     FULL15,
     MESH15,
@@ -234,5 +234,5 @@ def test_idle_network_sends_nothing() -> None:
     net.run(2 * REPAIR_INTERVAL_MS)
     assert [peer.broadcast.deadline for peer in net.peers] == [None] * 15
     net.sent.clear()
-    net.run(2 * CALM_MS)
+    net.run(2 * IDLE_COMPARE_MS)
     assert set(net.sent) == {"Roots", "RootsReply"}

@@ -11,7 +11,7 @@ from mesh.core.effects import Send
 from mesh.core.inputs import Now
 from mesh.core.limits import REPAIR_INTERVAL_MS, WINDOW_BYTES
 from mesh.engine.wire import decode_message, encode_message
-from mesh.gossip.limits import CALM_MS, SETTLE_MS
+from mesh.gossip.limits import IDLE_COMPARE_MS, SETTLE_MS
 from mesh.gossip.messages import (
     Entries,
     ForkProof,
@@ -106,7 +106,7 @@ def test_equal_nodes_exchange_little() -> None:
     world.connect("a", "b")
     world.run(for_ms=0)
     start, ticks = len(world.sent), 20
-    world.run(for_ms=ticks * CALM_MS)
+    world.run(for_ms=ticks * IDLE_COMPARE_MS)
     assert world.in_sync()
     assert world.count(start) == {"Roots": ticks, "RootsReply": ticks}
     for label in "ab":
@@ -384,7 +384,7 @@ def test_pushed_entries_are_confirmed_soon_after_quiescence() -> None:
         world.write("a", entry)
         world.settle()
         for peer in world.peers.values():
-            peer.reconcile.moved(world.now)
+            peer.reconcile.frontier_changed(world.now)
         world.now_ms += SETTLE_MS // 4
     assert not world.in_sync()
     world.run_until(world.in_sync, for_ms=2 * SETTLE_MS)

@@ -74,7 +74,7 @@ def test_peer_that_would_redial_immediately_is_not_evicted() -> None:
         encode=encode_message,
         random=random,
         beat_ms=15_000,
-        chooses=1,
+        selection_feature=1,
     )
     effects = []
     for link, key in enumerate(keys):

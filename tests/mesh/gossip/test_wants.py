@@ -24,12 +24,12 @@ def test_each_repair_has_its_own_passes() -> None:
         # The first one waits for what the second one introduces.
         wants.stall(FIRST)
         held[SECOND] = 1
-        wants.moved(SECOND)
+        wants.advanced(SECOND)
         assert chosen(wants, held) == []
         assert wants.next_pass()
         assert chosen(wants, held) == [FIRST]
         held[FIRST] = 1
-        wants.moved(FIRST)
+        wants.advanced(FIRST)
         assert chosen(wants, held) == []
         assert not wants
 
@@ -39,7 +39,7 @@ def test_missing_log_is_requested_once_after_the_last_progress() -> None:
     for seq in range(1, 4):
         wants.add(FIRST, seq)
         assert chosen(wants, {FIRST: seq - 1}) == [FIRST]
-        wants.moved(FIRST)
+        wants.advanced(FIRST)
         assert chosen(wants, {FIRST: seq}) == []
     wants.add(SECOND, 1)
     assert chosen(wants, {}) == [SECOND]

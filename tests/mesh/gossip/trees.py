@@ -49,13 +49,13 @@ def _per_author() -> None:
 
 
 def _without_rest() -> None:
-    broadcast.BARREN_MAX = 1 << 60  # type: ignore[misc]
+    broadcast.DUPLICATE_PUSHES_MAX = 1 << 60  # type: ignore[misc]
 
 
 def _shared() -> None:
     _without_rest()
     broadcast.Link = _shared_link  # type: ignore[misc,assignment]
-    loser = broadcast.Broadcast._loser
+    loser = broadcast.Broadcast._link_to_prune
 
     def without_privilege(
         self: broadcast.Broadcast, link: int, _: bytes, author: bytes
@@ -63,7 +63,7 @@ def _shared() -> None:
         # No author's own link is kept where the tree is everybody's.
         return loser(self, link, b"", author)
 
-    broadcast.Broadcast._loser = without_privilege  # type: ignore[method-assign]
+    broadcast.Broadcast._link_to_prune = without_privilege  # type: ignore[method-assign]
 
 
 _VARIANTS: Final[dict[str, Callable[[], None]]] = {

@@ -54,7 +54,7 @@ class Peer:
         )
         if isinstance(message, Rows):
             shown = [(row.author, row.lane, row.seq) for row in message.rows]
-            self.broadcast.heard(link, shown)
+            self.broadcast.peer_has(link, shown)
         effects = list(outcome.effects)
         forks = list(outcome.forks)
         if isinstance(message, Entries | Push):
@@ -64,7 +64,7 @@ class Peer:
         parted = [place for fork in forks for place in self.replica.parted(fork)]
         settled, self.replica.settled = self.replica.settled, []
         for author, lane in settled:
-            effects += self.reconcile.proof_held(author, lane)
+            effects += self.reconcile.proof_stored(author, lane)
         if forks:
             effects += self.reconcile.forks_done(link, new, now, mismatches=parted)
         return effects

@@ -80,7 +80,7 @@ def entry_of(signer: SeedSigner, wall_ms: int) -> Entry:
 
 def test_heartbeat_is_sent_immediately_and_then_each_period() -> None:
     beats = linked(BOB)
-    beats.agents(Idle(3))
+    beats.set_idle(Idle(3))
     (first,) = said(beats.tick(at(0))).values()
     assert isinstance(first, Beat)
     assert (first.author, first.wall_ms, first.idle) == (ANN.public, TODAY_MS, 3)
@@ -106,7 +106,7 @@ def test_new_link_gets_the_latest_heartbeats_and_which_not_to_relay() -> None:
     beats.handle(1, news, at(100))
     told = beats.ready(2, Peer(EVE.public, FEATURE_BEATS, ()), at(200))
     assert [decode_message(e.data, size_max=999) for e in told if isinstance(e, Send)] == [
-        beats.own,
+        beats.own_beat,
         news,
         Relay(wanted=False, authors=(CEC.public,)),
     ]
@@ -156,17 +156,17 @@ def test_heartbeat_state_is_bounded() -> None:
         beat = evolve(signed(BOB, TODAY_MS), author=number.to_bytes(32, "big"))
         beats.handle(1, beat, at(number))
     assert len(beats.heard) == PEERS_MAX
-    assert beats.near <= set(beats.heard)
+    assert beats.heard_this_period <= set(beats.heard)
 
 
 def test_heartbeats_continue_after_a_small_clock_step_back() -> None:
     beats = beats_of(ANN)
     beats.tick(at(0))
     beats.tick(Now(BEAT_MS, TODAY_MS - 5_000))
-    assert beats.own is not None
-    assert beats.own.wall_ms == TODAY_MS + 1
+    assert beats.own_beat is not None
+    assert beats.own_beat.wall_ms == TODAY_MS + 1
     beats.tick(Now(2 * BEAT_MS, TODAY_MS - 3_600_000))
-    assert beats.own.wall_ms == TODAY_MS - 3_600_000, "its peers have refused what was ahead"
+    assert beats.own_beat.wall_ms == TODAY_MS - 3_600_000, "its peers have refused what was ahead"
 
 
 # -- when somebody was heard
@@ -174,19 +174,19 @@ def test_heartbeats_continue_after_a_small_clock_step_back() -> None:
 
 def test_newer_entries_count_as_heartbeats() -> None:
     beats = linked()
-    beats.held([entry_of(BOB, TODAY_MS - 7_200_000)], at(0))
+    beats.on_entries([entry_of(BOB, TODAY_MS - 7_200_000)], at(0))
     assert beats.last_heard_s(BOB.public, at(0)) == 7_200.0, "it came late, and says so"
     beats.handle(1, signed(BOB, TODAY_MS), at(0))
-    beats.held([entry_of(BOB, TODAY_MS - 1)], at(9_000))
+    beats.on_entries([entry_of(BOB, TODAY_MS - 1)], at(9_000))
     assert beats.last_heard_s(BOB.public, at(9_000)) == 9.0
-    beats.held([entry_of(BOB, TODAY_MS + 9_000)], at(9_000))
+    beats.on_entries([entry_of(BOB, TODAY_MS + 9_000)], at(9_000))
     assert beats.last_heard_s(BOB.public, at(9_000)) == 0.0
 
 
 def pass_periods(beats: Beats, count: int, *heard: SeedSigner) -> None:
     """So many periods in which *heard* beat."""
     for _ in range(count):
-        now_ms = 0 if beats.began is None else beats.began.mono_ms
+        now_ms = 0 if beats.period_start is None else beats.period_start.mono_ms
         for signer in heard:
             beats.handle(1, signed(signer, TODAY_MS + now_ms + 1), at(now_ms + 1))
         beats.tick(at(now_ms + BEAT_MS))

@@ -74,66 +74,66 @@ def test_route_fails_over_before_any_node_seems_unresponsive() -> None:
 
 def test_first_relay_is_kept_and_others_are_asked_to_stop() -> None:
     relays = Relays()
-    relays.came(1, A)
-    relays.came_again(1, A, is_own=False, now_ms=0)
-    relays.came_again(2, A, is_own=False, now_ms=0)
-    assert list(relays.say((1, 2), GATHER_MS)) == [(2, Relay(wanted=False, authors=(A,)))]
-    assert list(relays.say((1, 2), GATHER_MS)) == []
+    relays.on_first_arrival(1, A)
+    relays.on_duplicate(1, A, is_own=False, now_ms=0)
+    relays.on_duplicate(2, A, is_own=False, now_ms=0)
+    assert list(relays.take_requests((1, 2), GATHER_MS)) == [(2, Relay(wanted=False, authors=(A,)))]
+    assert list(relays.take_requests((1, 2), GATHER_MS)) == []
 
 
 def test_authors_direct_link_is_preferred() -> None:
     relays = Relays()
-    relays.came(1, A)
-    relays.came_again(2, A, is_own=True, now_ms=0)
-    assert list(relays.say((1, 2), GATHER_MS)) == [(1, Relay(wanted=False, authors=(A,)))]
+    relays.on_first_arrival(1, A)
+    relays.on_duplicate(2, A, is_own=True, now_ms=0)
+    assert list(relays.take_requests((1, 2), GATHER_MS)) == [(1, Relay(wanted=False, authors=(A,)))]
 
 
 def test_resubscribing_peer_gets_withheld_heartbeats() -> None:
     relays = Relays()
-    assert relays.asked(1, Relay(wanted=False, authors=(A,))) == []
-    assert relays.spares(1, A)
-    assert not relays.spares(1, B)
-    assert relays.asked(1, Relay(wanted=True, authors=(A, B))) == [A]
-    assert not relays.spares(1, A)
+    assert relays.on_request(1, Relay(wanted=False, authors=(A,))) == []
+    assert relays.is_pruned(1, A)
+    assert not relays.is_pruned(1, B)
+    assert relays.on_request(1, Relay(wanted=True, authors=(A, B))) == [A]
+    assert not relays.is_pruned(1, A)
 
 
 def test_lost_route_falls_back_to_another_or_to_all() -> None:
     relays = Relays()
     for author in (A, B):
-        relays.came(1, author)
-    relays.came_again(2, A, is_own=False, now_ms=0)
-    assert list(relays.say((1, 2), GATHER_MS)) == [(2, Relay(wanted=False, authors=(A,)))]
+        relays.on_first_arrival(1, author)
+    relays.on_duplicate(2, A, is_own=False, now_ms=0)
+    assert list(relays.take_requests((1, 2), GATHER_MS)) == [(2, Relay(wanted=False, authors=(A,)))]
     relays.closed(1)
-    assert dict(relays.say((2, 3), GATHER_MS)) == {
+    assert dict(relays.take_requests((2, 3), GATHER_MS)) == {
         2: Relay(wanted=True, authors=(A, B)),
         3: Relay(wanted=True, authors=(B,)),
     }
-    assert list(relays.say((2, 3), GATHER_MS)) == []
+    assert list(relays.take_requests((2, 3), GATHER_MS)) == []
 
 
 def test_received_heartbeat_is_no_longer_missing() -> None:
     relays = Relays()
-    relays.came(1, A)
+    relays.on_first_arrival(1, A)
     relays.closed(1)
-    relays.came(2, A)
-    assert list(relays.say((2,), GATHER_MS)) == []
+    relays.on_first_arrival(2, A)
+    assert list(relays.take_requests((2,), GATHER_MS)) == []
 
 
 def test_lost_route_is_requested_from_all_peers_including_slow_ones() -> None:
     relays = Relays()
-    relays.came(1, A)
-    relays.came_again(2, A, is_own=False, now_ms=0)
+    relays.on_first_arrival(1, A)
+    relays.on_duplicate(2, A, is_own=False, now_ms=0)
     relays.closed(1)
     wanted = Relay(wanted=True, authors=(A,))
-    assert list(relays.say((2, 3), GATHER_MS)) == [(2, wanted), (3, wanted)]
+    assert list(relays.take_requests((2, 3), GATHER_MS)) == [(2, wanted), (3, wanted)]
 
 
 def test_peer_repeating_the_last_heartbeat_is_not_a_source() -> None:
     """It may wait for this node itself; then both would hear nothing more."""
     relays = Relays()
-    relays.came(1, A)
+    relays.on_first_arrival(1, A)
     relays.closed(1)
-    assert len(list(relays.say((2, 3), GATHER_MS))) == 2
+    assert len(list(relays.take_requests((2, 3), GATHER_MS))) == 2
     for link in (2, 3):
-        relays.came_again(link, A, is_own=False, now_ms=GATHER_MS)
-    assert list(relays.say((2, 3), 2 * GATHER_MS)) == []
+        relays.on_duplicate(link, A, is_own=False, now_ms=GATHER_MS)
+    assert list(relays.take_requests((2, 3), 2 * GATHER_MS)) == []

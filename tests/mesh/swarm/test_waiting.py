@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from mesh.swarm.waiting import ASKED_MS, WAITING_MAX, Waiting
+from mesh.swarm.waiting import IDLE_TIMEOUT_MS, WAITING_MAX, Waiting
 
 
 def test_agent_that_stops_asking_is_no_longer_waiting() -> None:
     waiting = Waiting()
     waiting.found_none("a", 0)
     waiting.found_none("b", 10)
-    waiting.found_none("a", ASKED_MS - 1)
-    assert waiting.count(ASKED_MS) == 2
-    assert waiting.waited_ms("a", ASKED_MS) == ASKED_MS
-    assert waiting.count(ASKED_MS + 10) == 1, "b has left"
-    assert waiting.waited_ms("b", ASKED_MS + 10) == 0
+    waiting.found_none("a", IDLE_TIMEOUT_MS - 1)
+    assert waiting.count(IDLE_TIMEOUT_MS) == 2
+    assert waiting.waited_ms("a", IDLE_TIMEOUT_MS) == IDLE_TIMEOUT_MS
+    assert waiting.count(IDLE_TIMEOUT_MS + 10) == 1, "b has left"
+    assert waiting.waited_ms("b", IDLE_TIMEOUT_MS + 10) == 0
     waiting.found("a")
-    assert waiting.count(ASKED_MS + 10) == 0
+    assert waiting.count(IDLE_TIMEOUT_MS + 10) == 0
 
 
 def test_waiting_agents_are_bounded() -> None:

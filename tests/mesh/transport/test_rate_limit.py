@@ -33,30 +33,30 @@ def host(number: int) -> str:
 def test_a_bucket_gives_its_burst_and_then_its_rate() -> None:
     bucket = TokenBucket(rate=10, burst=3)
     for _ in range(3):
-        assert bucket.has_one(0.0)
+        assert bucket.has_token(0.0)
         bucket.take()
-    assert not bucket.has_one(0.0)
-    assert not bucket.has_one(0.09)
-    assert bucket.has_one(0.11)
+    assert not bucket.has_token(0.0)
+    assert not bucket.has_token(0.09)
+    assert bucket.has_token(0.11)
     bucket.take()
-    assert not bucket.has_one(0.11)
+    assert not bucket.has_token(0.11)
 
 
 def test_a_bucket_never_has_more_than_its_burst() -> None:
     bucket = TokenBucket(rate=10, burst=2)
-    assert bucket.has_one(1e9)
+    assert bucket.has_token(1e9)
     for _ in range(2):
         bucket.take()
-    assert not bucket.has_one(1e9)
+    assert not bucket.has_token(1e9)
 
 
 def test_a_clock_that_stands_still_or_goes_back_gives_nothing() -> None:
     bucket = TokenBucket(rate=10, burst=1)
-    assert bucket.has_one(5.0)
+    assert bucket.has_token(5.0)
     bucket.take()
-    assert not bucket.has_one(4.0)
-    assert not bucket.has_one(5.0)
-    assert bucket.has_one(5.2)
+    assert not bucket.has_token(4.0)
+    assert not bucket.has_token(5.0)
+    assert bucket.has_token(5.2)
 
 
 def test_one_address_gets_its_burst_and_not_one_more() -> None:

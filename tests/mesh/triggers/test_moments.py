@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesh.core.errors import UsageError
-from mesh.triggers.moments import CATCH_UP_MS, following, missed, zone_of
+from mesh.triggers.moments import CATCH_UP_MS, following, missed_firings, zone_of
 
 BERLIN = "Europe/Berlin"
 MINUTE_MS = 60_000
@@ -70,7 +70,7 @@ def test_missed_firings_are_the_latest_and_all_recent_ones(
     schedule: str, zone: str, now_ms: int, ago_ms: int
 ) -> None:
     since_ms = now_ms - ago_ms
-    found = missed(schedule, zone, since_ms, now_ms)
+    found = missed_firings(schedule, zone, since_ms, now_ms)
     at_ms, every = max(since_ms, now_ms - 2 * HOUR_MS), []
     while (moment := following(schedule, zone, at_ms)) is not None and moment.at_ms <= now_ms:
         at_ms = moment.at_ms
@@ -96,4 +96,6 @@ def test_a_daily_firing_is_in_the_past_during_the_repeated_hour(now: str) -> Non
     now_ms = ms(f"2026-10-25T{now}")
     coming = following("30 2 * * *", BERLIN, now_ms)
     assert coming is not None and coming.name == "2026-10-26T02:30"
-    assert [one.name for one in missed("30 2 * * *", BERLIN, 0, now_ms)] == ["2026-10-25T02:30"]
+    assert [one.name for one in missed_firings("30 2 * * *", BERLIN, 0, now_ms)] == [
+        "2026-10-25T02:30"
+    ]

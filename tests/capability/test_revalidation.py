@@ -25,7 +25,7 @@ def acts(ledger: Ledger) -> dict[bytes, tuple[Verdict, Reason]]:
 
 def judge_all(ledger: Ledger) -> None:
     """The definition: every grant and pin, in the order of rank, with nothing remembered."""
-    judging = ledger._judging
+    judging = ledger._validator
     judging.choices.clear()
     for act in sorted(judging.links.acts.values(), key=lambda act: act.rank):
         judging.judge_act(act)
