@@ -16,9 +16,9 @@ ROOT = Path(__file__).resolve().parent.parent
 SDK = ROOT / "mesh" / "api" / "sdk"
 TWIN = SDK / "blocking_verbs.py"
 HEAD = '''"""
-Operations of the table as methods that block.
+Operations as synchronous methods.
 
-Made of `verbs.py` by `python -m tools.blocking_sdk`: change it there.
+Generated from `verbs.py` by `python -m tools.blocking_sdk`; edit that file instead.
 """
 '''
 
@@ -29,7 +29,7 @@ def twin() -> str:
     text = HEAD + text.partition('"""\n')[2]
     text = re.sub(r"\basync def\b", "def", text)
     text = re.sub(r"\bawait ", "", text).replace("class Verbs:", "class BlockingVerbs:")
-    text = text.replace("class OtherWords(Verbs):", "class BlockingOtherWords(BlockingVerbs):")
+    text = text.replace("class Aliases(Verbs):", "class BlockingAliases(BlockingVerbs):")
     # Rejoin lines that were split because of `await`; this can take several passes.
     while (formatted := _formatted(text)) != text:
         text = formatted

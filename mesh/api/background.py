@@ -11,17 +11,17 @@ from mesh.core.effects import Log
 from mesh.node.node import Node
 
 #: The delay before restarting a service after an internal error. An estimate.
-AGAIN_S: Final = 10.0
+RESTART_DELAY_S: Final = 10.0
 
 
-async def lasting(node: Node, what: str, run: Callable[[], Awaitable[None]]) -> None:
+async def lasting(node: Node, name: str, run: Callable[[], Awaitable[None]]) -> None:
     """Run *run* while the node runs; after an error, log it and restart only this service."""
     while True:
         try:
             await run()
         except Exception as error:  # noqa: BLE001 - people and agents go on working meanwhile
-            fields = (("what", what), ("error", f"{type(error).__name__}: {error}"))
+            fields = (("what", name), ("error", f"{type(error).__name__}: {error}"))
             node.log(Log("error", "beside.failed", fields))
         else:
             return
-        await trio.sleep(AGAIN_S)
+        await trio.sleep(RESTART_DELAY_S)

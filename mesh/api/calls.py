@@ -20,7 +20,7 @@ from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.envelope import as_mesh_error, failure, status_of, success
 from mesh.operations.spec import Operation
-from mesh.operations.token_scope import refuse_ended
+from mesh.operations.token_scope import require_valid_token
 from mesh.operations.tokens import Token
 from mesh.operations.version import VERSION
 
@@ -39,7 +39,7 @@ GRACE_S: Final = 2.0
 #: How often a call that waits checks that its token is still valid.
 _TOKEN_CHECK_S: Final = 1.0
 #: Parsing more JSON than this on the event loop would delay the links' keepalives.
-_AT_ONCE_BYTES: Final = 64 * 1024
+_INLINE_PARSE_BYTES: Final = 64 * 1024
 
 
 @define(eq=False)
@@ -52,17 +52,17 @@ class Calls:
     _busy: Counter[str] = field(factory=Counter)
 
     @contextmanager
-    def place(self, operation: Operation) -> Iterator[None]:
+    def slot(self, operation: Operation) -> Iterator[None]:
         """Reserve a slot for this kind of operation. Raises BackPressure if none is free."""
-        queue, most = "plain", OPERATIONS_AT_ONCE_MAX
+        queue, limit = "plain", OPERATIONS_AT_ONCE_MAX
         if operation.is_stream:
-            queue, most = "stream", STREAMS_AT_ONCE_MAX
+            queue, limit = "stream", STREAMS_AT_ONCE_MAX
         elif operation.is_long_poll:
-            queue, most = "long poll", LONG_POLLS_AT_ONCE_MAX
+            queue, limit = "long poll", LONG_POLLS_AT_ONCE_MAX
         elif operation.bytes_max > LARGE_BYTES:
-            queue, most = "large", LARGE_AT_ONCE_MAX
-        if self._busy[queue] >= most:
-            raise BackPressure(f"{most} calls are already in progress", hint="try again later")
+            queue, limit = "large", LARGE_AT_ONCE_MAX
+        if self._busy[queue] >= limit:
+            raise BackPressure(f"{limit} calls are already in progress", hint="try again later")
         self._busy[queue] += 1
         try:
             yield
@@ -70,20 +70,20 @@ class Calls:
             self._busy[queue] -= 1
 
     async def answer(
-        self, operation: Operation, given: object, token: Token | None = None
+        self, operation: Operation, args: object, token: Token | None = None
     ) -> tuple[dict[str, Any], int]:
         """Perform an operation, and return its envelope and HTTP status."""
         context = Context(self.node, is_running=True, stop=self.stop.set, web=self.web, token=token)
-        return await self._answer(context, operation, given)
+        return await self._answer(context, operation, args)
 
-    async def tell(
+    async def stream(
         self,
         operation: Operation,
-        given: object,
-        tell: Callable[[Any], Awaitable[None]],
+        args: object,
+        send: Callable[[Any], Awaitable[None]],
         token: Token | None = None,
     ) -> tuple[dict[str, Any], int] | None:
-        """Like `answer`, but pass streamed items to *tell*; return None if the node stops."""
+        """Like `answer`, but pass streamed items to *send*; return None if the node stops."""
 
         async def end(scope: trio.CancelScope) -> None:
             await self.stop.wait()
@@ -93,57 +93,59 @@ class Calls:
             scope.cancel()
 
         async def emit(item: Any) -> None:
-            refuse_ended(context)
-            await tell(item)
+            require_valid_token(context)
+            await send(item)
 
         context = Context(
             self.node, True, emit, has_listener=True, stop=self.stop.set, web=self.web, token=token
         )
-        found = None
+        response = None
         async with trio.open_nursery() as nursery:
             nursery.start_soon(end, nursery.cancel_scope)
-            found = await self._answer(context, operation, given)
+            response = await self._answer(context, operation, args)
             nursery.cancel_scope.cancel()
-        return found
+        return response
 
     async def _answer(
-        self, context: Context, operation: Operation, given: object
+        self, context: Context, operation: Operation, args: object
     ) -> tuple[dict[str, Any], int]:
-        began_s, is_wrong = trio.current_time(), True
+        began_s, has_failed = trio.current_time(), True
         self.node.asked_s = perf_counter()
         try:
-            found = success(await _perform_while_valid(context, operation, given), context.warnings)
-            is_wrong = False
-            return found, 200  # noqa: TRY300 - `is_wrong` stands between
-        except Exception as error:  # noqa: BLE001 - one call's mistake is not the node's end
-            told = as_mesh_error(error)
-            if told is not error:
+            response = success(
+                await _perform_while_valid(context, operation, args), context.warnings
+            )
+            has_failed = False
+            return response, 200  # noqa: TRY300 - `has_failed` is cleared first
+        except Exception as error:  # noqa: BLE001 - one failed call must not stop the node
+            reported = as_mesh_error(error)
+            if reported is not error:
                 fields = (
                     ("operation", operation.name),
                     ("error", f"{type(error).__name__}: {error}"),
                 )
                 self.node.log(Log("error", "api.failed", fields))
-            return failure(told), status_of(told)
+            return failure(reported), status_of(reported)
         finally:
             if not (operation.is_stream or operation.is_long_poll):
                 timing = self.node.calls.setdefault(operation.name, Timing())
-                timing.add(trio.current_time() - began_s, failed=is_wrong)
+                timing.add(trio.current_time() - began_s, failed=has_failed)
 
 
-async def _perform_while_valid(context: Context, operation: Operation, given: object) -> Any:
+async def _perform_while_valid(context: Context, operation: Operation, args: object) -> Any:
     """Perform an operation, but end a stream or a waiting read when its token ends."""
     if context.token is None or not (operation.is_stream or operation.effect == "read"):
-        return await perform(context, operation, given)
+        return await perform(context, operation, args)
 
     async def watch_token() -> None:
         while True:
             await trio.sleep(_TOKEN_CHECK_S)
-            refuse_ended(context)
+            require_valid_token(context)
 
     try:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(watch_token)
-            result = await perform(context, operation, given)
+            result = await perform(context, operation, args)
             nursery.cancel_scope.cancel()
     except ExceptionGroup as group:
         error = group.exceptions[0]
@@ -167,12 +169,12 @@ def operation_of(name: object) -> Operation:
     return operation
 
 
-def too_long(bytes_max: int) -> MeshError:
+def too_long_error(bytes_max: int) -> MeshError:
     """Return the error for arguments that exceed the size limit."""
     return UsageError(f"the arguments have more than {bytes_max} bytes", hint="send them in parts")
 
 
-def too_late() -> MeshError:
+def timeout_error() -> MeshError:
     """Return the error for arguments that did not arrive in time."""
     return UsageError(f"the arguments did not arrive within {BODY_S_MAX:g} s", hint="try again")
 
@@ -181,7 +183,7 @@ async def read_json(data: bytes | bytearray) -> Any:
     """Parse *data* as JSON. Raises UsageError."""
     read: Callable[[bytes | bytearray], Any] = json.loads
     try:
-        if len(data) > _AT_ONCE_BYTES:
+        if len(data) > _INLINE_PARSE_BYTES:
             return await trio.to_thread.run_sync(read, data)
         return read(data)
     except (ValueError, RecursionError):

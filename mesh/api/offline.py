@@ -30,14 +30,14 @@ def perform(
         MeshError: The operation failed, or the home cannot be opened.
     """
 
-    async def tell(item: Any) -> None:
+    async def emit(item: Any) -> None:
         if told is not None:
             told(item)
         await trio.lowlevel.checkpoint()
 
     async def work() -> Any:
         async with open_node(home, listen=(), mdns=False, is_offline=True) as node:
-            context = Context(node, is_running=False, emit=tell, has_listener=told is not None)
+            context = Context(node, is_running=False, emit=emit, has_listener=told is not None)
             operation = OPERATIONS[name]
             if operation.acts:
                 await release_dead_claims(node)

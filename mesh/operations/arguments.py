@@ -33,14 +33,16 @@ def check(arguments: Sequence[Argument], args: object) -> dict[str, Any]:
         raise UsageError(
             "the arguments are not a JSON object", hint='send an object, such as {"node": "/"}'
         )
-    every = (*arguments, *COMMON)
-    names = {argument.name for argument in every}
+    accepted = (*arguments, *COMMON)
+    names = {argument.name for argument in accepted}
     for name in args:
         if name not in names:
-            known = ", ".join(sorted(names))
-            raise UsageError(f"unknown argument {name!r:.60}", hint=f"the arguments are: {known}")
+            accepted_names = ", ".join(sorted(names))
+            raise UsageError(
+                f"unknown argument {name!r:.60}", hint=f"the arguments are: {accepted_names}"
+            )
     checked = {}
-    for argument in every:
+    for argument in accepted:
         value = args.get(argument.name)
         if value is None:
             if argument.required:
@@ -60,57 +62,57 @@ def defaults(arguments: Sequence[Argument]) -> Any:
     return {argument.name: argument.default for argument in arguments}
 
 
-def _refuse(argument: Argument, value: object, expected: str) -> UsageError:
-    shown = repr(value)
-    shown = shown if len(shown) <= 60 else shown[:60] + "…"
-    return UsageError(f"{argument.name} is {shown}", hint=f"it must be {expected}")
+def _invalid(argument: Argument, value: object, expected: str) -> UsageError:
+    text = repr(value)
+    text = text if len(text) <= 60 else text[:60] + "…"
+    return UsageError(f"{argument.name} is {text}", hint=f"it must be {expected}")
 
 
-def _too_many(argument: Argument, count: str, most: int) -> UsageError:
-    return UsageError(f"{argument.name} has {count}", hint=f"it may have at most {most}")
+def _too_many(argument: Argument, count: str, limit: int) -> UsageError:
+    return UsageError(f"{argument.name} has {count}", hint=f"it may have at most {limit}")
 
 
 def _text(argument: Argument, value: object) -> str:
     if not isinstance(value, str):
-        raise _refuse(argument, value, "a string")
+        raise _invalid(argument, value, "a string")
     size = len(_encoded(argument, value))
     if size > argument.bytes_max:
         raise _too_many(argument, f"{size} bytes", argument.bytes_max)
     if "\0" in value and argument.is_path:
-        raise _refuse(argument, value, "a path without a NUL character")
+        raise _invalid(argument, value, "a path without a NUL character")
     if argument.choices and value not in argument.choices:
-        raise _refuse(argument, value, "one of " + ", ".join(argument.choices))
+        raise _invalid(argument, value, "one of " + ", ".join(argument.choices))
     return value
 
 
 def _number(argument: Argument, value: object) -> float:
     if isinstance(value, bool) or not isinstance(value, int | float):
-        raise _refuse(argument, value, "a number")
+        raise _invalid(argument, value, "a number")
     # JSON has NaN and infinities. Test only floats: a huge int would overflow `isfinite`.
     if isinstance(value, float) and not math.isfinite(value):
-        raise _refuse(argument, value, "a number")
+        raise _invalid(argument, value, "a number")
     low, high = argument.least, argument.most
     if (low is not None and value < low) or (high is not None and value > high):
         until = "any" if high is None else f"{high:g}"
-        raise _refuse(argument, value, f"{0 if low is None else low:g} to {until}")
+        raise _invalid(argument, value, f"{0 if low is None else low:g} to {until}")
     return value
 
 
 def _int(argument: Argument, value: object) -> int:
     if not isinstance(value, int):
-        raise _refuse(argument, value, "a whole number")
+        raise _invalid(argument, value, "a whole number")
     return cast("int", _number(argument, value))
 
 
 def _flag(argument: Argument, value: object) -> bool:
     if not isinstance(value, bool):
-        raise _refuse(argument, value, "true or false")
+        raise _invalid(argument, value, "true or false")
     return value
 
 
 def _list(argument: Argument, value: object) -> list[Any]:
     if not isinstance(value, list):
-        raise _refuse(argument, value, "a list")
+        raise _invalid(argument, value, "a list")
     if len(value) > ITEMS_MAX:
         raise _too_many(argument, f"{len(value)} items", ITEMS_MAX)
     return value
@@ -124,15 +126,15 @@ def _pairs(argument: Argument, value: object) -> tuple[tuple[str, Any], ...]:
     """Accept pairs or an object. Except in `set`, a list value gives one pair per item."""
     checked = []
     if isinstance(value, dict):
-        is_one = argument.name == "set"
+        is_set = argument.name == "set"
         value = [
-            [name, each]
-            for name, one in value.items()
-            for each in (one if isinstance(one, list) and not is_one else [one])
+            [name, member]
+            for name, values in value.items()
+            for member in (values if isinstance(values, list) and not is_set else [values])
         ]
     for item in _list(argument, value):
         if not isinstance(item, list) or len(item) != 2:
-            raise _refuse(argument, item, "[name, value]")
+            raise _invalid(argument, item, "[name, value]")
         _check_value(argument, item[1], VALUE_DEPTH_MAX)
         checked.append((_text(argument, item[0]), item[1]))
     return tuple(checked)
@@ -153,7 +155,7 @@ def _encoded(argument: Argument, text: str) -> bytes:
     try:
         return text.encode()
     except UnicodeEncodeError:
-        raise _refuse(argument, text, "valid Unicode text") from None
+        raise _invalid(argument, text, "valid Unicode text") from None
 
 
 _CHECKS: Final[Mapping[ArgumentType, Callable[[Argument, object], Any]]] = {

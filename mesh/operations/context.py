@@ -12,7 +12,7 @@ from mesh.core.writes import Write
 from mesh.node.node import Node
 from mesh.node.services import Services
 from mesh.operations.guards import guards
-from mesh.operations.token_scope import is_within, outside
+from mesh.operations.token_scope import is_within, outside_subtree_error
 from mesh.operations.tokens import Token
 from mesh.worknode.text import id_bytes, id_text
 from mesh.worknode.view import Views, WorknodeSummary, WorknodeView
@@ -88,7 +88,9 @@ class Context:
         """Return a view builder. Do not keep it across an await: the replica may change."""
         node, now_ms = self.node, self.node.now().wall_ms
         return Views(
-            node.replica, label=self.labels(), stage_of=lambda one: node.tasks.stage(one, now_ms)
+            node.replica,
+            label=self.labels(),
+            stage_of=lambda worknode_id: node.tasks.stage(worknode_id, now_ms),
         )
 
     def view(self, worknode_id: WorknodeId) -> WorknodeView:
@@ -98,7 +100,7 @@ class Context:
     def response(self, worknode_id: WorknodeId) -> WorknodeSummary:
         """Return a Worknode in the detail that the caller asked for: a summary or all of it."""
         if self.token is not None and not self.can_see(worknode_id):
-            raise outside(self.token, id_text(worknode_id))
+            raise outside_subtree_error(self.token, id_text(worknode_id))
         return self.views().brief(worknode_id) if self.is_short else self.view(worknode_id)
 
     def labels(self) -> Callable[[NodeKey], str]:

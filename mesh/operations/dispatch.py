@@ -24,14 +24,18 @@ __all__ = ["OPERATIONS", "handler_of", "perform"]
 
 def handler_of(operation: Operation) -> Handler:
     """Return an operation's handler, importing it if necessary."""
-    return _named(operation.handler) if isinstance(operation.handler, str) else operation.handler
+    return (
+        _import_handler(operation.handler)
+        if isinstance(operation.handler, str)
+        else operation.handler
+    )
 
 
 @cache
-def _named(handler: str) -> Handler:
+def _import_handler(handler: str) -> Handler:
     module, _, name = handler.partition(":")
-    found: Handler = getattr(import_module(module), name)
-    return found
+    function: Handler = getattr(import_module(module), name)
+    return function
 
 
 async def perform(context: Context, operation: Operation, args: object) -> Any:
@@ -58,18 +62,18 @@ async def perform(context: Context, operation: Operation, args: object) -> Any:
         is_person=arguments.pop("person", False),
     )
     log_access(context, operation.name, arguments)
-    several = next((each.name for each in operation.arguments if each.is_several), "")
+    several = next((argument.name for argument in operation.arguments if argument.is_several), "")
     if not isinstance(arguments.get(several), tuple):
         return await _perform_one(context, operation, arguments)
-    found = []
-    for one in arguments[several]:
+    results = []
+    for value in arguments[several]:
         try:
-            found.append(await _perform_one(context, operation, {**arguments, several: one}))
+            results.append(await _perform_one(context, operation, {**arguments, several: value}))
         except (MeshError, CapabilityError) as error:
             converted = as_mesh_error(error)
             refused = {"error": failure(converted)["error"], "status": status_of(converted)}
-            found.append({several: one, **refused})
-    return found
+            results.append({several: value, **refused})
+    return results
 
 
 async def _perform_one(context: Context, operation: Operation, arguments: dict[str, Any]) -> Any:

@@ -33,9 +33,11 @@ class Changes(NamedTuple):
         """Return the changes as the first values of a new Worknode, apart from its title."""
         fields = dict(self.set)
         for name, value in self.add:
-            known = fields.get(name) or []
-            members = known if isinstance(known, list) else str(known).split(",")
-            fields[name] = [one.strip() for one in (*map(str, members), *value.split(",")) if one]
+            existing = fields.get(name) or []
+            members = existing if isinstance(existing, list) else str(existing).split(",")
+            fields[name] = [
+                member.strip() for member in (*map(str, members), *value.split(",")) if member
+            ]
         return fields
 
 

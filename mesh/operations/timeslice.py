@@ -13,7 +13,7 @@ from mesh.node.node import Node
 #: Items that the backlog reads between two checks of the clock.
 READ_AT_ONCE: Final = 16
 #: The length of a slice. A call waits for about ten slices, one at each of its checkpoints.
-PIECE_S: Final = 0.002
+SLICE_S: Final = 0.002
 #: Background work waits once per slice for this much idle time; most calls finish within it.
 QUIET_S: Final = 0.02
 
@@ -33,7 +33,7 @@ class TimeSlices:
 
     async def next(self) -> None:
         """Yield to other tasks if the current slice is used up. Call this often."""
-        if perf_counter() - self._began_s < PIECE_S:
+        if perf_counter() - self._began_s < SLICE_S:
             return
         if self.is_patient:
             await trio.sleep(max(0.0, self.node.busy_s + QUIET_S - perf_counter()))
@@ -41,7 +41,7 @@ class TimeSlices:
         self._began_s = perf_counter()
 
 
-async def caught_up(node: Node, turns: TimeSlices) -> None:
+async def refresh_backlog(node: Node, turns: TimeSlices) -> None:
     """
     Bring the backlog up to date, in slices.
 

@@ -40,8 +40,8 @@ def scoped_arguments(
     token = context.token
     if token is None:
         return args
-    refuse_ended(context)
-    refuse_operation(token, operation, args, outer=context.operation)
+    require_valid_token(context)
+    require_operation_allowed(token, operation, args, outer=context.operation)
     args = {**args, "session": token.session}
     if not token.is_browser and "all" not in token.may:
         args.pop("person", None)
@@ -53,11 +53,11 @@ def scoped_arguments(
     for name in names:
         value = args[name]
         for reference in value if isinstance(value, tuple) else [value] if value else []:
-            _refuse_reference(context, token, reference)
+            _require_visible(context, token, reference)
     return args
 
 
-def refuse_ended(context: Context) -> None:
+def require_valid_token(context: Context) -> None:
     """Raise Denied if the caller's token has expired, or it or its session has been revoked."""
     node, token = context.node, context.token
     if token is None:
@@ -81,7 +81,9 @@ def tokens_of(node: Node) -> Tokens:
     return node.services.get(Tokens, lambda: Tokens.of(node.home.path))
 
 
-def refuse_operation(token: Token, operation: Operation, args: object, *, outer: str = "") -> None:
+def require_operation_allowed(
+    token: Token, operation: Operation, args: object, *, outer: str = ""
+) -> None:
     """Raise Denied unless *token* may call *operation*, directly or from the operation *outer*."""
     # `--may mcp` covers the tools, which are made of other operations.
     is_covered = outer in token.may and operation.may != "all"
@@ -98,7 +100,7 @@ def refuse_operation(token: Token, operation: Operation, args: object, *, outer:
         )
 
 
-def _refuse_reference(context: Context, token: Token, reference: str) -> None:
+def _require_visible(context: Context, token: Token, reference: str) -> None:
     try:
         worknode_id = resolve(context.node.replica, reference)
     except UsageError:
@@ -107,10 +109,10 @@ def _refuse_reference(context: Context, token: Token, reference: str) -> None:
             f"{reference!r:.80} does not identify exactly one item", hint="use the item's full id"
         ) from None
     if not context.can_see(worknode_id):
-        raise outside(token, reference)
+        raise outside_subtree_error(token, reference)
 
 
-def outside(token: Token, reference: str) -> Denied:
+def outside_subtree_error(token: Token, reference: str) -> Denied:
     """Return the error for a Worknode that is outside the subtree of *token*."""
     return Denied(
         f"{reference!r:.80} is outside the subtree of the token {token.name!r}",
@@ -120,14 +122,14 @@ def outside(token: Token, reference: str) -> Denied:
 
 def is_within(store: Store, worknode_id: WorknodeId, root: WorknodeId) -> bool:
     """Whether a Worknode is *root* or below it. An archived one counts where it was last."""
-    here: WorknodeId | None = worknode_id
+    current: WorknodeId | None = worknode_id
     # Former parents, unlike current ones, can form a cycle.
     seen = set()
-    while here is not None and here != root and here not in seen:
-        seen.add(here)
-        parent = store.parent(here)
-        here = _parent_before_trash(store, here) if parent == TRASH else parent
-    return here == root
+    while current is not None and current != root and current not in seen:
+        seen.add(current)
+        parent = store.parent(current)
+        current = _parent_before_trash(store, current) if parent == TRASH else parent
+    return current == root
 
 
 def _parent_before_trash(store: Store, worknode_id: WorknodeId) -> WorknodeId | None:
@@ -146,7 +148,7 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
             for worknode_id in _affected(write):
                 # One that does not exist yet is created by this batch, whose Create is checked.
                 if store.exists(worknode_id) and not context.can_see(worknode_id):
-                    raise outside(token, id_text(worknode_id))
+                    raise outside_subtree_error(token, id_text(worknode_id))
     return ()
 
 

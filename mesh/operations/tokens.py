@@ -69,7 +69,7 @@ class Tokens:
     """The tokens of one home. The file is reloaded when it changes."""
 
     _path: Path
-    _found: dict[str, Token] = field(factory=dict)
+    _by_digest: dict[str, Token] = field(factory=dict)
     _version: tuple[int, ...] = ()
 
     @classmethod
@@ -141,17 +141,17 @@ class Tokens:
             # Two writes can share a modification time.
             version = (stat.st_mtime_ns, stat.st_ino, stat.st_size)
             if version != self._version:
-                found = [_token(one) for one in json.loads(self._path.read_text("utf-8"))]
-                self._found = {token.digest: token for token in found}
+                tokens = [_token(record) for record in json.loads(self._path.read_text("utf-8"))]
+                self._by_digest = {token.digest: token for token in tokens}
                 self._version = version
         except FileNotFoundError:
-            self._found, self._version = {}, ()
+            self._by_digest, self._version = {}, ()
         except (OSError, ValueError, TypeError) as error:
             raise StorageError(
                 f"{self._path} cannot be read: {error}",
                 hint="delete that file, then create new tokens: mesh token create",
             ) from error
-        return self._found
+        return self._by_digest
 
     def _write(self, tokens: list[Token]) -> None:
         new = self._path.with_suffix(".new")
@@ -167,10 +167,10 @@ class Tokens:
         self._version = ()
 
 
-def _token(found: dict[str, Any]) -> Token:
-    return Token(**{**found, "may": tuple(found["may"])})
+def _token(record: dict[str, Any]) -> Token:
+    return Token(**{**record, "may": tuple(record["may"])})
 
 
-def unknown(names: tuple[str, ...], words: tuple[str, ...]) -> list[str]:
-    """Return the *names* that are neither in *words* nor operations."""
-    return [name for name in names if name not in words and name not in OPERATIONS]
+def unknown(names: tuple[str, ...], levels: tuple[str, ...]) -> list[str]:
+    """Return the *names* that are neither in *levels* nor operations."""
+    return [name for name in names if name not in levels and name not in OPERATIONS]

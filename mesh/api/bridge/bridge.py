@@ -22,8 +22,8 @@ from anyio import to_thread
 
 from capability.ids import CLASS_SHARED, worknode_id
 from crdt.classes import define, field
-from mesh.api.bridge.rows import BORN_HERE, Source, Task, changed, digest
-from mesh.api.bridge.sharing import Turns, keep, percent
+from mesh.api.bridge.rows import MESH_ROW_PREFIX, Source, Task, changed, digest
+from mesh.api.bridge.sharing import Divider, read_share, store_share
 from mesh.api.bridge.stores import NewTask, Outcome, Store
 from mesh.api.sdk.documents import Worknode
 from mesh.api.sdk.helpers import Helpers
@@ -38,19 +38,19 @@ from mesh.worknode.text import id_bytes, id_text
 #: The session that claims tasks in the mesh while they are offered in Claude Flow.
 SESSION: Final = "claude-flow"
 #: The polling interval for Claude Flow's files. An estimate: tasks take minutes.
-LOOK_S: Final = 0.5
+POLL_S: Final = 0.5
 #: Tasks fetched or moved in one step, so that events are handled between steps.
 MOVED_MAX: Final = 100
-_PAGE: Final = 5_000
+_PAGE_SIZE: Final = 5_000
 _PRIORITIES: Final = ("critical", "high", "medium", "low", "low")
 
 #: A task's state in the mesh: reserved for Claude Flow by its status or by the bridge's claim; or
 #: else ready, waiting, claimed by an agent, or ended.
-Here = Literal["kept", "claimed", "free", "waits", "held", "ended"]
-_KEPT: Final = frozenset({"kept", "claimed"})
+MeshState = Literal["kept", "claimed", "free", "waits", "held", "ended"]
+_RESERVED: Final = frozenset({"kept", "claimed"})
 
 
-def here(view: Worknode) -> Here:
+def mesh_state(view: Worknode) -> MeshState:
     """Return a task's state in the mesh, from the result of `show`."""
     claim, status = view.get("claim"), view.status or "pending"
     if status in ENDED or view["archived"]:
@@ -74,21 +74,21 @@ class Bridge:
     #: The number of tasks that this run has seen finish on each side.
     counts: dict[str, int]
     _root: str = ""
-    _stamp: tuple[object, ...] = ()
-    _known: dict[str, bytes] = field(factory=dict)
+    _version: tuple[object, ...] = ()
+    _digests: dict[str, bytes] = field(factory=dict)
     #: The shared tasks and their states in the mesh, by Worknode id.
     _tasks: dict[str, Task] = field(factory=dict)
-    _here: dict[str, Here] = field(factory=dict)
+    _states: dict[str, MeshState] = field(factory=dict)
     #: Worknodes that may have changed in the mesh.
-    _news: set[str] = field(factory=set)
-    _rings: anyio.Event = field(factory=anyio.Event)
-    _said: set[str] = field(factory=set)
-    _turns: dict[Path, Turns] = field(factory=dict)
+    _dirty: set[str] = field(factory=set)
+    _wakeup: anyio.Event = field(factory=anyio.Event)
+    _reported: set[str] = field(factory=set)
+    _dividers: dict[Path, Divider] = field(factory=dict)
 
-    def tell(self, text: str) -> None:
+    def notify(self, text: str) -> None:
         """Report a message, unless it was reported before."""
-        if text not in self._said:
-            self._said.add(text)
+        if text not in self._reported:
+            self._reported.add(text)
             self.say(text)
 
     async def run(self) -> None:
@@ -103,10 +103,10 @@ class Bridge:
                     # written.
                     if not self._tasks and not isinstance(error, Unavailable | Unknown):
                         raise
-                    self.tell(f"waiting: {error.message}")
-                    self._stamp, self._news = (), {*self._news, *self._tasks}
-                with anyio.move_on_after(LOOK_S):
-                    await self._rings.wait()
+                    self.notify(f"waiting: {error.message}")
+                    self._version, self._dirty = (), {*self._dirty, *self._tasks}
+                with anyio.move_on_after(POLL_S):
+                    await self._wakeup.wait()
 
     async def _listen(self) -> None:
         while True:
@@ -114,38 +114,38 @@ class Bridge:
                 async with self.mesh.events() as events:
                     async for event in events:
                         if event.type == "reset":
-                            self._news.update(self._tasks)
+                            self._dirty.update(self._tasks)
                         elif event.get("session") == SESSION:
                             continue  # Ignore the bridge's own changes.
                         elif event.node in self._tasks or event.type == "node.created":
-                            self._news.add(event.node)
-                        self._rings.set()
-                        self._rings = anyio.Event()
-            await anyio.sleep(LOOK_S)
-            self._news.update(self._tasks)  # Events may have been missed.
+                            self._dirty.add(event.node)
+                        self._wakeup.set()
+                        self._wakeup = anyio.Event()
+            await anyio.sleep(POLL_S)
+            self._dirty.update(self._tasks)  # Events may have been missed.
 
     async def step(self) -> None:
         """Copy changes in both directions, and divide the free tasks between the sides."""
         if not self._root:
             await self._load_state()
-        stamp = await to_thread.run_sync(self.source.stamp)
-        if stamp != self._stamp:
-            await self._bring()
-            self._stamp = stamp
-        news, self._news = self._news, set()
-        for nodes in _parts(news):
-            for view in await self._ask_each("show", nodes):
-                await self._settle(Worknode(view))
-        await self._share_out()
+        version = await to_thread.run_sync(self.source.version)
+        if version != self._version:
+            await self._import_changes()
+            self._version = version
+        dirty, self._dirty = self._dirty, set()
+        for nodes in _batches(dirty):
+            for view in await self._call_each("show", nodes):
+                await self._sync_task(Worknode(view))
+        await self._rebalance()
 
-    async def _ask_each(self, operation: str, nodes: Iterable[str], **more: Any) -> list[Any]:
+    async def _call_each(self, operation: str, nodes: Iterable[str], **more: Any) -> list[Any]:
         """Perform an operation on several tasks; those that are refused are checked again later."""
-        wanted = list(nodes)
-        found = await self.mesh.ask(operation, node=wanted, **more) if wanted else []
-        done = [one for one in found if "error" not in one]
+        node_ids = list(nodes)
+        results = await self.mesh.ask(operation, node=node_ids, **more) if node_ids else []
+        succeeded = [result for result in results if "error" not in result]
         if operation != "show":
-            self._news.update(set(wanted).difference(one["id"] for one in done))
-        return done
+            self._dirty.update(set(node_ids).difference(result["id"] for result in succeeded))
+        return succeeded
 
     # -- from there -----------------------------------------------------------------------------
 
@@ -155,19 +155,19 @@ class Bridge:
         views: list[Worknode] = []
         with suppress(NotFound):
             while views := await self.mesh.list(
-                under=self._root, kind="task", past=views[-1] if views else None, limit=_PAGE
+                under=self._root, kind="task", past=views[-1] if views else None, limit=_PAGE_SIZE
             ):
                 for view in views:
                     is_over = view.status in ENDED
-                    self._here[view.id] = "ended" if is_over else "kept"
+                    self._states[view.id] = "ended" if is_over else "kept"
                     # The status does not tell a task that the bridge keeps from a worker's claim.
                     if not is_over:
-                        self._news.add(view.id)
+                        self._dirty.add(view.id)
 
     async def _import(self, items: list[Item], *, dry_run: bool = False) -> Any:
         content = base64.b64encode(pack(items)).decode()
-        given = {"content": content, "name": "Claude Flow", "under": self.under}
-        return await self.mesh.ask("import_items", dry_run=dry_run, **given)
+        args = {"content": content, "name": "Claude Flow", "under": self.under}
+        return await self.mesh.ask("import_items", dry_run=dry_run, **args)
 
     def _node(self, item: str) -> str:
         """Return the Worknode id of an imported item."""
@@ -175,80 +175,80 @@ class Bridge:
         assert root is not None, "the node says whole ids"
         return id_text(worknode_id(root, CLASS_SHARED, shared_key(item)))
 
-    async def _bring(self) -> None:
-        picture = await to_thread.run_sync(self.source.look)
-        for reason in picture.not_carried:
-            self.tell(f"not carried: {reason}")
-        found = {self._node(item): task for item, task in picture.tasks.items()}
+    async def _import_changes(self) -> None:
+        snapshot = await to_thread.run_sync(self.source.read)
+        for reason in snapshot.unsynced:
+            self.notify(f"not carried: {reason}")
+        tasks = {self._node(item): task for item, task in snapshot.tasks.items()}
         # Do not reopen a task finished in the mesh because a Claude Flow agent took it anyway.
-        twice = {node for node, task in found.items() if task.there == "theirs"}
-        twice = {node for node in twice if self._here.get(node) == "ended"}
+        already_done = {node for node, task in tasks.items() if task.there == "theirs"}
+        already_done = {node for node in already_done if self._states.get(node) == "ended"}
         items = [
             item
-            for item in changed(picture.items, self._known)
-            if not twice or self._node(item.id) not in twice
+            for item in changed(snapshot.items, self._digests)
+            if not already_done or self._node(item.id) not in already_done
         ]
-        if items or not self._stamp:
+        if items or not self._version:
             for remark in (await self._import(items))["skipped"]:
-                self.tell(f"not carried: {remark['reason']}")
-            self._known.update((item.id, digest(item)) for item in items)
-            if not self._stamp and self.share is not None:
-                await keep(self.mesh, self._root, self.share)
+                self.notify(f"not carried: {remark['reason']}")
+            self._digests.update((item.id, digest(item)) for item in items)
+            if not self._version and self.share is not None:
+                await store_share(self.mesh, self._root, self.share)
                 self.share = None  # From now on the mesh's field is authoritative.
-        for node, task in {**found, **picture.born_here}.items():
+        for node, task in {**tasks, **snapshot.created_in_mesh}.items():
             before = self._tasks.get(node)
             has_changed = before is None or before.there != task.there
             if before is not None and has_changed:
                 self.counts["there"] += task.there == "ended"
             # The import already shows a reserved task correctly.
-            now = self._here.setdefault(node, "kept")
-            is_shown = now in _KEPT and task.outcome is None
-            if has_changed and not is_shown and not task.there == now == "ended":
-                self._news.add(node)
+            state = self._states.setdefault(node, "kept")
+            is_shown = state in _RESERVED and task.outcome is None
+            if has_changed and not is_shown and not task.there == state == "ended":
+                self._dirty.add(node)
             self._tasks[node] = task
 
     # -- from here ------------------------------------------------------------------------------
 
-    async def _settle(self, view: Worknode) -> None:
+    async def _sync_task(self, view: Worknode) -> None:
         """Copy one task's state from the mesh to Claude Flow."""
-        task = self._tasks.get(view.id) or await self._born(view)
+        task = self._tasks.get(view.id) or await self._export_new_task(view)
         if task is None:
             return
-        now = self._here[view.id] = here(view)
-        if now in _KEPT and task.outcome is not None:
+        state = self._states[view.id] = mesh_state(view)
+        if state in _RESERVED and task.outcome is not None:
             await self._finish(view, task.outcome)
-        if now in _KEPT or task.there == now == "ended":
+        if state in _RESERVED or task.there == state == "ended":
             return
         if task.there == "free" and not await self._take([view.id]):
             # The task was freed in the mesh, but a Claude Flow agent took it first.
-            self._stamp = ()
+            self._version = ()
         elif task.there == "ours":
-            await self._report(task, view, now)
-        elif now in {"free", "waits"} and task.there == "theirs":
+            await self._copy_progress(task, view, state)
+        elif state in {"free", "waits"} and task.there == "theirs":
             await self.mesh.update(view, set={"status": "in_progress"})
-            self._here[view.id] = "kept"
+            self._states[view.id] = "kept"
         else:
-            self.tell(f"not carried: {view.title} is {view.status} here, and otherwise there")
+            self.notify(f"not carried: {view.title} is {view.status} here, and otherwise there")
 
-    async def _report(self, task: Task, view: Worknode, now: Here) -> None:
-        if now == "held":
+    async def _copy_progress(self, task: Task, view: Worknode, state: MeshState) -> None:
+        if state == "held":
             percent = view.fields.get("progress")
             if percent is not None:
-                await to_thread.run_sync(task.store.tell, task.row, percent)
-        elif now == "ended":
+                await to_thread.run_sync(task.store.set_progress, task.row, percent)
+        elif state == "ended":
             status = view.status if view.status in ENDED else "cancelled"
             outcome = Outcome(status or "", await self._full_result(view))
-            if await to_thread.run_sync(task.store.end, task.row, outcome):
+            if await to_thread.run_sync(task.store.finish, task.row, outcome):
                 task.there = "ended"
                 self.counts["here"] += 1
 
     async def _finish(self, view: Worknode, outcome: Outcome) -> None:
         """Record Claude Flow's outcome for a task that the import does not cover."""
-        if self._here[view.id] == "claimed" and outcome.status == "completed":
+        if self._states[view.id] == "claimed" and outcome.status == "completed":
             await self.mesh.done(view, result=outcome.text or None)
         else:
             await self.mesh.update(view, set={"status": outcome.status})
-        self._here[view.id] = "ended"
+        self._states[view.id] = "ended"
 
     async def _full_result(self, view: Worknode) -> str:
         """Return a task's full result, even if it is stored as a document."""
@@ -261,18 +261,18 @@ class Bridge:
             return "".join(parts)
         return str(result.get("text") or "")
 
-    async def _born(self, view: Worknode) -> Task | None:
+    async def _export_new_task(self, view: Worknode) -> Task | None:
         """Add a task created in the mesh to Claude Flow; return None if it is not to be shared."""
         is_own = view.kind == "task" and "source_id" not in view.fields
-        if not is_own or here(view) == "ended" or not await self._is_below(view):
+        if not is_own or mesh_state(view) == "ended" or not await self._is_below(view):
             return None
-        store = await to_thread.run_sync(self.source.first)
+        store = await to_thread.run_sync(self.source.default_store)
         if store is None:
-            self.tell("not carried: there is no store in which agents there could see new tasks")
+            self.notify("not carried: there is no store in which agents there could see new tasks")
             return None
         fields = view.fields
         new = NewTask(
-            f"{BORN_HERE}{view.id}",
+            f"{MESH_ROW_PREFIX}{view.id}",
             view.title,
             str(fields.get("description", "")),
             _PRIORITIES[fields.get("priority", 2)],
@@ -289,75 +289,77 @@ class Bridge:
 
     # -- sharing --------------------------------------------------------------------------------
 
-    async def _share_out(self) -> None:
+    async def _rebalance(self) -> None:
         """Offer each side its share of the free tasks, per store, since agents see only one."""
-        share = await percent(self.mesh, self._root)
+        share = await read_share(self.mesh, self._root)
         for store, rows in self._by_store(self._tasks):
-            turns = self._turns.setdefault(store.path, Turns())
-            await self._divide(list(rows.values()), share, turns)
+            divider = self._dividers.setdefault(store.path, Divider())
+            await self._divide(list(rows.values()), share, divider)
 
-    async def _divide(self, nodes: list[str], share: int, turns: Turns) -> None:
-        rows = [(node, self._tasks[node].there, self._here.get(node)) for node in nodes]
-        there = [node for node, side, now in rows if side == "free" and now in _KEPT]
-        ours = [node for node, side, now in rows if side == "ours" and now == "free"]
-        between = [node for node, side, now in rows if side == "ours" and now in _KEPT]
-        total = len(there) + len(ours) + len(between)
-        wanted = turns.part(share, total, len(ours), time.monotonic())
+    async def _divide(self, nodes: list[str], share: int, divider: Divider) -> None:
+        rows = [(node, self._tasks[node].there, self._states.get(node)) for node in nodes]
+        there = [node for node, side, state in rows if side == "free" and state in _RESERVED]
+        ours = [node for node, side, state in rows if side == "ours" and state == "free"]
+        in_transit = [node for node, side, state in rows if side == "ours" and state in _RESERVED]
+        total = len(there) + len(ours) + len(in_transit)
+        wanted = divider.mesh_count(share, total, len(ours), time.monotonic())
         room = max(0, wanted - len(ours))
-        await self._offer_here([*between, *there][:room][:MOVED_MAX])
+        await self._offer_to_mesh([*in_transit, *there][:room][:MOVED_MAX])
         extra = await self._withdraw(ours[wanted:][:MOVED_MAX])
-        await self._offer_there([*between[room:][:MOVED_MAX], *extra])
+        await self._offer_to_claude_flow([*in_transit[room:][:MOVED_MAX], *extra])
 
     def _by_store(self, nodes: Iterable[str]) -> Iterator[tuple[Store, dict[str, str]]]:
         """Group tasks by store, mapping each store's row ids to Worknode ids."""
-        found: dict[int, tuple[Store, dict[str, str]]] = {}
+        groups: dict[int, tuple[Store, dict[str, str]]] = {}
         for node in nodes:
             task = self._tasks[node]
-            found.setdefault(id(task.store), (task.store, {}))[1][task.row] = node
-        yield from found.values()
+            groups.setdefault(id(task.store), (task.store, {}))[1][task.row] = node
+        yield from groups.values()
 
     async def _take(self, nodes: Iterable[str]) -> list[str]:
         """Reserve free Claude Flow tasks for the mesh, and return those that were still free."""
         taken = []
         for store, rows in self._by_store(nodes):
-            for row in await to_thread.run_sync(store.take, list(rows)):
+            for row in await to_thread.run_sync(store.reserve, list(rows)):
                 self._tasks[rows[row]].there = "ours"
                 taken.append(rows[row])
         return taken
 
-    async def _offer_here(self, nodes: list[str]) -> None:
+    async def _offer_to_mesh(self, nodes: list[str]) -> None:
         free = [node for node in nodes if self._tasks[node].there == "free"]
         taken = [node for node in nodes if node not in free] + await self._take(free)
         # Check again: freeing a task that an agent has claimed would make it run twice.
-        now = {view["id"]: here(Worknode(view)) for view in await self._ask_each("show", taken)}
-        by_claim = [node for node in now if now[node] == "claimed"]
-        by_status = [node for node in now if now[node] == "kept"]
-        self._news.update(set(now).difference(by_claim, by_status))
-        released = await self._ask_each("release", by_claim)
-        set_free = await self._ask_each("update", by_status, set=[["status", "pending"]])
-        self._here.update((one["id"], "free") for one in [*released, *set_free])
+        states = {
+            view["id"]: mesh_state(Worknode(view)) for view in await self._call_each("show", taken)
+        }
+        by_claim = [node for node in states if states[node] == "claimed"]
+        by_status = [node for node in states if states[node] == "kept"]
+        self._dirty.update(set(states).difference(by_claim, by_status))
+        released = await self._call_each("release", by_claim)
+        set_free = await self._call_each("update", by_status, set=[["status", "pending"]])
+        self._states.update((result["id"], "free") for result in [*released, *set_free])
 
     async def _withdraw(self, nodes: list[str]) -> list[str]:
         """Withdraw unclaimed tasks from the mesh's agents, and return those withdrawn."""
         # A person's claim has no lease, so it survives however long this node is offline.
-        held = [one["id"] for one in await self._ask_each("claim", nodes, person=True)]
-        if held:
+        claimed = [result["id"] for result in await self._call_each("claim", nodes, person=True)]
+        if claimed:
             # Another machine may have claimed one concurrently.
             await anyio.sleep(HEARD_S)
-        kept = [one["id"] for one in await self._ask_each("renew", held)]
-        self._here.update((node, "claimed") for node in kept)
-        return kept
+        confirmed = [result["id"] for result in await self._call_each("renew", claimed)]
+        self._states.update((node, "claimed") for node in confirmed)
+        return confirmed
 
-    async def _offer_there(self, nodes: list[str]) -> None:
+    async def _offer_to_claude_flow(self, nodes: list[str]) -> None:
         for store, rows in self._by_store(nodes):
-            given = await to_thread.run_sync(store.give, list(rows))
+            released = await to_thread.run_sync(store.release, list(rows))
             for row, node in rows.items():
-                if row in given:
+                if row in released:
                     self._tasks[node].there = "free"
                 else:
-                    self._stamp = ()
+                    self._version = ()
 
 
-def _parts(nodes: Iterable[str]) -> Iterator[list[str]]:
-    every = sorted(nodes)
-    return (every[at : at + MOVED_MAX] for at in range(0, len(every), MOVED_MAX))
+def _batches(nodes: Iterable[str]) -> Iterator[list[str]]:
+    ordered = sorted(nodes)
+    return (ordered[start : start + MOVED_MAX] for start in range(0, len(ordered), MOVED_MAX))

@@ -19,7 +19,7 @@ from mesh.storage.fsync import full_fsync
 STALE_S: Final = 30.0
 #: The timeout for acquiring a lock, which is normally held for milliseconds.
 WAIT_S_MAX: Final = 10.0
-_AGAIN_S: Final = 0.01
+_RETRY_S: Final = 0.01
 
 
 @contextmanager
@@ -31,18 +31,18 @@ def locked(path: Path) -> Iterator[None]:
         Unavailable: Another program held the lock for the whole timeout.
     """
     lock, until_s = path.with_name(f"{path.name}.lock"), time.monotonic() + WAIT_S_MAX
-    while not _take(lock):
+    while not _try_acquire(lock):
         if time.monotonic() > until_s:
             raise Unavailable(f"{lock} is held by another program", hint="the bridge will retry")
-        time.sleep(_AGAIN_S)
+        time.sleep(_RETRY_S)
     try:
         yield
     finally:
         lock.unlink(missing_ok=True)
 
 
-def _take(lock: Path) -> bool:
-    said = {
+def _try_acquire(lock: Path) -> bool:
+    owner = {
         "pid": os.getpid(),
         "acquiredAt": datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z"),
         "host": platform.node(),
@@ -53,25 +53,25 @@ def _take(lock: Path) -> bool:
     except FileExistsError:
         _remove_stale(lock)
         return False
-    with os.fdopen(file, "w", encoding="utf-8") as written:
-        json.dump(said, written)
+    with os.fdopen(file, "w", encoding="utf-8") as stream:
+        json.dump(owner, stream)
     return True
 
 
 def _remove_stale(lock: Path) -> None:
-    gone = lock.with_name(f"{lock.name}.{os.getpid()}.stale")
+    stale = lock.with_name(f"{lock.name}.{os.getpid()}.stale")
     with suppress(FileNotFoundError):
-        found = lock.stat()
-        if time.time() - found.st_mtime > STALE_S:
-            lock.rename(gone)
-            if gone.stat().st_ino != found.st_ino:
+        stat = lock.stat()
+        if time.time() - stat.st_mtime > STALE_S:
+            lock.rename(stale)
+            if stale.stat().st_ino != stat.st_ino:
                 # Another process broke the stale lock first, so this one is a fresh lock.
                 with suppress(FileExistsError):
-                    os.link(gone, lock)
-            gone.unlink()
+                    os.link(stale, lock)
+            stale.unlink()
 
 
-def write_whole(path: Path, document: Any) -> None:
+def write_atomically(path: Path, document: Any) -> None:
     """Replace a JSON file atomically, so that readers never see a partial document."""
     new = path.with_name(f"{path.name}.{os.getpid()}.tmp")
     with new.open("w", encoding="utf-8") as file:

@@ -18,14 +18,14 @@ from crdt.classes import define, field, frozen
 from mesh.api.bridge.stores import HOLDER, Outcome, Store, open_store
 from mesh.core.errors import MeshError
 from mesh.features.imports.claude_flow import places, read_all
-from mesh.features.imports.claude_flow.mapping import first, holders_of
+from mesh.features.imports.claude_flow.mapping import first_value, holders_of
 from mesh.features.imports.claude_flow.values import HELD, STATUSES, state, text, unpacked
 from mesh.features.imports.items import LEGACY, Item
 
 #: A task's state in Claude Flow: free, reserved for the mesh, taken by an agent, or ended.
-There = Literal["free", "ours", "theirs", "ended"]
+FlowState = Literal["free", "ours", "theirs", "ended"]
 #: The row id prefix of tasks created in the mesh, followed by the Worknode id.
-BORN_HERE: Final = "mesh-"
+MESH_ROW_PREFIX: Final = "mesh-"
 
 
 @define
@@ -34,21 +34,21 @@ class Task:
 
     store: Store
     row: str
-    there: There
+    there: FlowState
     #: For a task created in the mesh, the outcome that Claude Flow's agent reported.
     outcome: Outcome | None = None
 
 
 @frozen
-class Picture:
+class Snapshot:
     """A snapshot of the stores: the items to import, and the claimable tasks by item id."""
 
     items: list[Item]
     tasks: dict[str, Task]
     #: Explanations of what cannot be synchronized.
-    not_carried: list[str]
+    unsynced: list[str]
     #: Tasks created in the mesh, by Worknode id.
-    born_here: dict[str, Task] = field(factory=dict)
+    created_in_mesh: dict[str, Task] = field(factory=dict)
 
 
 @define
@@ -59,17 +59,17 @@ class Source:
     _stores: dict[Path, Store | None] = field(factory=dict)
     _reasons: dict[Path, str] = field(factory=dict)
 
-    def stamp(self) -> tuple[object, ...]:
+    def version(self) -> tuple[object, ...]:
         """Return a value that changes whenever one of the files does."""
-        found: list[object] = []
+        versions: list[object] = []
         for file in places.stores(self.path):
-            for each in (file, Path(f"{file}-wal")):
+            for path in (file, Path(f"{file}-wal")):
                 with suppress(FileNotFoundError):
-                    said = each.stat()
-                    found.append((each, said.st_ino, said.st_size, said.st_mtime_ns))
-        return tuple(found)
+                    stat = path.stat()
+                    versions.append((path, stat.st_ino, stat.st_size, stat.st_mtime_ns))
+        return tuple(versions)
 
-    def look(self) -> Picture:
+    def read(self) -> Snapshot:
         """
         Read all stores. Cost: O(rows).
 
@@ -77,42 +77,45 @@ class Source:
             MeshError: No store at the path is readable.
         """
         files = {name: file for file, name in places.names(places.stores(self.path)).items()}
-        found = read_all(self.path)
-        picture = Picture([], {}, list(found.skipped))
-        results = {item.parent: item.id for item in found.items if item.kind == "result"}
+        contents = read_all(self.path)
+        snapshot = Snapshot([], {}, list(contents.skipped))
+        results = {item.parent: item.id for item in contents.items if item.kind == "result"}
         dropped = set()
-        for item in found.items:
+        for item in contents.items:
             if item.kind != "task":
                 continue
-            said = item.fields[LEGACY]
-            ident, holders = text(first(said["row"], "id", "taskId")), holders_of(said["row"])
+            legacy = item.fields[LEGACY]
+            ident, holders = (
+                text(first_value(legacy["row"], "id", "taskId")),
+                holders_of(legacy["row"]),
+            )
             # A task in a memory table is not a row that agents can claim.
-            store = self._store(files[said["store"]]) if said["table"] == "tasks" else None
-            there = _there(item.fields["source_status"], holders)
-            is_born_here = store is not None and ident.startswith(BORN_HERE)
-            if is_born_here or holders == [HOLDER]:
+            store = self._store(files[legacy["store"]]) if legacy["table"] == "tasks" else None
+            there = _flow_state(item.fields["source_status"], holders)
+            is_from_mesh = store is not None and ident.startswith(MESH_ROW_PREFIX)
+            if is_from_mesh or holders == [HOLDER]:
                 # The mesh has this result already.
                 dropped.add(results.get(item.id, ""))
-            if store is not None and is_born_here:
+            if store is not None and is_from_mesh:
                 outcome = (
-                    _outcome(said["row"]) if there == "ended" and holders != [HOLDER] else None
+                    _outcome(legacy["row"]) if there == "ended" and holders != [HOLDER] else None
                 )
-                node = ident.removeprefix(BORN_HERE)
-                picture.born_here[node] = Task(store, ident, there, outcome)
+                node = ident.removeprefix(MESH_ROW_PREFIX)
+                snapshot.created_in_mesh[node] = Task(store, ident, there, outcome)
                 dropped.add(item.id)
                 continue
             if store is not None:
-                picture.tasks[item.id] = Task(store, ident, there)
+                snapshot.tasks[item.id] = Task(store, ident, there)
             elif there in {"free", "theirs"}:
-                picture.not_carried.append(
+                snapshot.unsynced.append(
                     f"{item.id}: agents there take it by other means, so it stays with them"
                 )
-            _show(item, there, holders)
-        picture.items.extend(item for item in found.items if item.id not in dropped)
-        picture.not_carried.extend(self._reasons.values())
-        return picture
+            _set_mesh_status(item, there, holders)
+        snapshot.items.extend(item for item in contents.items if item.id not in dropped)
+        snapshot.unsynced.extend(self._reasons.values())
+        return snapshot
 
-    def first(self) -> Store | None:
+    def default_store(self) -> Store | None:
         """Return the store for tasks created in the mesh, or None if no store is claimable."""
         for file in places.stores(self.path):
             if file == self.path or file.name == "hive.db" or file.parent.name == "tasks":
@@ -132,39 +135,39 @@ class Source:
         return self._stores[file]
 
 
-def _there(word: str, holders: list[str]) -> There:
-    known = STATUSES.get(word, "pending")
-    if known == "pending":
+def _flow_state(source_status: str, holders: list[str]) -> FlowState:
+    status = STATUSES.get(source_status, "pending")
+    if status == "pending":
         return "free"
-    if known in HELD:
+    if status in HELD:
         return "ours" if holders == [HOLDER] else "theirs"
     return "ended"
 
 
 def _outcome(row: dict[str, Any]) -> Outcome:
-    said = unpacked(first(row, "result", "error", "error_message"))
-    words = first(said, "text", "error") if isinstance(said, dict) else said
-    return Outcome(STATUSES.get(state(row.get("status")), "completed"), text(words or said))
+    result = unpacked(first_value(row, "result", "error", "error_message"))
+    message = first_value(result, "text", "error") if isinstance(result, dict) else result
+    return Outcome(STATUSES.get(state(row.get("status")), "completed"), text(message or result))
 
 
-def _show(item: Item, there: There, holders: list[str]) -> None:
+def _set_mesh_status(item: Item, there: FlowState, holders: list[str]) -> None:
     """Set the item's status for the mesh; a reserved task looks the same as a free one."""
     if there == "ended":
         return
-    word = item.fields["source_status"]
-    item.sets["labels"] = [each for each in item.sets.get("labels", ()) if each != word]
+    source_status = item.fields["source_status"]
+    item.sets["labels"] = [label for label in item.sets.get("labels", ()) if label != source_status]
     is_theirs = there == "theirs"
     item.fields["status"] = "in_progress" if is_theirs else "claimed"
-    item.fields["source_status"] = word if is_theirs else "pending"
+    item.fields["source_status"] = source_status if is_theirs else "pending"
     item.sets["assignees"] = holders if is_theirs else []
 
 
 def digest(item: Item) -> bytes:
     """Return a hash of the item's visible content, for detecting changes."""
-    fields = {name: said for name, said in item.fields.items() if not name.startswith(LEGACY)}
-    said = (item.title, item.parent, fields, item.sets, item.links, item.comments)
+    fields = {name: content for name, content in item.fields.items() if not name.startswith(LEGACY)}
+    value = (item.title, item.parent, fields, item.sets, item.links, item.comments)
     return hashlib.blake2b(
-        json.dumps(said, sort_keys=True, default=str).encode(errors="replace"), digest_size=8
+        json.dumps(value, sort_keys=True, default=str).encode(errors="replace"), digest_size=8
     ).digest()
 
 

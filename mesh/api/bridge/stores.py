@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 
 from crdt.classes import define, field, frozen
-from mesh.api.bridge.locking import locked, write_whole
+from mesh.api.bridge.locking import locked, write_atomically
 from mesh.core.errors import StorageError, Unavailable
 
 #: The name of the agent that holds the tasks reserved for the mesh.
@@ -49,16 +49,16 @@ class Store(Protocol):
 
     path: Path
 
-    def take(self, ids: Sequence[str]) -> set[str]:
+    def reserve(self, ids: Sequence[str]) -> set[str]:
         """Reserve tasks for the mesh, and return those that were still pending."""
 
-    def give(self, ids: Sequence[str]) -> set[str]:
+    def release(self, ids: Sequence[str]) -> set[str]:
         """Offer tasks to Claude Flow's agents again; return those that the mesh had reserved."""
 
-    def tell(self, id_: str, percent: int) -> None:
+    def set_progress(self, id_: str, percent: int) -> None:
         """Record a task's progress in the mesh."""
 
-    def end(self, id_: str, outcome: Outcome) -> bool:
+    def finish(self, id_: str, outcome: Outcome) -> bool:
         """Record a task's outcome; return False if it is not reserved for the mesh."""
 
     def add(self, task: NewTask) -> None:
@@ -90,8 +90,10 @@ class HiveDatabase:
         with store._writing() as database:
             rows = database.execute("PRAGMA table_info(tasks)").fetchall()
         store._columns = frozenset(row[1] for row in rows)
-        is_one = {"id", "status"} <= store._columns and bool(_HOLDERS.keys() & store._columns)
-        return store if is_one else None
+        is_task_store = {"id", "status"} <= store._columns and bool(
+            _HOLDERS.keys() & store._columns
+        )
+        return store if is_task_store else None
 
     @contextmanager
     def _writing(self) -> Iterator[sqlite3.Connection]:
@@ -120,12 +122,12 @@ class HiveDatabase:
         return json.dumps([] if agent is None else [agent])
 
     def _change(
-        self, ids: Sequence[str], *, was: str, by_mesh: bool, values: Mapping[str, object]
+        self, ids: Sequence[str], *, expected: str, by_mesh: bool, values: Mapping[str, object]
     ) -> set[str]:
         """Update the columns that exist, for those tasks that are in the expected state."""
-        known = {name: value for name, value in values.items() if name in self._columns}
+        existing = {name: value for name, value in values.items() if name in self._columns}
         # Column names come from this module; every value is a bound parameter.
-        sets = ", ".join(f"{name} = ?" for name in known)
+        sets = ", ".join(f"{name} = ?" for name in existing)
         condition = f"id = ? AND status = ?{f' AND {self._holder} = ?' if by_mesh else ''}"
         statement = f"UPDATE tasks SET {sets} WHERE {condition}"  # noqa: S608 - as said above
         holder = [self._held_by(HOLDER)] if by_mesh else []
@@ -133,23 +135,26 @@ class HiveDatabase:
             return {
                 id_
                 for id_ in ids
-                if database.execute(statement, [*known.values(), id_, was, *holder]).rowcount == 1
+                if database.execute(
+                    statement, [*existing.values(), id_, expected, *holder]
+                ).rowcount
+                == 1
             }
 
-    def take(self, ids: Sequence[str]) -> set[str]:
-        held = {"status": "in_progress", self._holder: self._held_by(HOLDER)}
+    def reserve(self, ids: Sequence[str]) -> set[str]:
+        reserved = {"status": "in_progress", self._holder: self._held_by(HOLDER)}
         times = dict.fromkeys(("started_at", "assigned_at"), _sql_now())
-        return self._change(ids, was="pending", by_mesh=False, values={**held, **times})
+        return self._change(ids, expected="pending", by_mesh=False, values={**reserved, **times})
 
-    def give(self, ids: Sequence[str]) -> set[str]:
+    def release(self, ids: Sequence[str]) -> set[str]:
         free = {"status": "pending", self._holder: self._held_by(None), "started_at": None}
-        return self._change(ids, was="in_progress", by_mesh=True, values=free)
+        return self._change(ids, expected="in_progress", by_mesh=True, values=free)
 
-    def tell(self, id_: str, percent: int) -> None:
+    def set_progress(self, id_: str, percent: int) -> None:
         if "progress" in self._columns:
-            self._change([id_], was="in_progress", by_mesh=True, values={"progress": percent})
+            self._change([id_], expected="in_progress", by_mesh=True, values={"progress": percent})
 
-    def end(self, id_: str, outcome: Outcome) -> bool:
+    def finish(self, id_: str, outcome: Outcome) -> bool:
         is_done = outcome.status == "completed"
         # Only the wide table schemas have a cancelled status.
         is_wide = "assigned_agents" in self._columns
@@ -158,9 +163,9 @@ class HiveDatabase:
         reasons = {"error", "error_message"} & self._columns
         names = ["result"] if is_done or not reasons else [*reasons]
         is_json = "require_consensus" in self._columns and "result" in names
-        said = json.dumps({"text": outcome.text}) if is_json else outcome.text
-        values |= dict.fromkeys(names, said) | ({"progress": 100} if is_done else {})
-        return bool(self._change([id_], was="in_progress", by_mesh=True, values=values))
+        result = json.dumps({"text": outcome.text}) if is_json else outcome.text
+        values |= dict.fromkeys(names, result) | ({"progress": 100} if is_done else {})
+        return bool(self._change([id_], expected="in_progress", by_mesh=True, values=values))
 
     def add(self, task: NewTask) -> None:
         values: dict[str, object] = {
@@ -172,23 +177,23 @@ class HiveDatabase:
             "priority": task.priority,
             self._holder: self._held_by(HOLDER),
         }
-        known = {name: value for name, value in values.items() if name in self._columns}
+        existing = {name: value for name, value in values.items() if name in self._columns}
         with self._writing() as database:
             if "swarm_id" in self._columns:
-                known["swarm_id"] = _latest_swarm(database)
-            marks = ", ".join("?" * len(known))
+                existing["swarm_id"] = _latest_swarm(database)
+            placeholders = ", ".join("?" * len(existing))
             database.execute(
-                f"INSERT OR IGNORE INTO tasks ({', '.join(known)}) VALUES ({marks})",  # noqa: S608
-                [*known.values()],
+                f"INSERT OR IGNORE INTO tasks ({', '.join(existing)}) VALUES ({placeholders})",  # noqa: S608
+                [*existing.values()],
             )
 
 
 def _latest_swarm(database: sqlite3.Connection) -> str | None:
     try:
-        found = database.execute("SELECT id FROM swarms ORDER BY rowid DESC LIMIT 1").fetchone()
+        row = database.execute("SELECT id FROM swarms ORDER BY rowid DESC LIMIT 1").fetchone()
     except sqlite3.OperationalError:
         return None
-    return None if found is None else str(found[0])
+    return None if row is None else str(row[0])
 
 
 def _sql_now() -> str:
@@ -216,19 +221,19 @@ class TaskStore:
                 ) from error
             if not change(document.setdefault("tasks", {})):
                 return False
-            write_whole(self.path, document)
+            write_atomically(self.path, document)
             return True
 
-    def _change_these(
-        self, ids: Sequence[str], *, was: str, by_mesh: bool, **values: Any
+    def _change_tasks(
+        self, ids: Sequence[str], *, expected: str, by_mesh: bool, **values: Any
     ) -> set[str]:
         done = set()
 
         def change(tasks: dict[str, Any]) -> bool:
             for id_ in ids:
                 task = tasks.get(id_) or {}
-                is_so = task.get("status") == was
-                if is_so and (not by_mesh or task.get("assignedTo") == [HOLDER]):
+                is_expected = task.get("status") == expected
+                if is_expected and (not by_mesh or task.get("assignedTo") == [HOLDER]):
                     task.update(values)
                     done.add(id_)
             return bool(done)
@@ -236,24 +241,24 @@ class TaskStore:
         self._change(change)
         return done
 
-    def take(self, ids: Sequence[str]) -> set[str]:
-        held = {"status": "in_progress", "assignedTo": [HOLDER], "startedAt": _iso_now()}
-        return self._change_these(ids, was="pending", by_mesh=False, **held)
+    def reserve(self, ids: Sequence[str]) -> set[str]:
+        reserved = {"status": "in_progress", "assignedTo": [HOLDER], "startedAt": _iso_now()}
+        return self._change_tasks(ids, expected="pending", by_mesh=False, **reserved)
 
-    def give(self, ids: Sequence[str]) -> set[str]:
+    def release(self, ids: Sequence[str]) -> set[str]:
         free: dict[str, Any] = {"status": "pending", "assignedTo": [], "startedAt": None}
-        return self._change_these(ids, was="in_progress", by_mesh=True, **free)
+        return self._change_tasks(ids, expected="in_progress", by_mesh=True, **free)
 
-    def tell(self, id_: str, percent: int) -> None:
-        self._change_these([id_], was="in_progress", by_mesh=True, progress=percent)
+    def set_progress(self, id_: str, percent: int) -> None:
+        self._change_tasks([id_], expected="in_progress", by_mesh=True, progress=percent)
 
-    def end(self, id_: str, outcome: Outcome) -> bool:
+    def finish(self, id_: str, outcome: Outcome) -> bool:
         is_done = outcome.status == "completed"
-        said: dict[str, Any] = {"status": outcome.status, "completedAt": _iso_now()}
-        said["result"] = {"text" if is_done else "error": outcome.text}
+        values: dict[str, Any] = {"status": outcome.status, "completedAt": _iso_now()}
+        values["result"] = {"text" if is_done else "error": outcome.text}
         if is_done:
-            said["progress"] = 100
-        return bool(self._change_these([id_], was="in_progress", by_mesh=True, **said))
+            values["progress"] = 100
+        return bool(self._change_tasks([id_], expected="in_progress", by_mesh=True, **values))
 
     def add(self, task: NewTask) -> None:
         def change(tasks: dict[str, Any]) -> bool:

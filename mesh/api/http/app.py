@@ -29,17 +29,17 @@ from mesh.api.http.files import FileRoutes
 from mesh.api.http.mcp_http import McpEndpoint
 from mesh.api.http.request import (
     HEADERS,
-    admitted,
-    answering,
+    authorized_arguments,
     body_of,
-    refuse,
+    error_response,
     respond,
-    sized,
     token_of,
+    with_error_responses,
+    with_request_size,
 )
-from mesh.api.http.rest import Paths
+from mesh.api.http.rest import RestRoutes
 from mesh.api.http.streams import Streamed
-from mesh.api.http.ui import Page
+from mesh.api.http.ui import WebUi
 from mesh.core.errors import MeshError, NotFound
 from mesh.operations.envelope import dump, failure, status_of
 from mesh.operations.spec import Operation
@@ -47,15 +47,15 @@ from mesh.operations.tokens import Token
 from mesh.operations.version import LINES_TYPE, OPERATIONS_PATH
 
 #: Lines buffered for a slow reader before the operation blocks.
-LINES_WAITING_MAX: Final = 64
+BUFFERED_LINES_MAX: Final = 64
 
 
-def _as_it_is(app: ASGIApp) -> ASGIApp:
+def _unguarded(app: ASGIApp) -> ASGIApp:
     return app
 
 
 async def serve_http(
-    calls: Calls, listener: socket.socket, guard: Callable[[ASGIApp], ASGIApp] = _as_it_is
+    calls: Calls, listener: socket.socket, guard: Callable[[ASGIApp], ASGIApp] = _unguarded
 ) -> None:
     """Serve the requests on *listener* that pass the *guard*, until the node stops."""
     config = Config()
@@ -66,12 +66,14 @@ async def serve_http(
     config.graceful_timeout = GRACE_S
     config.include_server_header = False
     routes = [
-        Route(OPERATIONS_PATH + "{name}", answering(_Http(calls).answer), methods=["POST"]),
+        Route(
+            OPERATIONS_PATH + "{name}", with_error_responses(_Http(calls).answer), methods=["POST"]
+        ),
         *Events(calls).routes(),
         *FileRoutes(calls).routes(),
-        *Page(calls).routes(),
+        *WebUi(calls).routes(),
         *openapi.routes(),
-        *Paths(calls).routes(),
+        *RestRoutes(calls).routes(),
         *McpEndpoint(calls).routes(),
     ]
     app = Starlette(routes=routes, exception_handlers={404: _no_such_path, 405: _no_such_path})
@@ -85,36 +87,36 @@ class _Http:
 
     async def answer(self, request: Request) -> Response:
         operation = operation_of(request.path_params["name"])
-        with self.calls.place(sized(request, operation)):
+        with self.calls.slot(with_request_size(request, operation)):
             body = await body_of(request, operation.bytes_max)
-            given = admitted(request, operation, body)
+            args = authorized_arguments(request, operation, body)
             if request.headers.get("accept") != LINES_TYPE:
-                return respond(*await self.calls.answer(operation, given, token_of(request)))
-        return self._lines(sized(request, operation), given, token_of(request))
+                return respond(*await self.calls.answer(operation, args, token_of(request)))
+        return self._lines(with_request_size(request, operation), args, token_of(request))
 
-    def _lines(self, operation: Operation, given: object, token: Token | None) -> Response:
+    def _lines(self, operation: Operation, args: object, token: Token | None) -> Response:
         """Stream the operation's items, followed by its envelope."""
-        send, receive = trio.open_memory_channel[bytes](LINES_WAITING_MAX)
+        send, receive = trio.open_memory_channel[bytes](BUFFERED_LINES_MAX)
 
-        async def tell(item: Any) -> None:
+        async def send_item(item: Any) -> None:
             await send.send(dump({"told": item}))
 
         async def run() -> None:
             async with send:
                 try:
-                    with self.calls.place(operation):
-                        found = await self.calls.tell(operation, given, tell, token)
+                    with self.calls.slot(operation):
+                        response = await self.calls.stream(operation, args, send_item, token)
                 except MeshError as error:
-                    found = failure(error), status_of(error)
-                if found is not None:
+                    response = failure(error), status_of(error)
+                if response is not None:
                     # The status line has already been sent, so the envelope carries the status.
-                    await send.send(dump(with_status(*found)))
+                    await send.send(dump(with_status(*response)))
 
         return Streamed(receive, run, LINES_TYPE, HEADERS)
 
 
 async def _no_such_path(request: Request, _: Exception) -> Response:
-    return refuse(
+    return error_response(
         NotFound(
             f"nothing at {request.method} {request.url.path!r:.80}",
             hint=f"operations are POST {OPERATIONS_PATH}NAME",

@@ -57,7 +57,7 @@ class Guard:
                 await self.app(scope, receive, send)
             return
 
-        async def guarded(message: Message) -> None:
+        async def send_with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
                 headers = MutableHeaders(scope=message)
                 for name, value in _HEADERS.items():
@@ -65,38 +65,38 @@ class Guard:
                 headers.setdefault("Cache-Control", "no-store")
             await send(message)
 
-        found = self._look(Headers(scope=scope), scope["path"])
-        if isinstance(found, Response):
-            await found(scope, receive, guarded)
+        outcome = self._authenticate(Headers(scope=scope), scope["path"])
+        if isinstance(outcome, Response):
+            await outcome(scope, receive, send_with_headers)
         else:
-            await self.app({**scope, TOKEN: found}, receive, guarded)
+            await self.app({**scope, TOKEN: outcome}, receive, send_with_headers)
 
-    def _look(self, headers: Headers, path: str) -> Token | Response | None:
+    def _authenticate(self, headers: Headers, path: str) -> Token | Response | None:
         host, origin = headers.get("host", "").lower(), headers.get("origin")
         if host not in self.hosts():
-            return _refused(
+            return _error_response(
                 403, f"{host!r:.80} is not this node's host", "use the address from `mesh ui`"
             )
         if origin is not None and origin.lower() != f"http://{host}":
-            return _refused(
+            return _error_response(
                 403, "cross-origin requests are not allowed", "call the API from a program"
             )
         if self.is_open(path):
             return None
-        kind, _, secret = headers.get("authorization", "").partition(" ")
+        scheme, _, secret = headers.get("authorization", "").partition(" ")
         token = (
-            self.tokens.find(secret.strip(), self.now_ms()) if kind.lower() == "bearer" else None
+            self.tokens.find(secret.strip(), self.now_ms()) if scheme.lower() == "bearer" else None
         )
         if token is None:
-            answer = _refused(
+            response = _error_response(
                 401,
                 "the token is not valid" if secret else "a token is needed",
                 "create one: mesh token create; send it as Authorization: Bearer TOKEN",
             )
-            answer.headers["WWW-Authenticate"] = "Bearer"
-            return answer
+            response.headers["WWW-Authenticate"] = "Bearer"
+            return response
         return token
 
 
-def _refused(status: int, message: str, hint: str) -> Response:
+def _error_response(status: int, message: str, hint: str) -> Response:
     return Response(dump(failure(Denied(message, hint=hint))), status, media_type=JSON_TYPE)

@@ -18,7 +18,13 @@ from starlette.routing import Route
 
 from crdt.classes import frozen
 from mesh.api.calls import Calls, operation_of
-from mesh.api.http.request import HEADERS, admitted, answering, ask, token_of
+from mesh.api.http.request import (
+    HEADERS,
+    authorized_arguments,
+    call_operation,
+    token_of,
+    with_error_responses,
+)
 from mesh.api.http.streams import Streamed
 from mesh.core.errors import MeshError, UsageError
 from mesh.operations.envelope import dump, failure
@@ -33,37 +39,41 @@ class Events:
     calls: Calls
 
     def routes(self) -> list[Route]:
-        return [Route("/v1/events", answering(self.follow), methods=["GET"])]
+        return [Route("/v1/events", with_error_responses(self.follow), methods=["GET"])]
 
     async def follow(self, request: Request) -> Response:
         """Stream events, filtered by `under` and `type`, from `after` or `Last-Event-ID`."""
-        asked = request.query_params
-        given: dict[str, Any] = {"types": asked.getlist("type"), "marks": True}
-        if under := asked.get("under"):
+        query = request.query_params
+        args: dict[str, Any] = {"types": query.getlist("type"), "marks": True}
+        if under := query.get("under"):
             # Validate before the first byte is sent, while an error can still set the status.
-            found = await ask(self.calls, request, "show", {"node": under, "answer": "short"})
-            given["node"] = found["id"]
-        after = request.headers.get("last-event-id") or asked.get("after")
+            subtree = await call_operation(
+                self.calls, request, "show", {"node": under, "answer": "short"}
+            )
+            args["node"] = subtree["id"]
+        after = request.headers.get("last-event-id") or query.get("after")
         if after:
-            given["cursor"] = cursor_of(after)
+            args["cursor"] = cursor_of(after)
         operation = operation_of("watch")
-        arguments = admitted(request, operation, given)
-        with self.calls.place(operation):
+        arguments = authorized_arguments(request, operation, args)
+        with self.calls.slot(operation):
             pass  # So that hitting a limit also gets an error status.
         send, receive = trio.open_memory_channel[bytes](0)
 
-        async def tell(event: dict[str, Any]) -> None:
-            await send.send(_framed(event))
+        async def send_event(event: dict[str, Any]) -> None:
+            await send.send(_encode_event(event))
 
         async def run() -> None:
             async with send:
                 try:
-                    with self.calls.place(operation):
-                        found = await self.calls.tell(operation, arguments, tell, token_of(request))
+                    with self.calls.slot(operation):
+                        response = await self.calls.stream(
+                            operation, arguments, send_event, token_of(request)
+                        )
                 except MeshError as error:
-                    found = failure(error), 0
-                if found is not None and "error" in found[0]:
-                    await send.send(b"event: error\ndata: " + dump(found[0]) + b"\n")
+                    response = failure(error), 0
+                if response is not None and "error" in response[0]:
+                    await send.send(b"event: error\ndata: " + dump(response[0]) + b"\n")
 
         return Streamed(receive, run, _TYPE, {**HEADERS, "Cache-Control": "no-store"})
 
@@ -75,7 +85,7 @@ def cursor_of(text: str) -> int:
     return int(text)
 
 
-def _framed(event: dict[str, Any]) -> bytes:
+def _encode_event(event: dict[str, Any]) -> bytes:
     """Encode one event; its JSON contains no line break that could end the field."""
     if event["type"] == "mark":
         # Without data the browser dispatches no event, but it does store the id.

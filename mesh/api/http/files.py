@@ -24,7 +24,14 @@ from starlette.routing import Route
 
 from crdt.classes import frozen
 from mesh.api.calls import BODY_S_MAX, Calls, operation_of
-from mesh.api.http.request import HEADERS, admitted, answering, ask, respond, token_of
+from mesh.api.http.request import (
+    HEADERS,
+    authorized_arguments,
+    call_operation,
+    respond,
+    token_of,
+    with_error_responses,
+)
 from mesh.core.errors import Unavailable, UsageError
 from mesh.core.file_names import safe_file_name
 from mesh.features.files.attach import MEDIA_TYPE_DEFAULT, upload_stream
@@ -52,8 +59,8 @@ class FileRoutes:
 
     def routes(self) -> list[Route]:
         return [
-            Route(PATH, answering(self.upload), methods=["POST"]),
-            Route(PATH + "/{file}", answering(self.download), methods=["GET"]),
+            Route(PATH, with_error_responses(self.upload), methods=["POST"]),
+            Route(PATH + "/{file}", with_error_responses(self.download), methods=["GET"]),
         ]
 
     async def upload(self, request: Request) -> Response:
@@ -62,18 +69,18 @@ class FileRoutes:
         args["meta"] = [pair.split("=", 1) for pair in request.query_params.getlist("meta")]
         if "pin" in args:
             args["pin"] = {"true": True, "false": False}.get(args["pin"], args["pin"])
-        admitted(request, operation, args)
+        authorized_arguments(request, operation, args)
         length = request.headers.get("content-length", "")
         if not length.isdecimal():
             raise UsageError("the upload has no Content-Length", hint="send the file's size in it")
         async with aclosing(_body(request)) as body:
             streamed = operation._replace(handler=partial(upload_stream, body, int(length)))
-            with self.calls.place(operation):
+            with self.calls.slot(operation):
                 return respond(*await self.calls.answer(streamed, args, token_of(request)))
 
     async def download(self, request: Request) -> Response:
         args = {"file": request.path_params["file"], "fetch": True}
-        file = await ask(self.calls, request, "file_show", args)
+        file = await call_operation(self.calls, request, "file_show", args)
         path = BlobStore.of(self.calls.node.home.path).path(bytes.fromhex(file["sha256"]))
         return FileResponse(
             path,

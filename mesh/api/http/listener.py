@@ -31,7 +31,7 @@ PORT_DEFAULT: Final = 7380
 CONNECTIONS_MAX: Final = 256
 _LOOPBACK: Final = "127.0.0.1"
 #: Path prefixes that require a token.
-_GUARDED: Final = ("/v1/", "/api/", "/mcp")
+_PROTECTED_PREFIXES: Final = ("/v1/", "/api/", "/mcp")
 
 
 async def bind_web(node: Node, addresses: Sequence[Address]) -> Sequence[trio.SocketListener]:
@@ -50,7 +50,7 @@ async def bind_web(node: Node, addresses: Sequence[Address]) -> Sequence[trio.So
 @define(eq=False)
 class TcpForwarder:
     """
-    Forwards TCP connections to the authenticating server at *behind*.
+    Forwards TCP connections to the authenticating server at *upstream*.
 
     Attributes:
         accepting: The nursery of the listeners, which ends as soon as shutdown begins.
@@ -58,7 +58,7 @@ class TcpForwarder:
     """
 
     calls: Calls
-    behind: Path
+    upstream: Path
     accepting: trio.Nursery
     connections: trio.Nursery
     _addresses: list[Address] = field(factory=list)
@@ -76,7 +76,7 @@ class TcpForwarder:
             Tokens.of(node.home.path),
             now_ms=lambda: node.now().wall_ms,
             hosts=self._hosts,
-            is_open=lambda path: path == openapi.PATH or not path.startswith(_GUARDED),
+            is_open=lambda path: path == openapi.PATH or not path.startswith(_PROTECTED_PREFIXES),
         )
 
     def _hosts(self) -> frozenset[str]:
@@ -94,13 +94,13 @@ class TcpForwarder:
             self.accepting.start_soon(
                 partial(
                     trio.serve_listeners,
-                    self._carry,
+                    self._forward,
                     list(listeners),
                     handler_nursery=self.connections,
                 )
             )
 
-    async def open_page(self) -> str:
+    async def open_ui(self) -> str:
         """Return the web UI's address. Raises AddressUnusable if no port is available."""
         async with self._opening:
             if not self._addresses:
@@ -111,13 +111,13 @@ class TcpForwarder:
                 self.open(listeners)
         return f"http://{tcp.text_of(self._addresses[0])}"
 
-    async def _carry(self, stream: trio.SocketStream) -> None:
+    async def _forward(self, stream: trio.SocketStream) -> None:
         async with stream:
             if self._open >= CONNECTIONS_MAX:
                 return
             self._open += 1
             try:
                 with suppress(OSError, trio.BrokenResourceError):
-                    await relay(stream, b"", self.behind)
+                    await relay(stream, b"", self.upstream)
             finally:
                 self._open -= 1

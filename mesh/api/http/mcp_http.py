@@ -17,7 +17,7 @@ from starlette.routing import Route
 
 from crdt.classes import frozen
 from mesh.api.calls import Calls, operation_of
-from mesh.api.http.request import answering, ask, body_of
+from mesh.api.http.request import body_of, call_operation, with_error_responses
 from mesh.api.mcp import protocol
 from mesh.operations.envelope import dump
 from mesh.operations.version import JSON_TYPE
@@ -36,7 +36,7 @@ class McpEndpoint:
 
     def routes(self) -> list[Route]:
         return [
-            Route(_PATH, answering(self.answer), methods=["POST"]),
+            Route(_PATH, with_error_responses(self.answer), methods=["POST"]),
             Route(_PATH, _no_stream_or_session, methods=["GET", "DELETE"]),
         ]
 
@@ -46,7 +46,9 @@ class McpEndpoint:
         revision = request.headers.get("mcp-protocol-version", protocol.BATCH_REVISION)
         reply: Any
         if revision == protocol.BATCH_REVISION and protocol.is_batch(body):
-            reply = [one for message in body if (one := await self._reply(request, message))]
+            reply = [
+                response for message in body if (response := await self._reply(request, message))
+            ]
         else:
             reply = await self._reply(request, body)
         if not reply:
@@ -56,7 +58,9 @@ class McpEndpoint:
     async def _reply(self, request: Request, message: object) -> Any:
         if error := _header_error(request, message):
             return error
-        return (await ask(self.calls, request, "mcp", {"message": json.dumps(message)}))["reply"]
+        return (await call_operation(self.calls, request, "mcp", {"message": json.dumps(message)}))[
+            "reply"
+        ]
 
 
 async def _no_stream_or_session(_: Request) -> Response:

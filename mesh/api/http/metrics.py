@@ -35,15 +35,15 @@ async def serve_metrics(node: Node, address: tuple[str, int]) -> None:
     """Serve on *address* until cancelled. If it is in use, the node runs without metrics."""
 
     async def metrics(_: Request) -> Response:
-        found = await figures(Context(node, is_running=True))
+        stats = await figures(Context(node, is_running=True))
         # Use a thread, because the first call imports a slow library.
-        text = await trio.to_thread.run_sync(prometheus, found)
+        text = await trio.to_thread.run_sync(prometheus, stats)
         return Response(text, media_type=_TEXT)
 
     async def healthy(_: Request) -> Response:
-        found = await health(Context(node, is_running=True), {})
-        is_well = all(check["ok"] or not check["critical"] for check in found)
-        return JSONResponse({"healthy": is_well, "checks": found}, 200 if is_well else 503)
+        checks = await health(Context(node, is_running=True), {})
+        is_healthy = all(check["ok"] or not check["critical"] for check in checks)
+        return JSONResponse({"healthy": is_healthy, "checks": checks}, 200 if is_healthy else 503)
 
     config = Config()
     config.bind = [tcp.text_of(address)]

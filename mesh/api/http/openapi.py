@@ -106,54 +106,58 @@ def document() -> dict[str, Any]:
     }
 
 
-def _operation(row: Operation, title: str) -> dict[str, Any]:
-    arguments = (*row.arguments, *COMMON)
-    needed = [argument.name for argument in arguments if argument.required]
+def _operation(operation: Operation, title: str) -> dict[str, Any]:
+    arguments = (*operation.arguments, *COMMON)
+    required = [argument.name for argument in arguments if argument.required]
     body = {
         "type": "object",
         "properties": {argument.name: _schema(argument) for argument in arguments},
         "additionalProperties": False,
-        **({"required": needed} if needed else {}),
+        **({"required": required} if required else {}),
     }
-    refused = {str(STATUS[code]): _error(f"Refused: {when}.") for code, when in row.errors}
+    errors = {str(STATUS[code]): _error(f"Refused: {when}.") for code, when in operation.errors}
     return {
-        "operationId": row.name,
+        "operationId": operation.name,
         "tags": [title],
-        "summary": row.help,
-        "description": " ".join(filter(None, (row.text, row.needs and f"Needs {row.needs}."))),
-        "requestBody": {"required": bool(needed), "content": {JSON_TYPE: {"schema": body}}},
+        "summary": operation.help,
+        "description": " ".join(
+            filter(None, (operation.text, operation.needs and f"Needs {operation.needs}."))
+        ),
+        "requestBody": {"required": bool(required), "content": {JSON_TYPE: {"schema": body}}},
         "responses": {
-            "200": _json("The operation succeeded, and any writes are durable.", _answer(row)),
-            **refused,
+            "200": _json(
+                "The operation succeeded, and any writes are durable.", _response_schema(operation)
+            ),
+            **errors,
             "default": {"$ref": "#/components/responses/Error"},
         },
     }
 
 
-def _answer(row: Operation) -> dict[str, Any]:
+def _response_schema(operation: Operation) -> dict[str, Any]:
     return {
         "type": "object",
         "required": ["schema_version", "data"],
         "properties": {
             "schema_version": {"type": "integer", "const": SCHEMA_VERSION},
-            "data": {"description": row.answer},
+            "data": {"description": operation.answer},
             "warnings": {"type": "array", "items": {"type": "string"}},
         },
     }
 
 
 def _schema(argument: Argument) -> dict[str, Any]:
-    found: dict[str, Any] = dict(_TYPES[argument.type])
+    schema: dict[str, Any] = dict(_TYPES[argument.type])
     if argument.choices:
         choices = {"type": "string", "enum": list(argument.choices)}
-        found = {**found, "items": choices} if argument.type == "texts" else choices
+        schema = {**schema, "items": choices} if argument.type == "texts" else choices
     if argument.is_several:
-        found = {"anyOf": [found, _TEXTS]}
+        schema = {"anyOf": [schema, _TEXTS]}
     bounds = {"minimum": argument.least, "maximum": argument.most}
-    found |= {name: bound for name, bound in bounds.items() if bound is not None}
+    schema |= {name: bound for name, bound in bounds.items() if bound is not None}
     if argument.default not in {None, ()}:
-        found["default"] = argument.default
-    return {**found, "description": argument.help} if argument.help else found
+        schema["default"] = argument.default
+    return {**schema, "description": argument.help} if argument.help else schema
 
 
 def _json(text: str, schema: dict[str, Any]) -> dict[str, Any]:
@@ -199,13 +203,16 @@ _FILES: Final = {
             "tags": ["Files"],
             "summary": "Attach the request's body to a task as a file.",
             "parameters": [
-                {**_query(each.name, each.help, _schema(each)), "required": each.required}
-                for each in _UPLOAD.arguments
-                if each.name not in {"content", "meta"}
+                {
+                    **_query(argument.name, argument.help, _schema(argument)),
+                    "required": argument.required,
+                }
+                for argument in _UPLOAD.arguments
+                if argument.name not in {"content", "meta"}
             ],
             "requestBody": {"required": True, "content": _BINARY},
             "responses": {
-                "200": _json("The file is stored.", _answer(_UPLOAD)),
+                "200": _json("The file is stored.", _response_schema(_UPLOAD)),
                 "default": {"$ref": "#/components/responses/Error"},
             },
         }

@@ -17,18 +17,18 @@ import trio
 READ_BYTES: Final = 64 * 1024
 
 
-async def relay(near: trio.SocketStream, first: bytes, path: Path) -> None:
+async def relay(client: trio.SocketStream, first: bytes, path: Path) -> None:
     """Relay data in both directions until the server closes the connection."""
-    async with await trio.open_unix_socket(path) as far, trio.open_nursery() as nursery:
-        nursery.start_soon(_carry, near, far, first)
-        await _carry(far, near)
+    async with await trio.open_unix_socket(path) as server, trio.open_nursery() as nursery:
+        nursery.start_soon(_copy, client, server, first)
+        await _copy(server, client)
         nursery.cancel_scope.cancel()
 
 
-async def _carry(one: trio.SocketStream, other: trio.SocketStream, data: bytes = b"") -> None:
+async def _copy(source: trio.SocketStream, target: trio.SocketStream, data: bytes = b"") -> None:
     with suppress(trio.BrokenResourceError):
         if data:
-            await other.send_all(data)
-        while data := bytes(await one.receive_some(READ_BYTES)):
-            await other.send_all(data)
-        await other.send_eof()
+            await target.send_all(data)
+        while data := bytes(await source.receive_some(READ_BYTES)):
+            await target.send_all(data)
+        await target.send_eof()

@@ -12,13 +12,13 @@ import trio
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 
-from mesh.api.calls import BODY_S_MAX, Calls, operation_of, read_json, too_late, too_long
+from mesh.api.calls import BODY_S_MAX, Calls, operation_of, read_json, timeout_error, too_long_error
 from mesh.api.http.auth import TOKEN
 from mesh.api.sdk.errors import error_of
 from mesh.core.errors import MeshError, UsageError
 from mesh.operations.envelope import dump, failure, status_of
 from mesh.operations.spec import Operation
-from mesh.operations.token_scope import refuse_operation
+from mesh.operations.token_scope import require_operation_allowed
 from mesh.operations.tokens import Token
 from mesh.operations.version import JSON_TYPE, VERSION, VERSION_HEADER
 
@@ -37,23 +37,23 @@ def token_of(request: Request) -> Token | None:
     return token
 
 
-def admitted(request: Request, operation: Operation, given: Any) -> Any:
+def authorized_arguments(request: Request, operation: Operation, args: Any) -> Any:
     """
-    Return the arguments *given*, with the request's idempotency key.
+    Authorize the request, and return *args* with its idempotency key added.
 
     Raises:
         Denied: The token cannot use the operation. Dispatch checks this too, but by then a stream
             has sent its status line.
     """
     if (token := token_of(request)) is not None:
-        refuse_operation(token, operation, given)
+        require_operation_allowed(token, operation, args)
     key = request.headers.get("idempotency-key")
-    if key and operation.name == "create" and isinstance(given, dict):
-        return {"key": key, **given}
-    return given
+    if key and operation.name == "create" and isinstance(args, dict):
+        return {"key": key, **args}
+    return args
 
 
-def sized(request: Request, operation: Operation) -> Operation:
+def with_request_size(request: Request, operation: Operation) -> Operation:
     """Lower the operation's size limit to this request's, to admit a small call as small."""
     length = request.headers.get("content-length", "0")
     if "transfer-encoding" in request.headers or not (length.isascii() and length.isdecimal()):
@@ -69,18 +69,18 @@ async def body_of(request: Request, bytes_max: int) -> Any:
             async for chunk in chunks:
                 data += chunk
                 if len(data) > bytes_max:
-                    raise too_long(bytes_max)
+                    raise too_long_error(bytes_max)
     if scope.cancelled_caught:
-        raise too_late()
+        raise timeout_error()
     return await read_json(data) if data else {}
 
 
 async def object_of(request: Request, bytes_max: int) -> dict[str, Any]:
     """Parse the JSON body, which must be an object. Raises UsageError."""
-    found = await body_of(request, bytes_max)
-    if not isinstance(found, dict):
+    body = await body_of(request, bytes_max)
+    if not isinstance(body, dict):
         raise UsageError("the body is not a JSON object", hint='send one, such as {"title": "x"}')
-    return found
+    return body
 
 
 def respond(document: Mapping[str, Any], status: int) -> Response:
@@ -89,12 +89,12 @@ def respond(document: Mapping[str, Any], status: int) -> Response:
     return Response(dump(document), status, media_type=JSON_TYPE, headers=headers)
 
 
-def refuse(error: MeshError) -> Response:
+def error_response(error: MeshError) -> Response:
     """Return a response that contains an error envelope."""
     return respond(failure(error), status_of(error))
 
 
-def answering(endpoint: Endpoint) -> Endpoint:
+def with_error_responses(endpoint: Endpoint) -> Endpoint:
     """Wrap *endpoint* so that a `MeshError` becomes an error response."""
 
     @wraps(endpoint)
@@ -102,7 +102,7 @@ def answering(endpoint: Endpoint) -> Endpoint:
         try:
             response = await endpoint(request)
         except MeshError as error:
-            return refuse(error)
+            return error_response(error)
         except ClientDisconnect:
             return Response(status_code=400)
         for warning in request.scope.get(_WARNINGS, ()):
@@ -112,12 +112,12 @@ def answering(endpoint: Endpoint) -> Endpoint:
     return answer
 
 
-async def ask(calls: Calls, request: Request, name: str, given: dict[str, Any]) -> Any:
+async def call_operation(calls: Calls, request: Request, name: str, args: dict[str, Any]) -> Any:
     """Perform one operation for *request*, and return its data. Raises MeshError."""
     operation = operation_of(name)
-    known = {key: value for key, value in given.items() if value is not None}
-    arguments = admitted(request, operation, known)
-    with calls.place(sized(request, operation)):
+    present = {key: value for key, value in args.items() if value is not None}
+    arguments = authorized_arguments(request, operation, present)
+    with calls.slot(with_request_size(request, operation)):
         document, status = await calls.answer(operation, arguments, token_of(request))
     if "error" in document:
         raise error_of({**document, "status": status})

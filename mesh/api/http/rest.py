@@ -24,7 +24,14 @@ from starlette.routing import Route
 from crdt.classes import frozen
 from mesh.api.calls import Calls, operation_of
 from mesh.api.http.events import cursor_of
-from mesh.api.http.request import HEADERS, admitted, answering, ask, object_of, token_of
+from mesh.api.http.request import (
+    HEADERS,
+    authorized_arguments,
+    call_operation,
+    object_of,
+    token_of,
+    with_error_responses,
+)
 from mesh.api.sdk.documents import assigned
 from mesh.core.errors import UsageError
 from mesh.features.events.watch import EventStream
@@ -42,7 +49,7 @@ _PARENT: Final = ("parent_id", "parent", "under")
 
 
 @frozen(eq=False)
-class Paths:
+class RestRoutes:
     """The REST routes of one node."""
 
     calls: Calls
@@ -63,135 +70,144 @@ class Paths:
             ("/analytics/progress", "GET", self.progress),
             ("/analytics/pipeline", "GET", self.pipeline),
         )
-        return [Route(f"/api{at}", answering(act), methods=[verb]) for at, verb, act in table]
+        return [
+            Route(f"/api{path}", with_error_responses(endpoint), methods=[method])
+            for path, method, endpoint in table
+        ]
 
     # -- tasks ----------------------------------------------------------------------------------
 
     async def tasks(self, request: Request) -> Response:
         """List tasks by `status`, `under`, `text`, `assigned_to`; page with `past` and `limit`."""
-        asked = dict(request.query_params)
-        who, limit = asked.pop("assigned_to", None), asked.pop("limit", None)
+        query = dict(request.query_params)
+        assignee, limit = query.pop("assigned_to", None), query.pop("limit", None)
         if limit is not None and not limit.isdecimal():
             raise UsageError(f"limit is {limit!r:.60}", hint="it must be a whole number")
-        given = {"kind": "task", **asked, "limit": None if limit is None else int(limit)}
-        found = await ask(self.calls, request, "list", given)
-        if who is not None:
-            found = assigned(found, await ask(self.calls, request, "agents", {}), who)
-        return _bare([_task(one) for one in found])
+        args = {"kind": "task", **query, "limit": None if limit is None else int(limit)}
+        tasks = await call_operation(self.calls, request, "list", args)
+        if assignee is not None:
+            tasks = assigned(
+                tasks, await call_operation(self.calls, request, "agents", {}), assignee
+            )
+        return _json_response([_task(task) for task in tasks])
 
     async def create(self, request: Request) -> Response:
-        given = await object_of(request, _BODY_BYTES)
-        title, under = _taken(given, _TITLE), _taken(given, _PARENT)
+        body = await object_of(request, _BODY_BYTES)
+        title, under = _pop_first(body, _TITLE), _pop_first(body, _PARENT)
         if title is None:
             raise UsageError("name is missing", hint='send {"name": "Write the plan"}')
-        named = {"title": title, "under": under, "set": _fields(given)}
-        return _bare(_task(await ask(self.calls, request, "create", named)), 201)
+        args = {"title": title, "under": under, "set": _fields(body)}
+        return _json_response(_task(await call_operation(self.calls, request, "create", args)), 201)
 
     async def show(self, request: Request) -> Response:
-        return _bare(_task(await self._do(request, "show")))
+        return _json_response(_task(await self._call_on_item(request, "show")))
 
     async def update(self, request: Request) -> Response:
         """Write only the values that differ, since many clients send back the whole object."""
-        now = _task(await self._do(request, "show"))
-        given = await object_of(request, _BODY_BYTES)
-        title, under = _taken(given, _TITLE), _taken(given, _PARENT)
-        given |= {} if title is None else {"title": title}
-        changed = {name: value for name, value in given.items() if value != now.get(name)}
+        task = _task(await self._call_on_item(request, "show"))
+        body = await object_of(request, _BODY_BYTES)
+        title, under = _pop_first(body, _TITLE), _pop_first(body, _PARENT)
+        body |= {} if title is None else {"title": title}
+        changed = {name: value for name, value in body.items() if value != task.get(name)}
         if fields := _fields(changed):
-            now = _task(await self._do(request, "update", set=fields))
-        if under not in {None, now["parent"]}:
-            now = _task(await self._do(request, "move", under=under))
-        return _bare(now)
+            task = _task(await self._call_on_item(request, "update", set=fields))
+        if under not in {None, task["parent"]}:
+            task = _task(await self._call_on_item(request, "move", under=under))
+        return _json_response(task)
 
     async def archive(self, request: Request) -> Response:
-        return _bare(_task(await self._do(request, "archive")))
+        return _json_response(_task(await self._call_on_item(request, "archive")))
 
     async def complete(self, request: Request) -> Response:
         result = (await object_of(request, _BODY_BYTES)).get("result")
         text = result if isinstance(result, str | None) else json.dumps(result)
-        return _bare(_task(await self._do(request, "done", result=text)))
+        return _json_response(_task(await self._call_on_item(request, "done", result=text)))
 
-    async def _do(self, request: Request, operation: str, **given: Any) -> Any:
+    async def _call_on_item(self, request: Request, operation: str, **more: Any) -> Any:
         """Perform an operation on the Worknode that the path names."""
-        named = {"node": request.path_params["id"], **given}
-        return await ask(self.calls, request, operation, named)
+        args = {"node": request.path_params["id"], **more}
+        return await call_operation(self.calls, request, operation, args)
 
     # -- agents ---------------------------------------------------------------------------------
 
     async def tasks_of(self, request: Request) -> Response:
         """List the tasks that the agent has claimed or is assigned to."""
-        found = await ask(self.calls, request, "list", {"kind": "task", **request.query_params})
-        working = await ask(self.calls, request, "agents", {})
-        mine = assigned(found, working, request.path_params["id"])
-        return _bare([_task(one) for one in mine])
+        tasks = await call_operation(
+            self.calls, request, "list", {"kind": "task", **request.query_params}
+        )
+        working = await call_operation(self.calls, request, "agents", {})
+        mine = assigned(tasks, working, request.path_params["id"])
+        return _json_response([_task(task) for task in mine])
 
     async def query(self, request: Request) -> Response:
         """List the tasks whose fields have all the values in the body."""
         wanted = await object_of(request, _BODY_BYTES)
-        found = await ask(self.calls, request, "list", {"status": wanted.pop("status", None)})
+        tasks = await call_operation(
+            self.calls, request, "list", {"status": wanted.pop("status", None)}
+        )
         wanted.setdefault("kind", "task")
-        return _bare([one for one in map(_task, found) if _fits(one, wanted)])
+        return _json_response([task for task in map(_task, tasks) if _matches(task, wanted)])
 
     # -- events ---------------------------------------------------------------------------------
 
     async def events(self, request: Request) -> Response:
         """List at most `EVENTS_MAX` events after an event's `cursor` or `hlc`."""
         since = cursor_of(request.query_params.get("since") or "0")
-        admitted(request, operation_of("watch"), {})
+        authorized_arguments(request, operation_of("watch"), {})
         context = Context(self.calls.node, is_running=True, token=token_of(request))
         # Cursors are small, whereas an HLC is epoch milliseconds followed by a counter.
-        is_stamp = since > 1 << 40
+        is_hlc = since > 1 << 40
         args = WatchArgs(
             node=None,
-            cursor=0 if is_stamp else since,
+            cursor=0 if is_hlc else since,
             types=(),
             limit=None,
             outside=False,
             marks=False,
         )
-        following = EventStream.begin(context, args)
-        found: list[dict[str, Any]] = []
+        stream = EventStream.begin(context, args)
+        events: list[dict[str, Any]] = []
         try:
-            while len(found) < EVENTS_MAX:
+            while len(events) < EVENTS_MAX:
                 with trio.move_on_after(_QUIET_S) as scope:
-                    event: dict[str, Any] = dict(await following.next())
+                    event: dict[str, Any] = dict(await stream.next())
                 if scope.cancelled_caught:
                     break
-                if not is_stamp or event.get("hlc", 0) > since:
-                    found.append(event)
+                if not is_hlc or event.get("hlc", 0) > since:
+                    events.append(event)
         finally:
-            following.close()
-        return _bare(found)
+            stream.close()
+        return _json_response(events)
 
     async def emit(self, request: Request) -> Response:
-        given = await object_of(request, _BODY_BYTES)
-        data = json.dumps(given.get("data"))
-        about = given.get("about") or given.get("source_id")
-        named = {"type": given.get("type"), "data": data, "about": about}
-        return _bare(await ask(self.calls, request, "emit", named), 201)
+        body = await object_of(request, _BODY_BYTES)
+        data = json.dumps(body.get("data"))
+        about = body.get("about") or body.get("source_id")
+        args = {"type": body.get("type"), "data": data, "about": about}
+        return _json_response(await call_operation(self.calls, request, "emit", args), 201)
 
-    # -- figures --------------------------------------------------------------------------------
+    # -- analytics ------------------------------------------------------------------------------
 
     async def progress(self, request: Request) -> Response:
         """Report the share of finished tasks, optionally in the subtree `under`."""
-        given = {"under": request.query_params.get("under"), "kind": "task"}
-        found = await ask(self.calls, request, "list", given)
-        count = Counter(one["status"] for one in found)
-        total, done = len(found) - count["cancelled"], count["completed"]
+        args = {"under": request.query_params.get("under"), "kind": "task"}
+        tasks = await call_operation(self.calls, request, "list", args)
+        count = Counter(task["status"] for task in tasks)
+        total, done = len(tasks) - count["cancelled"], count["completed"]
         percent = round(100 * done / total, 1) if total else 0.0
-        figures = {"total": total, "completed": done, "percent": percent, "by_status": dict(count)}
-        return _bare(figures)
+        metrics = {"total": total, "completed": done, "percent": percent, "by_status": dict(count)}
+        return _json_response(metrics)
 
     async def pipeline(self, request: Request) -> Response:
         """List deals by stage, with their total value in each currency."""
         stages: defaultdict[str, dict[str, Any]] = defaultdict(lambda: {"count": 0, "value": {}})
-        for deal in await ask(self.calls, request, "list", {"kind": "deal"}):
+        for deal in await call_operation(self.calls, request, "list", {"kind": "deal"}):
             stage, fields = stages[deal["status"]], deal["fields"]
             stage["count"] += 1
-            worth, currency = Decimal(fields.get("amount") or 0), fields.get("currency") or ""
-            known = Decimal(stage["value"].get(currency, 0))
-            stage["value"][currency] = str(known + worth)
-        return _bare(stages)
+            amount, currency = Decimal(fields.get("amount") or 0), fields.get("currency") or ""
+            total = Decimal(stage["value"].get(currency, 0))
+            stage["value"][currency] = str(total + amount)
+        return _json_response(stages)
 
 
 def _task(view: Mapping[str, Any]) -> dict[str, Any]:
@@ -207,28 +223,46 @@ def _task(view: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def _taken(given: dict[str, Any], names: tuple[str, ...]) -> Any:
-    """Remove all of *names* from *given*, and return the value of the first one present."""
-    found = [given.pop(name) for name in names if name in given]
-    return next((one for one in found if one is not None), None)
+def _pop_first(body: dict[str, Any], names: tuple[str, ...]) -> Any:
+    """Remove all of *names* from *body*, and return the value of the first one present."""
+    values = [body.pop(name) for name in names if name in body]
+    return next((value for value in values if value is not None), None)
 
 
-def _fields(given: Mapping[str, Any]) -> list[list[Any]]:
+def _fields(body: Mapping[str, Any]) -> list[list[Any]]:
     """Convert fields to operation arguments, ignoring the extra keys of our own responses."""
-    ours = {"id", "short", "path", "archived", "created", "updated", "children", "fields", "kind"}
-    ours |= {"created_at", "updated_at", "parent_id", "claim", "result", "alternates", "existed"}
-    ours |= {"why", "waits_for", "needed_by"}
+    own_keys = {
+        "id",
+        "short",
+        "path",
+        "archived",
+        "created",
+        "updated",
+        "children",
+        "fields",
+        "kind",
+    }
+    own_keys |= {
+        "created_at",
+        "updated_at",
+        "parent_id",
+        "claim",
+        "result",
+        "alternates",
+        "existed",
+    }
+    own_keys |= {"why", "waits_for", "needed_by"}
     names = {"assigned_to": "assignees"}
-    return [[names.get(name, name), value] for name, value in given.items() if name not in ours]
+    return [[names.get(name, name), value] for name, value in body.items() if name not in own_keys]
 
 
-def _fits(task: Mapping[str, Any], wanted: Mapping[str, Any]) -> bool:
+def _matches(task: Mapping[str, Any], wanted: Mapping[str, Any]) -> bool:
     return all(
-        value in found if isinstance(found := task.get(name), list) else value == found
+        value in actual if isinstance(actual := task.get(name), list) else value == actual
         for name, value in wanted.items()
     )
 
 
-def _bare(data: Any, status: int = 200) -> Response:
+def _json_response(data: Any, status: int = 200) -> Response:
     text = json.dumps(data, ensure_ascii=False)
     return Response(text, status, media_type=JSON_TYPE, headers=HEADERS)

@@ -24,7 +24,7 @@ from mesh.worknode.text import id_text, iso, parse_duration
 ENTER: Final = "enter"
 CODE_MS: Final = 600_000
 PAGE: Final = "page"
-PAGE_MS: Final = 30 * 86_400_000
+BROWSER_TOKEN_MS: Final = 30 * 86_400_000
 #: Maximum number of browser tokens; a new one replaces the oldest. An estimate.
 PAGES_MAX: Final = 16
 #: The number of characters of a session name that fit in a label in any script.
@@ -57,9 +57,9 @@ class UiResult(TypedDict):
 
 async def token_create(context: Context, args: TokenCreateArgs) -> NewToken:
     may = args["may"] or ("work",)
-    if wrong := unknown(may, MAY):
+    if invalid := unknown(may, MAY):
         raise UsageError(
-            f"{wrong[0]!r:.60} is not an operation",
+            f"{invalid[0]!r:.60} is not an operation",
             hint=f"use {', '.join(MAY)} or `create`, `done`, …",
         )
     ttl_ms = 1_000 * parse_duration(args["ttl"])
@@ -82,7 +82,7 @@ async def token_create(context: Context, args: TokenCreateArgs) -> NewToken:
         expires_ms=now_ms + ttl_ms,
         under=id_text(under) if under else "",
     )
-    return {"token": secret, **_shown(token)}
+    return {"token": secret, **_view(token)}
 
 
 async def confine_session(
@@ -95,28 +95,28 @@ async def confine_session(
         Conflict: The session has already worked without such a restriction.
         Denied: This node may not delegate in that subtree.
     """
-    standing, held = node.replica.writer.standing, session_id(session)
-    if standing.is_free(held):
+    standing, session_key = node.replica.writer.standing, session_id(session)
+    if standing.is_free(session_key):
         raise Conflict(
             f"the session {session!r:.80} has mesh-wide permissions",
             hint="use another: --as SESSION",
         )
-    mine = next(iter(standing.candidates(b"", node.now())), None)
+    own_grant = next(iter(standing.candidates(b"", node.now())), None)
     await node.issue_grant(
         node.node_key,
         akind=SESSION,
         scopes=(under,),
-        perms=perms & ~DELEGATE & (mine.perms if mine is not None else 0),
+        perms=perms & ~DELEGATE & (own_grant.perms if own_grant is not None else 0),
         max_depth=CHAIN_DEPTH_MAX,
         exp_ms=exp_ms,
-        caveats=((CAVEAT_SESSION, held),),
+        caveats=((CAVEAT_SESSION, session_key),),
         label=session[:_LABEL_CHARACTERS],
     )
 
 
 async def token_list(context: Context, _: TokenListArgs) -> list[TokenView]:
     valid = Tokens.of(context.node.home.path).valid(context.node.now().wall_ms)
-    return [_shown(token) for token in valid]
+    return [_view(token) for token in valid]
 
 
 async def token_revoke(context: Context, args: TokenRevokeArgs) -> TokenView:
@@ -125,7 +125,7 @@ async def token_revoke(context: Context, args: TokenRevokeArgs) -> TokenView:
         await clean_up(context.node)
     except MeshError as error:
         context.warn(f"its claims and triggers end when the node can write again: {error.message}")
-    return _shown(token)
+    return _view(token)
 
 
 async def ui(context: Context, _: UiArgs) -> UiResult:
@@ -149,23 +149,23 @@ async def ui(context: Context, _: UiArgs) -> UiResult:
     return {"url": f"{url}/#{code}", "expires_at": iso(token.expires_ms)}
 
 
-def enter(tokens: Tokens, code: Token, now_ms: int) -> str:
+def exchange_code(tokens: Tokens, code: Token, now_ms: int) -> str:
     """Exchange the *code* from `mesh ui` for a browser token. Raises NotFound, BackPressure."""
     tokens.revoke(code.name, now_ms)
-    pages = [token for token in tokens.valid(now_ms) if token.name.startswith(PAGE_PREFIX)]
-    for token in pages[: 1 - PAGES_MAX]:
+    browser_tokens = [token for token in tokens.valid(now_ms) if token.name.startswith(PAGE_PREFIX)]
+    for token in browser_tokens[: 1 - PAGES_MAX]:
         tokens.revoke(token.name, now_ms)
     secret, _ = tokens.create(
         f"{PAGE_PREFIX}{secrets.token_hex(3)}",
         session=code.session,
         may=("work",),
         now_ms=now_ms,
-        expires_ms=now_ms + PAGE_MS,
+        expires_ms=now_ms + BROWSER_TOKEN_MS,
     )
     return secret
 
 
-def _shown(token: Token) -> TokenView:
+def _view(token: Token) -> TokenView:
     return {
         "name": token.name,
         "session": token.session,

@@ -17,8 +17,8 @@ from starlette.routing import Route
 from crdt.classes import frozen
 from mesh.api.calls import Calls
 from mesh.api.http.auth import TOKEN
-from mesh.api.http.request import answering, respond
-from mesh.api.http.token_handlers import ENTER, enter
+from mesh.api.http.request import respond, with_error_responses
+from mesh.api.http.token_handlers import ENTER, exchange_code
 from mesh.core.errors import Denied
 from mesh.operations.envelope import success
 from mesh.operations.tokens import Tokens
@@ -43,7 +43,7 @@ def _files() -> dict[str, tuple[bytes, str]]:
 
 
 @frozen(eq=False)
-class Page:
+class WebUi:
     """The web UI's routes."""
 
     calls: Calls
@@ -53,14 +53,14 @@ class Page:
         return [
             Route("/", self.show, methods=["GET"]),
             Route("/page/{name:path}", self.show, methods=["GET"]),
-            Route("/v1/page", answering(self.enter), methods=["POST"]),
+            Route("/v1/page", with_error_responses(self.enter), methods=["POST"]),
         ]
 
     async def show(self, request: Request) -> Response:
-        found = _files().get(request.path_params.get("name", "index.html"))
-        if found is None:
+        file = _files().get(request.path_params.get("name", "index.html"))
+        if file is None:
             return Response("there is no such file", 404, media_type="text/plain")
-        return Response(found[0], media_type=found[1])
+        return Response(file[0], media_type=file[1])
 
     async def enter(self, request: Request) -> Response:
         """Exchange the single-use code from `mesh ui` for a token."""
@@ -68,5 +68,5 @@ class Page:
         if code is None or code.may != (ENTER,):
             raise Denied("this is not a sign-in code", hint="create one: mesh ui")
         node = self.calls.node
-        secret = enter(Tokens.of(node.home.path), code, node.now().wall_ms)
+        secret = exchange_code(Tokens.of(node.home.path), code, node.now().wall_ms)
         return respond(success({"token": secret}), 200)

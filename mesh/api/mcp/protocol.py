@@ -19,7 +19,7 @@ from mesh.operations.version import VERSION
 HANDSHAKES: Final = ("2024-11-05", "2025-03-26", "2025-06-18", "2025-11-25")
 MODERN: Final = ("2026-07-28",)
 #: How long clients may cache the tool list, which changes only with the node's version.
-LISTS_LAST_MS: Final = 3_600_000
+LIST_TTL_MS: Final = 3_600_000
 
 #: The revision that has JSON-RPC batches, and the number of messages in one.
 BATCH_REVISION: Final = "2025-03-26"
@@ -157,16 +157,16 @@ TOOLS: Final[dict[str, Tool]] = {
 def read(message: object) -> Call | dict[str, Any] | None:
     """Return the response to *message*, the tool call that it requests, or None for neither."""
     if not isinstance(message, dict) or not isinstance(method := message.get("method"), str):
-        is_answer = isinstance(message, dict) and ("result" in message or "error" in message)
+        is_response = isinstance(message, dict) and ("result" in message or "error" in message)
         return (
             None
-            if is_answer
+            if is_response
             else error_reply(message, INVALID_REQUEST, "this is not a valid request")
         )
     if "id" not in message:
         return None
-    given = message.get("params")
-    params: dict[str, Any] = given if isinstance(given, dict) else {}
+    raw_params = message.get("params")
+    params: dict[str, Any] = raw_params if isinstance(raw_params, dict) else {}
     revision = revision_of(message)
     if revision is not None and revision not in MODERN:
         return unsupported(message, revision)
@@ -174,8 +174,8 @@ def read(message: object) -> Call | dict[str, Any] | None:
         case "initialize":
             requested = params.get("protocolVersion")
             version = requested if requested in HANDSHAKES else HANDSHAKES[-1]
-            answer = {"protocolVersion": version, "serverInfo": _SERVER}
-            return _result(message, {**answer, **_ABOUT})
+            greeting = {"protocolVersion": version, "serverInfo": _SERVER}
+            return _result(message, {**greeting, **_ABOUT})
         case "server/discover":
             return _result(
                 message, {"supportedVersions": list(MODERN), **_ABOUT}, is_cacheable=True
@@ -195,8 +195,8 @@ _ABOUT: Final = {"capabilities": _CAPABILITIES, "instructions": INSTRUCTIONS}
 def _call(message: Mapping[str, Any], params: dict[str, Any]) -> Call | dict[str, Any]:
     name, arguments = params.get("name"), params.get("arguments") or {}
     if not isinstance(name, str) or name not in TOOLS or not isinstance(arguments, dict):
-        known = ", ".join(TOOLS)
-        return error_reply(message, INVALID_PARAMS, f"no tool {name!r:.80}; there are {known}")
+        names = ", ".join(TOOLS)
+        return error_reply(message, INVALID_PARAMS, f"no tool {name!r:.80}; there are {names}")
     return Call(message, name, arguments)
 
 
@@ -226,8 +226,8 @@ def revision_of(message: object) -> str | None:
     """Return the revision that a request names; None for revisions that use `initialize`."""
     params = message.get("params") if isinstance(message, Mapping) else None
     meta = params.get("_meta") if isinstance(params, dict) else None
-    found = meta.get(f"{_META}/protocolVersion") if isinstance(meta, dict) else None
-    return None if found is None else str(found)[:64]
+    revision = meta.get(f"{_META}/protocolVersion") if isinstance(meta, dict) else None
+    return None if revision is None else str(revision)[:64]
 
 
 def _result(
@@ -236,15 +236,15 @@ def _result(
     if message["method"] == "server/discover" or revision_of(message):
         result = {**result, "resultType": "complete", "_meta": {f"{_META}/serverInfo": _SERVER}}
         if is_cacheable:
-            result |= {"ttlMs": LISTS_LAST_MS, "cacheScope": "public"}
+            result |= {"ttlMs": LIST_TTL_MS, "cacheScope": "public"}
     return {"jsonrpc": "2.0", "id": message["id"], "result": result}
 
 
 def error_reply(message: object, code: int, text: str, data: object = None) -> dict[str, Any]:
     """Build a JSON-RPC error in reply to *message*."""
-    known = message.get("id") if isinstance(message, dict) else None
+    request_id = message.get("id") if isinstance(message, dict) else None
     error = {"code": code, "message": text, **({} if data is None else {"data": data})}
-    return {"jsonrpc": "2.0", "id": known, "error": error}
+    return {"jsonrpc": "2.0", "id": request_id, "error": error}
 
 
 def _tool_definitions() -> list[dict[str, Any]]:

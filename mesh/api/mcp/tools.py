@@ -28,7 +28,7 @@ from mesh.worknode.resolve import resolve
 #: The maximum length of a result. Agents truncate at about 25,000 tokens.
 ANSWER_CHARACTERS_MAX: Final = 40_000
 #: Rewrites of CLI hints in terms of the tools.
-_STEPS: Final = (
+_HINT_REWRITES: Final = (
     (re.compile(r"^(take another: )?mesh ready( --claim)?$"), "`ready` finds other work"),
     (re.compile(r"^mesh ready --explain$"), "`show` lists what it waits for"),
     (re.compile(r"^mesh agents$"), "`prime` lists your claims"),
@@ -54,12 +54,12 @@ async def mcp(context: Context, args: McpArgs) -> McpResult:
         return {"reply": result}
     try:
         _check(result)
-        text = await _DO[result.tool](_Client(context, args), result.arguments)
+        text = await _TOOL_HANDLERS[result.tool](_Client(context, args), result.arguments)
     except Exception as error:  # noqa: BLE001 - the model must see the error to fix it
         failure = as_mesh_error(error)
         hint = failure.hint
-        for pattern, step in _STEPS:
-            hint = pattern.sub(step, hint)
+        for pattern, replacement in _HINT_REWRITES:
+            hint = pattern.sub(replacement, hint)
         text = f"{failure.message}; {hint}" if hint else failure.message
         return {"reply": answer(result, text, is_error=True)}
     if len(text) > ANSWER_CHARACTERS_MAX:
@@ -72,8 +72,8 @@ def _check(call: Call) -> None:
     tool = TOOLS[call.tool]
     for name in call.arguments:
         if name not in tool.arguments:
-            known = ", ".join(tool.arguments) or "none"
-            raise UsageError(f"{call.tool} has no argument {name!r:.60}", hint=f"it takes {known}")
+            names = ", ".join(tool.arguments) or "none"
+            raise UsageError(f"{call.tool} has no argument {name!r:.60}", hint=f"it takes {names}")
     for name in tool.required:
         if name not in call.arguments:
             raise UsageError(f"{name} is missing", hint=f"{call.tool} needs it")
@@ -94,10 +94,10 @@ class _Client:
 
     async def do(self, name: str, **params: Any) -> Any:
         """Run an operation, omitting arguments that are None."""
-        taken = {argument.name for argument in OPERATIONS[name].arguments} | {"session"}
-        common = {key: value for key, value in self._common.items() if key in taken}
-        every = {**common, **params}
-        arguments = {key: value for key, value in every.items() if value is not None}
+        accepted = {argument.name for argument in OPERATIONS[name].arguments} | {"session"}
+        common = {key: value for key, value in self._common.items() if key in accepted}
+        merged = {**common, **params}
+        arguments = {key: value for key, value in merged.items() if value is not None}
         return await perform(self._context, OPERATIONS[name], arguments)
 
     async def offered(self, under: str | None, after: str | None, limit: int) -> list[Any]:
@@ -143,7 +143,7 @@ async def _show(client: _Client, params: dict[str, Any]) -> str:
 async def _create(client: _Client, params: dict[str, Any]) -> str:
     fields = [["description", params["description"]]] if params.get("description") else []
     priority = params.get("priority")
-    made = await client.do(
+    created = await client.do(
         "create",
         title=params["title"],
         under=params.get("under"),
@@ -151,7 +151,7 @@ async def _create(client: _Client, params: dict[str, Any]) -> str:
         set=fields,
         after=params.get("after"),
     )
-    return f"Created {_line(made)}"
+    return f"Created {_line(created)}"
 
 
 async def _update(client: _Client, params: dict[str, Any]) -> str:
@@ -191,9 +191,9 @@ async def _finish(client: _Client, params: dict[str, Any]) -> str:
                 f"no outcome {outcome!r:.60}", hint="done, failed, released, postponed or asked"
             )
     is_delivered = result.get("stage") in {"review", "landing"}
-    became = f"delivered, now in {result['stage']}" if is_delivered else outcome
-    lines = [f"{became.capitalize()}: {_line(result)}"]
-    lines += [f"Known fix: {known['fix']}" for known in result.get("known", ())]
+    summary = f"delivered, now in {result['stage']}" if is_delivered else outcome
+    lines = [f"{summary.capitalize()}: {_line(result)}"]
+    lines += [f"Known fix: {error['fix']}" for error in result.get("known", ())]
     if params.get("next"):
         lines.append("Next: " + await _ready(client, {"claim": True}))
     return "\n".join(lines)
@@ -204,9 +204,9 @@ async def _search(client: _Client, params: dict[str, Any]) -> str:
     errors = await client.do("error_find", text=text, limit=limit)
     if errors and errors[0]["likeness"] >= SAME:
         return "\n".join(map(_memory_line, errors))
-    known = await client.do("recall", text=text, limit=limit)
+    records = await client.do("recall", text=text, limit=limit)
     tasks = await client.do("search", text=text, limit=limit)
-    lines = {item["id"]: _memory_line(item) for item in [*errors, *known]}
+    lines = {item["id"]: _memory_line(item) for item in [*errors, *records]}
     lines |= {item["id"]: _line(item) for item in tasks if item["id"] not in lines}
     return "\n".join(list(lines.values())[:limit]) or "Nothing found."
 
@@ -228,7 +228,7 @@ async def _remember(client: _Client, params: dict[str, Any]) -> str:
     return f"Recorded {_memory_line(result)}"
 
 
-_DO: Final[dict[str, Callable[[_Client, dict[str, Any]], Awaitable[str]]]] = {
+_TOOL_HANDLERS: Final[dict[str, Callable[[_Client, dict[str, Any]], Awaitable[str]]]] = {
     "prime": _prime,
     "ready": _ready,
     "show": _show,
@@ -240,16 +240,16 @@ _DO: Final[dict[str, Callable[[_Client, dict[str, Any]], Awaitable[str]]]] = {
 }
 
 
-# -- texts --------------------------------------------------------------------------------------
+# -- formatting ---------------------------------------------------------------------------------
 
 
 def _line(item: dict[str, Any]) -> str:
     """Format an item on one line."""
     priority = "" if item["priority"] is None else f" P{item['priority']}"
-    held = item.get("claim") or {}
+    claim = item.get("claim") or {}
     by = (
-        f" by {' '.join(held['name'].split())}"
-        if held.get("lease") == "held" and not held["won"]
+        f" by {' '.join(claim['name'].split())}"
+        if claim.get("lease") == "held" and not claim["won"]
         else ""
     )
     title = " ".join(item["title"].split())
@@ -263,10 +263,10 @@ def _details(item: dict[str, Any]) -> str:
         lines.append(f"not ready: {item['why']}")
     for name, value in item["fields"].items():
         if name == "comments":
-            lines += [f"comment by {each['author']}: {each['text']}" for each in value]
+            lines += [f"comment by {comment['author']}: {comment['text']}" for comment in value]
         elif name not in {"title", "status", "priority"}:
-            shown = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
-            lines.append(f"{name}: {shown}")
+            text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+            lines.append(f"{name}: {text}")
     if item.get("failure") and not item["result"]:
         lines.append(f"failed before: {item['failure']}")
     lines += [f"escalated: {alert['title']}" for alert in item.get("escalations", ())]

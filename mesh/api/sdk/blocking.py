@@ -9,9 +9,9 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
-from mesh.api.sdk.blocking_verbs import BlockingOtherWords
+from mesh.api.sdk.blocking_verbs import BlockingAliases
 from mesh.api.sdk.documents import Event, Named, name_of
-from mesh.api.sdk.work import Held
+from mesh.api.sdk.work import ClaimedTask
 
 if TYPE_CHECKING:
     from anyio.from_thread import BlockingPortal
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 
 
-class Blocking(BlockingOtherWords):
+class Blocking(BlockingAliases):
     """The result of `with connect()`: the methods of a `Session`, without `await`."""
 
     def __init__(self, session: Session, portal: BlockingPortal) -> None:
@@ -32,11 +32,11 @@ class Blocking(BlockingOtherWords):
 
     def call(self, function: Callable[..., Coroutine[Any, Any, _T]], *args: Any, **more: Any) -> _T:
         """Run *function* on the session's event loop and wait for it; an interrupt cancels it."""
-        waiting: Future[_T] = self._portal.start_task_soon(partial(function, *args, **more))
+        future: Future[_T] = self._portal.start_task_soon(partial(function, *args, **more))
         try:
-            return waiting.result()
+            return future.result()
         except BaseException:
-            waiting.cancel()
+            future.cancel()
             raise
 
     def ask(self, operation: str, /, **arguments: Any) -> Any:
@@ -44,7 +44,7 @@ class Blocking(BlockingOtherWords):
 
     def claim(self, node: Named) -> BlockingTask:
         """Claim a task. Raises Conflict if it is claimed, or Precondition if it is not ready."""
-        self.session.desk.has_claimed = True
+        self.session.state.has_claimed = True
         return BlockingTask(self.ask("claim", node=name_of(node)), self)
 
     def work(
@@ -73,7 +73,7 @@ class Blocking(BlockingOtherWords):
         self.call(self.session.wait_synced, timeout_s)
 
 
-class BlockingTask(Held):
+class BlockingTask(ClaimedTask):
     """
     A `Task` for use in a plain `with` block.
 
@@ -83,8 +83,8 @@ class BlockingTask(Held):
 
     __slots__ = ("_mesh",)
 
-    def __init__(self, found: dict[str, Any], mesh: Blocking) -> None:
-        super().__init__(found, mesh.session)
+    def __init__(self, view: dict[str, Any], mesh: Blocking) -> None:
+        super().__init__(view, mesh.session)
         self._mesh = mesh
 
     def progress(self, percent: int, note: str | None = None) -> None:
@@ -101,7 +101,7 @@ class BlockingTask(Held):
         return self
 
     async def _begin(self) -> None:
-        self.session.desk.begin(self)
+        self.session.state.begin(self)
 
     def __exit__(
         self,
@@ -112,7 +112,7 @@ class BlockingTask(Held):
         return self._mesh.call(self._end, error)
 
     async def _end(self, error: BaseException | None) -> bool:
-        self.session.desk.end(self)
+        self.session.state.end(self)
         return await self.settle(error)
 
 
@@ -127,10 +127,10 @@ class BlockingWork:
         return self
 
     def __next__(self) -> BlockingTask:
-        found = self._mesh.call(self._work.take)
-        if found is None:
+        view = self._mesh.call(self._work.take)
+        if view is None:
             raise StopIteration
-        return BlockingTask(found, self._mesh)
+        return BlockingTask(view, self._mesh)
 
 
 class BlockingEvents:

@@ -1,7 +1,7 @@
 """
-Operations of the table as methods that block.
+Operations as synchronous methods.
 
-Made of `verbs.py` by `python -m tools.blocking_sdk`: change it there.
+Generated from `verbs.py` by `python -m tools.blocking_sdk`; edit that file instead.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class BlockingVerbs:
         key: str | None = None,
     ) -> Worknode:
         """Create a Worknode. If the parent has one with the same *key*, return it unchanged."""
-        found = self.ask(
+        result = self.ask(
             "create",
             title=title,
             kind=kind,
@@ -59,7 +59,7 @@ class BlockingVerbs:
             after=[name_of(other) for other in after],
             key=key,
         )
-        return Worknode(found)
+        return Worknode(result)
 
     def show(self, node: Named) -> Worknode:
         """Return a Worknode; for a task, this includes its claim and dependencies."""
@@ -77,7 +77,7 @@ class BlockingVerbs:
         limit: int | None = None,
     ) -> Worknodes:
         """List Worknodes in tree order. For the next page, pass the last one as *past*."""
-        found = self.ask(
+        result = self.ask(
             "list",
             under=name_of(under),
             kind=kind,
@@ -87,7 +87,7 @@ class BlockingVerbs:
             past=name_of(past),
             limit=limit,
         )
-        return [Worknode(one) for one in found]
+        return [Worknode(view) for view in result]
 
     def update(
         self,
@@ -106,7 +106,7 @@ class BlockingVerbs:
         write is coalesced with later ones before it replicates. With *expect*, a field that voters
         decide is changed only if it has that value; otherwise Conflict is raised.
         """
-        found = self.ask(
+        result = self.ask(
             "update",
             node=name_of(node),
             set=pairs(set),
@@ -115,7 +115,7 @@ class BlockingVerbs:
             local=local,
             expect=pairs(expect),
         )
-        return Worknode(found)
+        return Worknode(result)
 
     def move(self, node: Named, *, under: Named) -> Worknode:
         """Move a Worknode and its subtree to another parent."""
@@ -127,8 +127,8 @@ class BlockingVerbs:
 
     def history(self, node: Named, *, limit: int | None = None) -> Documents:
         """Return the most recent writes to a Worknode."""
-        found: Documents = self.ask("history", node=name_of(node), limit=limit)
-        return found
+        result: Documents = self.ask("history", node=name_of(node), limit=limit)
+        return result
 
     # -- work -----------------------------------------------------------------------------------
 
@@ -140,8 +140,8 @@ class BlockingVerbs:
         limit: int | None = None,
     ) -> Worknodes:
         """List the tasks that can be started now, most urgent first."""
-        found = self.ask("ready", under=name_of(under), skills=joined(skills), limit=limit)
-        return [Worknode(one) for one in found]
+        result = self.ask("ready", under=name_of(under), skills=joined(skills), limit=limit)
+        return [Worknode(view) for view in result]
 
     def progress(self, node: Named, percent: int, note: str | None = None) -> Worknode:
         """Record a task's progress. Raises Conflict if the claim has ended."""
@@ -171,15 +171,15 @@ class BlockingVerbs:
 
     def agents(self) -> Documents:
         """List the agents and the tasks that they are working on."""
-        found: Documents = self.ask("agents")
-        return found
+        result: Documents = self.ask("agents")
+        return result
 
     def backlog(
         self, *, under: Named | None = None, skills: Iterable[str] | None = None
     ) -> dict[str, int]:
         """Count the open tasks: `ready`, `claimed`, `later`, `waiting` and `stuck`."""
-        found: dict[str, int] = self.ask("backlog", under=name_of(under), skills=joined(skills))
-        return found
+        result: dict[str, int] = self.ask("backlog", under=name_of(under), skills=joined(skills))
+        return result
 
     # -- files ----------------------------------------------------------------------------------
 
@@ -195,15 +195,15 @@ class BlockingVerbs:
         """Attach one or more local files to a task."""
         paths = [files] if isinstance(files, str | Path) else files
         absolute = [_absolute(path) for path in paths]
-        found: Documents = self.ask(
+        result: Documents = self.ask(
             "attach", node=name_of(node), files=absolute, name=name, role=role, pin=pin
         )
-        return found
+        return result
 
     def file_list(self, node: Named, *, role: str | None = None) -> Documents:
         """List the files of a task, oldest first."""
-        found: Documents = self.ask("file_list", node=name_of(node), role=role)
-        return found
+        result: Documents = self.ask("file_list", node=name_of(node), role=role)
+        return result
 
     def file_get(
         self, file: str, to: str | Path, *, force: bool = False, wait: float | None = None
@@ -215,15 +215,15 @@ class BlockingVerbs:
     def artifacts(self, node: Named, *, save: str | Path | None = None) -> Documents:
         """List what a task and its dependencies produced, and optionally save their files."""
         folder = None if save is None else _absolute(save)
-        found: Documents = self.ask("artifacts", node=name_of(node), save=folder)
-        return found
+        result: Documents = self.ask("artifacts", node=name_of(node), save=folder)
+        return result
 
 
 def _absolute(path: str | Path) -> str:
     return str(Path(path).absolute())
 
 
-class BlockingOtherWords(BlockingVerbs):
+class BlockingAliases(BlockingVerbs):
     """Aliases for programs that were written for other libraries."""
 
     def create_agent(
@@ -235,10 +235,10 @@ class BlockingOtherWords(BlockingVerbs):
         model: str | None = None,
     ) -> Worknode:
         """Register the agent of the session *name*; `connect(session=name)` acts as it."""
-        found = self.ask(
+        result = self.ask(
             "agent_register", session=name, capabilities=[*capabilities], role=role, model=model
         )
-        return Worknode(found)
+        return Worknode(result)
 
     def query_tasks(
         self,
@@ -248,10 +248,10 @@ class BlockingOtherWords(BlockingVerbs):
         under: Named | None = None,
     ) -> Worknodes:
         """List the tasks with this status that an agent has claimed or is assigned to."""
-        found = self.list(kind="task", status=status, under=under)
+        result = self.list(kind="task", status=status, under=under)
         if assigned_to is None:
-            return found
-        return assigned(found, self.agents(), assigned_to)
+            return result
+        return assigned(result, self.agents(), assigned_to)
 
     def create_document(
         self, title: str, content: str = "", *, under: Named | None = None
@@ -271,5 +271,5 @@ class BlockingOtherWords(BlockingVerbs):
         self, event_type: str, data: Any = None, *, about: Named | None = None
     ) -> Worknode:
         """Emit a custom event to all subscribers; *data* is any JSON value."""
-        found = self.ask("emit", type=event_type, data=json.dumps(data), about=name_of(about))
-        return Worknode(found)
+        result = self.ask("emit", type=event_type, data=json.dumps(data), about=name_of(about))
+        return Worknode(result)

@@ -17,8 +17,8 @@ from crdt.classes import define
 from mesh.api.sdk.blocking import Blocking
 from mesh.api.sdk.errors import error_of, log_warning
 from mesh.api.sdk.helpers import Helpers
-from mesh.api.sdk.lines import Away, Broken, Request
-from mesh.api.sdk.session import Caller, Desk, Opened, Session
+from mesh.api.sdk.lines import ConnectionLost, NotListening, Request
+from mesh.api.sdk.session import Caller, ConnectedSession, Session, SessionState
 from mesh.core.errors import Precondition, Unavailable, Unknown, UsageError
 from mesh.operations.specs import OPERATIONS
 from mesh.storage.home import Home, default_home
@@ -28,110 +28,110 @@ if TYPE_CHECKING:
 
 #: How long to wait for a node that is restarting.
 AWAY_S_MAX: Final = 60.0
-_AGAIN_S: Final = 0.2
+_RETRY_S: Final = 0.2
 
 
-class Connected(Opened):
+class SocketSession(ConnectedSession):
     """A session over the socket of a running node."""
 
     def __init__(self, home: Home, session: str, group: TaskGroup) -> None:
         self.caller = Caller.of(session)
-        self.desk = Desk(self, group)
+        self.state = SessionState(self, group)
         self._home = home
 
     async def perform(self, operation: str, arguments: dict[str, Any]) -> Any:
-        row = OPERATIONS.get(operation)
+        spec = OPERATIONS.get(operation)
         # A read changes nothing, so it is safe to retry.
-        is_read = row is not None and row.effect == "read" and not arguments.get("claim")
-        patience = Patience()
+        is_read = spec is not None and spec.effect == "read" and not arguments.get("claim")
+        retry = RetryTimer()
         while True:
             try:
                 async with self.request(operation, arguments) as request:
-                    return await _answer(request)
-            except Away:
-                await patience.rest()
-            except Broken:
+                    return await _response(request)
+            except NotListening:
+                await retry.wait()
+            except ConnectionLost:
                 if not is_read:
                     raise Unknown(
                         "the node disconnected before it answered: it may or may not have happened",
                         hint="check whether it did before you try again",
                     ) from None
-                await patience.rest()
+                await retry.wait()
 
-    async def follow(self, arguments: dict[str, Any]) -> Followed:
-        return Followed(self, {**arguments, "marks": True})
+    async def follow(self, arguments: dict[str, Any]) -> SocketEvents:
+        return SocketEvents(self, {**arguments, "marks": True})
 
     def request(self, operation: str, arguments: dict[str, Any]) -> Request:
         """Prepare a request on a new connection to the node's current socket."""
         return Request(self._home.find_socket(), operation, arguments)
 
-    async def greet(self) -> None:
+    async def check_available(self) -> None:
         """Raise Precondition if the node is not running."""
         try:
             async with self.request("status", {}):
                 return
-        except Away:
+        except NotListening:
             raise Precondition("the node is not running", hint="start it: mesh up") from None
 
 
-async def _answer(request: Request) -> Any:
+async def _response(request: Request) -> Any:
     await request.send()
-    while "told" in (answer := await request.read()):
+    while "told" in (response := await request.read()):
         continue
-    if "error" in answer:
-        raise error_of(answer)
-    for warning in answer.get("warnings", ()):
+    if "error" in response:
+        raise error_of(response)
+    for warning in response.get("warnings", ()):
         log_warning(warning)
-    return answer["data"]
+    return response["data"]
 
 
-class Patience:
+class RetryTimer:
     """Waits a limited time for a node to restart."""
 
     def __init__(self) -> None:
         self._until_s = anyio.current_time() + AWAY_S_MAX
 
-    async def rest(self) -> None:
+    async def wait(self) -> None:
         if anyio.current_time() > self._until_s:
             raise Unavailable("the node is gone", hint="start it again: mesh up")
-        await anyio.sleep(_AGAIN_S)
+        await anyio.sleep(_RETRY_S)
 
 
 @define(eq=False)
-class Followed:
+class SocketEvents:
     """An event stream that survives node restarts without missing or repeating events."""
 
-    _connected: Connected
+    _session: SocketSession
     _arguments: dict[str, Any]
     _request: Request | None = None
 
     async def next(self) -> dict[str, Any]:
-        patience = Patience()
+        retry = RetryTimer()
         while True:
             try:
                 event = await self._read()
-            except (Away, Broken):
+            except (NotListening, ConnectionLost):
                 await self.aclose()
-                await patience.rest()
+                await retry.wait()
                 continue
             self._arguments["cursor"] = event["cursor"]
             if event["type"] != "mark":
                 return event
-            patience = Patience()
+            retry = RetryTimer()
 
     async def _read(self) -> dict[str, Any]:
         if self._request is None:
-            request = self._connected.request("watch", self._arguments)
+            request = self._session.request("watch", self._arguments)
             await request.open()
             self._request = request
             await request.send()
-        answer = await self._request.read()
-        if "error" in answer:
-            raise error_of(answer)
-        if "told" not in answer:
-            raise Broken
-        told: dict[str, Any] = answer["told"]
-        return told
+        response = await self._request.read()
+        if "error" in response:
+            raise error_of(response)
+        if "told" not in response:
+            raise ConnectionLost
+        event: dict[str, Any] = response["told"]
+        return event
 
     async def aclose(self) -> None:
         request, self._request = self._request, None
@@ -142,18 +142,18 @@ class Followed:
 class Connection:
     """The result of `connect`: a `Session` under `async with`, or a `Blocking` under `with`."""
 
-    def __init__(self, open_: Callable[[TaskGroup], Opened]) -> None:
+    def __init__(self, open_: Callable[[TaskGroup], ConnectedSession]) -> None:
         self._open = open_
-        self._helpers: Helpers
-        self._session: Opened
+        self._background: Helpers
+        self._session: ConnectedSession
         self._portal: AbstractContextManager[BlockingPortal]
-        self._inside: AbstractContextManager[Session]
+        self._context: AbstractContextManager[Session]
 
     async def __aenter__(self) -> Session:
-        self._helpers = Helpers()
-        self._session = self._open(self._helpers.group)
-        await self._session.greet()
-        await self._helpers.__aenter__()
+        self._background = Helpers()
+        self._session = self._open(self._background.group)
+        await self._session.check_available()
+        await self._background.__aenter__()
         return self._session
 
     async def __aexit__(
@@ -163,7 +163,7 @@ class Connection:
         trace: TracebackType | None,
     ) -> None:
         try:
-            await self._helpers.__aexit__(kind, error, trace)
+            await self._background.__aexit__(kind, error, trace)
         finally:
             await self._session.leave()
 
@@ -171,8 +171,8 @@ class Connection:
         self._portal = start_blocking_portal()
         portal = self._portal.__enter__()
         try:
-            self._inside = portal.wrap_async_context_manager(self)
-            return Blocking(self._inside.__enter__(), portal)
+            self._context = portal.wrap_async_context_manager(self)
+            return Blocking(self._context.__enter__(), portal)
         except BaseException:
             self._portal.__exit__(*sys.exc_info())
             raise
@@ -184,7 +184,7 @@ class Connection:
         trace: TracebackType | None,
     ) -> None:
         try:
-            self._inside.__exit__(None, None, None)
+            self._context.__exit__(None, None, None)
         finally:
             self._portal.__exit__(None, None, None)
 
@@ -216,10 +216,10 @@ def connect(to: str = "", /, *, session: str = "", home: Path | str | None = Non
                 f"{to!r:.200} is not a valid task file",
                 hint="use a path such as sqlite:tasks.db, without home",
             )
-        from mesh.api.sdk.sqlite.session import OnFile  # noqa: PLC0415 - most programs have a mesh
+        from mesh.api.sdk.sqlite.session import FileSession  # noqa: PLC0415 - most programs have a mesh
 
-        return Connection(partial(OnFile, Path(path), session))
+        return Connection(partial(FileSession, Path(path), session))
     if to and session:
         raise UsageError(f"two sessions: {to!r:.60} and {session!r:.60}", hint="pass only one")
-    place = Home(default_home() if home is None else Path(home))
-    return Connection(partial(Connected, place, session or to))
+    node_home = Home(default_home() if home is None else Path(home))
+    return Connection(partial(SocketSession, node_home, session or to))

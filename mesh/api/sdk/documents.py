@@ -40,20 +40,20 @@ class Worknode(dict[str, Any]):
 
     @property
     def status(self) -> str | None:
-        found = self["status"]
-        return None if found is None else str(found)
+        status = self["status"]
+        return None if status is None else str(status)
 
     @property
     def stage(self) -> str | None:
         """Where a task is in its lifecycle, such as `ready`, `review` or `done`."""
-        found = self.get("stage")
-        return None if found is None else str(found)
+        stage = self.get("stage")
+        return None if stage is None else str(stage)
 
     @property
     def fields(self) -> dict[str, Any]:
         """All fields that are set, including `title` and `status`."""
-        found: dict[str, Any] = self["fields"]
-        return found
+        fields: dict[str, Any] = self["fields"]
+        return fields
 
 
 #: A reference to a Worknode: the object itself, its id, an id prefix or its path.
@@ -111,13 +111,13 @@ def pairs(fields: Mapping[str, Any] | None, *, is_each: bool = False) -> list[li
         fields: Values by name. A Worknode is replaced by its id, and Python dates are accepted.
         is_each: Whether a list means several set members rather than one value.
     """
-    found: list[list[Any]] = []
+    result: list[list[Any]] = []
     for name, value in (fields or {}).items():
-        several = (
+        members = (
             value if is_each and isinstance(value, list | tuple | set | frozenset) else [value]
         )
-        found += [[name, as_json(one)] for one in several]
-    return found or None
+        result += [[name, as_json(member)] for member in members]
+    return result or None
 
 
 def as_json(value: Any) -> Any:
@@ -141,14 +141,14 @@ def assigned(
     names = {who} if isinstance(who, str) else {str(who["id"]), str(who["title"])}
     # "ada at laptop" also matches "ada".
     names |= {name.partition(" at ")[0] for name in names}
-    held = set()
-    for one in working:
-        called = {one["agent"], one["name"], one["session"]}
-        if names & called:
-            names |= called
-            held.add(one["task"]["id"])
+    claimed = set()
+    for agent in working:
+        aliases = {agent["agent"], agent["name"], agent["session"]}
+        if names & aliases:
+            names |= aliases
+            claimed.add(agent["task"]["id"])
     return [
         task
         for task in tasks
-        if task["id"] in held or names.intersection(task["fields"].get("assignees") or ())
+        if task["id"] in claimed or names.intersection(task["fields"].get("assignees") or ())
     ]

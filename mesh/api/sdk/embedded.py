@@ -11,7 +11,7 @@ from capability.errors import CapabilityError
 from crdt.classes import frozen
 from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.helpers import Helpers
-from mesh.api.sdk.session import Caller, Desk, Session
+from mesh.api.sdk.session import Caller, Session, SessionState
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.features.events.watch import EventStream
 from mesh.features.tasks.claim_reaper import release_dead_claims
@@ -36,57 +36,57 @@ class Node(plain.Node, Session):
     def __init__(self, parts: Parts, group: TaskGroup) -> None:
         plain.Node.__init__(self, parts)
         self.caller = Caller.of("")
-        self.desk = Desk(self, group)
-        self._has_looked = False
+        self.state = SessionState(self, group)
+        self._has_reaped = False
 
     async def perform(self, operation: str, arguments: dict[str, Any]) -> Any:
-        row = OPERATIONS.get(operation)
-        if row is None:
+        spec = OPERATIONS.get(operation)
+        if spec is None:
             raise NotFound(
                 f"no operation {operation!r:.60}", hint="docs/reference/cli.md lists them"
             )
-        if row.is_stream:
+        if spec.is_stream:
             raise UsageError(f"{operation} is an endless stream", hint="iterate over `events()`")
-        if row.acts and not self._has_looked:
-            self._has_looked = True
+        if spec.acts and not self._has_reaped:
+            self._has_reaped = True
             await self.settled()
             await release_dead_claims(self)
         context = self._context()
         try:
-            result = await perform(context, row, arguments)
+            result = await perform(context, spec, arguments)
         except CapabilityError as error:
             raise as_mesh_error(error) from error
         for warning in context.warnings:
             log_warning(warning)
         return result
 
-    async def follow(self, arguments: dict[str, Any]) -> Followed:
-        given = check(OPERATIONS["watch"].arguments, arguments)
+    async def follow(self, arguments: dict[str, Any]) -> EmbeddedEvents:
+        checked = check(OPERATIONS["watch"].arguments, arguments)
         args = WatchArgs(
-            node=given["node"],
-            cursor=given["cursor"],
-            types=given["types"],
-            limit=given["limit"],
-            outside=given["outside"],
-            marks=given["marks"],
+            node=checked["node"],
+            cursor=checked["cursor"],
+            types=checked["types"],
+            limit=checked["limit"],
+            outside=checked["outside"],
+            marks=checked["marks"],
         )
-        return Followed(EventStream.begin(self._context(), args))
+        return EmbeddedEvents(EventStream.begin(self._context(), args))
 
     def _context(self) -> Context:
         return Context(self, is_running=True, stop=_refuse_to_stop)
 
 
 @frozen(eq=False)
-class Followed:
+class EmbeddedEvents:
     """The event stream of an embedded node."""
 
-    following: EventStream
+    stream: EventStream
 
     async def next(self) -> dict[str, Any]:
-        return dict(await self.following.next())
+        return dict(await self.stream.next())
 
     async def aclose(self) -> None:
-        self.following.close()
+        self.stream.close()
 
 
 def _refuse_to_stop() -> None:
@@ -102,10 +102,10 @@ def _with_interface(
     @asynccontextmanager
     async def open_node(*args: _Options.args, **options: _Options.kwargs) -> AsyncIterator[Node]:
         async with open_plain(*args, **options) as running:
-            helpers = Helpers()
-            node = Node(running._parts, helpers.group)  # noqa: SLF001 - it is the same node
+            background = Helpers()
+            node = Node(running._parts, background.group)  # noqa: SLF001 - it is the same node
             try:
-                async with helpers:
+                async with background:
                     yield node
             finally:
                 await node.leave()

@@ -20,8 +20,8 @@ from mesh.core.errors import (
 )
 
 _BY_CODE: Final = {
-    each.code: each
-    for each in (
+    error_class.code: error_class
+    for error_class in (
         UsageError,
         NotFound,
         Conflict,
@@ -50,15 +50,15 @@ def log_warning(text: str) -> None:
     logging.getLogger("mesh").warning("%s", text)
 
 
-def error_of(answer: Mapping[str, Any]) -> MeshError:
-    """Return the error in *answer*, with the node's own `code`, `hint` and `retryable`."""
-    told = answer["error"]
-    code = str(told.get("code", "error"))
-    kind = _BY_CODE.get(code) or _BY_STATUS.get(int(answer.get("status", 500)), MeshError)
-    error = kind(str(told.get("message", "")), hint=str(told.get("hint", "")))
+def error_of(response: Mapping[str, Any]) -> MeshError:
+    """Return the error in *response*, with the node's own `code`, `hint` and `retryable`."""
+    details = response["error"]
+    code = str(details.get("code", "error"))
+    kind = _BY_CODE.get(code) or _BY_STATUS.get(int(response.get("status", 500)), MeshError)
+    error = kind(str(details.get("message", "")), hint=str(details.get("hint", "")))
     if error.code != code:
         # These are normally class attributes.
         error.code = code  # type: ignore[misc]
-    if error.retryable != (retryable := bool(told.get("retryable", False))):
+    if error.retryable != (retryable := bool(details.get("retryable", False))):
         error.retryable = retryable  # type: ignore[misc]
     return error

@@ -29,23 +29,25 @@ class Events:
     is garbage collected.
     """
 
-    def __init__(self, stream: Stream, mark: Mark, leave: Callable[[Stream], None]) -> None:
+    def __init__(
+        self, stream: Stream, checkpoint: Checkpoint, abandon: Callable[[Stream], None]
+    ) -> None:
         self._stream = stream
-        self._mark = mark
-        self._leave = leave
+        self._checkpoint = checkpoint
+        self._abandon = abandon
 
     def __del__(self) -> None:
         # This may run in another thread, so only mark the stream for closing.
-        self._leave(self._stream)
+        self._abandon(self._stream)
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> Event:
         # Asking for the next event acknowledges the previous one.
-        self._mark.keep()
+        self._checkpoint.save()
         event = Event(await self._stream.next())
-        self._mark.cursor = event.cursor
+        self._checkpoint.cursor = event.cursor
         return event
 
     async def __aenter__(self) -> Self:
@@ -64,7 +66,7 @@ class Events:
         await self._stream.aclose()
 
 
-class Mark:
+class Checkpoint:
     """
     A position in the event stream: a cursor, or a file that stores one.
 
@@ -74,7 +76,7 @@ class Mark:
 
     def __init__(self, cursor: int | str | Path | None) -> None:
         self._path = None if cursor is None or isinstance(cursor, int) else Path(cursor)
-        self._kept = self.cursor = cursor if isinstance(cursor, int) else self._read()
+        self._saved = self.cursor = cursor if isinstance(cursor, int) else self._read()
 
     def _read(self) -> int | None:
         if self._path is None:
@@ -86,11 +88,11 @@ class Mark:
             return int(text)
         return None
 
-    def keep(self) -> None:
+    def save(self) -> None:
         """Save the cursor if there is a file and the cursor has changed."""
-        if self._path is None or self.cursor == self._kept:
+        if self._path is None or self.cursor == self._saved:
             return
         new = self._path.with_name(f"{self._path.name}.new")
         new.write_text(f"{self.cursor}\n", encoding="utf-8")
         new.replace(self._path)
-        self._kept = self.cursor
+        self._saved = self.cursor

@@ -16,22 +16,22 @@ from mesh.core.errors import Unavailable
 _READ_BYTES: Final = 256 * 1024
 
 
-class Away(Exception):
+class NotListening(Exception):
     """No node is listening; nothing was sent."""
 
 
-class Broken(Exception):
+class ConnectionLost(Exception):
     """The connection closed before the response was complete."""
 
 
 class Request:
-    """A connection for one operation. Raises Away if it cannot be established."""
+    """A connection for one operation. Raises NotListening if it cannot be established."""
 
     def __init__(self, path: Path | None, operation: str, arguments: Mapping[str, Any]) -> None:
         self._path = path
         self._line = json.dumps({"op": operation, "arguments": arguments, "tell": True})
         self._stream: SocketStream
-        self._rest = b""
+        self._buffer = b""
 
     async def __aenter__(self) -> Self:
         await self.open()
@@ -39,11 +39,11 @@ class Request:
 
     async def open(self) -> None:
         if self._path is None:
-            raise Away
+            raise NotListening
         try:
             self._stream = await anyio.connect_unix(self._path)
         except OSError as error:
-            raise Away from error
+            raise NotListening from error
 
     async def __aexit__(
         self,
@@ -65,15 +65,15 @@ class Request:
             return
 
     async def read(self) -> dict[str, Any]:
-        """Return the next line: a streamed `told` item or the response. Raises Broken."""
-        parts = [self._rest]
+        """Return the next line: a streamed `told` item or the response. Raises ConnectionLost."""
+        parts = [self._buffer]
         while b"\n" not in parts[-1]:
             try:
                 parts.append(await self._stream.receive(_READ_BYTES))
             except (anyio.EndOfStream, anyio.BrokenResourceError) as error:
-                raise Broken from error
+                raise ConnectionLost from error
             except anyio.ClosedResourceError:
                 raise Unavailable("this connection is closed") from None
-        last, _, self._rest = parts[-1].partition(b"\n")
-        found: dict[str, Any] = json.loads(b"".join([*parts[:-1], last]))
-        return found
+        last, _, self._buffer = parts[-1].partition(b"\n")
+        document: dict[str, Any] = json.loads(b"".join([*parts[:-1], last]))
+        return document

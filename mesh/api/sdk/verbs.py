@@ -44,7 +44,7 @@ class Verbs:
         key: str | None = None,
     ) -> Worknode:
         """Create a Worknode. If the parent has one with the same *key*, return it unchanged."""
-        found = await self.ask(
+        result = await self.ask(
             "create",
             title=title,
             kind=kind,
@@ -55,7 +55,7 @@ class Verbs:
             after=[name_of(other) for other in after],
             key=key,
         )
-        return Worknode(found)
+        return Worknode(result)
 
     async def show(self, node: Named) -> Worknode:
         """Return a Worknode; for a task, this includes its claim and dependencies."""
@@ -73,7 +73,7 @@ class Verbs:
         limit: int | None = None,
     ) -> Worknodes:
         """List Worknodes in tree order. For the next page, pass the last one as *past*."""
-        found = await self.ask(
+        result = await self.ask(
             "list",
             under=name_of(under),
             kind=kind,
@@ -83,7 +83,7 @@ class Verbs:
             past=name_of(past),
             limit=limit,
         )
-        return [Worknode(one) for one in found]
+        return [Worknode(view) for view in result]
 
     async def update(
         self,
@@ -102,7 +102,7 @@ class Verbs:
         write is coalesced with later ones before it replicates. With *expect*, a field that voters
         decide is changed only if it has that value; otherwise Conflict is raised.
         """
-        found = await self.ask(
+        result = await self.ask(
             "update",
             node=name_of(node),
             set=pairs(set),
@@ -111,7 +111,7 @@ class Verbs:
             local=local,
             expect=pairs(expect),
         )
-        return Worknode(found)
+        return Worknode(result)
 
     async def move(self, node: Named, *, under: Named) -> Worknode:
         """Move a Worknode and its subtree to another parent."""
@@ -123,8 +123,8 @@ class Verbs:
 
     async def history(self, node: Named, *, limit: int | None = None) -> Documents:
         """Return the most recent writes to a Worknode."""
-        found: Documents = await self.ask("history", node=name_of(node), limit=limit)
-        return found
+        result: Documents = await self.ask("history", node=name_of(node), limit=limit)
+        return result
 
     # -- work -----------------------------------------------------------------------------------
 
@@ -136,8 +136,8 @@ class Verbs:
         limit: int | None = None,
     ) -> Worknodes:
         """List the tasks that can be started now, most urgent first."""
-        found = await self.ask("ready", under=name_of(under), skills=joined(skills), limit=limit)
-        return [Worknode(one) for one in found]
+        result = await self.ask("ready", under=name_of(under), skills=joined(skills), limit=limit)
+        return [Worknode(view) for view in result]
 
     async def progress(self, node: Named, percent: int, note: str | None = None) -> Worknode:
         """Record a task's progress. Raises Conflict if the claim has ended."""
@@ -167,17 +167,17 @@ class Verbs:
 
     async def agents(self) -> Documents:
         """List the agents and the tasks that they are working on."""
-        found: Documents = await self.ask("agents")
-        return found
+        result: Documents = await self.ask("agents")
+        return result
 
     async def backlog(
         self, *, under: Named | None = None, skills: Iterable[str] | None = None
     ) -> dict[str, int]:
         """Count the open tasks: `ready`, `claimed`, `later`, `waiting` and `stuck`."""
-        found: dict[str, int] = await self.ask(
+        result: dict[str, int] = await self.ask(
             "backlog", under=name_of(under), skills=joined(skills)
         )
-        return found
+        return result
 
     # -- files ----------------------------------------------------------------------------------
 
@@ -193,15 +193,15 @@ class Verbs:
         """Attach one or more local files to a task."""
         paths = [files] if isinstance(files, str | Path) else files
         absolute = [_absolute(path) for path in paths]
-        found: Documents = await self.ask(
+        result: Documents = await self.ask(
             "attach", node=name_of(node), files=absolute, name=name, role=role, pin=pin
         )
-        return found
+        return result
 
     async def file_list(self, node: Named, *, role: str | None = None) -> Documents:
         """List the files of a task, oldest first."""
-        found: Documents = await self.ask("file_list", node=name_of(node), role=role)
-        return found
+        result: Documents = await self.ask("file_list", node=name_of(node), role=role)
+        return result
 
     async def file_get(
         self, file: str, to: str | Path, *, force: bool = False, wait: float | None = None
@@ -213,15 +213,15 @@ class Verbs:
     async def artifacts(self, node: Named, *, save: str | Path | None = None) -> Documents:
         """List what a task and its dependencies produced, and optionally save their files."""
         folder = None if save is None else _absolute(save)
-        found: Documents = await self.ask("artifacts", node=name_of(node), save=folder)
-        return found
+        result: Documents = await self.ask("artifacts", node=name_of(node), save=folder)
+        return result
 
 
 def _absolute(path: str | Path) -> str:
     return str(Path(path).absolute())
 
 
-class OtherWords(Verbs):
+class Aliases(Verbs):
     """Aliases for programs that were written for other libraries."""
 
     async def create_agent(
@@ -233,10 +233,10 @@ class OtherWords(Verbs):
         model: str | None = None,
     ) -> Worknode:
         """Register the agent of the session *name*; `connect(session=name)` acts as it."""
-        found = await self.ask(
+        result = await self.ask(
             "agent_register", session=name, capabilities=[*capabilities], role=role, model=model
         )
-        return Worknode(found)
+        return Worknode(result)
 
     async def query_tasks(
         self,
@@ -246,10 +246,10 @@ class OtherWords(Verbs):
         under: Named | None = None,
     ) -> Worknodes:
         """List the tasks with this status that an agent has claimed or is assigned to."""
-        found = await self.list(kind="task", status=status, under=under)
+        result = await self.list(kind="task", status=status, under=under)
         if assigned_to is None:
-            return found
-        return assigned(found, await self.agents(), assigned_to)
+            return result
+        return assigned(result, await self.agents(), assigned_to)
 
     async def create_document(
         self, title: str, content: str = "", *, under: Named | None = None
@@ -269,5 +269,7 @@ class OtherWords(Verbs):
         self, event_type: str, data: Any = None, *, about: Named | None = None
     ) -> Worknode:
         """Emit a custom event to all subscribers; *data* is any JSON value."""
-        found = await self.ask("emit", type=event_type, data=json.dumps(data), about=name_of(about))
-        return Worknode(found)
+        result = await self.ask(
+            "emit", type=event_type, data=json.dumps(data), about=name_of(about)
+        )
+        return Worknode(result)

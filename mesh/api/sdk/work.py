@@ -25,11 +25,11 @@ if TYPE_CHECKING:
     from mesh.api.sdk.session import Session
 
 #: The polling interval without events, which notices due retries and expired leases.
-LOOK_S: Final = 5.0
+POLL_S: Final = 5.0
 #: Random delay before claiming, so that programs that see another's claim can skip theirs.
-_SPREAD_S: Final = 0.1
+_JITTER_S: Final = 0.1
 #: How long a program that is being stopped may take to release its task.
-GIVE_BACK_S: Final = 5.0
+RELEASE_S_MAX: Final = 5.0
 #: The least time between two best-effort progress reports; nodes gossip them no more often.
 REPORT_S: Final = 1.0
 _REASON_CHARACTERS_MAX: Final = 1_000
@@ -45,7 +45,7 @@ class Snooze(Exception):
         self.note = note
 
 
-class Held(Worknode):
+class ClaimedTask(Worknode):
     """A claimed task and its outcome."""
 
     __slots__ = ("is_ended", "is_lost", "reported_s", "result", "session")
@@ -101,9 +101,9 @@ class Held(Worknode):
             await self._deliver()
             return True
         if isinstance(error, Exception):
-            await self._explain(error)
+            await self._report_error(error)
             return True
-        await self._give_back()
+        await self._release()
         return False
 
     async def _deliver(self) -> None:
@@ -119,7 +119,7 @@ class Held(Worknode):
             with suppress(Conflict, Precondition):
                 await self.session.done(self, result=result)
 
-    async def _explain(self, error: Exception) -> None:
+    async def _report_error(self, error: Exception) -> None:
         """Defer the task after a `Snooze`, or fail it with *error* as the reason."""
         snooze = _find_snooze(error)
         try:
@@ -136,15 +136,15 @@ class Held(Worknode):
     async def _fail(self, reason: str) -> None:
         await self.session.fail(self, reason=reason[:_REASON_CHARACTERS_MAX])
 
-    async def _give_back(self) -> None:
-        with anyio.move_on_after(GIVE_BACK_S, shield=True):
+    async def _release(self) -> None:
+        with anyio.move_on_after(RELEASE_S_MAX, shield=True):
             try:
                 await self.session.release(self)
             except MeshError as error:
                 _log.warning("task %s was not released: %s", self.short, error)
 
 
-class Task(Held):
+class Task(ClaimedTask):
     """
     A claimed task, used as an asynchronous context manager.
 
@@ -179,7 +179,7 @@ class Task(Held):
     async def __aenter__(self) -> Self:
         self._scope = anyio.CancelScope()
         self._scope.__enter__()
-        self.session.desk.begin(self)
+        self.session.state.begin(self)
         return self
 
     async def __aexit__(
@@ -188,7 +188,7 @@ class Task(Held):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> bool:
-        self.session.desk.end(self)
+        self.session.state.end(self)
         try:
             if self._scope.__exit__(kind, error, trace) and error is not None:
                 return True
@@ -216,32 +216,32 @@ class Work:
         until_empty: bool,
     ) -> None:
         self._session = session
-        self._chosen = {"under": name_of(under), "skills": joined(skills)}
+        self._filters = {"under": name_of(under), "skills": joined(skills)}
         self._until_empty = until_empty
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> Task:
-        found = await self.take()
-        if found is None:
+        view = await self.take()
+        if view is None:
             raise StopAsyncIteration
-        return Task(found, self._session)
+        return Task(view, self._session)
 
     async def take(self) -> dict[str, Any] | None:
         """Wait for the next task and claim it; return None if there will be no more."""
         session = self._session
         while True:
-            news = session.desk.news()
-            task = await session.claim_best(**self._chosen, waits=True)
+            changed = session.state.next_change()
+            task = await session.claim_best(**self._filters, waits=True)
             if task is not None:
                 return task
             if self._until_empty and await self._is_empty():
                 return None
-            with anyio.move_on_after(LOOK_S):
-                await news.wait()
-            await anyio.sleep(random.uniform(0, _SPREAD_S))  # noqa: S311 - no secret
+            with anyio.move_on_after(POLL_S):
+                await changed.wait()
+            await anyio.sleep(random.uniform(0, _JITTER_S))  # noqa: S311 - no secret
 
     async def _is_empty(self) -> bool:
-        left = await self._session.ask("backlog", **self._chosen)
-        return not (left["ready"] or left["claimed"] or left["later"])
+        counts = await self._session.ask("backlog", **self._filters)
+        return not (counts["ready"] or counts["claimed"] or counts["later"])

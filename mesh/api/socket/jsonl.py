@@ -24,8 +24,8 @@ from mesh.api.calls import (
     Calls,
     operation_of,
     read_json,
-    too_late,
-    too_long,
+    timeout_error,
+    too_long_error,
     with_status,
 )
 from mesh.core.errors import MeshError, UsageError
@@ -37,10 +37,10 @@ _READ_BYTES: Final = 64 * 1024
 #: The allowance for the rest of a request besides its arguments.
 _FRAME_BYTES: Final = 1024
 #: A line over a megabyte must start with its operation, since few operations allow that size.
-_NAMED: Final = re.compile(rb'\s*\{\s*"op"\s*:\s*"(\w{1,64})"')
+_OPERATION_PREFIX: Final = re.compile(rb'\s*\{\s*"op"\s*:\s*"(\w{1,64})"')
 
 
-class _Hopeless(Exception):
+class _FramingError(Exception):
     """The start of the next request cannot be found, so the connection ends after this error."""
 
     def __init__(self, error: MeshError) -> None:
@@ -48,7 +48,7 @@ class _Hopeless(Exception):
 
 
 @define(eq=False)
-class Lines:
+class JsonLinesConnection:
     """One connection; *read* holds the bytes already received."""
 
     calls: Calls
@@ -60,93 +60,93 @@ class Lines:
     async def serve(self) -> None:
         """Answer requests in order until the caller disconnects or the node stops."""
         while not self.calls.stop.is_set():
-            with ExitStack() as places:
+            with ExitStack() as slots:
                 try:
-                    line = await self._line(places)
+                    line = await self._read_line(slots)
                     if line is None:
                         return
                     if not line.strip():
                         continue
                     self.is_idle = False
-                    await self._answer(line, places)
-                except _Hopeless as hopeless:
-                    await self._send(failure(hopeless.error), status_of(hopeless.error))
+                    await self._answer(line, slots)
+                except _FramingError as framing:
+                    await self._send(failure(framing.error), status_of(framing.error))
                     return
                 except MeshError as error:
                     await self._send(failure(error), status_of(error))
             self.is_idle = True
 
-    async def _answer(self, line: bytes, places: ExitStack) -> None:
+    async def _answer(self, line: bytes, slots: ExitStack) -> None:
         request = await read_json(line)
         if not isinstance(request, dict):
             raise UsageError("a request is a JSON object", hint='such as {"op": "status"}')
         operation = operation_of(request.get("op"))
         if operation.bytes_max <= LARGE_BYTES:
-            places.enter_context(self.calls.place(operation))
-        given = request.get("arguments") or {}
+            slots.enter_context(self.calls.slot(operation))
+        args = request.get("arguments") or {}
         if request.get("tell") is True:
-            await self._tell(operation, given)
+            await self._stream(operation, args)
         else:
-            await self._send(*await self.calls.answer(operation, given))
+            await self._send(*await self.calls.answer(operation, args))
 
     async def _send(self, document: dict[str, Any], status: int) -> None:
         await self.stream.send_all(dump({**with_status(document, status), "version": VERSION}))
 
-    async def _tell(self, operation: Operation, given: object) -> None:
-        found = None
+    async def _stream(self, operation: Operation, args: object) -> None:
+        response = None
         async with trio.open_nursery() as nursery:
 
-            async def end_with_the_caller() -> None:
+            async def cancel_on_disconnect() -> None:
                 while len(self.read) <= LARGE_BYTES:
-                    if not await self._more():
+                    if not await self._receive():
                         nursery.cancel_scope.cancel()
 
-            async def tell(item: Any) -> None:
+            async def send_item(item: Any) -> None:
                 try:
                     await self.stream.send_all(dump({"told": item}))
                 except trio.BrokenResourceError:
                     nursery.cancel_scope.cancel()
                     await trio.lowlevel.checkpoint()
 
-            nursery.start_soon(end_with_the_caller)
-            found = await self.calls.tell(operation, given, tell)
+            nursery.start_soon(cancel_on_disconnect)
+            response = await self.calls.stream(operation, args, send_item)
             nursery.cancel_scope.cancel()
-        if found is not None:
-            await self._send(*found)
+        if response is not None:
+            await self._send(*response)
 
-    async def _line(self, places: ExitStack) -> bytes | None:
+    async def _read_line(self, slots: ExitStack) -> bytes | None:
         """Return the next line, or None at end of input. A long line first reserves a slot."""
-        if not self.read and not await self._more():
+        if not self.read and not await self._receive():
             return None
-        looked, bytes_max = 0, LARGE_BYTES
+        scanned, bytes_max = 0, LARGE_BYTES
         deadline = trio.current_time() + BODY_S_MAX
-        while (end := self.read.find(b"\n", looked)) < 0:
-            looked = len(self.read)
-            if looked > bytes_max + _FRAME_BYTES:
+        while (end := self.read.find(b"\n", scanned)) < 0:
+            scanned = len(self.read)
+            if scanned > bytes_max + _FRAME_BYTES:
                 if bytes_max > LARGE_BYTES:
-                    raise _Hopeless(too_long(bytes_max))
-                bytes_max = self._allow_long(places)
-            with trio.CancelScope(deadline=deadline) as patience:
-                if not await self._more():
+                    raise _FramingError(too_long_error(bytes_max))
+                bytes_max = self._allow_long(slots)
+            with trio.CancelScope(deadline=deadline) as timeout:
+                if not await self._receive():
                     return None
-            if patience.cancelled_caught:
-                raise _Hopeless(too_late())
+            if timeout.cancelled_caught:
+                raise _FramingError(timeout_error())
         line = bytes(self.read[:end])
         del self.read[: end + 1]
         return line
 
-    def _allow_long(self, places: ExitStack) -> int:
-        named = _NAMED.match(self.read)
+    def _allow_long(self, slots: ExitStack) -> int:
+        prefix = _OPERATION_PREFIX.match(self.read)
         try:
-            operation = operation_of(named[1].decode() if named else None)
+            operation = operation_of(prefix[1].decode() if prefix else None)
             if operation.bytes_max <= LARGE_BYTES:
-                raise too_long(LARGE_BYTES)
-            places.enter_context(self.calls.place(operation))
+                raise too_long_error(LARGE_BYTES)
+            slots.enter_context(self.calls.slot(operation))
         except MeshError as error:
-            raise _Hopeless(error) from None
+            raise _FramingError(error) from None
         return operation.bytes_max
 
-    async def _more(self) -> bool:
+    async def _receive(self) -> bool:
         """Read more data, and return False at end of input."""
         data = await self.stream.receive_some(_READ_BYTES)
         self.read += data

@@ -25,7 +25,7 @@ from mesh.api.background import lasting
 from mesh.api.calls import GRACE_S, Calls
 from mesh.api.http.listener import TcpForwarder
 from mesh.api.http.proxy import READ_BYTES, relay
-from mesh.api.socket.jsonl import Lines
+from mesh.api.socket.jsonl import JsonLinesConnection
 from mesh.core.effects import Log
 from mesh.node.node import Node
 from mesh.operations.dispatch import OPERATIONS, handler_of
@@ -52,7 +52,7 @@ def bind_socket(home: Home) -> Iterator[socket.socket]:
 @contextmanager
 def _bound(path: Path) -> Iterator[socket.socket]:
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-    made = None
+    stat = None
     try:
         # Use the umask rather than chmod, so that the mode is never too open. It is process-wide,
         # but nothing else creates files at this point of startup.
@@ -62,13 +62,13 @@ def _bound(path: Path) -> Iterator[socket.socket]:
         finally:
             os.umask(before)
         listener.listen(_BACKLOG)
-        made = path.lstat()
+        stat = path.lstat()
         yield listener
     finally:
         listener.close()
         # If the home was replaced, the path now belongs to another node.
         with suppress(OSError):
-            if made is not None and os.path.samestat(path.lstat(), made):
+            if stat is not None and os.path.samestat(path.lstat(), stat):
                 path.unlink()
 
 
@@ -79,27 +79,27 @@ async def serve(
     web: Sequence[trio.SocketListener] = (),
 ) -> None:
     """Serve calls, also over TCP at *web*, until *stop* is set, for example by `down`."""
-    place = Path(listener.getsockname())
-    behind, beyond = place.with_suffix(".http"), place.with_suffix(".web")
-    behind.unlink(missing_ok=True)
-    beyond.unlink(missing_ok=True)
-    with _bound(behind) as http, _bound(beyond) as foreign:
+    path = Path(listener.getsockname())
+    http_path, web_path = path.with_suffix(".http"), path.with_suffix(".web")
+    http_path.unlink(missing_ok=True)
+    web_path.unlink(missing_ok=True)
+    with _bound(http_path) as http, _bound(web_path) as web_socket:
         calls = Calls(node, stop)
-        server = _SocketServer(calls, behind)
+        server = _SocketServer(calls, http_path)
         own = trio.SocketListener(trio.socket.from_stdlib_socket(listener.dup()))
         async with trio.open_nursery() as connections:
             async with trio.open_nursery() as accepting:
-                entrance = TcpForwarder(calls, beyond, accepting, connections)
-                calls.web = entrance.open_page
+                forwarder = TcpForwarder(calls, web_path, accepting, connections)
+                calls.web = forwarder.open_ui
                 # An import that fails because an upgrade removed the module does not stop the node.
-                later: dict[str, Callable[[], Awaitable[None]]] = {
+                deferred: dict[str, Callable[[], Awaitable[None]]] = {
                     "operations": _load_operations,
                     "http": partial(_serve_http, connections, calls, http),
-                    "web": partial(_serve_http, connections, calls, foreign, entrance.guard),
+                    "web": partial(_serve_http, connections, calls, web_socket, forwarder.guard),
                 }
-                for what, run in later.items():
-                    accepting.start_soon(lasting, node, what, run)
-                entrance.open(web)
+                for name, run in deferred.items():
+                    accepting.start_soon(lasting, node, name, run)
+                forwarder.open(web)
                 accepting.start_soon(
                     partial(trio.serve_listeners, server.open, [own], handler_nursery=connections)
                 )
@@ -116,20 +116,20 @@ async def _load_operations() -> None:
 
 
 async def _serve_http(
-    connections: trio.Nursery, calls: Calls, at: socket.socket, *how: Any
+    connections: trio.Nursery, calls: Calls, listener: socket.socket, *args: Any
 ) -> None:
     """Start the HTTP server at the first HTTP connection, or soon after startup."""
     with trio.move_on_after(LOAD_S):
-        await trio.lowlevel.wait_readable(at)
+        await trio.lowlevel.wait_readable(listener)
     server = await trio.to_thread.run_sync(import_module, "mesh.api.http.app")
-    connections.start_soon(server.serve_http, calls, at, *how)
+    connections.start_soon(server.serve_http, calls, listener, *args)
 
 
 @define(eq=False)
 class _SocketServer:
     calls: Calls
-    behind: Path
-    _open: dict[Lines, trio.CancelScope] = field(factory=dict)
+    upstream: Path
+    _open: dict[JsonLinesConnection, trio.CancelScope] = field(factory=dict)
 
     async def open(self, stream: trio.SocketStream) -> None:
         """Serve one connection with the protocol that its first byte selects."""
@@ -139,24 +139,24 @@ class _SocketServer:
                     if first.lstrip()[:1] == b"{":
                         await self._serve_lines(stream, first)
                     else:
-                        await relay(stream, first, self.behind)
+                        await relay(stream, first, self.upstream)
         except (OSError, trio.BrokenResourceError):
             # The caller has disconnected, or the node is shutting down.
             return
-        except Exception as error:  # noqa: BLE001 - one connection's mistake is not the node's end
+        except Exception as error:  # noqa: BLE001 - one failed connection must not stop the node
             fields = (("operation", "?"), ("error", f"{type(error).__name__}: {error}"))
             self.calls.node.log(Log("error", "api.failed", fields))
 
     async def _serve_lines(self, stream: trio.SocketStream, first: bytes) -> None:
-        lines = Lines(self.calls, stream, bytearray(first))
-        with trio.CancelScope() as self._open[lines]:
+        connection = JsonLinesConnection(self.calls, stream, bytearray(first))
+        with trio.CancelScope() as self._open[connection]:
             try:
-                await lines.serve()
+                await connection.serve()
             finally:
-                del self._open[lines]
+                del self._open[connection]
 
     def close_idle(self) -> None:
         """Close the connections that have no call in progress."""
-        for lines, scope in self._open.items():
-            if lines.is_idle:
+        for connection, scope in self._open.items():
+            if connection.is_idle:
                 scope.cancel()

@@ -20,9 +20,9 @@ from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict, UsageError
 from mesh.features.access.audit_export import AuditEntry, AuditOperation, write_export
 from mesh.features.access.grant_chains import ChainLink, chain_of
-from mesh.features.access.history import described, why
+from mesh.features.access.history import describe_change, invalid_reason
 from mesh.features.agents.principals import Target, agents_of, nodes_of
-from mesh.features.agents.registry import called
+from mesh.features.agents.registry import session_label
 from mesh.operations.args import AuditArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
@@ -38,7 +38,7 @@ _ENTRY: Final = re.compile(r"[0-9a-f]{8,64}")
 #: Maximum number of a node's entries to scan for those of one agent.
 SCANNED_MAX: Final = 20_000
 #: Entries to process between checkpoints.
-_TURN_ENTRIES: Final = 50
+_CHECKPOINT_ENTRIES: Final = 50
 
 
 class AuditResult(TypedDict):
@@ -57,96 +57,98 @@ async def audit(context: Context, args: AuditArgs) -> AuditResult:
         raise UsageError(
             f"the export path must be absolute: {args['export']!r:.80}", hint="start it with /"
         )
-    what, name, numbers = await _select_entries(context, args["what"], args["limit"])
+    kind, name, numbers = await _select_entries(context, args["what"], args["limit"])
     rows = []
-    for at, n in enumerate(numbers):
+    for index, n in enumerate(numbers):
         rows.append(_row(context, n))
-        if at % _TURN_ENTRIES == _TURN_ENTRIES - 1:
+        if index % _CHECKPOINT_ENTRIES == _CHECKPOINT_ENTRIES - 1:
             await trio.lowlevel.checkpoint()
     leaves = dict.fromkeys(row["grant"] for row in rows if row["grant"])
-    answer: AuditResult = {
-        "what": what,
+    result: AuditResult = {
+        "what": kind,
         "name": name,
         "entries": rows,
         "chains": {leaf: chain_of(context, bytes.fromhex(leaf)) for leaf in leaves},
         "file": None,
     }
     if target:
-        await write_export(context, target, rows, {"what": what, "name": name})
-        answer["file"] = str(target)
-    return answer
+        await write_export(context, target, rows, {"what": kind, "name": name})
+        result["file"] = str(target)
+    return result
 
 
 async def _select_entries(
-    context: Context, words: str | None, limit: int
+    context: Context, reference: str | None, limit: int
 ) -> tuple[str, str, list[int]]:
-    """Resolve *words* to (kind, name, latest entry numbers, ascending); None means the mesh."""
+    """Resolve *reference* to (kind, name, latest entry numbers, ascending); None means the mesh."""
     replica = context.node.replica
-    if words is None:
+    if reference is None:
         last = range(max(1, replica.table.last - limit + 1), replica.table.last + 1)
         name = title_of(replica, replica.store.root)
         return "mesh", name, sorted(last, key=replica.table.hlcs.__getitem__)
-    found = nodes_of(context, words) or agents_of(context, words)
-    if len(found) > 1:
-        named = ", ".join(each.name for each in found)
-        raise Conflict(f"{words!r:.80} is ambiguous: it matches {named}", hint="use the id instead")
-    if found:
-        (target,) = found
-        some = await _of_author(replica.held, target, limit)
-        return target.what, target.name, sorted(some)
-    if _ENTRY.fullmatch(words.strip().lower()) and (entries := _by_id(replica, words)):
+    matches = nodes_of(context, reference) or agents_of(context, reference)
+    if len(matches) > 1:
+        names = ", ".join(match.name for match in matches)
+        raise Conflict(
+            f"{reference!r:.80} is ambiguous: it matches {names}", hint="use the id instead"
+        )
+    if matches:
+        (target,) = matches
+        numbers = await _entries_by_author(replica.held, target, limit)
+        return target.what, target.name, sorted(numbers)
+    if _ENTRY.fullmatch(reference.strip().lower()) and (entries := _by_id(replica, reference)):
         if len(entries) > 1:
             raise Conflict(
-                f"{words} is ambiguous: it matches {len(entries)} entries",
+                f"{reference} is ambiguous: it matches {len(entries)} entries",
                 hint="use a longer prefix",
             )
         return "operation", replica.table.ids[entries[0]].hex(), entries
-    worknode_id = resolve(replica, words)
+    worknode_id = resolve(replica, reference)
     return "worknode", title_of(replica, worknode_id), replica.held.touching(worknode_id)[-limit:]
 
 
-def _by_id(replica: Replica, words: str) -> list[int]:
+def _by_id(replica: Replica, reference: str) -> list[int]:
     """Return the entries with this id prefix. Cost: O(entries), or O(1) for a full id."""
-    words = words.strip().lower()
-    if len(words) == 64:
-        n = replica.table.number.get(bytes.fromhex(words))
+    reference = reference.strip().lower()
+    if len(reference) == 64:
+        n = replica.table.number.get(bytes.fromhex(reference))
         return [] if n is None else [n]
-    half = bytes.fromhex(words[: len(words) // 2 * 2])
+    prefix = bytes.fromhex(reference[: len(reference) // 2 * 2])
     return [
         n
         for entry_id, n in replica.table.number.whole().items()
-        if entry_id.startswith(half) and entry_id.hex().startswith(words)
+        if entry_id.startswith(prefix) and entry_id.hex().startswith(reference)
     ]
 
 
-async def _of_author(held: EntryStore, target: Target, limit: int) -> list[int]:
+async def _entries_by_author(store: EntryStore, target: Target, limit: int) -> list[int]:
     """Return the latest entries of a node or of one of its agents."""
     assert target.node is not None
     if target.what == "node":
         both = [
-            *_newest_first(held, target.node, LANE_AUTHORITY),
-            *_newest_first(held, target.node, LANE_DATA),
+            *_newest_first(store, target.node, LANE_AUTHORITY),
+            *_newest_first(store, target.node, LANE_DATA),
         ]
-        return sorted(both, key=lambda n: held.table.hlcs[n])[-limit:]
-    found: list[int] = []
-    for at, n in enumerate(islice(_newest_first(held, target.node, LANE_DATA), SCANNED_MAX)):
-        data = data_of(held.read(n))
+        return sorted(both, key=lambda n: store.table.hlcs[n])[-limit:]
+    numbers: list[int] = []
+    for index, n in enumerate(islice(_newest_first(store, target.node, LANE_DATA), SCANNED_MAX)):
+        data = data_of(store.read(n))
         if data is not None and data.session == target.session:
-            found.append(n)
-        if len(found) == limit:
+            numbers.append(n)
+        if len(numbers) == limit:
             break
-        if at % _TURN_ENTRIES == _TURN_ENTRIES - 1:
+        if index % _CHECKPOINT_ENTRIES == _CHECKPOINT_ENTRIES - 1:
             await trio.lowlevel.checkpoint()
-    return found
+    return numbers
 
 
-def _newest_first(held: EntryStore, author: NodeKey, lane: int) -> Iterator[int]:
-    """Yield the entries of one log, newest first, including those on forked branches."""
-    log = held.ledger.lane(author, lane)
+def _newest_first(store: EntryStore, author: NodeKey, lane: int) -> Iterator[int]:
+    """Yield the entry numbers of one author's log (lane), newest first, with forked branches."""
+    log = store.ledger.lane(author, lane)
     if log is None:
         return
     forked = sorted(((seq, i) for i, (seq, *_) in log.branches.items()), reverse=True)
-    number = held.table.number
+    number = store.table.number
     for seq in range(len(log), 0, -1):
         while forked and forked[0][0] >= seq:
             yield number[forked.pop(0)[1]]
@@ -160,7 +162,7 @@ def _row(context: Context, n: int) -> AuditEntry:
     entry, table = replica.held.read(n), replica.table
     views = Views(replica, label=context.labels())
     data, header = data_of(entry), entry.header
-    counts = table.verdicts[n] == Verdict.COUNTS
+    is_valid = table.verdicts[n] == Verdict.COUNTS
     session = data.session if data is not None else b""
     act = replica.held.ledger.links.acts.get(entry.id)
     return {
@@ -169,13 +171,15 @@ def _row(context: Context, n: int) -> AuditEntry:
         "by": views.who(header.author),
         "node_id": header.author.hex(),
         "session": session.hex() or None,
-        "session_name": called(replica, header.author, session),
+        "session_name": session_label(replica, header.author, session),
         "lane": "work" if header.lane else "rights",
         "seq": header.seq,
         "grant": header.leaf.hex() or None,
-        "counts": counts and n not in table.parked,
-        "reason": why(replica, views, entry) if not counts else _note(n, replica),
-        "did": _acts(context, act) if data is None else _operations(replica, entry, n),
+        "counts": is_valid and n not in table.parked,
+        "reason": invalid_reason(replica, views, entry) if not is_valid else _note(n, replica),
+        "did": _authority_operations(context, act)
+        if data is None
+        else _operations(replica, entry, n),
     }
 
 
@@ -186,23 +190,23 @@ def _note(n: int, replica: Replica) -> str | None:
     return "adopted" if n in replica.table.adopted else None
 
 
-def _acts(context: Context, act: Act | None) -> list[AuditOperation]:
+def _authority_operations(context: Context, act: Act | None) -> list[AuditOperation]:
     """Describe an authority entry as a list of operations."""
     label = context.labels()
     if act is None:
         return []
     acts = context.node.replica.held.ledger.links.acts
-    whom: NodeKey | None
-    verb, whom = "pin", None
+    subject: NodeKey | None
+    verb, subject = "pin", None
     if act.grant is not None:
-        verb, whom = "grant", act.grant.audience
+        verb, subject = "grant", act.grant.audience
     elif act.cut is not None:
         target = acts.get(act.cut.target)
         verb = "revoke"
-        whom = target.grant.audience if target is not None and target.grant is not None else None
+        subject = target.grant.audience if target is not None and target.grant is not None else None
     elif act.adopt is not None:
-        verb, whom = "adopt", act.adopt.ranges[0].author if act.adopt.ranges else None
-    name, short = (label(whom), whom.hex()[:8]) if whom else ("", "")
+        verb, subject = "adopt", act.adopt.ranges[0].author if act.adopt.ranges else None
+    name, short = (label(subject), subject.hex()[:8]) if subject else ("", "")
     return [
         {
             "field": None,
@@ -219,17 +223,17 @@ def _operations(replica: Replica, entry: Entry, n: int) -> list[AuditOperation]:
     """Describe each operation of a data entry, with the reason if it is invalid."""
     data, ledger = data_of(entry), replica.held.ledger
     assert data is not None
-    counts, births = replica.table.counts(n), replica.store.judging_births()
-    under = (
+    is_valid, births = replica.table.counts(n), replica.store.judging_births()
+    authority = (
         ledger.adopter(entry.header, entry.id)
         if n in replica.table.adopted
         else ledger.authority(entry.header.leaf, entry.header.author)
     )
-    found: list[AuditOperation] = []
+    operations: list[AuditOperation] = []
     for index in range(len(data.ops)):
         op = parse_op(data, index)
         if op is None:
-            found.append(
+            operations.append(
                 {
                     "did": "unknown",
                     "field": None,
@@ -241,27 +245,27 @@ def _operations(replica: Replica, entry: Entry, n: int) -> list[AuditOperation]:
             )
             continue
         reason = None
-        if counts and under is not None:
-            judged = judge(
+        if is_valid and authority is not None:
+            validation = judge(
                 op,
-                authority=under,
+                authority=authority,
                 author=entry.header.author,
                 session=data.session,
                 seq=entry.header.seq,
                 births=births,
             )
-            reason = None if judged.verdict is Verdict.COUNTS else judged.reason
+            reason = None if validation.verdict is Verdict.COUNTS else validation.reason
         exists = replica.store.exists(op.node)
-        found.append(
+        operations.append(
             {
-                **described(op),
+                **describe_change(op),
                 "worknode": {
                     "id": id_text(op.node),
                     "short": short_id(replica, op.node) if exists else id_text(op.node)[:8],
                     "title": title_of(replica, op.node) if exists else "",
                 },
-                "counts": counts and reason is None,
+                "counts": is_valid and reason is None,
                 "reason": reason,
             }
         )
-    return found
+    return operations

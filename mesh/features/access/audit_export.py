@@ -30,7 +30,7 @@ from mesh.worknode.text import iso
 FORMAT: Final = "worknode-mesh audit 1"
 #: Maximum entries and headers per file, which bounds its size and the export time. An estimate.
 EXPORTED_MAX: Final = 200_000
-_TURN_ENTRIES: Final = 50
+_CHECKPOINT_ENTRIES: Final = 50
 
 
 class AuditOperation(Change):
@@ -59,7 +59,7 @@ class AuditEntry(TypedDict):
 
 
 async def write_export(
-    context: Context, target: Path, rows: Sequence[AuditEntry], about: dict[str, str]
+    context: Context, target: Path, rows: Sequence[AuditEntry], metadata: dict[str, str]
 ) -> None:
     """
     Write *rows* and the evidence needed to verify them to a new file.
@@ -72,43 +72,43 @@ async def write_export(
     replica = context.node.replica
     number = replica.table.number
     requested = [number[bytes.fromhex(row["entry"])] for row in rows]
-    acts = [n for n in range(1, replica.table.last + 1) if not replica.table.lanes[n]]
+    authority_entries = [n for n in range(1, replica.table.last + 1) if not replica.table.lanes[n]]
     headers = _supporting_headers(replica, requested)
-    if (count := len(acts) + len(requested) + len(headers)) > EXPORTED_MAX:
+    if (count := len(authority_entries) + len(requested) + len(headers)) > EXPORTED_MAX:
         raise Precondition(
             f"the export needs {count} entries, but the limit is {EXPORTED_MAX}",
             hint="export fewer entries with --limit",
         )
-    found = {
+    document = {
         "format": FORMAT,
         "mesh": replica.mesh_id.hex(),
         "made_at": iso(context.node.now().wall_ms),
         "made_by": replica.author.hex(),
-        **about,
-        "authority": [entry.hex() async for entry in _encoded(replica, acts)],
-        "proofs": [_proof(replica, author, lane) for author, lane in replica.forked()],
+        **metadata,
+        "authority": [entry.hex() async for entry in _encoded(replica, authority_entries)],
+        "proofs": [_fork_proof(replica, author, lane) for author, lane in replica.forked()],
         "headers": [
             [signed.header_bytes.hex(), signed.signature.hex()]
             for signed in (replica.held.read(n).signed_header for n in headers)
         ],
-        "births": _births(replica, requested),
+        "births": _origins(replica, requested),
         "entries": [
             {
                 "entry": replica.held.read(n).encode().hex(),
                 "counts": row["counts"],
                 "reason": row["reason"],
-                "operations": [each["counts"] for each in row["did"]],
+                "operations": [operation["counts"] for operation in row["did"]],
             }
             for n, row in zip(requested, rows, strict=True)
         ],
     }
-    await trio.to_thread.run_sync(_write, target, json.dumps(found, indent=1))
+    await trio.to_thread.run_sync(_write, target, json.dumps(document, indent=1))
 
 
 async def _encoded(replica: Replica, numbers: Iterable[int]) -> AsyncIterator[bytes]:
-    for at, n in enumerate(numbers):
+    for index, n in enumerate(numbers):
         yield replica.held.read(n).encode()
-        if at % _TURN_ENTRIES == _TURN_ENTRIES - 1:
+        if index % _CHECKPOINT_ENTRIES == _CHECKPOINT_ENTRIES - 1:
             await trio.lowlevel.checkpoint()
 
 
@@ -119,28 +119,28 @@ def _supporting_headers(replica: Replica, requested: Sequence[int]) -> list[int]
     for n in requested:
         if table.lanes[n] == LANE_DATA:
             first[table.authors[n]] = min(first.get(table.authors[n], 1 << 62), table.seqs[n])
-    found: list[int] = []
+    numbers: list[int] = []
     for author, seq in sorted(first.items()):
         log = ledger.lane(author, LANE_DATA)
         assert log is not None, "an entry of this log is stored"
-        is_cut = any(ledger.cuts_of(act.id) for act in ledger.grants_held(author))
-        if is_cut or log.fork_seq is not None or not table.adopted.isdisjoint(requested):
-            found += [table.number[entry_id] for _, entry_id in log.held_from(seq)]
-    return sorted(set(found) - set(requested))
+        is_revoked = any(ledger.cuts_of(act.id) for act in ledger.grants_held(author))
+        if is_revoked or log.fork_seq is not None or not table.adopted.isdisjoint(requested):
+            numbers += [table.number[entry_id] for _, entry_id in log.held_from(seq)]
+    return sorted(set(numbers) - set(requested))
 
 
-def _proof(replica: Replica, author: NodeKey, lane: int) -> list[list[str]]:
-    halves = replica.port.fork_proof(author, lane) or ()
-    return [[half.header_bytes.hex(), half.signature.hex()] for half in halves]
+def _fork_proof(replica: Replica, author: NodeKey, lane: int) -> list[list[str]]:
+    headers = replica.port.fork_proof(author, lane) or ()
+    return [[header.header_bytes.hex(), header.signature.hex()] for header in headers]
 
 
-def _births(replica: Replica, requested: Sequence[int]) -> list[list[str | int]]:
-    """Return the origins of the Worknodes that the entries touch, and of their ancestors."""
+def _origins(replica: Replica, requested: Sequence[int]) -> list[list[str | int]]:
+    """Return the origin (parent and key at creation) of each touched Worknode and ancestor."""
     births = replica.store.births
-    found: dict[WorknodeId, list[str | int]] = {}
+    origins: dict[WorknodeId, list[str | int]] = {}
 
     def path(worknode_id: WorknodeId) -> Iterator[WorknodeId]:
-        while worknode_id not in found and (birth := births.get(worknode_id)) is not None:
+        while worknode_id not in origins and (birth := births.get(worknode_id)) is not None:
             yield worknode_id
             worknode_id = birth.parent
 
@@ -148,13 +148,13 @@ def _births(replica: Replica, requested: Sequence[int]) -> list[list[str | int]]
         for touched in touched_by(data_of(replica.held.read(n))):
             for worknode_id in path(touched):
                 birth = births[worknode_id]
-                found[worknode_id] = [
+                origins[worknode_id] = [
                     worknode_id.hex(),
                     birth.parent.hex(),
                     birth.key_class,
                     birth.key.hex(),
                 ]
-    return list(found.values())
+    return list(origins.values())
 
 
 def _write(target: Path, text: str) -> None:

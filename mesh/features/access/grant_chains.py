@@ -75,7 +75,11 @@ def _link(context: Context, act: Act) -> ChainLink:
     }
     if grant is None:
         return link
-    cuts = [cut for cut in ledger.cuts_of(act.id) if cut.cut and cut.cut.target == act.id]
+    revocations = [
+        revocation
+        for revocation in ledger.cuts_of(act.id)
+        if revocation.cut and revocation.cut.target == act.id
+    ]
     return {
         **link,
         "to": grant.audience.hex(),
@@ -93,7 +97,7 @@ def _link(context: Context, act: Act) -> ChainLink:
         ],
         "expires_at": None if grant.exp_ms >= NEVER_MS else iso(grant.exp_ms),
         "caveats": [_caveat(key, value) for key, value in grant.caveats],
-        "revoked": [revoked_by(ledger, cut) for cut in cuts],
+        "revoked": [revoked_by(ledger, revocation) for revocation in revocations],
     }
 
 

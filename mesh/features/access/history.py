@@ -17,7 +17,7 @@ from capability.ops import Op
 from capability.verdict import Reason, Verdict
 from crdt.hlc import milliseconds
 from mesh.core import sessions
-from mesh.features.agents.registry import called
+from mesh.features.agents.registry import session_label
 from mesh.operations.args import HistoryArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
@@ -30,9 +30,9 @@ from mesh.worknode.text_versions import is_version
 from mesh.worknode.view import Views
 
 #: The reason shown for a valid move that had no effect.
-CIRCLE: Final = "it would form a cycle with an older move"
+CYCLE_REASON: Final = "it would form a cycle with an older move"
 #: Rows to process between checkpoints.
-_TURN_ROWS: Final = 50
+_CHECKPOINT_ROWS: Final = 50
 
 _VERBS: Final = {
     ops.OP_REGISTER: "set",
@@ -72,7 +72,7 @@ async def history(context: Context, args: HistoryArgs) -> list[HistoryRow]:
     rows = _pending_rows(replica, views, worknode_id)
     for count, n in enumerate(replica.held.touching(worknode_id)[-args["limit"] :]):
         rows += _rows_of(replica, views, worknode_id, n, skipped)
-        if count % _TURN_ROWS == 0:
+        if count % _CHECKPOINT_ROWS == 0:
             await trio.lowlevel.checkpoint()
             await context.node.settled()
             # Fetch it again: after a failed commit the old replica shows data that is not on disk.
@@ -105,11 +105,11 @@ def _rows_of(
     data = data_of(entry)
     if data is None:
         return []
-    is_good = Verdict(replica.table.verdicts[n]) is Verdict.COUNTS
-    counts = is_good and n not in replica.table.parked
-    reason = why(replica, views, entry)
+    is_valid = Verdict(replica.table.verdicts[n]) is Verdict.COUNTS
+    counts = is_valid and n not in replica.table.parked
+    reason = invalid_reason(replica, views, entry)
     rows: list[HistoryRow] = []
-    session = called(replica, entry.header.author, data.session)
+    session = session_label(replica, entry.header.author, data.session)
     for index in range(len(data.ops)):
         op = parse_op(data, index)
         if op is None or op.node != worknode_id or is_version(op):
@@ -123,14 +123,14 @@ def _rows_of(
                 "session_name": session,
                 "entry": entry.id.hex(),
                 "counts": counts and not is_skipped,
-                "reason": CIRCLE if is_skipped else None if is_good else reason,
-                **described(op),
+                "reason": CYCLE_REASON if is_skipped else None if is_valid else reason,
+                **describe_change(op),
             }
         )
     return rows
 
 
-def why(replica: Replica, views: Views, entry: Entry) -> str:
+def invalid_reason(replica: Replica, views: Views, entry: Entry) -> str:
     """Return why an entry is invalid; for a revocation, include its author and reason."""
     ledger = replica.held.ledger
     reason, leaf = ledger.judge(entry.header, entry.id)[1], entry.header.leaf
@@ -143,7 +143,7 @@ def why(replica: Replica, views: Views, entry: Entry) -> str:
     return f"{revocation}: {cut.cut.text}" if cut.cut.text else revocation
 
 
-def described(op: Op) -> Change:
+def describe_change(op: Op) -> Change:
     payload = op.payload
     match payload:
         case ops.Create():
@@ -189,7 +189,7 @@ def _field(ns: int, name: str) -> str:
 
 
 def _pending_rows(replica: Replica, views: Views, worknode_id: WorknodeId) -> list[HistoryRow]:
-    """Return rows for LOCAL writes that are durable here but not yet in the log."""
+    """Return history rows for buffered writes: stored on this node, but not yet in the log."""
     rows: list[HistoryRow] = []
     for row in replica.pending.of_node(worknode_id):
         write = row.write

@@ -15,7 +15,7 @@ from capability.notary import data_of
 from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.inputs import Adopt, Revoke
 from mesh.features.access.references import MemberRef, WorknodeRef, worknode_ref
-from mesh.features.agents.principals import Target, givers, node_of, target_of
+from mesh.features.agents.principals import Target, issuer_names, node_of, target_of
 from mesh.operations.args import AdoptArgs, RevokeArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
@@ -28,9 +28,9 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, iso, parse_duration
 
 #: Maximum number of Worknodes listed in a result; the total is reported separately.
-NAMED_MAX: Final = 10
+LISTED_MAX: Final = 10
 #: Entries to process between checkpoints.
-_TURN_ENTRIES: Final = 50
+_CHECKPOINT_ENTRIES: Final = 50
 _DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
 
 
@@ -82,41 +82,45 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
     await context.node.settled()
     replica = context.node.replica
     target = target_of(context, args["who"])
-    on = resolve(replica, args["on"]) if args["on"] else None
-    if on is not None:
-        target = _only_for(replica, target, on)
+    scope = resolve(replica, args["on"]) if args["on"] else None
+    if scope is not None:
+        target = _scoped_to(replica, target, scope)
     now = context.node.now()
-    since_ms = since_of(args["since"], now.wall_ms)
-    mine = {each: revocable(replica.writer, each, target.node, now) for each in target.grants}
-    grants = [grant for found in mine.values() for grant in found]
+    since_ms = parse_since(args["since"], now.wall_ms)
+    revocable_grants = {
+        leaf: revocable(replica.writer, leaf, target.node, now) for leaf in target.grants
+    }
+    grants = [grant for leaves in revocable_grants.values() for grant in leaves]
     if not grants:
         raise Denied(
             f"this node may not revoke {target.name}: it did not issue the grant and is not "
             "above its issuer in the delegation chain",
-            hint=f"ask {givers(context, target.grants)}",
+            hint=f"ask {issuer_names(context, target.grants)}",
         )
     plans = [plan_of(replica.held, grant, since_ms) for grant in grants]
-    left = [grant for grant, found in mine.items() if not found and on is None]
-    answer: RevokeResult = {
+    unrevocable = [
+        grant for grant, leaves in revocable_grants.items() if not leaves and scope is None
+    ]
+    result: RevokeResult = {
         "what": target.what,
         "name": target.name,
         "node_id": target.node.hex() if target.node is not None else None,
-        "on": None if on is None else {"id": id_text(on), "title": title_of(replica, on)},
+        "on": None if scope is None else {"id": id_text(scope), "title": title_of(replica, scope)},
         "since": None if since_ms is None else iso(since_ms),
         "out": _removed_members(context, plans),
-        "remains": givers(context, left) if left else None,
-        **await touched(context, sorted({n for plan in plans for n in plan.lost})),
+        "remains": issuer_names(context, unrevocable) if unrevocable else None,
+        **await impact_of(context, sorted({n for plan in plans for n in plan.lost})),
         "outdated": _outdated(context),
         "done": False,
         "revocations": [],
     }
     if args["yes"] and not args["dry_run"]:
-        made = await context.node.request(
+        entry_ids = await context.node.request(
             lambda number: Revoke(number, tuple(grants), since_ms, args["reason"] or "")
         )
-        assert isinstance(made, tuple)
-        answer |= {"done": True, "revocations": [entry_id.hex() for entry_id in made]}
-    return answer
+        assert isinstance(entry_ids, tuple)
+        result |= {"done": True, "revocations": [entry_id.hex() for entry_id in entry_ids]}
+    return result
 
 
 async def adopt(context: Context, args: AdoptArgs) -> AdoptResult:
@@ -126,11 +130,12 @@ async def adopt(context: Context, args: AdoptArgs) -> AdoptResult:
     member = node_of(context, args["who"])
     author = member.node
     assert author is not None
-    on = resolve(replica, args["on"]) if args["on"] else None
-    entries = left_out(replica.held, author, on)
+    scope = resolve(replica, args["on"]) if args["on"] else None
+    entries = left_out(replica.held, author, scope)
     if not entries:
         raise Precondition(
-            f"nothing to adopt: the writes of {member.name}{' there' if on else ''} are all valid",
+            f"nothing to adopt: the writes of {member.name}{' there' if scope else ''} "
+            "are all valid",
             hint="`mesh history` shows which writes are invalid, and why",
         )
     if replica.held.ledger.retires(author):
@@ -144,18 +149,18 @@ async def adopt(context: Context, args: AdoptArgs) -> AdoptResult:
             " in the delegation chain",
             hint="ask the member's inviter or the founder of the mesh",
         )
-    answer: AdoptResult = {
+    result: AdoptResult = {
         "name": member.name,
         "node_id": author.hex(),
-        **await touched(context, entries),
+        **await impact_of(context, entries),
         "done": False,
         "adoption": None,
     }
     if args["yes"] and not args["dry_run"]:
-        made = await node.request(lambda number: Adopt(number, author, tuple(entries)))
-        assert isinstance(made, bytes)
-        answer |= {"done": True, "adoption": made.hex()}
-    return answer
+        entry_id = await node.request(lambda number: Adopt(number, author, tuple(entries)))
+        assert isinstance(entry_id, bytes)
+        result |= {"done": True, "adoption": entry_id.hex()}
+    return result
 
 
 def _outdated(context: Context) -> list[MemberRef]:
@@ -165,20 +170,22 @@ def _outdated(context: Context) -> list[MemberRef]:
     return peers
 
 
-def _only_for(replica: Replica, target: Target, worknode_id: WorknodeId) -> Target:
+def _scoped_to(replica: Replica, target: Target, worknode_id: WorknodeId) -> Target:
     """Return *target* with only the grants that are scoped to exactly this Worknode."""
     links = replica.held.ledger.links
-    theirs = ((each, links.acts[each].passes) for each in target.grants)
-    only = tuple(each for each, passes in theirs if passes and passes.scopes == (worknode_id,))
-    if not only or worknode_id == replica.store.root:
+    authorities = ((leaf, links.acts[leaf].passes) for leaf in target.grants)
+    scoped = tuple(
+        leaf for leaf, authority in authorities if authority and authority.scopes == (worknode_id,)
+    )
+    if not scoped or worknode_id == replica.store.root:
         raise Precondition(
             f"{target.name} has no grant limited to {title_of(replica, worknode_id)}",
             hint="omit --on to revoke its mesh-wide permissions",
         )
-    return evolve(target, grants=only)
+    return evolve(target, grants=scoped)
 
 
-def since_of(text: str | None, now_ms: int) -> int | None:
+def parse_since(text: str | None, now_ms: int) -> int | None:
     """Parse a past time: a duration counts back from now, and a date means its midnight."""
     if not text:
         return None
@@ -186,50 +193,52 @@ def since_of(text: str | None, now_ms: int) -> int | None:
         return now_ms - parse_duration(text) * 1_000
     except UsageError:
         text = f"{text} 00:00" if _DAY.fullmatch(text.strip()) else text
-    found = parse_instant(text, now_ms, LocalZone())
-    if found > now_ms:
+    since_ms = parse_instant(text, now_ms, LocalZone())
+    if since_ms > now_ms:
         raise UsageError(
             f"{text!r:.80} is in the future",
             hint="use a time such as 2h, 2026-12-24 or 2026-12-24 18:00",
         )
-    return found
+    return since_ms
 
 
 def _removed_members(context: Context, plans: list[Plan]) -> list[MemberRef]:
     """Return the members that would lose their membership, including those the target invited."""
     ledger, label = context.node.replica.held.ledger, context.labels()
-    gone = {grant for plan in plans for grant in plan.grants}
-    found: list[MemberRef] = []
+    revoked = {grant for plan in plans for grant in plan.grants}
+    removed: list[MemberRef] = []
     for author in dict.fromkeys(author for plan in plans for author in plan.authors):
-        left = [
+        memberships = [
             act
             for act in ledger.grants_held(author)
             if act.counts and act.grant and act.grant.akind == MEMBER
         ]
-        is_out = left and all(act.id in gone or ledger.cuts_of(act.id) for act in left)
-        if is_out and author not in ledger.links.roots:
-            found.append({"node_id": author.hex(), "name": label(author)})
-    return found
+        is_removed = memberships and all(
+            act.id in revoked or ledger.cuts_of(act.id) for act in memberships
+        )
+        if is_removed and author not in ledger.links.roots:
+            removed.append({"node_id": author.hex(), "name": label(author)})
+    return removed
 
 
-async def touched(context: Context, entries: Sequence[int]) -> Impact:
+async def impact_of(context: Context, entries: Sequence[int]) -> Impact:
     """Summarize the authors of *entries* (local numbers) and the Worknodes that they touch."""
     replica, label = context.node.replica, context.labels()
-    by: dict[NodeKey, int] = {}
+    by_author: dict[NodeKey, int] = {}
     nodes: dict[WorknodeId, None] = {}
-    for at, n in enumerate(entries):
-        by[replica.table.authors[n]] = by.get(replica.table.authors[n], 0) + 1
+    for index, n in enumerate(entries):
+        by_author[replica.table.authors[n]] = by_author.get(replica.table.authors[n], 0) + 1
         data = data_of(replica.held.read(n))
         nodes.update(dict.fromkeys(data.nodes if data is not None else ()))
-        if at % _TURN_ENTRIES == _TURN_ENTRIES - 1:
+        if index % _CHECKPOINT_ENTRIES == _CHECKPOINT_ENTRIES - 1:
             await trio.lowlevel.checkpoint()
-    shown = [worknode_id for worknode_id in nodes if replica.store.exists(worknode_id)]
+    existing = [worknode_id for worknode_id in nodes if replica.store.exists(worknode_id)]
     return {
-        "entries": sum(by.values()),
+        "entries": sum(by_author.values()),
         "authors": [
             {"node_id": author.hex(), "name": label(author), "entries": count}
-            for author, count in by.items()
+            for author, count in by_author.items()
         ],
-        "worknodes": len(shown),
-        "named": [worknode_ref(replica, worknode_id) for worknode_id in shown[:NAMED_MAX]],
+        "worknodes": len(existing),
+        "named": [worknode_ref(replica, worknode_id) for worknode_id in existing[:LISTED_MAX]],
     }

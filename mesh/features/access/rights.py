@@ -1,4 +1,4 @@
-"""The end of a member's rights: what has outlived its grant, and which grants expire soon."""
+"""Permission expiry: writes whose grant has ended, and grants that expire soon."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ class ExpiringGrant(TypedDict):
     expires_at: str
 
 
-def has_lost_right(
+def has_lost_permission(
     replica: Replica, entry: int, worknode_id: WorknodeId, perms: int, *, at_ms: int
 ) -> bool:
     """
-    Whether the writer of the log entry with the local number *entry* has since lost its right.
+    Whether the author of the log entry numbered *entry* has since lost its permission.
 
     That is so if the grant that it wrote under is revoked or has expired by *at_ms*, and no other
     grant gives its node one of *perms* on the Worknode. A revoked session never regains it.

@@ -57,63 +57,65 @@ async def role(context: Context, args: RoleArgs) -> RoleView:
     name = as_choice(args["name"])
     if not name.isidentifier() or len(name.encode()) > LABEL_BYTES_MAX:
         raise UsageError(f"{args['name']!r:.80} is not a valid role name", hint="use a single word")
-    known = roles_of(store).get(name)
-    if known is None and args["allow"] is None:
+    existing = roles_of(store).get(name)
+    if existing is None and args["allow"] is None:
         raise UsageError(
             f"the new role {name} needs permissions",
             hint="mesh role NAME --allow read,comment,claim",
         )
     allow = args["allow"] or ""
     try:
-        perms = permissions.parse(allow) if known is None or allow else known.perms
+        perms = permissions.parse(allow) if existing is None or allow else existing.perms
     except ValueError as error:
         raise UsageError(str(error), hint="use a list such as read,comment,claim") from None
     if not perms & permissions.READ:
         raise UsageError(
             "a role must allow `read`", hint="add read: every member stores the whole mesh"
         )
-    about = args["about"] if args["about"] is not None else (known.help if known else "")
-    model = args["model"] if args["model"] is not None else (known.model if known else "")
-    made = Role(name, perms, about, is_shipped=False, model=model)
-    if made != known:
-        write = SetRegister(store.root, NS_CONFIG, ROLE_PREFIX + name, made.to_value())
+    description = (
+        args["about"] if args["about"] is not None else (existing.help if existing else "")
+    )
+    model = args["model"] if args["model"] is not None else (existing.model if existing else "")
+    defined = Role(name, perms, description, is_shipped=False, model=model)
+    if defined != existing:
+        write = SetRegister(store.root, NS_CONFIG, ROLE_PREFIX + name, defined.to_value())
         await context.submit([write])
-    return _role_view(made)
+    return _role_view(defined)
 
 
-def _role_view(found: Role) -> RoleView:
+def _role_view(role: Role) -> RoleView:
     return {
-        "name": found.name,
-        "help": found.help,
-        "allows": [name.lower() for name in permissions.names(found.perms)],
-        "shipped": found.is_shipped,
-        "model": found.model or None,
+        "name": role.name,
+        "help": role.help,
+        "allows": [name.lower() for name in permissions.names(role.perms)],
+        "shipped": role.is_shipped,
+        "model": role.model or None,
     }
 
 
 async def restrict(context: Context, args: RestrictArgs) -> RoleView:
-    """Issue a narrower grant to one session of this node, which then uses no other."""
+    """Restrict one agent session of this node to a role, by issuing it a narrower grant."""
     await context.node.settled()
     node, store = context.node, context.node.replica.store
-    wanted, standing = role_of(store, args["role"]), node.replica.writer.standing
+    requested, standing = role_of(store, args["role"]), node.replica.writer.standing
     own = next(iter(standing.candidates(b"", node.now())), None)
     available = own.perms & ~permissions.DELEGATE if own else 0
-    if own is None or not available & ~wanted.perms:
+    if own is None or not available & ~requested.perms:
         raise Precondition(
-            f"the role {wanted.name} allows all that this node may do",
+            f"the role {requested.name} allows all that this node may do",
             hint="choose a narrower role; `mesh roles` lists them",
         )
     await node.issue_grant(
         node.node_key,
         akind=SESSION,
         scopes=own.scopes,
-        perms=wanted.perms & available,
+        perms=requested.perms & available,
         max_depth=CHAIN_DEPTH_MAX,
         exp_ms=NEVER_MS,
         caveats=((CAVEAT_SESSION, session_id(args["name"])),),
         label=args["name"][:LABEL_CHARACTERS],
     )
-    return _role_view(evolve(wanted, perms=wanted.perms & available))
+    return _role_view(evolve(requested, perms=requested.perms & available))
 
 
 async def grant(context: Context, args: GrantArgs) -> GrantResult:
@@ -133,30 +135,30 @@ async def grant(context: Context, args: GrantArgs) -> GrantResult:
             "the grant needs an item or a role",
             hint="name an item, or use --role for the whole mesh",
         )
-    on = resolve(replica, args["on"]) if args["on"] else replica.store.root
-    wanted = role_of(replica.store, args["role"]) if args["role"] else None
-    perms = TASK_PERMS if wanted is None else wanted.perms
-    ttl = args["ttl"] or (TASK_TTL if wanted is None else "")
+    scope = resolve(replica, args["on"]) if args["on"] else replica.store.root
+    requested = role_of(replica.store, args["role"]) if args["role"] else None
+    perms = TASK_PERMS if requested is None else requested.perms
+    ttl = args["ttl"] or (TASK_TTL if requested is None else "")
     exp_ms = node.now().wall_ms + 1_000 * parse_duration(ttl) if ttl else NEVER_MS
-    made = await node.issue_grant(
+    grant_id = await node.issue_grant(
         member.node,
         akind=MEMBER,
-        scopes=(on,),
+        scopes=(scope,),
         perms=perms,
         max_depth=CHAIN_DEPTH_MAX,
         exp_ms=exp_ms,
         label=replica.label(member.node),
     )
-    assert isinstance(made, bytes)
+    assert isinstance(grant_id, bytes)
     replica = node.replica
-    body = replica.held.ledger.grant(made)
+    body = replica.held.ledger.grant(grant_id)
     assert body is not None
     return {
         "name": member.name,
         "node_id": member.node.hex(),
-        "worknode": worknode_ref(replica, on),
-        "role": None if wanted is None else wanted.name,
+        "worknode": worknode_ref(replica, scope),
+        "role": None if requested is None else requested.name,
         "allows": [name.lower() for name in permissions.names(perms)],
         "expires_at": iso(body.exp_ms) if body.exp_ms < NEVER_MS else None,
-        "grant": made.hex(),
+        "grant": grant_id.hex(),
     }

@@ -18,7 +18,7 @@ from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.reading import read_fields
 
 
-def mine(context: Context) -> Callable[[WorknodeId], bool]:
+def ownership_filter(context: Context) -> Callable[[WorknodeId], bool]:
     """Return a test of whether the caller holds a Worknode or is assigned to it."""
     replica, caller = context.node.replica, Caller.of(context)
     names = names_of(context, caller)
@@ -27,15 +27,15 @@ def mine(context: Context) -> Callable[[WorknodeId], bool]:
         holder = replica.store.course(worknode_id).holder
         if holder is not None and caller.has_made(replica, holder):
             return True
-        return any(searchable(one) in names for one in assignees(replica, worknode_id))
+        return any(searchable(name) in names for name in assignees(replica, worknode_id))
 
     return is_mine
 
 
 def assignees(replica: Replica, worknode_id: WorknodeId) -> list[str]:
     """Return a Worknode's assignees, as they were written."""
-    found = read_fields(replica, worknode_id).members(NS_PLAIN, "assignees", SET)
-    return sorted(one for one in found if isinstance(one, str))
+    members = read_fields(replica, worknode_id).members(NS_PLAIN, "assignees", SET)
+    return sorted(name for name in members if isinstance(name, str))
 
 
 def name_of(context: Context) -> str:

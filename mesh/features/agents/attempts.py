@@ -7,7 +7,7 @@ from typing import Final, Literal, TypedDict
 from capability.ids import WorknodeId
 from capability.ops import OP_RESULT
 from crdt.hlc import milliseconds
-from mesh.features.agents.claim_views import account_in, who_holds
+from mesh.features.agents.claim_views import holder_name, result_summary
 from mesh.features.agents.questions import Question
 from mesh.features.agents.usage import Run, Usage, runs_of, total_usage
 from mesh.operations.context import Context
@@ -75,15 +75,15 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
         claim, author = run.claim, replica.author_of(run.claim.at)
         outcome, reason = _outcome(course, run), None
         if run.result is not None:
-            reason = account_in(replica, run.result)
+            reason = result_summary(replica, run.result)
         elif outcome == "failed" and run.end is not None and run.end.code == OP_RESULT:
-            reason = account_in(replica, run.end)
+            reason = result_summary(replica, run.end)
         elif outcome == "released" and claim.attempt in asked:
             outcome, reason = "asked", asked[claim.attempt]
         attempts.append(
             {
                 "attempt": claim.attempt,
-                "by": who_holds(context, claim),
+                "by": holder_name(context, claim),
                 "node_id": author.hex(),
                 "started": iso(milliseconds(claim.hlc)),
                 "ended": None if run.end is None else iso(milliseconds(run.end.hlc)),

@@ -13,11 +13,13 @@ from mesh.operations.context import Context
 _AGENT_PROGRAMS = ("worker-", "claude", "codex", "cursor", "gemini", "opencode")
 
 
-def permitted(context: Context, perms: int) -> Callable[[WorknodeId], bool]:
+def permission_filter(context: Context, perms: int) -> Callable[[WorknodeId], bool]:
     """Return a test of whether one of the caller's grants gives all of *perms* on a Worknode."""
     replica = context.node.replica
     grants = replica.writer.standing.candidates(session_id(context.session), context.node.now())
-    scopes = frozenset(one for grant in grants if not perms & ~grant.perms for one in grant.scopes)
+    scopes = frozenset(
+        scope for grant in grants if not perms & ~grant.perms for scope in grant.scopes
+    )
     if replica.store.root in scopes:
         return lambda _: True
     births = replica.store.judging_births()
@@ -35,7 +37,7 @@ def is_restricted_to_fields(context: Context) -> bool:
     """Return whether a grant of the caller allows only certain fields or operations."""
     standing = context.node.replica.writer.standing
     grants = standing.candidates(session_id(context.session), context.node.now())
-    return any(key in {CAVEAT_FIELDS, CAVEAT_OPS} for one in grants for key, _ in one.caveats)
+    return any(key in {CAVEAT_FIELDS, CAVEAT_OPS} for grant in grants for key, _ in grant.caveats)
 
 
 def is_agent(context: Context) -> bool:

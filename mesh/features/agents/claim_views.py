@@ -25,7 +25,7 @@ from mesh.worknode.view import Views, WorknodeSummary
 #: Heartbeats that a holder's node may miss before its task is offered to others.
 LEASE_BEATS: Final = 3
 #: Worknodes named in one reason; the rest are counted.
-_NAMED_MAX: Final = 3
+_LISTED_MAX: Final = 3
 
 
 LeaseState = Literal["held", "silent", "over"]
@@ -97,22 +97,22 @@ class Caller:
         return max(own, key=lambda claim: claim.attempt, default=None)
 
 
-def who_holds(context: Context, claim: Step) -> str:
+def holder_name(context: Context, claim: Step) -> str:
     """Return the display name of the agent that made a claim."""
     replica = context.node.replica
     author = replica.author_of(claim.at)
-    named = agent_name(replica, agent_of(replica, author, claim.session))
-    return named or Views(replica, label=context.labels()).who(author)
+    name = agent_name(replica, agent_of(replica, author, claim.session))
+    return name or Views(replica, label=context.labels()).who(author)
 
 
 def current_delivery(replica: Replica, task_id: WorknodeId) -> Delivery | None:
-    """Return the delivery that is in review, is to land, or has completed the task."""
+    """Return the task's submitted result (delivery), unless it was rejected or superseded."""
     record = replica.store.worknodes.get(task_id)
     delivery = record and delivery_of(record, record.course(replica.store.order))
     return delivery if delivery and delivery.is_current else None
 
 
-def claim_behind(replica: Replica, task_id: WorknodeId, result: Step) -> Step:
+def claim_for_result(replica: Replica, task_id: WorknodeId, result: Step) -> Step:
     """Return the claim under which a result's work was done: the agent's, not the reviewer's."""
     course = replica.store.course(task_id)
     delivery = current_delivery(replica, task_id) if result is course.result else None
@@ -125,7 +125,7 @@ def claim_view(context: Context, task_id: WorknodeId, caller: Caller) -> ClaimVi
     Return the task's current claim, else the caller's last claim on it, else None.
 
     `lease` is `held`, `silent` (expired, so that others are offered the task) or `over`. `away`
-    means that the holder's node is unresponsive. `told` is how a claim that is over has ended.
+    means that the holder's node is unresponsive. `told` is how a finished claim ended.
     """
     replica = context.node.replica
     course = replica.store.course(task_id)
@@ -137,34 +137,34 @@ def claim_view(context: Context, task_id: WorknodeId, caller: Caller) -> ClaimVi
     is_over = claim is not course.holder
     return {
         "agent": agent_text(replica, agent),
-        "name": who_holds(context, claim),
+        "name": holder_name(context, claim),
         "session": session_name(replica, agent) or None,
         "node_id": author.hex(),
         "attempt": claim.attempt,
         "token": token_of(claim, replica.store.order),
         "since": iso(milliseconds(claim.hlc)),
-        "lease": "over" if is_over else "silent" if is_silent(context, task_id) else "held",
-        "away": not is_over and is_away(context, author),
+        "lease": "over" if is_over else "silent" if is_lease_expired(context, task_id) else "held",
+        "away": not is_over and is_unresponsive(context, author),
         "won": not is_over and caller.has_made(replica, claim),
-        "told": None if not is_over else told(course, claim),
+        "told": None if not is_over else claim_outcome(course, claim),
     }
 
 
-def is_silent(context: Context, task_id: WorknodeId) -> bool:
+def is_lease_expired(context: Context, task_id: WorknodeId) -> bool:
     """Return whether the holder's lease has expired, so that others are offered the task."""
     return offers.is_silent(context.node.beats, context.node.replica.store, task_id)
 
 
-def is_away(context: Context, author: NodeKey) -> bool:
+def is_unresponsive(context: Context, author: NodeKey) -> bool:
     """Return whether a node is unresponsive. A person's claim there still does not expire."""
     beats = context.node.beats
     return beats.silent(author, lease_ms=LEASE_BEATS * beats.beat_ms)
 
 
-def told(course: TaskState, claim: Step) -> str | None:
+def claim_outcome(course: TaskState, claim: Step) -> str | None:
     """Return how a claim has ended; None while it is valid."""
-    fate = course.fates.get(claim.at, HOLDS)
-    return None if fate == HOLDS else fate
+    outcome = course.fates.get(claim.at, HOLDS)
+    return None if outcome == HOLDS else outcome
 
 
 def work_view(context: Context, task_id: WorknodeId) -> WorkView:
@@ -172,23 +172,23 @@ def work_view(context: Context, task_id: WorknodeId) -> WorkView:
     replica = context.node.replica
     course = replica.store.course(task_id)
 
-    def shown(result: Step) -> ResultView:
-        claim = claim_behind(replica, task_id, result)
-        account = result.value[1] if isinstance(result.value, tuple) else None
-        document = node_of(account)
+    def result_view(result: Step) -> ResultView:
+        claim = claim_for_result(replica, task_id, result)
+        value = result.value[1] if isinstance(result.value, tuple) else None
+        document = node_of(value)
         return {
-            "by": who_holds(context, claim),
+            "by": holder_name(context, claim),
             "attempt": result.attempt,
             "at": iso(milliseconds(result.hlc)),
-            "text": account if isinstance(account, str) else None,
+            "text": value if isinstance(value, str) else None,
             "document": None if document is None else id_text(document),
         }
 
     return {
         **context.response(task_id),
         "claim": claim_view(context, task_id, Caller.of(context)),
-        "result": shown(course.result) if course.result is not None else None,
-        "alternates": [shown(result) for result in course.alternates],
+        "result": result_view(course.result) if course.result is not None else None,
+        "alternates": [result_view(result) for result in course.alternates],
     }
 
 
@@ -197,12 +197,12 @@ def task_ref(task: WorknodeSummary) -> TaskRef:
     return TaskRef(id=task["id"], short=task["short"], title=task["title"], status=task["status"])
 
 
-def account_in(replica: Replica, result: Step) -> str | None:
+def result_summary(replica: Replica, result: Step) -> str | None:
     """Return a result in one line: its text, or the title of its document."""
-    account = result.value[1] if isinstance(result.value, tuple) else None
-    if isinstance(account, str):
-        return account
-    document = node_of(account)
+    value = result.value[1] if isinstance(result.value, tuple) else None
+    if isinstance(value, str):
+        return value
+    document = node_of(value)
     return None if document is None else title_of(replica, document)
 
 
@@ -210,12 +210,12 @@ def last_failure(replica: Replica, task: WorknodeId) -> str | None:
     """Return the reason of the task's latest failed attempt."""
     record = replica.store.worknodes.get(task)
     steps = sorted(record.steps if record else (), key=lambda step: step.hlc)
-    accounts = [
+    reasons = [
         step.value[1]
         for step in steps
         if step.code == OP_RESULT and isinstance(step.value, tuple) and not is_ok(step)
     ]
-    return next((one for one in reversed(accounts) if isinstance(one, str)), None)
+    return next((reason for reason in reversed(reasons) if isinstance(reason, str)), None)
 
 
 def next_step_hint(status: str, short: str) -> str:
@@ -231,15 +231,15 @@ def next_step_hint(status: str, short: str) -> str:
             return "mesh ready --explain"
 
 
-def in_words(replica: Replica, waits: Waits) -> str:
-    """Return an obstacle as a phrase, with the short ids that it names."""
-    return f"{waits.why} {_named(replica, waits.on)}".rstrip()
+def describe_obstacle(replica: Replica, obstacle: Waits) -> str:
+    """Describe why a task cannot be claimed, with the short ids of the tasks that block it."""
+    return f"{obstacle.why} {_id_list(replica, obstacle.on)}".rstrip()
 
 
-def _named(replica: Replica, task_ids: Sequence[WorknodeId]) -> str:
-    shown = ", ".join(_marked_id(replica, task_id) for task_id in task_ids[:_NAMED_MAX])
-    more = len(task_ids) - _NAMED_MAX
-    return f"{shown} and {more} more" if more > 0 else shown
+def _id_list(replica: Replica, task_ids: Sequence[WorknodeId]) -> str:
+    listed = ", ".join(_marked_id(replica, task_id) for task_id in task_ids[:_LISTED_MAX])
+    more = len(task_ids) - _LISTED_MAX
+    return f"{listed} and {more} more" if more > 0 else listed
 
 
 def _marked_id(replica: Replica, task_id: WorknodeId) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from capability.ids import NodeKey, WorknodeId
-from mesh.features.agents.claim_views import is_away
+from mesh.features.agents.claim_views import is_unresponsive
 from mesh.features.agents.registry import agent_of, folder, process_of
 from mesh.observe.processes import lives
 from mesh.operations.context import Context
@@ -19,19 +19,19 @@ def with_live_fields(context: Context, agent: WorknodeId, view: WorknodeView) ->
     if birth is None or birth.parent != folder(replica):
         return view
     author = NodeKey(birth.key[:32])
-    held = [
+    claimed = [
         task
         for task in node.tasks.claimed([author])
         if (claim := replica.store.course(task).holder)
         and agent_of(replica, author, claim.session) == agent
     ]
     process = process_of(replica, agent) if author == node.node_key else None
-    is_gone = is_away(context, author) or (process is not None and not lives(process))
-    status = "disconnected" if is_gone else "active" if held else view["status"] or "idle"
+    is_gone = is_unresponsive(context, author) or (process is not None and not lives(process))
+    status = "disconnected" if is_gone else "active" if claimed else view["status"] or "idle"
     live: dict[str, Json] = {"status": status, "session_start": view["created"]["at"]}
-    if held:
-        live["current_task"] = id_text(held[0])
-        for place in reversed(list(above(replica.store, held[0]))):
-            if kind_of(replica.store, place) == "project":
-                live["current_project"] = id_text(place)
+    if claimed:
+        live["current_task"] = id_text(claimed[0])
+        for ancestor in reversed(list(above(replica.store, claimed[0]))):
+            if kind_of(replica.store, ancestor) == "project":
+                live["current_project"] = id_text(ancestor)
     return {**view, "status": status, "fields": dict(sorted((view["fields"] | live).items()))}

@@ -37,27 +37,27 @@ class Target:
     session: bytes = b""
 
 
-def target_of(context: Context, words: str) -> Target:
-    """Resolve *words* to a ticket, to a node by its name or key, or to an agent."""
-    if words.strip().lower().startswith(TICKET_PREFIX):
-        return _ticket(context.node.replica, words)
-    found = nodes_of(context, words) or agents_of(context, words)
-    if not found:
+def target_of(context: Context, reference: str) -> Target:
+    """Resolve *reference* to a ticket, to a node by its name or key, or to an agent."""
+    if reference.strip().lower().startswith(TICKET_PREFIX):
+        return _ticket(context.node.replica, reference)
+    matches = nodes_of(context, reference) or agents_of(context, reference)
+    if not matches:
         raise NotFound(
-            f"no member and no agent {words!r:.80}",
+            f"no member and no agent {reference!r:.80}",
             hint="`mesh peers` lists nodes, `mesh list --kind agent` agents",
         )
-    if len(found) > 1:
-        named = ", ".join(f"{each.name}" for each in found)
-        raise Conflict(f"{words!r:.80} is ambiguous: {named}", hint="use the id instead")
-    (target,) = found
+    if len(matches) > 1:
+        names = ", ".join(f"{match.name}" for match in matches)
+        raise Conflict(f"{reference!r:.80} is ambiguous: {names}", hint="use the id instead")
+    (target,) = matches
     if not target.grants:
-        leads = target.node is not None and context.node.replica.held.ledger.leads(target.node)
+        is_leader = target.node is not None and context.node.replica.held.ledger.leads(target.node)
         raise Precondition(
             _why_nothing_to_revoke(context, target),
             hint="if that key is lost or stolen, take the mesh over with its recovery code: "
             "mesh recover"
-            if leads and target.what == "node"
+            if is_leader and target.what == "node"
             else "`mesh status` lists the revoked members",
         )
     return target
@@ -81,49 +81,53 @@ def _why_nothing_to_revoke(context: Context, target: Target) -> str:
     return revoked_by(ledger, cut) if cut else f"{target.name} is not a member"
 
 
-def _ticket(replica: Replica, words: str) -> Target:
-    ticket = decode_ticket(words)
+def _ticket(replica: Replica, reference: str) -> Target:
+    ticket = decode_ticket(reference)
     act = replica.held.ledger.links.acts.get(ticket.grant)
     if act is None or act.grant is None:
         raise NotFound("this node does not know that ticket", hint="`mesh sync`, and try again")
     return Target("ticket", f"the ticket of {iso(milliseconds(act.header.hlc))}", (ticket.grant,))
 
 
-def node_of(context: Context, words: str) -> Target:
-    """Resolve *words* to one node, whether or not it is still a member."""
-    found = nodes_of(context, words)
-    if not found:
-        raise NotFound(f"no member {words!r:.80}", hint="`mesh status` lists the revoked members")
-    if len(found) > 1:
-        ids = ", ".join(one.node.hex()[:8] for one in found if one.node)
-        raise Conflict(f"{words!r:.80} matches {len(found)} nodes", hint=f"name its id: {ids}")
-    return found[0]
+def node_of(context: Context, reference: str) -> Target:
+    """Resolve *reference* to one node, whether or not it is still a member."""
+    matches = nodes_of(context, reference)
+    if not matches:
+        raise NotFound(
+            f"no member {reference!r:.80}", hint="`mesh status` lists the revoked members"
+        )
+    if len(matches) > 1:
+        ids = ", ".join(match.node.hex()[:8] for match in matches if match.node)
+        raise Conflict(
+            f"{reference!r:.80} matches {len(matches)} nodes", hint=f"name its id: {ids}"
+        )
+    return matches[0]
 
 
-def nodes_of(context: Context, words: str) -> list[Target]:
+def nodes_of(context: Context, reference: str) -> list[Target]:
     ledger, label = context.node.replica.held.ledger, context.labels()
     known = {a for a in ledger.links.audiences() if _is_node(context.node.replica, a)}
     known |= ledger.links.roots
     names = {peer_key: name for peer_key in known if (name := label(peer_key))}
-    found = [peer_key for peer_key, name in names.items() if name == words]
-    found = found or [
-        peer_key for peer_key, name in names.items() if searchable(name) == searchable(words)
+    keys = [peer_key for peer_key, name in names.items() if name == reference]
+    keys = keys or [
+        peer_key for peer_key, name in names.items() if searchable(name) == searchable(reference)
     ]
-    if not found and len(words) >= _PREFIX_CHARACTERS_MIN:
-        found = [peer_key for peer_key in known if peer_key.hex().startswith(words.lower())]
-    if len(found) > 1:
+    if not keys and len(reference) >= _PREFIX_CHARACTERS_MIN:
+        keys = [peer_key for peer_key in known if peer_key.hex().startswith(reference.lower())]
+    if len(keys) > 1:
         # A replaced key has the same name as its successor, and no grants left.
-        found = [
-            peer_key for peer_key in found if membership_of(context.node.replica.held, peer_key)
-        ] or found
+        keys = [
+            peer_key for peer_key in keys if membership_of(context.node.replica.held, peer_key)
+        ] or keys
     return [
         Target(
             "node",
-            named(context, peer_key),
+            display_name(context, peer_key),
             tuple(membership_of(context.node.replica.held, peer_key)),
             peer_key,
         )
-        for peer_key in sorted(found)
+        for peer_key in sorted(keys)
     ]
 
 
@@ -132,31 +136,38 @@ def _is_node(replica: Replica, author: NodeKey) -> bool:
     return any(act.counts and act.grant and act.grant.akind == MEMBER for act in granted)
 
 
-def agents_of(context: Context, words: str) -> list[Target]:
+def agents_of(context: Context, reference: str) -> list[Target]:
     """Find agents by display name, session or id."""
     replica = context.node.replica
-    found = []
+    agents = []
     for agent in replica.store.siblings(folder(replica)):
-        title, known = agent_name(replica, agent), sessions.label(session_name(replica, agent))
-        is_id = len(words) >= _PREFIX_CHARACTERS_MIN and id_text(agent).startswith(words.lower())
+        title, session_label = (
+            agent_name(replica, agent),
+            sessions.label(session_name(replica, agent)),
+        )
+        is_id = len(reference) >= _PREFIX_CHARACTERS_MIN and id_text(agent).startswith(
+            reference.lower()
+        )
         birth = replica.store.births.get(agent)
-        is_called = searchable(words) in {searchable(name) for name in (title, known) if name}
-        if (is_called or is_id) and birth is not None:
+        is_named = searchable(reference) in {
+            searchable(name) for name in (title, session_label) if name
+        }
+        if (is_named or is_id) and birth is not None:
             author, nonce = NodeKey(birth.key[:32]), birth.key[32:]
             grants = session_grants_of(replica.held, author, nonce)
             name = title or short_id(replica, agent)
             # The node's default session has a nonce of zeros.
             session = nonce if any(nonce) else b""
-            found.append(Target("agent", name, tuple(grants), author, session))
-    return found
+            agents.append(Target("agent", name, tuple(grants), author, session))
+    return agents
 
 
-def named(context: Context, peer_key: NodeKey) -> str:
+def display_name(context: Context, peer_key: NodeKey) -> str:
     name = context.labels()(peer_key)
     return f"{name} ({peer_key.hex()[:8]})" if name else peer_key.hex()[:8]
 
 
-def givers(context: Context, grants: Iterable[bytes]) -> str:
+def issuer_names(context: Context, grants: Iterable[bytes]) -> str:
     """Return the names of the members that issued these grants."""
     acts = context.node.replica.held.ledger.links.acts
-    return ", ".join(sorted({named(context, acts[g].header.author) for g in grants}))
+    return ", ".join(sorted({display_name(context, acts[g].header.author) for g in grants}))

@@ -28,7 +28,7 @@ _SESSION: Final = "session"
 _PROCESS: Final = "process"
 _REGION: Final = "region"
 #: The prefix of the counters of tasks that an agent has completed for other regions.
-_HELPED: Final = "helped "
+_CROSS_REGION_PREFIX: Final = "helped "
 
 
 def folder(replica: Readable) -> WorknodeId:
@@ -49,31 +49,31 @@ def agent_writes(
 
     There are none if it is up to date.
     """
-    held = session_id(session)
-    agent, place = agent_of(replica, replica.author, held), folder(replica)
-    known = read_fields(replica, agent) if replica.store.exists(agent) else None
-    about: list[Write] = []
+    session_key = session_id(session)
+    agent, parent = agent_of(replica, replica.author, session_key), folder(replica)
+    existing = read_fields(replica, agent) if replica.store.exists(agent) else None
+    updates: list[Write] = []
     if sessions.has_program_id(session) and not _is_alive(process):
         # A sandbox numbers its processes by itself, so the caller's may mean nothing here. The
         # process of an earlier run of a resumed session must not end the new claim either.
         process, earlier = "", process_of(replica, agent)
         if earlier is not None and not lives(earlier):
-            about.append(SetRegister(agent, NS_SELF, _PROCESS, None))
-    about += [
+            updates.append(SetRegister(agent, NS_SELF, _PROCESS, None))
+    updates += [
         SetRegister(agent, NS_SELF, name, value)
         for name, value in ((_PROCESS, process), (_REGION, region))
-        if value and (known is None or known.register(NS_SELF, name) != value)
+        if value and (existing is None or existing.register(NS_SELF, name) != value)
     ]
-    if known is not None:
-        is_back = known.register(*STATUS) == "disconnected"
-        return [*about, SetRegister(agent, *STATUS, None)] if is_back else about
+    if existing is not None:
+        has_reconnected = existing.register(*STATUS) == "disconnected"
+        return [*updates, SetRegister(agent, *STATUS, None)] if has_reconnected else updates
     title = sessions.label(session) or node_name
     return [
         *folder_writes(replica.store, FOLDER),
-        Create(place, "agent", nonce=held or NO_SESSION),
+        Create(parent, "agent", nonce=session_key or NO_SESSION),
         SetRegister(agent, NS_PLAIN, "title", f"{title} at {node_name}" if session else title),
         SetRegister(agent, NS_SELF, _SESSION, session),
-        *about,
+        *updates,
     ]
 
 
@@ -82,31 +82,31 @@ def _is_alive(process: str) -> bool:
     return parsed is not None and lives(parsed)
 
 
-def helped_write(replica: Readable, session: str, region: str) -> Write:
+def cross_region_write(replica: Readable, session: str, region: str) -> Write:
     """Return the write that counts one more task completed for another region."""
     agent = agent_of(replica, replica.author, session_id(session))
-    return Increment(agent, NS_SELF, _HELPED + region, 1)
+    return Increment(agent, NS_SELF, _CROSS_REGION_PREFIX + region, 1)
 
 
-def helped(replica: Readable) -> dict[str, Counter[str]]:
+def cross_region_counts(replica: Readable) -> dict[str, Counter[str]]:
     """Count, per region, the tasks completed for each other region. Cost: O(agents)."""
-    found: defaultdict[str, Counter[str]] = defaultdict(Counter)
+    counts: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for agent in replica.store.tree.family(folder(replica)):
         reader = read_fields(replica, agent)
-        where = reader.register(NS_SELF, _REGION)
+        region = reader.register(NS_SELF, _REGION)
         for ns, name, _ in reader.cell_keys():
-            if ns == NS_SELF and name.startswith(_HELPED) and isinstance(where, str):
-                found[where][name.removeprefix(_HELPED)] += reader.total(ns, name)
-    return dict(found)
+            if ns == NS_SELF and name.startswith(_CROSS_REGION_PREFIX) and isinstance(region, str):
+                counts[region][name.removeprefix(_CROSS_REGION_PREFIX)] += reader.total(ns, name)
+    return dict(counts)
 
 
 def session_name(replica: Readable, agent: WorknodeId) -> str:
     """Return an agent's session name; empty if it is unknown here."""
-    found = read_fields(replica, agent).register(NS_SELF, _SESSION)
-    return found if isinstance(found, str) else ""
+    name = read_fields(replica, agent).register(NS_SELF, _SESSION)
+    return name if isinstance(name, str) else ""
 
 
-def called(replica: Replica, author: NodeKey, session: bytes) -> str | None:
+def session_label(replica: Replica, author: NodeKey, session: bytes) -> str | None:
     """Return the name of a session on any node; None if it has none or is unknown here."""
     if not session:
         return None
@@ -121,14 +121,14 @@ def called(replica: Replica, author: NodeKey, session: bytes) -> str | None:
 
 def process_of(replica: Readable, agent: WorknodeId) -> sessions.Process | None:
     """Return the process whose exit ends an agent's session; None if there is none."""
-    found = read_fields(replica, agent).register(NS_SELF, _PROCESS)
-    return sessions.read_process(found) if isinstance(found, str) else None
+    process = read_fields(replica, agent).register(NS_SELF, _PROCESS)
+    return sessions.read_process(process) if isinstance(process, str) else None
 
 
 def agent_name(replica: Readable, agent: WorknodeId) -> str:
     """Return an agent's display name; empty if it is unknown here."""
-    found = read_fields(replica, agent).register(NS_PLAIN, "title")
-    return found if isinstance(found, str) else ""
+    name = read_fields(replica, agent).register(NS_PLAIN, "title")
+    return name if isinstance(name, str) else ""
 
 
 def agent_text(replica: Readable, agent: WorknodeId) -> str | None:

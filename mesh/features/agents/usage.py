@@ -122,7 +122,7 @@ def runs_of(replica: Replica, task_id: WorknodeId) -> list[Run]:
         replica, TaskState(replica.store.order), reports_of(replica, task_id), delivered
     )
     for step in sorted(record.steps, key=lambda step: place(step, replica.store.order)):
-        replay.take(step)
+        replay.apply(step)
     return list(replay.runs.values())
 
 
@@ -141,31 +141,27 @@ def counted_runs(replica: Replica, task_id: WorknodeId) -> list[Run]:
 
 @define
 class _Replay:
-    """Replays a task's steps. Its stored state says what became of each claim, but not when."""
+    """Replays a task's claims and results to find when each attempt ended, which is not stored."""
 
     replica: Replica
-    course: TaskState
+    state: TaskState
     reports: Mapping[tuple[NodeKey, int], Reported]
     delivered: Container[object]
     runs: dict[tuple[NodeKey, int], Run] = field(factory=dict)
     #: While a delivery awaits its verdict, further claims are those of reviewers and landers.
     under_review: Run | None = None
 
-    def take(self, step: Step) -> None:
-        holder, key = self.course.holder, self._key(step)
-        self.course.take(step)
-        if step.code == OP_CLAIM and key in self.course.claims:
+    def apply(self, step: Step) -> None:
+        holder, key = self.state.holder, self._key(step)
+        self.state.take(step)
+        if step.code == OP_CLAIM and key in self.state.claims:
             if self.under_review is None or step.attempt in self.delivered or key in self.reports:
                 self.runs[key] = Run(step, self.reports.get(key) or Reported())
         elif step.code == OP_RESULT:
             self._result(step, self.runs.get(key))
         elif is_word(step) and (step.value or "") in FREE:
             self.under_review = None
-        if (
-            holder
-            and holder is not self.course.holder
-            and (run := self.runs.get(self._key(holder)))
-        ):
+        if holder and holder is not self.state.holder and (run := self.runs.get(self._key(holder))):
             run.end = step
             if holder.attempt in self.delivered:
                 run.is_delivered, self.under_review = True, run

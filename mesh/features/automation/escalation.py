@@ -56,54 +56,54 @@ class Escalations(TypedDict):
 async def set_(context: Context, args: EscalationSetArgs) -> Escalations:
     """Set the escalation path of a subtree; its last step must be a person."""
     replica = context.node.replica
-    place = resolve(replica, args["on"]) if args["on"] else replica.store.root
+    subtree = resolve(replica, args["on"]) if args["on"] else replica.store.root
     if not args["whom"] or not args["whom"][-1].startswith(PERSON):
         raise UsageError(
             "the last recipient must be a person", hint="name one as @NAME, such as @anna"
         )
-    every_s, stations = parse_duration(args["every"]), []
-    for number, whom in enumerate(args["whom"]):
-        to, called = await address_of(context, whom)
-        stations.append({"to": to, "called": called, "after_s": every_s if number else 0})
-    write = SetRegister(place, NS_PLAIN, PATH, from_json(stations))
+    every_s, steps = parse_duration(args["every"]), []
+    for number, recipient in enumerate(args["whom"]):
+        to, label = await address_of(context, recipient)
+        steps.append({"to": to, "called": label, "after_s": every_s if number else 0})
+    write = SetRegister(subtree, NS_PLAIN, PATH, from_json(steps))
     await context.submit([write])
-    return _shown(context, place)
+    return _view(context, subtree)
 
 
 async def show(context: Context, args: EscalationShowArgs) -> Escalations:
     replica = context.node.replica
-    return _shown(context, resolve(replica, args["node"]) if args["node"] else replica.store.root)
+    return _view(context, resolve(replica, args["node"]) if args["node"] else replica.store.root)
 
 
-def _shown(context: Context, node: WorknodeId) -> Escalations:
+def _view(context: Context, node: WorknodeId) -> Escalations:
     """Return the escalation path that applies to *node*, and the open escalations below it."""
     replica = context.node.replica
-    place, stations = path_of(replica, node)
-    found: list[OpenEscalation] = []
+    owner, steps = path_of(replica, node)
+    escalations: list[OpenEscalation] = []
     for _, alert in walk(replica.store, node):
         if kind_of(replica.store, alert) != KIND:
             continue
         reader = read_fields(replica, alert)
         if reader.register(NS_PLAIN, ESCALATES) and reader.register(NS_WORK, "status") != "over":
-            shown = context.view(alert)
-            called = [
+            view = context.view(alert)
+            notified = [
                 read_fields(replica, message).register(NS_PLAIN, "_called")
                 for message in replica.store.siblings(alert)
                 if kind_of(replica.store, message) == "message"
             ]
-            found.append(
+            escalations.append(
                 {
                     **reference(replica, alert),
-                    "about": (shown["fields"].get("related") or [None])[0],
-                    "since": shown["created"]["at"],
-                    "called": called,
+                    "about": (view["fields"].get("related") or [None])[0],
+                    "since": view["created"]["at"],
+                    "called": notified,
                 }
             )
     return {
         "of": reference(replica, node),
-        "said_at": None if place is None else context.view(place)["path"],
-        "path": [{"whom": one.called, "after_s": one.after_s} for one in stations],
-        "open": found,
+        "said_at": None if owner is None else context.view(owner)["path"],
+        "path": [{"whom": step.called, "after_s": step.after_s} for step in steps],
+        "open": escalations,
     }
 
 
@@ -138,7 +138,7 @@ async def end(context: Context, args: EscalationEndArgs) -> WorknodeSummary:
         )
     writes: list[Write] = [SetRegister(alert, NS_WORK, "status", "over")]
     if args["note"]:
-        said = (TAG_PAIRS, ("text", args["note"]))
-        writes.append(Append(alert, NS_COMMENT, "comments", said))
+        comment = (TAG_PAIRS, ("text", args["note"]))
+        writes.append(Append(alert, NS_COMMENT, "comments", comment))
     await context.submit(writes)
     return context.response(alert)

@@ -1,5 +1,5 @@
 """
-Clean-up after revoked and expired rights.
+Clean-up after revoked and expired permissions.
 
 An agent whose token or grant has ended can neither finish nor release its tasks, and its node keeps
 sending heartbeats for it. So this service releases those claims. It also pauses the triggers of an
@@ -20,12 +20,12 @@ from crdt.cells import dot_entry
 from mesh.core.effects import Log
 from mesh.core.errors import Conflict, DamagedRecord, Denied, MeshError
 from mesh.core.writes import ReleaseTask, SetRegister, Write
-from mesh.features.access.rights import has_lost_right
+from mesh.features.access.rights import has_lost_permission
 from mesh.features.automation.ownership import was_set_with
 from mesh.features.automation.triggers import all_triggers
 from mesh.node.node import Node
 from mesh.operations.context import Context
-from mesh.operations.timeslice import TimeSlices, caught_up
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import tokens_of
 from mesh.operations.tokens import Token
 from mesh.worknode.store import STATUS
@@ -41,7 +41,7 @@ async def watch_expiry(node: Node) -> None:
     while True:
         await trio.sleep(_INTERVAL_S)
         try:
-            await caught_up(node, TimeSlices(node, is_patient=True))
+            await refresh_backlog(node, TimeSlices(node, is_patient=True))
             await clean_up(node)
         except DamagedRecord as error:
             node.distrust(error)
@@ -50,7 +50,7 @@ async def watch_expiry(node: Node) -> None:
 
 
 async def clean_up(node: Node) -> None:
-    """End the claims and triggers that have outlived their rights. Cost: O(claims + tokens)."""
+    """End the claims and triggers whose token or grant has ended. Cost: O(claims + tokens)."""
     await node.settled()
     tokens, now_ms = tokens_of(node), node.now().wall_ms
     valid, ended = tokens.valid(now_ms), tokens.ended(now_ms)
@@ -71,17 +71,23 @@ def _why_orphaned(node: Node, task_id: WorknodeId, valid: list[Token], ended: li
         return ""
     is_own = replica.author_of(claim.at) == node.node_key
     at_ms = node.now().wall_ms + (_NOTICE_MS if is_own else 0)
-    if has_lost_right(replica, dot_entry(claim.at), task_id, CLAIM, at_ms=at_ms):
+    if has_lost_permission(replica, dot_entry(claim.at), task_id, CLAIM, at_ms=at_ms):
         return "its grant has ended"
 
     def of_holder(tokens: list[Token]) -> list[Token]:
         # A browser's token shares the session of its user, whose claims outlive it.
-        return [t for t in tokens if not t.is_browser and session_id(t.session) == claim.session]
+        return [
+            token
+            for token in tokens
+            if not token.is_browser and session_id(token.session) == claim.session
+        ]
 
     if not is_own:
         return ""
-    if usable := of_holder(valid):
-        is_visible = any(Context(node, True, token=token).can_see(task_id) for token in usable)
+    if holder_tokens := of_holder(valid):
+        is_visible = any(
+            Context(node, True, token=token).can_see(task_id) for token in holder_tokens
+        )
         return "" if is_visible else "it was moved out of its token's subtree"
     return "its token has ended" if of_holder(ended) else ""
 

@@ -18,7 +18,7 @@ from capability.values import Value
 from crdt.hlc import milliseconds
 from mesh.core.errors import Denied
 from mesh.core.writes import Create, Move, SetRegister, Write
-from mesh.features.access.rights import has_lost_right
+from mesh.features.access.rights import has_lost_permission
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.specs import OPERATIONS
@@ -49,7 +49,7 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     store, token = context.node.replica.store, context.token
     is_creating = any(isinstance(write, Create) and write.kind == KIND for write in writes)
     if is_creating:
-        _refuse_confined(token)
+        _reject_scoped_token(token)
     changes: defaultdict[WorknodeId, dict[str, Value]] = defaultdict(dict)
     for write in writes:
         if isinstance(write, Move) and kind_of(store, write.node) == KIND:
@@ -65,10 +65,10 @@ def _check_change(
     context: Context, trigger_id: WorknodeId, changed: dict[str, Value]
 ) -> Iterator[Write]:
     replica, token = context.node.replica, context.token
-    _refuse_confined(token)
+    _reject_scoped_token(token)
     before = settings_of(replica, trigger_id)
     if before[PROGRAM] is not None or changed.get(PROGRAM) is not None:
-        _refuse_unless_owner(context, read_trigger(replica, trigger_id, is_any=True))
+        _require_owner(context, read_trigger(replica, trigger_id, is_any=True))
         after = {**before, **changed}
         approval = None if after[PROGRAM] is None else approval_of(after)
         yield SetRegister(trigger_id, NS_SELF, APPROVED, approval)
@@ -81,16 +81,16 @@ def _check_change(
 
 
 def _check_move(context: Context, move: Move) -> None:
-    _refuse_confined(context.token)
+    _reject_scoped_token(context.token)
     trigger = read_trigger(context.node.replica, move.node, is_any=True)
     if trigger is None or not trigger.program:
         return
     # What a former member left behind cannot run any more, and may be removed.
     if move.parent != TRASH or not _has_lost_grant(context.node, trigger):
-        _refuse_unless_owner(context, trigger)
+        _require_owner(context, trigger)
 
 
-def _refuse_confined(token: Token | None) -> None:
+def _reject_scoped_token(token: Token | None) -> None:
     if token is not None and token.under:
         raise Denied(
             f"the token {token.name!r} is confined to a subtree, so it cannot change triggers",
@@ -98,7 +98,7 @@ def _refuse_confined(token: Token | None) -> None:
         )
 
 
-def _refuse_unless_owner(context: Context, trigger: Trigger | None) -> None:
+def _require_owner(context: Context, trigger: Trigger | None) -> None:
     """Raise Denied unless the caller controls *trigger*, which is None while it is created."""
     token, owner = context.token, context.node.node_key
     if trigger is not None and trigger.owner is not None:
@@ -148,11 +148,11 @@ def why_suspended(node: Node, trigger: Trigger) -> str | None:
 def _has_lost_grant(node: Node, trigger: Trigger) -> bool:
     entry = defining_entries(node.replica, trigger.node)[-1]
     at_ms = node.now().wall_ms
-    return has_lost_right(node.replica, entry, trigger.place, CREATE | WRITE, at_ms=at_ms)
+    return has_lost_permission(node.replica, entry, trigger.place, CREATE | WRITE, at_ms=at_ms)
 
 
 def _was_archived(replica: Readable, trigger: Trigger) -> bool:
-    """Whether it was in the trash since it was set: restoring it must not restart a program."""
+    """Whether the trigger was archived since it was set; restoring it must not restart it."""
     store = replica.store
     lineage = {trigger.node, trigger.place, *above(store, trigger.node)}
     records = (store.worknodes.get(worknode_id) for worknode_id in lineage)

@@ -9,7 +9,7 @@ from mesh.core.errors import UsageError
 from mesh.operations.args import TriggerAddArgs
 from mesh.worknode.fuzzy_match import alternatives
 
-_MEND: Final = (
+_DEBUG_STEPS: Final = (
     "1. `mesh show {id}` says what was tried and how it failed.\n"
     "2. `mesh error find` with that message: somebody may have solved it.\n"
     "3. Mend it, keep the fix with `mesh error add`, and then `mesh redrive {id}`."
@@ -30,7 +30,7 @@ TEMPLATES: Final[Mapping[str, tuple[Mapping[str, Any], ...]]] = {
             "type": "event",
             "when": "kind in (task, subtask) and failures >= 2",
             "create": "Find out why {title} fails",
-            "set": (("skills", "debug"), ("priority", "high"), ("description", _MEND)),
+            "set": (("skills", "debug"), ("priority", "high"), ("description", _DEBUG_STEPS)),
         },
     ),
     "deadlines": (
@@ -96,7 +96,7 @@ TEMPLATES: Final[Mapping[str, tuple[Mapping[str, Any], ...]]] = {
 }
 
 
-def of_template(name: str, args: TriggerAddArgs) -> list[TriggerAddArgs]:
+def expand_template(name: str, args: TriggerAddArgs) -> list[TriggerAddArgs]:
     """
     Return the arguments of each trigger that a template adds.
 
@@ -107,10 +107,10 @@ def of_template(name: str, args: TriggerAddArgs) -> list[TriggerAddArgs]:
     rows = TEMPLATES.get(name)
     if rows is None:
         raise UsageError(f"no template {name!r:.60}", hint=alternatives(name, list(TEMPLATES)))
-    said = {key: value for key, value in args.items() if value not in (None, (), False)}
-    if len(rows) > 1 and (set(said) - {"template", "under", "zone"}):
+    overrides = {key: value for key, value in args.items() if value not in (None, (), False)}
+    if len(rows) > 1 and (set(overrides) - {"template", "under", "zone"}):
         raise UsageError(
             f"{name} makes {len(rows)} triggers, so its options cannot be overridden",
             hint="add the template without options, then change each trigger",
         )
-    return [cast("TriggerAddArgs", {**args, **row, **said, "template": None}) for row in rows]
+    return [cast("TriggerAddArgs", {**args, **row, **overrides, "template": None}) for row in rows]

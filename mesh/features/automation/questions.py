@@ -16,16 +16,16 @@ from capability.ops import NS_PLAIN, NS_WORK
 from mesh.core.effects import Log
 from mesh.core.errors import Conflict, Denied, Precondition, UsageError
 from mesh.core.writes import AddToSet, Create, ReleaseTask, SetRegister, Write
-from mesh.features.agents.claim_views import Caller, current_delivery, who_holds
+from mesh.features.agents.claim_views import Caller, current_delivery, holder_name
 from mesh.features.agents.questions import Question, dialogue_write, questions_of
 from mesh.features.memory.alerts import open_escalations
 from mesh.features.memory.handlers import title_from, who_says
 from mesh.features.memory.messages import PEOPLE
-from mesh.features.monitoring.monitor import call_people
+from mesh.features.monitoring.monitor import notify_people
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.operations.args import AnswerArgs, AskArgs, QuestionsArgs
 from mesh.operations.context import Context
-from mesh.operations.timeslice import TimeSlices, caught_up
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.triggers.effects import ESCALATES
 from mesh.triggers.escalations import KIND as ALERT
 from mesh.worknode.names import above, short_id
@@ -60,13 +60,13 @@ class OpenQuestion(TypedDict):
 
 
 async def ask(context: Context, args: AskArgs) -> TaskQuestions:
-    """Park a task that is free or held by the caller. Asking again changes nothing."""
-    task_id, text = _task(context, args["node"]), _checked(args["text"], "question")
+    """Block a task on a question. It must be unclaimed or the caller's; a repeat is a no-op."""
+    task_id, text = _task(context, args["node"]), _require_text(args["text"], "question")
     replica, caller = context.node.replica, Caller.of(context)
     course, short = replica.store.course(task_id), short_id(replica, task_id)
     own = caller.last_claim(replica, course)
-    holds = own is not None and own is course.holder
-    for earlier in () if holds else questions_of(context, task_id):
+    is_holder = own is not None and own is course.holder
+    for earlier in () if is_holder else questions_of(context, task_id):
         is_retry = own is not None and earlier["attempt"] == own.attempt
         if earlier["text"] == text and (is_retry or _is_parked(context, task_id)):
             return _view(context, task_id)
@@ -80,17 +80,17 @@ async def ask(context: Context, args: AskArgs) -> TaskQuestions:
             f"{short} is already delivered, so it cannot wait for an answer",
             hint=f"comment on it instead: mesh comment {short} TEXT",
         )
-    if course.holder is not None and not holds:
+    if course.holder is not None and not is_holder:
         raise Conflict(
-            f"{short} is held by {who_holds(context, course.holder)}",
+            f"{short} is held by {holder_name(context, course.holder)}",
             hint=f"send the holder a message: mesh tell {short} TEXT",
         )
-    attempt = own.attempt if own is not None and holds else None
+    attempt = own.attempt if own is not None and is_holder else None
     writes: list[Write] = [
         SetRegister(task_id, *STATUS, _BLOCKED),
         SetRegister(task_id, *_QUESTION, text),
         dialogue_write(task_id, "question", text, author=who_says(context), attempt=attempt),
-        *([ReleaseTask(task_id)] if holds else []),
+        *([ReleaseTask(task_id)] if is_holder else []),
     ]
     await context.submit(writes)
     await _notify(context, task_id, text)
@@ -104,24 +104,26 @@ async def _notify(context: Context, task_id: WorknodeId, text: str) -> None:
     short = short_id(replica, task_id)
     title, remedy = title_from(f"Question on {short}: {text}"), f"mesh answer {short} TEXT"
     node.log(Log("warning", "task.asked", (("task", id_text(task_id)),)))
-    call_people(node, title, remedy)
+    notify_people(node, title, remedy)
     # A caller that is confined to the task itself may not create anything beside it.
-    for place in (parent, task_id):
+    for container in (parent, task_id):
         with suppress(Denied):
-            await context.submit(_escalation(context, place, task_id, title, f"{text}\n{remedy}"))
+            await context.submit(
+                _escalation(context, container, task_id, title, f"{text}\n{remedy}")
+            )
             return
     context.warn("no message was sent, because that needs CREATE; `mesh questions` lists it")
 
 
 def _escalation(
-    context: Context, place: WorknodeId, task_id: WorknodeId, title: str, body: str
+    context: Context, parent: WorknodeId, task_id: WorknodeId, title: str, body: str
 ) -> list[Write]:
     nonce = os.urandom(NONCE_BYTES)
     key = own_key(context.node.node_key, nonce)
-    alert = worknode_id(place, CLASS_OWN, key)
+    alert = worknode_id(parent, CLASS_OWN, key)
     message = worknode_id(alert, CLASS_OWN, key)
     return [
-        Create(place, ALERT, nonce=nonce),
+        Create(parent, ALERT, nonce=nonce),
         SetRegister(alert, NS_PLAIN, "title", title),
         SetRegister(alert, NS_PLAIN, ESCALATES, True),
         SetRegister(alert, *_QUESTION, True),
@@ -137,7 +139,7 @@ def _escalation(
 
 async def answer(context: Context, args: AnswerArgs) -> TaskQuestions:
     """Answer the open questions of a task and make it ready."""
-    task_id, text = _task(context, args["node"]), _checked(args["text"], "answer")
+    task_id, text = _task(context, args["node"]), _require_text(args["text"], "answer")
     alerts = await open_escalations(context, task_id)
     replica = context.node.replica
     if all(question["answer"] for question in questions_of(context, task_id)):
@@ -166,7 +168,7 @@ async def answer(context: Context, args: AnswerArgs) -> TaskQuestions:
 
 async def questions(context: Context, args: QuestionsArgs) -> list[OpenQuestion]:
     """Return the questions on which tasks are parked, oldest first."""
-    await caught_up(context.node, TimeSlices(context.node))
+    await refresh_backlog(context.node, TimeSlices(context.node))
     replica, backlog = context.node.replica, context.node.tasks
     root = resolve(replica, args["under"]) if args["under"] else replica.store.root
     parked = (
@@ -175,10 +177,15 @@ async def questions(context: Context, args: QuestionsArgs) -> list[OpenQuestion]
         if root in (task_id, *above(replica.store, task_id))
     )
     unanswered: list[OpenQuestion] = [
-        {"task": reference(replica, task_id), "text": one["text"], "by": one["by"], "at": one["at"]}
+        {
+            "task": reference(replica, task_id),
+            "text": question["text"],
+            "by": question["by"],
+            "at": question["at"],
+        }
         for task_id in parked
-        for one in questions_of(context, task_id)
-        if one["answer"] is None
+        for question in questions_of(context, task_id)
+        if question["answer"] is None
     ]
     return sorted(unanswered, key=lambda question: question["at"])
 
@@ -194,7 +201,7 @@ def _task(context: Context, name: str) -> WorknodeId:
     return task_id
 
 
-def _checked(text: str, name: str) -> str:
+def _require_text(text: str, name: str) -> str:
     if not text.strip():
         raise UsageError(f"the {name} is empty", hint="write it after the task's id")
     return text.strip()

@@ -12,8 +12,8 @@ from mesh.core.effects import Log
 from mesh.core.errors import DamagedRecord, MeshError
 from mesh.core.writes import Create
 from mesh.features.automation.ownership import why_suspended
-from mesh.features.monitoring.monitor import call_people
-from mesh.features.policy.quotas import refuse_full
+from mesh.features.monitoring.monitor import notify_people
+from mesh.features.policy.quotas import check_quota
 from mesh.features.processes.service import supervisor_of
 from mesh.features.processes.spec import Plan, State
 from mesh.node.node import Node
@@ -41,7 +41,7 @@ async def control(node: Node) -> None:
             node.distrust(error)
         except Exception as error:  # noqa: BLE001 - no trigger is worth a node
             # Usually a disk error or a home that may not write. The next step retries.
-            runner.note(f"{type(error).__name__}: {error}")
+            runner.log_failure(f"{type(error).__name__}: {error}")
         await trio.sleep(0 if is_behind else LOOK_S)
 
 
@@ -53,7 +53,7 @@ class Runner:
     _store: Store | None = None
     _controllers: tuple[Controller, ...] = ()
     #: The last problem logged for each trigger, so that it is logged only once.
-    _said: dict[bytes, str] = field(factory=dict)
+    _logged: dict[bytes, str] = field(factory=dict)
 
     async def step(self) -> bool:
         """Perform the actions that are due, and return whether more work remains."""
@@ -64,57 +64,57 @@ class Runner:
             return False  # Other nodes act while this new member is still receiving the log.
         if self._store is not replica.store:
             self._store, self._controllers = replica.store, controllers_of(replica.store)
-        view, is_behind = View(replica, self._live), False
+        view, is_behind = View(replica, self._live_members), False
         for controller in self._controllers:
-            for act in controller.decide(view, now):
-                await self._do(act)
+            for action in controller.decide(view, now):
+                await self._perform(action)
             deadline_ms = controller.deadline_ms
             is_behind = is_behind or (deadline_ms is not None and deadline_ms <= now.wall_ms)
         return is_behind
 
-    def note(self, error: str) -> None:
+    def log_failure(self, error: str) -> None:
         """Log why a step failed, unless the same error was just logged."""
-        if self._said.get(b"") != error:
-            self._said[b""] = error
+        if self._logged.get(b"") != error:
+            self._logged[b""] = error
             self.node.log(Log("warning", "trigger.not_looked", (("error", error),)))
 
-    async def _do(self, act: Act) -> None:
-        node, trigger = self.node, read_trigger(self.node.replica, act.by, is_any=True)
-        problem = act.problem or (trigger and why_suspended(node, trigger))
+    async def _perform(self, action: Act) -> None:
+        node, trigger = self.node, read_trigger(self.node.replica, action.by, is_any=True)
+        problem = action.problem or (trigger and why_suspended(node, trigger))
         if not problem:
             try:
                 context = Context(node, is_running=True)
-                for write in act.writes:
+                for write in action.writes:
                     if isinstance(write, Create):
-                        refuse_full(context, write.parent, write.kind)
-                if act.program is not None:
-                    _start(node, act.program)
-                if act.writes:
-                    await node.submit(act.writes)
-                if act.call:
-                    call_people(node, act.call, "mesh inbox; mesh escalation show")
+                        check_quota(context, write.parent, write.kind)
+                if action.program is not None:
+                    _start(node, action.program)
+                if action.writes:
+                    await node.submit(action.writes)
+                if action.call:
+                    notify_people(node, action.call, "mesh inbox; mesh escalation show")
             except MeshError as error:
                 problem = error.message
-        by = ("trigger", id_text(act.by))
+        by = ("trigger", id_text(action.by))
         if not problem:
             node.log(Log("info", "trigger.fired", (by,)))
-        elif self._said.get(act.by) != problem:
-            self._said[act.by] = problem
+        elif self._logged.get(action.by) != problem:
+            self._logged[action.by] = problem
             node.log(Log("warning", "trigger.not_done", (by, ("error", problem))))
 
-    def _live(self) -> list[NodeKey]:
+    def _live_members(self) -> list[NodeKey]:
         """Return the live members, including this node."""
         node, now = self.node, self.node.now()
-        heard = (
+        last_heard = (
             (key, node.beats.last_heard_s(key, now)) for key in node.replica.held.ledger.members()
         )
-        return [key for key, ago_s in heard if ago_s is not None and ago_s < LIVE_S]
+        return [key for key, ago_s in last_heard if ago_s is not None and ago_s < LIVE_S]
 
 
 def _start(node: Node, program: Program) -> None:
     """Start *program* under supervision unless it runs. Raises Precondition if not allowed."""
-    keeper = supervisor_of(node)
-    if program.name not in keeper.kept:
+    supervisor = supervisor_of(node)
+    if program.name not in supervisor.processes:
         time_s = float(program.time_s) if program.time_s else None
         plan = Plan(program.name, "agent", program.command, restart="never", time_s=time_s)
-        keeper.begin(plan, State())
+        supervisor.begin(plan, State())

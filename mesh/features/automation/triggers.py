@@ -14,7 +14,7 @@ from capability.ops import NS_PLAIN, NS_WORK
 from mesh.core.errors import BackPressure, Precondition, UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.automation.ownership import why_suspended
-from mesh.features.automation.presets import of_template
+from mesh.features.automation.presets import expand_template
 from mesh.features.memory.messages import address_of
 from mesh.features.processes.service import supervisor_of
 from mesh.features.query.listing import WorknodeRef, parse_context, reference
@@ -89,20 +89,23 @@ async def add(context: Context, args: TriggerAddArgs) -> AddedTrigger | list[Add
     """Add a trigger, or all the triggers of a template."""
     if args["template"] is None:
         return await _add(context, args)
-    return [await _add(context, one) for one in of_template(args["template"], args)]
+    return [
+        await _add(context, template_args)
+        for template_args in expand_template(args["template"], args)
+    ]
 
 
 async def _add(context: Context, args: TriggerAddArgs) -> AddedTrigger:
     """Add one trigger, unless an identical one exists: set-up scripts are run more than once."""
     replica = context.node.replica
-    fields = {**_when(context, args), "zone": args["zone"] or zone_name()}
+    fields = {**_firing_fields(context, args), "zone": args["zone"] or zone_name()}
     fields |= {"action": await _action(context, args), "program": _program(context, args)}
     zone_of(fields["zone"])
     parent = resolve(replica, args["under"]) if args["under"] else replica.store.root
     title, existing = args["name"] or _name(args), all_triggers(context)
     for node in existing:
         if _is_identical(context, node, parent, {**fields, "title": " ".join(title.split())}):
-            return {**_shown(context, node), "existed": True}
+            return {**_view(context, node), "existed": True}
     if len(existing) >= TRIGGERS_MAX:
         raise BackPressure(
             f"the limit of {TRIGGERS_MAX} triggers is reached",
@@ -117,9 +120,9 @@ async def _add(context: Context, args: TriggerAddArgs) -> AddedTrigger:
         fields={name: value for name, value in fields.items() if value not in (None, "")},
         nonce=os.urandom(NONCE_BYTES),
     )
-    _try(context, composed.node, parent, fields)
+    _dry_run(context, composed.node, parent, fields)
     await context.submit(composed.writes)
-    return {**_shown(context, composed.node), "existed": False}
+    return {**_view(context, composed.node), "existed": False}
 
 
 def _is_identical(
@@ -136,7 +139,7 @@ def _is_identical(
     return all((stored.get(name) or None) == (value or None) for name, value in fields.items())
 
 
-def _when(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
+def _firing_fields(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
     """Parse and validate the fields that say when the trigger fires."""
     kind, text, where = args["type"], args["when"], args["where"]
     if not kind or not text:
@@ -144,52 +147,52 @@ def _when(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
             "the trigger needs a schedule or a condition",
             hint="mesh trigger add cron '0 9 * * 1-5' --create 'Review the code'",
         )
-    found: dict[str, Json] = {"type": kind, "span": None, "condition": where}
+    fields: dict[str, Json] = {"type": kind, "span": None, "condition": where}
     if kind == "cron":
         check_schedule(text, args["zone"] or zone_name(), context.node.now().wall_ms)
-        found["schedule"] = text
+        fields["schedule"] = text
     elif kind == "event":
-        found["condition"] = text if where is None else f"({text}) and ({where})"
+        fields["condition"] = text if where is None else f"({text}) and ({where})"
     elif kind == "deadline" and _PERCENT.fullmatch(text):
-        found["schedule"] = text
+        fields["schedule"] = text
     else:
-        found["span"] = parse_duration(text)
+        fields["span"] = parse_duration(text)
     if args["for"] is not None:
         if kind != "event":
             raise UsageError(f"--for is for events, not for {kind}")
-        found["span"] = parse_duration(args["for"])
-    if found["condition"]:
+        fields["span"] = parse_duration(args["for"])
+    if fields["condition"]:
         if kind in {"cron", "idle"}:
             raise UsageError(f"a trigger of type {kind} takes no condition", hint="omit --where")
-        test = Predicate(str(found["condition"]), parse_context(context))
-        for name in set(test.unknown) - _DERIVED:
+        predicate = Predicate(str(fields["condition"]), parse_context(context))
+        for name in set(predicate.unknown) - _DERIVED:
             raise UsageError(
                 f"no kind has a field {name!r:.60}",
                 hint=f"use a condition such as 'status = failed'; for a custom field: new:{name}",
             )
-    return found
+    return fields
 
 
 async def _action(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
     """Build the trigger's action in the format that `mesh.triggers.effects` reads."""
-    found: dict[str, Json] = {}
+    action: dict[str, Json] = {}
     if args["create"]:
-        found["create"] = {"title": args["create"], "fields": dict(args["set"])}
+        action["create"] = {"title": args["create"], "fields": dict(args["set"])}
     elif args["set"]:
         raise UsageError("--set applies only to a created item", hint="add --create TITLE")
     if args["notify"]:
         to = [
-            one if one == ASSIGNEES else (await address_of(context, one))[0]
-            for one in args["notify"]
+            recipient if recipient == ASSIGNEES else (await address_of(context, recipient))[0]
+            for recipient in args["notify"]
         ]
-        found["notify"] = {"to": to, "text": args["text"] or ""}
+        action["notify"] = {"to": to, "text": args["text"] or ""}
     if args["escalate"]:
-        found["escalate"] = {"text": args["text"] or ""}
-    if not found and not args["spawn"]:
+        action["escalate"] = {"text": args["text"] or ""}
+    if not action and not args["spawn"]:
         raise UsageError(
             "the trigger needs an action", hint="add --create TITLE, or --notify WHOM --text TEXT"
         )
-    return found
+    return action
 
 
 def _program(context: Context, args: TriggerAddArgs) -> dict[str, Json] | None:
@@ -197,12 +200,12 @@ def _program(context: Context, args: TriggerAddArgs) -> dict[str, Json] | None:
     if not args["spawn"]:
         return None
     try:
-        words = shlex.split(args["spawn"])
+        argv = shlex.split(args["spawn"])
     except ValueError as error:
         raise UsageError(f"cannot parse the command {args['spawn']!r:.80}: {error}") from None
     if context.is_running:
-        supervisor_of(context.node).refuse(words[0] if words else "")
-    return {"command": words, "time_s": parse_duration(args["time"]) if args["time"] else 0}
+        supervisor_of(context.node).require_allowed(argv[0] if argv else "")
+    return {"command": argv, "time_s": parse_duration(args["time"]) if args["time"] else 0}
 
 
 def _name(args: TriggerAddArgs) -> str:
@@ -211,12 +214,14 @@ def _name(args: TriggerAddArgs) -> str:
     return f"tell {', '.join(args['notify'])}"[:200] if args["notify"] else "call people"
 
 
-def _try(context: Context, node: WorknodeId, place: WorknodeId, fields: dict[str, Json]) -> None:
+def _dry_run(
+    context: Context, node: WorknodeId, parent: WorknodeId, fields: dict[str, Json]
+) -> None:
     """Compose the trigger's item as a dry run, so that its author sees errors immediately."""
     now_ms = context.node.now().wall_ms
     trigger = Trigger(
         node,
-        place,
+        parent,
         "",
         str(fields["type"]),
         "",
@@ -236,19 +241,19 @@ def all_triggers(context: Context) -> list[WorknodeId]:
 
 
 async def list_(context: Context, _: TriggerListArgs) -> list[TriggerView]:
-    return [_shown(context, node) for node in all_triggers(context)]
+    return [_view(context, node) for node in all_triggers(context)]
 
 
-def _shown(context: Context, node: WorknodeId) -> TriggerView:
+def _view(context: Context, node: WorknodeId) -> TriggerView:
     """Describe a trigger, with its next firing if that is predictable."""
     replica = context.node.replica
-    found, trigger = context.view(node), read_trigger(replica, node, is_any=True)
+    view, trigger = context.view(node), read_trigger(replica, node, is_any=True)
     assert trigger is not None, "it was looked up as one"
-    rests = trigger.is_paused or found["archived"]
-    coming, problem = None, None if rests else why_suspended(context.node, trigger)
-    if trigger.type == "cron" and not rests and not problem:
+    is_inactive = trigger.is_paused or view["archived"]
+    upcoming, problem = None, None if is_inactive else why_suspended(context.node, trigger)
+    if trigger.type == "cron" and not is_inactive and not problem:
         try:
-            coming = following(trigger.schedule, trigger.zone, context.node.now().wall_ms)
+            upcoming = following(trigger.schedule, trigger.zone, context.node.now().wall_ms)
         except UsageError as error:
             problem = error.message
     if "escalate" in trigger.action and not path_of(replica, trigger.place)[1]:
@@ -256,14 +261,14 @@ def _shown(context: Context, node: WorknodeId) -> TriggerView:
     return {
         **reference(replica, node),
         "status": "disabled" if trigger.is_paused else "enabled",
-        "path": found["path"],
+        "path": view["path"],
         "type": trigger.type,
         "when": trigger.schedule or trigger.condition,
         "span_s": trigger.span_s or None,
         "zone": trigger.zone,
         "action": trigger.action,
         "program": trigger.program or None,
-        "next": None if coming is None else iso(coming.at_ms),
+        "next": None if upcoming is None else iso(upcoming.at_ms),
         "problem": problem,
     }
 
@@ -284,17 +289,17 @@ async def test(context: Context, args: TriggerTestArgs) -> TriggerTest:
     causes = list(islice(_causes(context, trigger), SHOWN_MAX))
     firings: list[Firing] = []
     for cause in causes:
-        made = list(effects(replica, trigger, cause))
+        planned = list(effects(replica, trigger, cause))
         titles = [
             write.value
-            for effect in made
+            for effect in planned
             for write in effect.writes
             if isinstance(write, SetRegister) and write.name == "title"
         ]
-        titles += [shlex.join(effect.program.command) for effect in made if effect.program]
+        titles += [shlex.join(effect.program.command) for effect in planned if effect.program]
         about = None if cause.about is None else id_text(cause.about)
         firings.append({"at": iso(cause.at_ms), "about": about, "makes": titles})
-    return {**_shown(context, node), "firings": firings}
+    return {**_view(context, node), "firings": firings}
 
 
 def _causes(context: Context, trigger: Trigger) -> Iterator[Cause]:
@@ -310,7 +315,7 @@ def _causes(context: Context, trigger: Trigger) -> Iterator[Cause]:
         yield Cause("", now_ms)
         return
     views = Views(replica)
-    keeps = Predicate(trigger.condition, parse_context(context)) if trigger.condition else None
+    predicate = Predicate(trigger.condition, parse_context(context)) if trigger.condition else None
     for _, node in walk(replica.store, trigger.place):
         needed = "estimate" if trigger.schedule else "due"
         if (
@@ -318,7 +323,7 @@ def _causes(context: Context, trigger: Trigger) -> Iterator[Cause]:
             and read_fields(replica, node).register(NS_PLAIN, needed) is None
         ):
             continue
-        if keeps is None or keeps(with_failures(views, node)):
+        if predicate is None or predicate(with_failures(views, node)):
             yield Cause("", now_ms, node)
 
 
@@ -335,16 +340,16 @@ async def _set_status(context: Context, name: str, status: str) -> TriggerView:
     node = _resolve(context, name)
     if is_archived(context.node.replica.store, node):
         raise Precondition("the trigger was removed", hint="add it again: mesh trigger add")
-    shown = _shown(context, node)
+    view = _view(context, node)
     # Resuming a suspended trigger makes the caller responsible for it.
-    if shown["problem"] or {shown["status"], context.view(node)["status"]} != {status}:
+    if view["problem"] or {view["status"], context.view(node)["status"]} != {status}:
         write = SetRegister(node, NS_WORK, "status", status)
         await context.submit([write])
-    return _shown(context, node)
+    return _view(context, node)
 
 
 async def remove(context: Context, args: TriggerRemoveArgs) -> TriggerView:
     """Archive a trigger together with the messages that it has sent."""
     node = _resolve(context, args["node"])
     await archive(context, {"node": id_text(node)})
-    return _shown(context, node)
+    return _view(context, node)

@@ -36,7 +36,7 @@ async def backup(context: Context, args: BackupArgs) -> BackupResult:
     with suppress(MeshError):
         # Append pending writes to the log first; otherwise they would be pending after a restore.
         await node.seal()
-    make = partial(
+    run_backup = partial(
         back_up,
         node.home,
         target,
@@ -44,10 +44,10 @@ async def backup(context: Context, args: BackupArgs) -> BackupResult:
         passphrase_file=secret,
         with_files=not args["no_files"],
     )
-    made = await trio.to_thread.run_sync(make)
+    archive = await trio.to_thread.run_sync(run_backup)
     return {
-        "file": str(made.path),
-        "bytes": made.size,
-        "entries": made.entries,
-        "files": made.files,
+        "file": str(archive.path),
+        "bytes": archive.size,
+        "entries": archive.entries,
+        "files": archive.files,
     }

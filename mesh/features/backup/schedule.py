@@ -17,13 +17,13 @@ from mesh.node.node import Node
 from mesh.storage import Home
 
 PERIOD_S: Final = 3_600.0
-KEPT_S: Final = 7 * 86_400.0
+RETENTION_S: Final = 7 * 86_400.0
 #: The retry delay after a failure, such as a full or missing disk.
-AGAIN_S: Final = 600.0
+RETRY_S: Final = 600.0
 #: The latest backup is overdue when it is older than this.
 LATE_S: Final = 2 * PERIOD_S
-ENDING: Final = ".backup"
-_STAMP: Final = "%Y%m%dT%H%M%SZ"
+SUFFIX: Final = ".backup"
+_TIMESTAMP_FORMAT: Final = "%Y%m%dT%H%M%SZ"
 
 
 async def back_up_hourly(
@@ -39,47 +39,49 @@ async def back_up_hourly(
         try:
             wait_s = await trio.to_thread.run_sync(_wait_s, node, folder, now_s)
             if wait_s <= 0:
-                await trio.to_thread.run_sync(_make, node, folder, now_s, passphrase_file())
+                await trio.to_thread.run_sync(
+                    _create_backup, node, folder, now_s, passphrase_file()
+                )
                 wait_s = PERIOD_S
         except (MeshError, OSError) as error:
             node.log(Log("error", "backup.failed", (("error", str(error)),)))
-            wait_s = AGAIN_S
+            wait_s = RETRY_S
         await trio.sleep(wait_s)
 
 
-def made(folder: Path, node_id: str) -> list[Path]:
+def list_backups(folder: Path, node_id: str) -> list[Path]:
     """Return a node's backups, oldest first. Raises OSError if the folder is missing."""
-    begins = f"{node_id[:8]}-"
-    found = (path for path in folder.iterdir() if path.name.startswith(begins))
-    return sorted(path for path in found if path.name.endswith(ENDING))
+    prefix = f"{node_id[:8]}-"
+    paths = (path for path in folder.iterdir() if path.name.startswith(prefix))
+    return sorted(path for path in paths if path.name.endswith(SUFFIX))
 
 
 def newest_age_s(folder: Path, home: Home) -> float | None:
     """Return the age of the newest backup of *home*. Raises OSError if the folder is missing."""
-    known = made(folder, SeedSigner(home.seed()).public.hex())
-    return time.time() - known[-1].stat().st_mtime if known else None
+    backups = list_backups(folder, SeedSigner(home.seed()).public.hex())
+    return time.time() - backups[-1].stat().st_mtime if backups else None
 
 
 def _wait_s(node: Node, folder: Path, now_s: float) -> float:
     """Return the time until the next backup is due; restarts do not cause extra backups."""
-    known = made(folder, node.node_key.hex())
-    age_s = now_s - known[-1].stat().st_mtime if known else PERIOD_S
+    backups = list_backups(folder, node.node_key.hex())
+    age_s = now_s - backups[-1].stat().st_mtime if backups else PERIOD_S
     # A clock that was set back must not postpone the backup.
     return PERIOD_S - age_s if 0 <= age_s < PERIOD_S else 0.0
 
 
-def _make(node: Node, folder: Path, now_s: float, passphrase_file: str) -> None:
-    stamp = time.strftime(_STAMP, time.gmtime(now_s))
-    name = f"{node.node_key.hex()[:8]}-{stamp}{ENDING}"
+def _create_backup(node: Node, folder: Path, now_s: float, passphrase_file: str) -> None:
+    stamp = time.strftime(_TIMESTAMP_FORMAT, time.gmtime(now_s))
+    name = f"{node.node_key.hex()[:8]}-{stamp}{SUFFIX}"
     secret = Path(passphrase_file) if passphrase_file else None
-    done = back_up(node.home, folder / name, round(now_s * 1000), passphrase_file=secret)
-    _remove_old(made(folder, node.node_key.hex()), now_s)
-    fields = (("file", str(done.path)), ("bytes", done.size), ("entries", done.entries))
+    archive = back_up(node.home, folder / name, round(now_s * 1000), passphrase_file=secret)
+    _remove_old(list_backups(folder, node.node_key.hex()), now_s)
+    fields = (("file", str(archive.path)), ("bytes", archive.size), ("entries", archive.entries))
     node.log(Log("info", "backup.made", fields))
 
 
-def _remove_old(known: Sequence[Path], now_s: float) -> None:
+def _remove_old(backups: Sequence[Path], now_s: float) -> None:
     # Always keep the newest, and delete old backups only after making a new one.
-    for path in known[:-1]:
-        if now_s - path.stat().st_mtime > KEPT_S:
+    for path in backups[:-1]:
+        if now_s - path.stat().st_mtime > RETENTION_S:
             path.unlink(missing_ok=True)

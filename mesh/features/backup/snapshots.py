@@ -13,35 +13,35 @@ from mesh.core.progress import Report
 from mesh.node.node import Node
 
 #: Interval between checks for a due snapshot. A guess.
-LOOK_S: Final = 1.0
+POLL_S: Final = 1.0
 #: Save a snapshot after this many entries, which take 0.15 s to replay. Beyond a million entries
 #: the interval grows with the log, because each snapshot writes all Worknodes.
 TAIL_ENTRIES_MAX: Final = 1_000
 TAIL_SHARE: Final = 1_000
 #: After saving, pause for this multiple of the time it took, so snapshots cost at most 2%.
-PAUSE_TIMES: Final = 50
+PAUSE_FACTOR: Final = 50
 #: The longest pause; the first snapshot takes longer than later ones.
 PAUSE_S_MAX: Final = 60.0
 
 
 @define(eq=False)
-class Saver:
+class SnapshotScheduler:
     """The snapshot schedule of *node*. A clean shutdown also saves a snapshot."""
 
     node: Node
     _not_before_s: float = 0.0
 
-    async def look(self) -> None:
+    async def save_if_due(self) -> None:
         """Save a snapshot if one is due."""
-        replica, began_s = self.node.replica, trio.current_time()
+        replica, started_s = self.node.replica, trio.current_time()
         last = replica.table.last
         is_long = last - replica.snapshot_n >= max(TAIL_ENTRIES_MAX, last // TAIL_SHARE)
-        if is_long and began_s >= self._not_before_s:
+        if is_long and started_s >= self._not_before_s:
             # A disk that cannot take the snapshot may still take smaller writes.
-            self._not_before_s = began_s + PAUSE_S_MAX
+            self._not_before_s = started_s + PAUSE_S_MAX
             await self.node.seal()
             now_s = trio.current_time()
-            self._not_before_s = now_s + min(PAUSE_TIMES * (now_s - began_s), PAUSE_S_MAX)
+            self._not_before_s = now_s + min(PAUSE_FACTOR * (now_s - started_s), PAUSE_S_MAX)
 
 
 async def save_rebuilt(node: Node, report: Report) -> None:
@@ -55,9 +55,9 @@ async def save_rebuilt(node: Node, report: Report) -> None:
 
 async def keep_saved(node: Node) -> None:
     """Save snapshots for as long as the node runs."""
-    saver = Saver(node)
+    scheduler = SnapshotScheduler(node)
     while True:
-        await trio.sleep(LOOK_S)
+        await trio.sleep(POLL_S)
         # The driver has already logged the disk error.
         with suppress(MeshError):
-            await saver.look()
+            await scheduler.save_if_due()

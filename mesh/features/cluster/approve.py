@@ -57,7 +57,7 @@ async def approve(context: Context, args: ApproveArgs) -> ApproveResult:
                 "the code does not match: the connection may have been intercepted",
                 hint="the node was not admitted; try again, or copy a ticket from `mesh invite`",
             )
-        made = await invite(
+        invitation = await invite(
             context,
             InviteArgs(
                 role=args["role"],
@@ -68,7 +68,7 @@ async def approve(context: Context, args: ApproveArgs) -> ApproveResult:
                 ephemeral=False,
             ),
         )
-        await offered.admit(made["ticket"])
+        await offered.admit(invitation["ticket"])
     finally:
         await offered.end()
     return {"name": offered.name, "address": None, "code": offered.code, "done": True}
@@ -85,15 +85,17 @@ def _find_request(requests: tuple[Request, ...], who: str | None) -> Request:
             "no node on this network is asking to join",
             hint="run `mesh join` on the other machine, and start this node with --mdns",
         )
-    matches = [each for each in requests if who in (None, each.name, text_of(each.address))]
+    matches = [
+        request for request in requests if who in (None, request.name, text_of(request.address))
+    ]
     if not matches:
         raise NotFound(
             f"{who!r:.80} is not asking to join", hint="`mesh status` lists the requests"
         )
     if len(matches) > 1:
-        named = ", ".join(f"{each.name} at {text_of(each.address)}" for each in matches)
+        names = ", ".join(f"{request.name} at {text_of(request.address)}" for request in matches)
         raise Conflict(
-            f"{len(matches)} nodes are asking to join: {named}",
+            f"{len(matches)} nodes are asking to join: {names}",
             hint="choose one by name or address",
         )
     return matches[0]

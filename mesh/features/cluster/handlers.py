@@ -21,7 +21,7 @@ from mesh.features.access.references import WorknodeRef, worknode_ref
 from mesh.features.access.rights import ExpiringGrant, expiring_grants
 from mesh.features.monitoring.disk import DiskUsage, disk
 from mesh.features.monitoring.node_status import NodeStatus, PeerStatus, node_status
-from mesh.features.monitoring.peer_down import over
+from mesh.features.monitoring.peer_down import resolve_writes
 from mesh.operations.args import DownArgs, ForgetArgs, InviteArgs, PeersArgs, StatusArgs, SyncArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import READ_AT_ONCE
@@ -40,7 +40,7 @@ SYNC_POLL_S: Final = 0.05
 INVITE_DEPTH: Final = CHAIN_DEPTH_MAX
 
 #: Maximum number of orphaned Worknodes listed in the status; `list --astray` shows all.
-_ASTRAY_NAMED_MAX: Final = 3
+_ORPHANS_LISTED_MAX: Final = 3
 
 
 class Orphans(TypedDict):
@@ -110,7 +110,7 @@ async def status(context: Context, _: StatusArgs) -> StatusResult:
         "region": context.node.beats.region,
         "unsent": unsent(context),
         "duplicates": _duplicates(context),
-        "astray": _astray(context),
+        "astray": _orphans(context),
         "home": str(home),
         "free_bytes": shutil.disk_usage(home).free,
         "disk": await disk(context.node),
@@ -130,51 +130,53 @@ def unsent(context: Context) -> int:
     replica = context.node.replica
     if len(replica.held.ledger.members()) < 2:
         return 0
-    own, mark = replica.port.own_heads(replica.author), replica.held.reader.meta("sent")
-    left: Any = decode(mark, size_max=len(mark)) if mark else (0, 0)
-    return sum(max(0, held - sent) for held, sent in zip(own, left, strict=True))
+    own, encoded = replica.port.own_heads(replica.author), replica.held.reader.meta("sent")
+    sent_heads: Any = decode(encoded, size_max=len(encoded)) if encoded else (0, 0)
+    return sum(max(0, head - sent) for head, sent in zip(own, sent_heads, strict=True))
 
 
-def _astray(context: Context) -> Orphans:
+def _orphans(context: Context) -> Orphans:
     """Count the Worknodes added to an already archived parent, and list the first few."""
-    replica, found = context.node.replica, context.node.astray.find()
-    named = [worknode_ref(replica, worknode_id) for worknode_id in found[:_ASTRAY_NAMED_MAX]]
-    return {"count": len(found), "worknodes": named}
+    replica, orphans = context.node.replica, context.node.astray.find()
+    listed = [worknode_ref(replica, worknode_id) for worknode_id in orphans[:_ORPHANS_LISTED_MAX]]
+    return {"count": len(orphans), "worknodes": listed}
 
 
 async def peers(context: Context, _: PeersArgs) -> list[PeerStatus]:
-    found = node_status(context.node)["peers"]
+    statuses = node_status(context.node)["peers"]
     if not context.is_running:
-        for peer in found:
+        for peer in statuses:
             peer.update({"state": "unknown", "rtt_ms": None, "in_sync": None, "last_heard_s": None})
-    return found
+    return statuses
 
 
 async def forget(context: Context, args: ForgetArgs) -> ForgetResult:
-    wanted = args["peer"]
+    name = args["peer"]
     known = await peers(context, {})
     if args["everywhere"]:
         known += _unlisted(context, {peer["node_id"] for peer in known})
-    found = [peer for peer in known if peer["name"] == wanted]
-    found = found or [p for p in known if searchable(p["name"] or "") == searchable(wanted)]
-    found = found or [peer for peer in known if peer["node_id"].startswith(wanted.lower())]
-    if not found:
+    matches = [peer for peer in known if peer["name"] == name]
+    matches = matches or [
+        peer for peer in known if searchable(peer["name"] or "") == searchable(name)
+    ]
+    matches = matches or [peer for peer in known if peer["node_id"].startswith(name.lower())]
+    if not matches:
         raise NotFound(
-            f"no peer {wanted!r:.80}",
+            f"no peer {name!r:.80}",
             hint="`mesh peers` lists them; to remove a note, use `mesh archive`",
         )
-    if len(found) > 1:
-        ids = ", ".join(peer["node_id"][:8] for peer in found)
-        raise Conflict(f"{len(found)} peers are named {wanted!r:.80}", hint=f"use its id: {ids}")
-    (peer,) = found
+    if len(matches) > 1:
+        ids = ", ".join(peer["node_id"][:8] for peer in matches)
+        raise Conflict(f"{len(matches)} peers are named {name!r:.80}", hint=f"use its id: {ids}")
+    (peer,) = matches
     if peer["state"] == "connected":
-        raise Precondition(f"{wanted!r:.80} is still connected", hint="stop its node first")
+        raise Precondition(f"{name!r:.80} is still connected", hint="stop its node first")
     key = NodeKey(bytes.fromhex(peer["node_id"]))
     if args["everywhere"]:
         await context.submit([forget_write(context.node.replica, key)])
     await context.node.forget(key)
     # A forgotten peer no longer needs an alert that it is down.
-    if writes := over(context.node.replica, peer["node_id"]):
+    if writes := resolve_writes(context.node.replica, peer["node_id"]):
         await context.submit(writes)
     return {**peer, "everywhere": args["everywhere"]}
 
@@ -208,7 +210,7 @@ async def sync(context: Context, args: SyncArgs) -> SyncResult:
     if args["wait"]:
         with trio.move_on_after(args["timeout"]):
             while not _is_in_sync(peers := _connected(context)):
-                await context.emit({"peers": len(peers), "in_sync": _agreeing(peers)})
+                await context.emit({"peers": len(peers), "in_sync": _count_in_sync(peers)})
                 await trio.sleep(SYNC_POLL_S)
     peers = _connected(context)
     return {"in_sync": _is_in_sync(peers), "peers": peers}
@@ -218,13 +220,13 @@ def _connected(context: Context) -> list[PeerStatus]:
     return [peer for peer in status_of(context)["peers"] if peer["state"] == "connected"]
 
 
-def _agreeing(peers: list[PeerStatus]) -> int:
+def _count_in_sync(peers: list[PeerStatus]) -> int:
     return sum(1 for peer in peers if peer["in_sync"])
 
 
 def _is_in_sync(peers: list[PeerStatus]) -> bool:
     """Whether at least one peer is connected and all connected peers have matching digests."""
-    return bool(peers) and _agreeing(peers) == len(peers)
+    return bool(peers) and _count_in_sync(peers) == len(peers)
 
 
 async def invite(context: Context, args: InviteArgs) -> InviteResult:
@@ -301,15 +303,15 @@ def _addresses(context: Context) -> tuple[tuple[str, int], ...]:
             "the node is not running, so it has no address to put in a ticket",
             hint="start it (`mesh up`), or issue a ticket without addresses: --no-address",
         )
-    found = context.node.advertised
-    if not found:
+    advertised = context.node.advertised
+    if not advertised:
         raise Precondition(
             "this node advertises no address to put in a ticket",
             hint="invite from another member, or use --no-address and have the new node join "
             "with --peer",
         )
     # List addresses that others can reach before loopback addresses.
-    ranked = sorted(found, key=lambda address: is_loopback(address[0]))
+    ranked = sorted(advertised, key=lambda address: is_loopback(address[0]))
     return tuple(ranked[:TICKET_ADDRESSES_MAX])
 
 

@@ -53,33 +53,33 @@ async def rename(context: Context, args: RenameArgs) -> RenameResult:
         raise Conflict(
             f"another member is already named {name!r:.80}", hint="`mesh peers` lists their names"
         )
-    was = node.name
-    if name != was:
+    previous = node.name
+    if name != previous:
         await _set_profile_field(node, NAME, name, title=name)
-    return {"node_id": node.node_key.hex(), "name": name, "was": was}
+    return {"node_id": node.node_key.hex(), "name": name, "was": previous}
 
 
 async def _set_profile_field(node: Node, field: str, value: Value, *, title: str = "") -> None:
     """Set a field of this node's profile, creating the profile if necessary."""
-    card = card_of(node.replica.store.root, node.node_key)
+    profile = card_of(node.replica.store.root, node.node_key)
     writes = agent_writes(node.replica, "", "", node_name=title or node.name, region="")
     if title and not writes:
-        writes.append(SetRegister(card, NS_PLAIN, "title", title))
-    await node.submit([*writes, SetRegister(card, NS_SELF, field, value)])
+        writes.append(SetRegister(profile, NS_PLAIN, "title", title))
+    await node.submit([*writes, SetRegister(profile, NS_SELF, field, value)])
 
 
 async def leave(context: Context, args: LeaveArgs) -> LeaveResult:
     node = context.node
-    held = node.replica.held.ledger
-    others = [each for each in held.members() if each != node.node_key]
-    others = [each for each in others if not has_left(node.replica.store, each)]
+    ledger = node.replica.held.ledger
+    others = [key for key in ledger.members() if key != node.node_key]
+    others = [key for key in others if not has_left(node.replica.store, key)]
     if not args["force"]:
         if not others:
             raise Precondition(
                 "this node is the only member, so leaving would end the mesh",
                 hint="to leave anyway, use --force",
             )
-        if node.node_key in held.links.roots:
+        if node.node_key in ledger.links.roots:
             raise Precondition(
                 "this node founded the mesh: only its key can revoke the members it invited",
                 hint="first run `mesh grant NODE --role root`, then leave with --force",
@@ -89,7 +89,7 @@ async def leave(context: Context, args: LeaveArgs) -> LeaveResult:
                 "the node is not running, so its latest writes would not reach other members",
                 hint="start it (`mesh up`), or abandon the unsent writes with --force",
             )
-    answer: LeaveResult = {
+    result: LeaveResult = {
         "node_id": node.node_key.hex(),
         "name": node.name,
         "mesh": node.replica.name,
@@ -111,9 +111,9 @@ async def leave(context: Context, args: LeaveArgs) -> LeaveResult:
             except Unavailable:
                 await _set_profile_field(node, LEFT, None)
                 raise
-            answer["sole_copies"] = 0
-        answer["done"] = True
-    return answer
+            result["sole_copies"] = 0
+        result["done"] = True
+    return result
 
 
 async def _hand_over_files(node: Node, deadline_s: float) -> None:

@@ -9,7 +9,7 @@ from capability.recovery import recovery_key
 from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.inputs import TakeIn
 from mesh.features.access.references import MemberRef
-from mesh.features.access.revocation import Impact, since_of, touched
+from mesh.features.access.revocation import Impact, impact_of, parse_since
 from mesh.features.cluster.handlers import status_of
 from mesh.operations.args import RecoverArgs
 from mesh.operations.context import Context
@@ -59,41 +59,41 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
             "the code is no longer valid: two machines used it concurrently",
             hint="a steward can still invite and revoke members; see `mesh roles`",
         )
-    if not args["alone"] and not _hears_others(context):
+    if not args["alone"] and not _is_connected_to_others(context):
         raise Precondition(
             "no other member is connected, so a recovery on another member cannot be ruled out",
             hint="start another member (`mesh up`), or use --alone if nobody else is recovering",
         )
-    since_ms = since_of(args["since"], now.wall_ms)
+    since_ms = parse_since(args["since"], now.wall_ms)
     plan = takeover_of(replica.held, signer.public, replica.author, since_ms)
-    if not plan.out and _leads_by(replica, signer.public):
+    if not plan.out and _has_recovered_with(replica, signer.public):
         raise Precondition("this node already leads the mesh", hint="list the members: mesh peers")
     label = context.labels()
-    answer: RecoverResult = {
+    result: RecoverResult = {
         "name": node.name,
         "mesh": replica.name,
         "since": None if since_ms is None else iso(since_ms),
         "out": [{"node_id": key.hex(), "name": label(key)} for key in plan.out],
-        **await touched(context, plan.lost),
+        **await impact_of(context, plan.lost),
         "done": False,
     }
     if args["yes"] and not args["dry_run"]:
         entries = signed(replica, signer, plan, since_ms=since_ms, reason=args["reason"], now=now)
         await node.request(lambda number: TakeIn(number, entries))
-        answer["done"] = True
-    return answer
+        result["done"] = True
+    return result
 
 
-def _hears_others(context: Context) -> bool:
+def _is_connected_to_others(context: Context) -> bool:
     """Whether a member other than the founder is connected, or no such member exists."""
     ledger = context.node.replica.held.ledger
     others = set(ledger.members()) - ledger.links.roots - {context.node.node_key}
     peers = status_of(context)["peers"]
-    here = {bytes.fromhex(peer["node_id"]) for peer in peers if peer["state"] == "connected"}
-    return not others or bool(others & here)
+    connected = {bytes.fromhex(peer["node_id"]) for peer in peers if peer["state"] == "connected"}
+    return not others or bool(others & connected)
 
 
-def _leads_by(replica: Replica, key: NodeKey) -> bool:
+def _has_recovered_with(replica: Replica, key: NodeKey) -> bool:
     """Whether this node took over the mesh with the recovery key *key* and still leads it."""
     ledger = replica.held.ledger
     granted = (act for act in ledger.grants_held(replica.author) if act.header.author == key)

@@ -21,7 +21,7 @@ from mesh.swarm.progress import FEATURE_PROGRESS
 from mesh.transfer.messages import FEATURE_FILES
 
 #: The consequence of each feature that a peer's version may lack.
-_LACKS: Final = {
+_MISSING_FEATURE_EFFECTS: Final = {
     FEATURE_BEATS: "ignores claims and revocations, and sends no heartbeats",
     FEATURE_LOANS: "has no bulk transfer: joining a large mesh through it takes minutes",
     FEATURE_STATES: "transfers only its whole log: joining a very large mesh through it is slower",
@@ -65,7 +65,7 @@ async def upgrade(context: Context, args: UpgradeArgs) -> UpgradeResult:
                 "node_id": key.hex(),
                 "name": replica.label(key) or (hello.name if hello else ""),
                 "version": hello.software.rpartition("/")[2] if hello else None,
-                "problems": differences(hello) if hello else refused.get(key.hex(), []),
+                "problems": incompatibilities(hello) if hello else refused.get(key.hex(), []),
             }
         )
     return {"version": VERSION, "rules": RULES_VERSION, "members": members}
@@ -74,15 +74,15 @@ async def upgrade(context: Context, args: UpgradeArgs) -> UpgradeResult:
 def _refused(status: NodeStatus) -> dict[str, list[str]]:
     """Return the goodbye texts of peers that disconnected for lack of a common protocol version."""
     return {
-        each["node_id"]: [each["text"]]
-        for each in status["goodbyes"]
-        if each["code"] == GoodbyeCode.VERSION
+        goodbye["node_id"]: [goodbye["text"]]
+        for goodbye in status["goodbyes"]
+        if goodbye["code"] == GoodbyeCode.VERSION
     }
 
 
-def differences(hello: Hello) -> list[str]:
+def incompatibilities(hello: Hello) -> list[str]:
     """Return the incompatibilities between this version and the sender of *hello*."""
-    problems = [text for bit, text in _LACKS.items() if not hello.features & bit]
+    problems = [text for bit, text in _MISSING_FEATURE_EFFECTS.items() if not hello.features & bit]
     if hello.features & ~FEATURES or hello.proto_max > PROTO_MAX:
         problems.append("has newer features than this node: upgrade this one")
     if hello.rules != RULES_VERSION:

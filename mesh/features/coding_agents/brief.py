@@ -7,7 +7,7 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
-from mesh.features.agents.claim_views import account_in
+from mesh.features.agents.claim_views import result_summary
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.results import BODY
 from mesh.features.tree.task_history import TaskHistory, history_of
@@ -55,7 +55,7 @@ async def brief(context: Context, args: BriefArgs) -> Brief:
     history = await history_of(context, task_id)
     replica, backlog = context.node.replica, context.node.tasks
     store = replica.store
-    parents = (place for place in above(store, task_id) if place != store.root)
+    parents = (ancestor for ancestor in above(store, task_id) if ancestor != store.root)
     subtasks = (child for child in store.siblings(task_id) if kind_of(store, child) in CLAIMABLE)
     needs = [*filter(store.exists, sorted(backlog.needs(task_id))), *subtasks]
     views = context.views()
@@ -63,11 +63,11 @@ async def brief(context: Context, args: BriefArgs) -> Brief:
         **history,
         "parents": [
             {
-                **reference(replica, place),
-                "kind": kind_of(store, place),
-                "description": _text(replica, place, "description"),
+                **reference(replica, ancestor),
+                "kind": kind_of(store, ancestor),
+                "description": _text(replica, ancestor, "description"),
             }
-            for place in islice(filter(context.can_see, parents), PARENTS_MAX)
+            for ancestor in islice(filter(context.can_see, parents), PARENTS_MAX)
         ],
         "prerequisites": [
             {
@@ -87,7 +87,7 @@ def _result(replica: Replica, other: WorknodeId) -> str | None:
     if result is None:
         return _text(replica, other, "choice") or _text(replica, other, "close_reason")
     document = node_of(result.value[1]) if isinstance(result.value, tuple) else None
-    return account_in(replica, result) if document is None else _text(replica, document, BODY)
+    return result_summary(replica, result) if document is None else _text(replica, document, BODY)
 
 
 def _text(replica: Replica, worknode_id: WorknodeId, name: str) -> str | None:

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 TOKENS_MAX: Final = 1_500
 _TITLE_CHARACTERS: Final = 80
 _TEXT_CHARACTERS: Final = 160
-_PIECE: Final = re.compile(r"[A-Za-z]+|[^\sA-Za-z]")
+_WORD_OR_SYMBOL: Final = re.compile(r"[A-Za-z]+|[^\sA-Za-z]")
 #: Estimated tokens for a character other than an ASCII letter, indexed by its size in UTF-8.
 _TOKENS: Final = (0.0, 1.0, 1.0, 1.5, 3.0)
 
@@ -51,19 +51,19 @@ of {title, after: [titles], subtasks}
 def text_of(data: Briefing, *, commands: str = COMMANDS) -> str:
     """Render a briefing, most useful sections first, omitting what exceeds the budget."""
     intro = f"The mesh {_quoted(data['mesh'])} is a task list shared by agents and people"
-    lines = [f"{intro} across machines. You are {_plain(data['agent'])}."]
+    lines = [f"{intro} across machines. You are {_one_line(data['agent'])}."]
     if not data["running"]:
         lines.append("The node is not running: your writes will replicate after `mesh up`.")
-    left = TOKENS_MAX - tokens("\n".join([*lines, commands]))
+    remaining = TOKENS_MAX - tokens("\n".join([*lines, commands]))
     for title, items in _sections(data):
         # The heading is printed only together with its first item.
         head = f"{title}:"
         for item in items:
             line = f"- {item}"
             size = tokens(f"{head} {line}")
-            if size > left:
+            if size > remaining:
                 break
-            left -= size
+            remaining -= size
             lines += [head, line] if head else [line]
             head = ""
     return "\n".join([*lines, commands]).rstrip()
@@ -72,8 +72,8 @@ def text_of(data: Briefing, *, commands: str = COMMANDS) -> str:
 def tokens(text: str) -> float:
     """Estimate the tokens in *text*. Calibrated against one tokenizer; rarely an underestimate."""
     return sum(
-        (len(piece) + 5) // 6 if piece[0].isalpha() and piece.isascii() else _TOKENS[_size(piece)]
-        for piece in _PIECE.findall(text)
+        (len(word) + 5) // 6 if word[0].isalpha() and word.isascii() else _TOKENS[_size(word)]
+        for word in _WORD_OR_SYMBOL.findall(text)
     )
 
 
@@ -90,59 +90,59 @@ def _sections(data: Briefing) -> Iterator[tuple[str, Iterator[str]]]:
         yield "Ready tasks", iter(["nothing"])
     yield "Ready tasks, most urgent first", map(_task, data["ready"])
     yield "Decisions", map(_decision, data["decisions"])
-    yield "Solved errors", (_error(one) for one in data["errors"] if one["fix"])
-    yield "Unsolved errors", (_error(one) for one in data["errors"] if not one["fix"])
-    yield "Waiting", (f"{_label(one)} {_plain(one['why'])}" for one in data["blocked"])
+    yield "Solved errors", (_error(item) for item in data["errors"] if item["fix"])
+    yield "Unsolved errors", (_error(item) for item in data["errors"] if not item["fix"])
+    yield "Waiting", (f"{_label(item)} {_one_line(item['why'])}" for item in data["blocked"])
     yield "Recently finished", map(_ended, data["ended"])
-    yield "Notes", (_quoted(one["body"] or one["title"]) for one in data["notes"])
+    yield "Notes", (_quoted(item["body"] or item["title"]) for item in data["notes"])
 
 
-def _plain(text: object, most: int = _TEXT_CHARACTERS) -> str:
+def _one_line(text: object, limit: int = _TEXT_CHARACTERS) -> str:
     """Return *text* on one line, truncated, and without characters that could end a quotation."""
     line = " ".join(str(text).replace('"', "'").split())
     line = "".join(c for c in line if c.isprintable())
-    return line if len(line) <= most else line[: most - 1] + "…"
+    return line if len(line) <= limit else line[: limit - 1] + "…"
 
 
-def _quoted(text: object, most: int = _TEXT_CHARACTERS) -> str:
-    return f'"{_plain(text, most)}"'
+def _quoted(text: object, limit: int = _TEXT_CHARACTERS) -> str:
+    return f'"{_one_line(text, limit)}"'
 
 
-def _label(one: WorknodeRef) -> str:
-    return f"{one['short']} {_quoted(one['title'], _TITLE_CHARACTERS)}"
+def _label(item: WorknodeRef) -> str:
+    return f"{item['short']} {_quoted(item['title'], _TITLE_CHARACTERS)}"
 
 
-def _task(one: PrimedTask) -> str:
-    parts = [_label(one)]
-    if one["progress"]:
-        parts.append(f"{one['progress']} % done")
-    if one["branch"]:
-        parts.append(f"branch {_plain(one['branch'])}")
-    if one["note"]:
-        parts.append(f"last note {_quoted(one['note']['text'])}")
-    if one["failed"]:
-        parts.append(f"failed before: {_quoted(one['failed'])}")
-    claim = one["claim"]
+def _task(task: PrimedTask) -> str:
+    parts = [_label(task)]
+    if task["progress"]:
+        parts.append(f"{task['progress']} % done")
+    if task["branch"]:
+        parts.append(f"branch {_one_line(task['branch'])}")
+    if task["note"]:
+        parts.append(f"last note {_quoted(task['note']['text'])}")
+    if task["failed"]:
+        parts.append(f"failed before: {_quoted(task['failed'])}")
+    claim = task["claim"]
     if claim and not claim["won"] and claim["lease"] == "silent":
-        parts.append(f"claimed by {_plain(claim['name'])}, who is unresponsive")
+        parts.append(f"claimed by {_one_line(claim['name'])}, who is unresponsive")
     return ", ".join(parts)
 
 
-def _message(one: MessageView) -> str:
-    return f"{_plain(one['from'])}: {_quoted(one['text'])}"
+def _message(message: MessageView) -> str:
+    return f"{_one_line(message['from'])}: {_quoted(message['text'])}"
 
 
-def _decision(one: RememberedView) -> str:
-    why = f", because {_quoted(one['rationale'])}" if one["rationale"] else ""
-    question = _quoted(one["question"] or one["title"])
-    return f"{question} {_quoted(one['choice'] or one['status'])}{why}"
+def _decision(decision: RememberedView) -> str:
+    why = f", because {_quoted(decision['rationale'])}" if decision["rationale"] else ""
+    question = _quoted(decision["question"] or decision["title"])
+    return f"{question} {_quoted(decision['choice'] or decision['status'])}{why}"
 
 
-def _error(one: RememberedView) -> str:
-    fix = f": {_quoted(one['fix'])}" if one["fix"] else ""
-    return f"{_quoted(one['title'])}{fix}"
+def _error(error: RememberedView) -> str:
+    fix = f": {_quoted(error['fix'])}" if error["fix"] else ""
+    return f"{_quoted(error['title'])}{fix}"
 
 
-def _ended(one: FinishedTask) -> str:
-    result = f": {_quoted(one['result'])}" if one["result"] else ""
-    return f"{_label(one)} by {_plain(one['by'])}{result}"
+def _ended(task: FinishedTask) -> str:
+    result = f": {_quoted(task['result'])}" if task["result"] else ""
+    return f"{_label(task)} by {_one_line(task['by'])}{result}"

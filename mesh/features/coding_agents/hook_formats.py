@@ -24,7 +24,7 @@ START, PROMPT, USE, USED, STOP, COMPACT, END = MOMENTS = (
 )
 
 #: Agents that accept a message before a tool call without the call being denied.
-LISTEN_IN_USE: Final = frozenset({"claude", "codex"})
+ACCEPT_PRE_TOOL_MESSAGES: Final = frozenset({"claude", "codex"})
 
 #: Moments by event name, in lower case without separators. A name means the same in every agent.
 _EVENTS: Final[Mapping[str, str]] = {
@@ -79,17 +79,17 @@ def files_of(event: Mapping[str, Any]) -> list[str]:
     for text in tool_input.values():
         if isinstance(text, str) and text.lstrip().startswith(_PATCH):
             lines = (line.partition(": ") for line in text.splitlines())
-            paths += [path.strip() for mark, _, path in lines if mark in _PATCHED]
+            paths += [path.strip() for marker, _, path in lines if marker in _PATCHED]
     return list(dict.fromkeys(paths))
 
 
-def _plain(event: str) -> str:
+def _normalize(event: str) -> str:
     return event.replace("-", "").replace("_", "").lower()
 
 
 def moment_of(event: str) -> str:
-    """Return the moment of an event, or an empty string if the event is not handled."""
-    return event if event in MOMENTS else _EVENTS.get(_plain(event), "")
+    """Map an agent's hook event to a point in its session; empty if the event is not handled."""
+    return event if event in MOMENTS else _EVENTS.get(_normalize(event), "")
 
 
 def output(tool: str, event: str, response: Said) -> str:
@@ -98,15 +98,15 @@ def output(tool: str, event: str, response: Said) -> str:
     if tool == "opencode":
         # Our own plugin reads it.
         return json.dumps({"text": response.text, "halts": response.halts}) if response.text else ""
-    form = (
-        _of_cursor(moment, response)
+    document = (
+        _cursor_output(moment, response)
         if tool == "cursor"
-        else _of_others(tool, event, moment, response)
+        else _default_output(tool, event, moment, response)
     )
-    return json.dumps(form) if form else ""
+    return json.dumps(document) if document else ""
 
 
-def _of_cursor(moment: str, response: Said) -> dict[str, Any]:
+def _cursor_output(moment: str, response: Said) -> dict[str, Any]:
     if moment == USE:
         # Cursor may treat empty output as a denial.
         if not response.halts:
@@ -117,14 +117,14 @@ def _of_cursor(moment: str, response: Said) -> dict[str, Any]:
     return {"followup_message" if moment == STOP else "additional_context": response.text}
 
 
-def _of_others(tool: str, event: str, moment: str, response: Said) -> dict[str, Any]:
+def _default_output(tool: str, event: str, moment: str, response: Said) -> dict[str, Any]:
     if not response.text or moment in {COMPACT, END}:
         return {}
     if moment == STOP:
         return {"decision": "deny" if tool == "gemini" else "block", "reason": response.text}
-    if moment == USE and tool not in LISTEN_IN_USE:
+    if moment == USE and tool not in ACCEPT_PRE_TOOL_MESSAGES:
         return {"decision": "deny", "reason": response.text} if response.halts else {}
-    specific = {"hookEventName": _NAMES.get(_plain(event), event)}
+    specific = {"hookEventName": _NAMES.get(_normalize(event), event)}
     if moment == USE and response.halts:
         specific |= {"permissionDecision": "deny", "permissionDecisionReason": response.text}
     else:

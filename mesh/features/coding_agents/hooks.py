@@ -18,12 +18,12 @@ from crdt.classes import define, field
 from mesh.core import sessions
 from mesh.core.errors import PlanViolation
 from mesh.core.writes import ReleaseTask
-from mesh.features.agents.claim_views import Caller, told, who_holds
+from mesh.features.agents.claim_views import Caller, claim_outcome, holder_name
 from mesh.features.coding_agents.briefing import text_of
 from mesh.features.coding_agents.hook_formats import (
+    ACCEPT_PRE_TOOL_MESSAGES,
     COMPACT,
     END,
-    LISTEN_IN_USE,
     PROMPT,
     START,
     STOP,
@@ -35,7 +35,7 @@ from mesh.features.coding_agents.prime import prime
 from mesh.features.memory.handlers import RememberedView, known_fixes
 from mesh.features.memory.messages import message_view, unread
 from mesh.features.policy.file_scopes import in_repository
-from mesh.features.policy.plans import refuse
+from mesh.features.policy.plans import check_paths
 from mesh.node.node import Node
 from mesh.operations.args import HookArgs
 from mesh.operations.context import Context
@@ -50,18 +50,18 @@ _MESSAGES_MAX: Final = 3
 #: Tasks named in one response. Agents truncate at about 10,000 characters.
 _NAMED_MAX: Final = 8
 #: Outcomes that the agent caused itself, and need not be reported.
-_OWN_ACTS: Final = frozenset({RELEASED, FAILED})
+_OWN_OUTCOMES: Final = frozenset({RELEASED, FAILED})
 
 
 @define
 class _SessionState:
-    """What one session has been told."""
+    """The hook state of one coding agent session: its claims and the notices that it has had."""
 
     #: Its claims as of the previous hook call.
-    held: dict[WorknodeId, Step] = field(factory=dict)
+    claims: dict[WorknodeId, Step] = field(factory=dict)
     reminded: set[WorknodeId] = field(factory=set)
     #: Lost claims that have not been reported yet.
-    news: list[str] = field(factory=list)
+    notices: list[str] = field(factory=list)
     #: For each subagent, how much of that news it has received.
     subagents: dict[str, int] = field(factory=dict)
     is_compacted: bool = False
@@ -85,91 +85,99 @@ async def hook(context: Context, args: HookArgs) -> HookResult:
     moment = moment_of(args["event"])
     session = _session(context, (context.session, *args["others"]))
     context = evolve(context, session=session)
-    known = _known(context.node, session)
-    known.news += _lost(context, known)
-    if moment == USE and (refused := await _refused(context, args)):
-        return {"text": refused, "halts": True}
+    state = _session_state(context.node, session)
+    state.notices += _lost_claims(context, state)
+    if moment == USE and (violation := await _plan_violation(context, args)):
+        return {"text": violation, "halts": True}
     if args["subagent"] and moment != USED:
-        return _tell_subagent(known, args["subagent"], moment)
+        return _subagent_response(state, args["subagent"], moment)
     text, halts, now_ms = "", moment == STOP, context.node.now().mono_ms
-    listens = moment == PROMPT or (moment == USE and args["tool"] in LISTEN_IN_USE)
+    accepts_messages = moment == PROMPT or (
+        moment == USE and args["tool"] in ACCEPT_PRE_TOOL_MESSAGES
+    )
     if moment == COMPACT:
-        is_recent = known.primed_ms is not None and now_ms - known.primed_ms < REPRIME_MS_MIN
-        known.is_compacted |= not (args["unsure"] and is_recent)
-    elif moment in {USE, PROMPT} and known.news:
-        text, halts = _bad_news(known.news), moment == USE
-        known.news, known.subagents = [], {}
-    elif moment == START or (listens and known.is_compacted):
-        text, known.is_compacted = text_of(await prime(context, {"under": None})), False
-        known.primed_ms = now_ms
+        is_recent = state.primed_ms is not None and now_ms - state.primed_ms < REPRIME_MS_MIN
+        state.is_compacted |= not (args["unsure"] and is_recent)
+    elif moment in {USE, PROMPT} and state.notices:
+        text, halts = _lost_claims_text(state.notices), moment == USE
+        state.notices, state.subagents = [], {}
+    elif moment == START or (accepts_messages and state.is_compacted):
+        text, state.is_compacted = text_of(await prime(context, {"under": None})), False
+        state.primed_ms = now_ms
     elif moment == USED and args["text"]:
-        text = _solved(await known_fixes(context, args["text"]))
-    elif listens:
-        text = await _mail(context, known)
+        text = _known_fix_text(await known_fixes(context, args["text"]))
+    elif accepts_messages:
+        text = await _new_messages(context, state)
     elif moment == STOP and not args["again"]:
-        text = " ".join(filter(None, [_reminder(context, known), await _mail(context, known)]))
+        text = " ".join(
+            filter(None, [_reminder(context, state), await _new_messages(context, state)])
+        )
     elif moment == END and sessions.is_found(session) and not sessions.is_person(session):
-        await _release_all(context, known)
+        await _release_all(context, state)
     return {"text": text, "halts": bool(text) and halts}
 
 
-async def _release_all(context: Context, known: _SessionState) -> None:
-    for task in known.held:
+async def _release_all(context: Context, state: _SessionState) -> None:
+    for task in state.claims:
         await context.submit([ReleaseTask(task)])
 
 
-def _tell_subagent(known: _SessionState, subagent: str, moment: str) -> HookResult:
+def _subagent_response(state: _SessionState, subagent: str, moment: str) -> HookResult:
     """Stop a subagent once for a lost claim, but keep that news and all messages for its parent."""
-    news = known.news[known.subagents.get(subagent, 0) :]
-    if moment != USE or not news:
+    notices = state.notices[state.subagents.get(subagent, 0) :]
+    if moment != USE or not notices:
         return {"text": "", "halts": False}
-    known.subagents[subagent] = len(known.news)
-    return {"text": _bad_news(news), "halts": True}
+    state.subagents[subagent] = len(state.notices)
+    return {"text": _lost_claims_text(notices), "halts": True}
 
 
-async def _refused(context: Context, args: HookArgs) -> str:
+async def _plan_violation(context: Context, args: HookArgs) -> str:
     """Return why the plan forbids this edit, if it does. Unlike news, this is repeated."""
     folder = args["folder"] or "/"
     paths = (in_repository(folder, path) for path in args["paths"])
     try:
-        await refuse(context, [path for path in paths if path is not None])
+        await check_paths(context, [path for path in paths if path is not None])
     except PlanViolation as error:
         return f"{error.message}. {error.hint}."
     return ""
 
 
-async def _mail(context: Context, known: _SessionState) -> str:
+async def _new_messages(context: Context, state: _SessionState) -> str:
     """Return the messages that arrived since the session's previous hook call."""
-    new = [one for one in await unread(context) if one not in known.messages]
-    known.messages.update(new)
-    views = [message_view(context, one) for one in new[:_MESSAGES_MAX]]
-    told = (f"{_plain(one['from'])} says: {_quoted(one['text'])}." for one in views)
-    return " ".join([*told, "`mesh inbox` marks it as read."]) if views else ""
+    new = [message_id for message_id in await unread(context) if message_id not in state.messages]
+    state.messages.update(new)
+    views = [message_view(context, message_id) for message_id in new[:_MESSAGES_MAX]]
+    sentences = (f"{_one_line(view['from'])} says: {_quoted(view['text'])}." for view in views)
+    return " ".join([*sentences, "`mesh inbox` marks it as read."]) if views else ""
 
 
 def _quoted(text: object) -> str:
-    return f'"{_plain(text)}"'
+    return f'"{_one_line(text)}"'
 
 
-def _plain(text: object) -> str:
+def _one_line(text: object) -> str:
     """Return *text* on one line, truncated, and without characters that could end a quotation."""
     return " ".join(str(text).replace('"', "'").split())[:500]
 
 
-def _known(node: Node, session: str) -> _SessionState:
-    every = node.services.get(_Sessions)
+def _session_state(node: Node, session: str) -> _SessionState:
+    states = node.services.get(_Sessions)
     # Reinsert the session to mark it as the most recently used.
-    every[session] = known = every.pop(session, None) or _SessionState()
-    if len(every) > SESSIONS_MAX:
-        del every[next(iter(every))]
-    return known
+    states[session] = state = states.pop(session, None) or _SessionState()
+    if len(states) > SESSIONS_MAX:
+        del states[next(iter(states))]
+    return state
 
 
-def _held(context: Context, caller: Caller) -> dict[WorknodeId, Step]:
+def _claims_of(context: Context, caller: Caller) -> dict[WorknodeId, Step]:
     """Return the tasks that *caller* has claimed."""
     replica = context.node.replica
-    held = ((task, replica.store.course(task).holder) for task in context.node.tasks.claimed())
-    return {task: by for task, by in held if by is not None and caller.has_made(replica, by)}
+    holders = ((task, replica.store.course(task).holder) for task in context.node.tasks.claimed())
+    return {
+        task: claim
+        for task, claim in holders
+        if claim is not None and caller.has_made(replica, claim)
+    }
 
 
 def _session(context: Context, names: tuple[str, ...]) -> str:
@@ -179,38 +187,46 @@ def _session(context: Context, names: tuple[str, ...]) -> str:
     A hook may see a different environment than the agent's own commands. A session that has just
     lost its only claim keeps its previous alias.
     """
-    every = context.services.get(_Sessions)
-    holding = (name for name in names if _held(context, Caller.of(evolve(context, session=name))))
-    heard = (name for name in names if name in every and (every[name].held or every[name].news))
-    return next(chain(holding, heard), names[0])
+    states = context.services.get(_Sessions)
+    holding = (
+        name for name in names if _claims_of(context, Caller.of(evolve(context, session=name)))
+    )
+    active = (
+        name for name in names if name in states and (states[name].claims or states[name].notices)
+    )
+    return next(chain(holding, active), names[0])
 
 
-def _lost(context: Context, known: _SessionState) -> list[str]:
+def _lost_claims(context: Context, state: _SessionState) -> list[str]:
     """Return a sentence for each claim lost since the session's previous hook call."""
     replica, caller = context.node.replica, Caller.of(context)
-    held = _held(context, caller)
-    found = []
-    for task, claim in known.held.items():
-        course = replica.store.course(task)
-        fate = told(course, claim)
-        if task in held or fate is None or fate in _OWN_ACTS:
+    claims = _claims_of(context, caller)
+    notices = []
+    for task, claim in state.claims.items():
+        task_state = replica.store.course(task)
+        outcome = claim_outcome(task_state, claim)
+        if task in claims or outcome is None or outcome in _OWN_OUTCOMES:
             continue
-        if fate == COMPLETED and course.result is not None and _is_by(course.result, claim):
+        if (
+            outcome == COMPLETED
+            and task_state.result is not None
+            and _is_by(task_state.result, claim)
+        ):
             continue
-        now = (
-            f" {_plain(who_holds(context, course.holder))} is working on it."
-            if course.holder
+        successor = (
+            f" {_one_line(holder_name(context, task_state.holder))} is working on it."
+            if task_state.holder
             else ""
         )
-        found.append(f"Your claim on {_label(context, task)} has ended: {fate}.{now}")
-    known.held = held
-    return found
+        notices.append(f"Your claim on {_label(context, task)} has ended: {outcome}.{successor}")
+    state.claims = claims
+    return notices
 
 
-def _bad_news(news: list[str]) -> str:
-    more = len(news) - _NAMED_MAX
+def _lost_claims_text(notices: list[str]) -> str:
+    more = len(notices) - _NAMED_MAX
     rest = [f"{more} more claims have ended."] if more > 0 else []
-    return " ".join([*news[:_NAMED_MAX], *rest, "`mesh ready` lists the available tasks."])
+    return " ".join([*notices[:_NAMED_MAX], *rest, "`mesh ready` lists the available tasks."])
 
 
 def _is_by(result: Step, claim: Step) -> bool:
@@ -222,9 +238,9 @@ def _label(context: Context, task: WorknodeId) -> str:
     return f"{short_id(replica, task)} {_quoted(title_of(replica, task))}"
 
 
-def _reminder(context: Context, known: _SessionState) -> str:
-    new = [task for task in known.held if task not in known.reminded]
-    known.reminded = set(known.held)
+def _reminder(context: Context, state: _SessionState) -> str:
+    new = [task for task in state.claims if task not in state.reminded]
+    state.reminded = set(state.claims)
     if not new:
         return ""
     names = ", ".join(_label(context, task) for task in new[:_NAMED_MAX])
@@ -236,7 +252,7 @@ def _reminder(context: Context, known: _SessionState) -> str:
     )
 
 
-def _solved(fixes: list[RememberedView]) -> str:
+def _known_fix_text(fixes: list[RememberedView]) -> str:
     if not fixes:
         return ""
     fix = _quoted(fixes[0]["fix"])

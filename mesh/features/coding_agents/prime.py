@@ -18,14 +18,14 @@ from mesh.features.agents.claim_views import (
     Caller,
     ClaimView,
     claim_view,
-    in_words,
+    describe_obstacle,
+    holder_name,
     last_failure,
-    who_holds,
 )
 from mesh.features.memory.handlers import RememberedView, held_by, remembered_view, who_says
 from mesh.features.memory.index import MemoryIndex, recollection
 from mesh.features.memory.messages import MessageView, message_view, unread
-from mesh.features.policy.plans import broken, may_plan
+from mesh.features.policy.plans import may_plan, open_violations
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.eligibility import TaskFilter
 from mesh.features.tasks.ready import offered
@@ -39,10 +39,10 @@ from mesh.worknode.view import Authorship
 #: Items per section. A test checks that they fit the token budget.
 CLAIMS_MAX: Final = 8
 TASKS_MAX: Final = 5
-KNOWN_MAX: Final = 4
+RECORDS_MAX: Final = 4
 ENDED_MAX: Final = 3
 #: Sibling tasks that are examined for blocked ones.
-_BESIDE_MAX: Final = 200
+_SIBLINGS_MAX: Final = 200
 
 
 class PrimedTask(WorknodeRef):
@@ -94,14 +94,19 @@ async def prime(context: Context, args: PrimeArgs | ContinueArgs) -> Briefing:
     memory = await recollection(node)
     await node.settled()
     caller, store = Caller.of(context), node.replica.store
-    mine = held_by(context, caller)
+    claimed = held_by(context, caller)
     ready = list(islice(offered(context, TaskFilter.of(args)), TASKS_MAX))
-    work = mine or ready[:1]
-    near = frozenset([*work, *(one for task in work for one in above(store, task))]) - {store.root}
+    work = claimed or ready[:1]
+    nearby = frozenset([*work, *(ancestor for task in work for ancestor in above(store, task))]) - {
+        store.root
+    }
     session, messages = context.session, await unread(context)
 
     def latest(kind: str) -> list[RememberedView]:
-        return [remembered_view(context, one) for one in _latest(context, memory, kind, near)]
+        return [
+            remembered_view(context, record_id)
+            for record_id in _latest(context, memory, kind, nearby)
+        ]
 
     return {
         "mesh": context.view(store.root)["title"],
@@ -109,12 +114,12 @@ async def prime(context: Context, args: PrimeArgs | ContinueArgs) -> Briefing:
         "agent": who_says(context),
         "session": session or None,
         "running": context.is_running,
-        "claims": [_task(context, task) for task in mine[:CLAIMS_MAX]],
+        "claims": [_task(context, task) for task in claimed[:CLAIMS_MAX]],
         "ready": [_task(context, task) for task in ready],
-        "broken": broken(context, KNOWN_MAX)
+        "broken": open_violations(context, RECORDS_MAX)
         if context.can_see(store.root) and may_plan(context)
         else [],
-        "messages": [message_view(context, one) for one in messages[:KNOWN_MAX]],
+        "messages": [message_view(context, message_id) for message_id in messages[:RECORDS_MAX]],
         "blocked": _blocked(context, work),
         "ended": [_ended(context, task) for task in memory.ended(ENDED_MAX, context.can_see)],
         "decisions": latest("decision"),
@@ -125,13 +130,13 @@ async def prime(context: Context, args: PrimeArgs | ContinueArgs) -> Briefing:
 
 def _task(context: Context, task: WorknodeId) -> PrimedTask:
     """Return what an agent needs to continue *task*."""
-    found = context.view(task)
-    fields = found["fields"]
+    view = context.view(task)
+    fields = view["fields"]
     notes = fields.get("comments") or [None]
     return {
         **reference(context.node.replica, task),
-        "status": found["status"],
-        "priority": found["priority"],
+        "status": view["status"],
+        "priority": view["priority"],
         "progress": fields.get("progress"),
         "branch": fields.get("branch"),
         "claim": claim_view(context, task, Caller.of(context)),
@@ -147,19 +152,19 @@ def _blocked(context: Context, work: list[WorknodeId]) -> list[BlockedTask]:
         context.node.replica,
         context.node.now().wall_ms,
     )
-    found: list[BlockedTask] = []
+    blocked: list[BlockedTask] = []
     for parent in {replica.store.parent(task) for task in work} - {None}:
         assert parent is not None
         # Unsorted: sorting thousands of siblings would dominate the cost of `prime`.
-        for task in islice(replica.store.tree.family(parent), _BESIDE_MAX):
+        for task in islice(replica.store.tree.family(parent), _SIBLINGS_MAX):
             row = backlog.row(task)
             if row is None or not row.is_task or not row.is_open or row.holder is not None:
                 continue
-            waits = backlog.waits(task, now_ms) if context.can_see(task) else None
-            if waits is not None and not waits.may_claim and len(found) < KNOWN_MAX:
-                why = in_words(replica, waits)
-                found.append({**reference(replica, task), "why": why})
-    return found
+            obstacle = backlog.waits(task, now_ms) if context.can_see(task) else None
+            if obstacle is not None and not obstacle.may_claim and len(blocked) < RECORDS_MAX:
+                why = describe_obstacle(replica, obstacle)
+                blocked.append({**reference(replica, task), "why": why})
+    return blocked
 
 
 def _ended(context: Context, task: WorknodeId) -> FinishedTask:
@@ -170,29 +175,33 @@ def _ended(context: Context, task: WorknodeId) -> FinishedTask:
         return {**reference(replica, task), **view["updated"], "result": None}
     author = replica.author_of(result.at)
     claim = replica.store.course(task).claims[author, result.attempt]
-    account = result.value[1] if isinstance(result.value, tuple) else None
+    value = result.value[1] if isinstance(result.value, tuple) else None
     return {
         **reference(replica, task),
-        "by": who_holds(context, claim),
+        "by": holder_name(context, claim),
         "at": iso(milliseconds(result.hlc)),
-        "result": account if isinstance(account, str) else None,
+        "result": value if isinstance(value, str) else None,
     }
 
 
 def _latest(
-    context: Context, memory: MemoryIndex, kind: str, near: frozenset[WorknodeId]
+    context: Context, memory: MemoryIndex, kind: str, nearby: frozenset[WorknodeId]
 ) -> list[WorknodeId]:
     """Return the newest records of *kind*, those related to the current work first."""
     replica = context.node.replica
 
-    def is_far(one: WorknodeId) -> bool:
-        related = read_fields(replica, one).members(NS_PLAIN, "related", SET)
+    def is_unrelated(record_id: WorknodeId) -> bool:
+        related = read_fields(replica, record_id).members(NS_PLAIN, "related", SET)
         about = {
             WorknodeId(value[1])
             for value in related
             if isinstance(value, tuple) and value[0] == TAG_NODE and isinstance(value[1], bytes)
         }
-        places = {place for each in (one, *about) for place in above(replica.store, each)}
-        return near.isdisjoint(about | places)
+        ancestors = {
+            ancestor for item in (record_id, *about) for ancestor in above(replica.store, item)
+        }
+        return nearby.isdisjoint(about | ancestors)
 
-    return sorted(memory.latest([kind], 10 * KNOWN_MAX, context.can_see), key=is_far)[:KNOWN_MAX]
+    return sorted(memory.latest([kind], 10 * RECORDS_MAX, context.can_see), key=is_unrelated)[
+        :RECORDS_MAX
+    ]

@@ -11,7 +11,7 @@ from capability.ops import NS_PLAIN
 from mesh.core.errors import UsageError
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
 from mesh.features.agents.registry import agent_of, agent_writes
-from mesh.features.events.membranes import refuse_foreign
+from mesh.features.events.membranes import check_inbound
 from mesh.operations.args import AgentRegisterArgs, EmitArgs
 from mesh.operations.context import Context
 from mesh.worknode.compose import checked_title
@@ -34,7 +34,9 @@ async def register(context: Context, args: AgentRegisterArgs) -> WorknodeSummary
     for name in ("role", "model"):
         if args[name]:
             writes.append(SetRegister(agent, NS_PLAIN, name, args[name]))
-    writes += [AddToSet(agent, NS_PLAIN, "capabilities", one) for one in args["capabilities"]]
+    writes += [
+        AddToSet(agent, NS_PLAIN, "capabilities", capability) for capability in args["capabilities"]
+    ]
     if writes:
         await context.submit(writes)
     return context.response(agent)
@@ -52,14 +54,14 @@ async def emit(context: Context, args: EmitArgs) -> WorknodeSummary:
         data = json.loads(args["data"] or "null")
     except ValueError as error:
         raise UsageError(f"data is not JSON: {error}", hint='such as {"passed": 12}') from None
-    place = folder_named(replica.store, FOLDER)
+    folder = folder_named(replica.store, FOLDER)
     if about is not None:
-        refuse_foreign(context, about, args["type"], data)
+        check_inbound(context, about, args["type"], data)
     nonce = os.urandom(NONCE_BYTES)
-    event = worknode_id(place, CLASS_OWN, own_key(replica.author, nonce))
+    event = worknode_id(folder, CLASS_OWN, own_key(replica.author, nonce))
     writes: list[Write] = [
         *folder_writes(replica.store, FOLDER),
-        Create(place, "report", nonce=nonce),
+        Create(folder, "report", nonce=nonce),
         SetRegister(event, NS_PLAIN, "title", checked_title(args["type"])),
         SetRegister(event, NS_PLAIN, "body", args["data"] or "null"),
     ]

@@ -38,7 +38,7 @@ FIELD: Final = "_membrane"
 #: Maximum number of rules of each kind per membrane. An estimate.
 RULES_MAX: Final = 64
 #: The events that leave a swarm that has no membrane of its own.
-_OF_SWARMS: Final = ("task.completed", "task.failed", "agent.disconnected")
+_SWARM_DEFAULT_EVENTS: Final = ("task.completed", "task.failed", "agent.disconnected")
 #: The keys that it removes from their data.
 _DROPPED: Final = ("internal_state",)
 
@@ -65,7 +65,7 @@ class MembraneView(MembraneRules):
 @frozen
 class Membrane:
     """
-    The rules of one membrane.
+    The rules of one membrane, a filter on the events that leave or enter a subtree.
 
     `passes` holds event type patterns. `renames` maps a type to its outside name, and `accepts`
     maps a type to the fields that its data must have.
@@ -101,9 +101,9 @@ def membrane_at(replica: Readable, place: WorknodeId) -> Membrane | None:
             "drop": [*drops],
             "accept": dict(accepts),
             "where": str() | None as where,
-        } if all(isinstance(one, list) for one in accepts.values()):
-            fields = {name: tuple(map(str, one)) for name, one in accepts.items()}
-            names = {name: str(one) for name, one in renames.items()}
+        } if all(isinstance(value, list) for value in accepts.values()):
+            fields = {name: tuple(map(str, value)) for name, value in accepts.items()}
+            names = {name: str(value) for name, value in renames.items()}
             return Membrane(
                 place,
                 version,
@@ -114,14 +114,14 @@ def membrane_at(replica: Readable, place: WorknodeId) -> Membrane | None:
                 fields,
             )
     if kind_of(replica.store, place) == "swarm":
-        return Membrane(place, 0, _OF_SWARMS, "", {}, _DROPPED, {})
+        return Membrane(place, 0, _SWARM_DEFAULT_EVENTS, "", {}, _DROPPED, {})
     return None
 
 
 def _between(
     replica: Readable, worknode_id: WorknodeId, under: WorknodeId | None
 ) -> Iterator[Membrane]:
-    """Return the membranes between *worknode_id* and a subscriber at *under*, innermost first."""
+    """Yield the event filters between a Worknode and a subscriber at *under*, innermost first."""
     for place in (worknode_id, *above(replica.store, worknode_id)):
         if place in {under, replica.store.root}:
             return
@@ -132,28 +132,30 @@ def _between(
 # -- outward --------------------------------------------------------------------------------------
 
 
-def seen_outside(
-    context: Context, event: Event, told: EventView, under: WorknodeId | None
+def filter_outbound(
+    context: Context, event: Event, view: EventView, under: WorknodeId | None
 ) -> EventView | None:
     """Return the event as a subscriber at *under* sees it, or None if it is filtered out."""
     replica = context.node.replica
-    subject, found = event.node, told.copy()
+    subject, outbound = event.node, view.copy()
     if event.type == "node.created" and (emitted := _emitted(replica, event.node)) is not None:
         subject, name, data = emitted
-        found |= {"type": name, "data": data, "node": id_text(subject)}
-        found |= {"short": short_id(replica, subject), "title": title_of(replica, subject)}
+        outbound |= {"type": name, "data": data, "node": id_text(subject)}
+        outbound |= {"short": short_id(replica, subject), "title": title_of(replica, subject)}
     for membrane in _between(replica, subject, under):
-        if not any(fnmatchcase(found["type"], one) for one in membrane.passes):
+        if not any(fnmatchcase(outbound["type"], pattern) for pattern in membrane.passes):
             return None
         if membrane.where:
-            test = Predicate(membrane.where, parse_context(context))
-            if not test(context.view(subject)):
+            predicate = Predicate(membrane.where, parse_context(context))
+            if not predicate(context.view(subject)):
                 return None
-        found["type"] = membrane.renames.get(found["type"], found["type"])
-        if isinstance(found["data"], dict):
-            kept = {key: one for key, one in found["data"].items() if key not in membrane.drops}
-            found["data"] = kept
-    return found
+        outbound["type"] = membrane.renames.get(outbound["type"], outbound["type"])
+        if isinstance(outbound["data"], dict):
+            remaining = {
+                key: value for key, value in outbound["data"].items() if key not in membrane.drops
+            }
+            outbound["data"] = remaining
+    return outbound
 
 
 def subject_of(replica: Readable, event: Event) -> WorknodeId:
@@ -179,7 +181,7 @@ def _emitted(replica: Readable, worknode_id: WorknodeId) -> tuple[WorknodeId, st
 # -- inward ---------------------------------------------------------------------------------------
 
 
-def refuse_foreign(context: Context, about: WorknodeId, name: str, data: Json) -> None:
+def check_inbound(context: Context, about: WorknodeId, name: str, data: Json) -> None:
     """
     Refuse an event that a membrane above *about* does not accept.
 
@@ -190,17 +192,17 @@ def refuse_foreign(context: Context, about: WorknodeId, name: str, data: Json) -
     for membrane in _between(replica, about, None):
         if not membrane.accepts:
             continue
-        place = title_of(replica, membrane.place)
+        title = title_of(replica, membrane.place)
         fields = membrane.accepts.get(name)
         if fields is None:
-            known = ", ".join(sorted(membrane.accepts))
+            accepted = ", ".join(sorted(membrane.accepts))
             raise Precondition(
-                f"{place} does not accept the event {name!r:.60}", hint=f"it accepts {known}"
+                f"{title} does not accept the event {name!r:.60}", hint=f"it accepts {accepted}"
             )
-        missing = [one for one in fields if not isinstance(data, dict) or one not in data]
+        missing = [field for field in fields if not isinstance(data, dict) or field not in data]
         if missing:
             raise Precondition(
-                f"{place} accepts {name} only with {', '.join(fields)}",
+                f"{title} accepts {name} only with {', '.join(fields)}",
                 hint=f"add {', '.join(missing)}",
             )
 
@@ -220,42 +222,42 @@ async def set_(context: Context, args: MembraneSetArgs) -> MembraneView:
             )
     if args["where"]:
         Predicate(args["where"], parse_context(context))
-    known = membrane_at(replica, place)
+    existing = membrane_at(replica, place)
     accepts = {}
     for text in args["accept"]:
         name, _, fields = text.partition(":")
         accepts[name.strip()] = tuple(fields.replace(",", " ").split())
-    made = Membrane(
+    membrane = Membrane(
         place,
-        (known.version if known else 0) + 1,
-        tuple(args["pass"]) or _OF_SWARMS,
+        (existing.version if existing else 0) + 1,
+        tuple(args["pass"]) or _SWARM_DEFAULT_EVENTS,
         args["where"] or "",
-        {name: str(one) for name, one in args["rename"]},
+        {name: str(value) for name, value in args["rename"]},
         tuple(args["drop"]),
         accepts,
     )
-    write = SetRegister(place, NS_PLAN, FIELD, from_json(made.as_json()))
+    write = SetRegister(place, NS_PLAN, FIELD, from_json(membrane.as_json()))
     await context.submit([write])
-    return _shown(context, made)
+    return _view(context, membrane)
 
 
-def _shown(context: Context, membrane: Membrane) -> MembraneView:
+def _view(context: Context, membrane: Membrane) -> MembraneView:
     return {"of": context.view(membrane.place)["path"], **membrane.as_json()}
 
 
 async def show(context: Context, args: MembraneShowArgs) -> list[MembraneView]:
-    """List the membranes around a Worknode, innermost first."""
+    """List the event filters (membranes) around a Worknode, innermost first."""
     replica = context.node.replica
     worknode_id = resolve(replica, args["node"])
-    return [_shown(context, one) for one in _between(replica, worknode_id, None)]
+    return [_view(context, membrane) for membrane in _between(replica, worknode_id, None)]
 
 
 async def remove(context: Context, args: MembraneRemoveArgs) -> MembraneView:
     replica = context.node.replica
-    place = resolve(replica, args["node"])
-    known = membrane_at(replica, place)
-    if known is None or read_fields(replica, place).register(NS_PLAN, FIELD) is None:
+    subtree = resolve(replica, args["node"])
+    existing = membrane_at(replica, subtree)
+    if existing is None or read_fields(replica, subtree).register(NS_PLAN, FIELD) is None:
         raise NotFound("the item has no membrane of its own", hint="mesh membrane show ITEM")
-    write = SetRegister(place, NS_PLAN, FIELD, None)
+    write = SetRegister(subtree, NS_PLAN, FIELD, None)
     await context.submit([write])
-    return _shown(context, known)
+    return _view(context, existing)

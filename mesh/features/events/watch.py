@@ -15,10 +15,10 @@ from crdt.classes import define
 from crdt.hlc import milliseconds
 from mesh.core.errors import Precondition
 from mesh.core.events import Event
-from mesh.features.agents.registry import called
+from mesh.features.agents.registry import session_label
 from mesh.features.events.derived import derived_type
 from mesh.features.events.documents import EventView, StreamNotice
-from mesh.features.events.membranes import seen_outside, subject_of
+from mesh.features.events.membranes import filter_outbound, subject_of
 from mesh.node.subscriptions import Reset, Subscription
 from mesh.operations.access_log import log_access
 from mesh.operations.args import WatchArgs
@@ -33,7 +33,7 @@ from mesh.worknode.view import Views
 
 #: The keepalive interval for subscribers that ask for one. An estimate: proxies and phones drop
 #: connections that are idle for a minute.
-MARK_S: Final = 20.0
+KEEPALIVE_S: Final = 20.0
 _key: Final = attrgetter("key")
 
 
@@ -51,9 +51,9 @@ class EventStream:
     _types: frozenset[str]
     _under: WorknodeId | None
     _events: Subscription
-    _has_marks: bool
+    _has_keepalives: bool
     _is_outside: bool = False
-    _is_begun: bool = False
+    _is_started: bool = False
 
     @classmethod
     def begin(cls, context: Context, args: WatchArgs) -> EventStream:
@@ -83,13 +83,13 @@ class EventStream:
 
     async def next(self) -> EventView | StreamNotice:
         """Return the next matching event, a reset, or a keepalive if those were requested."""
-        found = None
-        if self._is_begun or not self._has_marks:
-            with trio.move_on_after(MARK_S if self._has_marks else math.inf):
-                found = await self._next()
-        self._is_begun = True
-        found = redacted(self._context.node.replica, found)
-        return found or {"type": "mark", "cursor": self.cursor}
+        item = None
+        if self._is_started or not self._has_keepalives:
+            with trio.move_on_after(KEEPALIVE_S if self._has_keepalives else math.inf):
+                item = await self._next()
+        self._is_started = True
+        item = redacted(self._context.node.replica, item)
+        return item or {"type": "mark", "cursor": self.cursor}
 
     async def _next(self) -> EventView | StreamNotice:
         while True:
@@ -105,11 +105,13 @@ class EventStream:
                 continue
             about = event._replace(node=subject_of(replica, event)) if self._is_outside else event
             if self._under is None or concerns(replica.store, about, self._under):
-                told = _shown(replica, Views(replica, label=self._context.labels()), event)
+                view = _event_view(replica, Views(replica, label=self._context.labels()), event)
                 if not self._is_outside:
-                    return told
-                if (seen := seen_outside(self._context, event, told, self._under)) is not None:
-                    return seen
+                    return view
+                if (
+                    filtered := filter_outbound(self._context, event, view, self._under)
+                ) is not None:
+                    return filtered
 
     def close(self) -> None:
         self._events.close()
@@ -117,13 +119,13 @@ class EventStream:
 
 async def watch(context: Context, args: WatchArgs) -> WatchResult:
     """Stream events until the caller disconnects or `limit` events have been sent."""
-    with closing(EventStream.begin(context, args)) as following:
-        told = 0
-        while args["limit"] is None or told < args["limit"]:
-            event = await following.next()
+    with closing(EventStream.begin(context, args)) as stream:
+        sent = 0
+        while args["limit"] is None or sent < args["limit"]:
+            event = await stream.next()
             await context.emit(event)
-            told += event["type"] not in {"reset", "mark"}
-        return {"cursor": following.cursor}
+            sent += event["type"] not in {"reset", "mark"}
+        return {"cursor": stream.cursor}
 
 
 def concerns(store: Store, event: Event, under: WorknodeId) -> bool:
@@ -133,15 +135,15 @@ def concerns(store: Store, event: Event, under: WorknodeId) -> bool:
     A subscriber therefore also sees items leave the subtree. A Worknode that has no position now
     may have been in it. Cost: O(depth), plus O(its moves) if it is not in the subtree now.
     """
-    is_nowhere = True
-    for place in _places(store, event):
-        is_nowhere = False
-        if place == under or under in above(store, place):
+    is_unplaced = True
+    for position in _positions(store, event):
+        is_unplaced = False
+        if position == under or under in above(store, position):
             return True
-    return is_nowhere
+    return is_unplaced
 
 
-def _places(store: Store, event: Event) -> Iterator[WorknodeId]:
+def _positions(store: Store, event: Event) -> Iterator[WorknodeId]:
     """Yield the Worknode if it is in the tree, and its parents before and after the event."""
     if event.node == store.root or store.parent(event.node) is not None:
         yield event.node
@@ -156,7 +158,7 @@ def _places(store: Store, event: Event) -> Iterator[WorknodeId]:
     yield from (move.parent for move in moves if move.key[0] == event.hlc)
 
 
-def _shown(replica: Replica, views: Views, event: Event) -> EventView:
+def _event_view(replica: Replica, views: Views, event: Event) -> EventView:
     is_worknode = replica.store.exists(event.node)
     return {
         "type": event.type,
@@ -164,7 +166,7 @@ def _shown(replica: Replica, views: Views, event: Event) -> EventView:
         "at": iso(milliseconds(event.hlc)),
         "hlc": event.hlc,
         "by": views.who(event.actor) if event.actor else None,
-        "session": called(replica, event.actor, event.session) if event.actor else None,
+        "session": session_label(replica, event.actor, event.session) if event.actor else None,
         "node": id_text(event.node),
         "short": short_id(replica, event.node) if is_worknode else None,
         "title": title_of(replica, event.node) if is_worknode else None,

@@ -49,7 +49,7 @@ _SUFFIXES: Final = {
 
 @frozen
 class NewFile:
-    """What the caller says about a file. Raises UsageError if a value is invalid."""
+    """The caller's description of a file to attach. Raises UsageError if a value is invalid."""
 
     owner: WorknodeId
     name: str
@@ -115,7 +115,7 @@ async def upload_stream(
     storage, owner = FileStorage.of(context.node), resolve(context.node.replica, args["node"])
     details = args["role"], args["media_type"], dict(args["meta"]), args["pin"]
     new = NewFile(owner, args["name"], *details)
-    async with writing(storage, new.name, size) as writer:
+    async with open_writer(storage, new.name, size) as writer:
         async for chunk in chunks:
             await storage.run(writer.write, chunk)
         if writer.size != size:
@@ -128,7 +128,7 @@ async def upload_stream(
 async def attach_path(context: Context, new: NewFile, path: Path, size: int) -> FileRecord:
     """Attach the first *size* bytes of a local file."""
     storage = FileStorage.of(context.node)
-    async with writing(storage, new.name, size) as writer:
+    async with open_writer(storage, new.name, size) as writer:
         with await trio.to_thread.run_sync(_open, path) as source:
             while await storage.run(_copy_some, source, writer, size):
                 await context.emit({"name": new.name, "bytes": writer.size, "size": size})
@@ -136,7 +136,7 @@ async def attach_path(context: Context, new: NewFile, path: Path, size: int) -> 
 
 
 @asynccontextmanager
-async def writing(storage: FileStorage, name: str, size: int) -> AsyncIterator[BlobWriter]:
+async def open_writer(storage: FileStorage, name: str, size: int) -> AsyncIterator[BlobWriter]:
     """Open a writer for a blob of *size* bytes, within the size limit and the quota."""
     _check_size(name, size)
     async with storage.reserve(size):
@@ -148,21 +148,21 @@ async def publish(context: Context, new: NewFile, writer: BlobWriter) -> FileRec
     """Store what was written and sign its record. Repeating an attachment returns the first."""
     node, storage = context.node, FileStorage.of(context.node)
     async with storage.lock:
-        same = _find_same(context, new, writer.digest)
+        existing = _find_same(context, new, writer.digest)
         was_stored = storage.blobs.has(writer.digest)
         await storage.run(writer.commit)
         nonce = os.urandom(NONCE_BYTES)
         file_id = worknode_id(new.owner, CLASS_OWN, own_key(node.node_key, nonce))
         writes: list[Write] = []
-        if same is None:
+        if existing is None:
             writes.append(Create(new.owner, files.KIND, nonce=nonce))
             fields = _fields(new, writer).items()
             writes += [SetRegister(file_id, NS_PLAIN, name, value) for name, value in fields]
         else:
-            file_id = same.id
-        if new.is_pinned and not (same and same.is_pinned):
+            file_id = existing.id
+        if new.is_pinned and not (existing and existing.is_pinned):
             writes.append(SetRegister(file_id, NS_PLAIN, files.PINNED, True))
-        if same is None or node.node_key not in same.holders:
+        if existing is None or node.node_key not in existing.holders:
             writes.append(AddToSet(file_id, NS_COMMENT, files.COPIES, node.node_key))
         try:
             if writes:
@@ -179,8 +179,8 @@ async def publish(context: Context, new: NewFile, writer: BlobWriter) -> FileRec
 def _find_same(context: Context, new: NewFile, digest: bytes) -> FileRecord | None:
     wanted = (digest, new.name, new.role, new.meta)
     for record in files_of(context.node.replica.store, new.owner):
-        same = (record.digest, record.name, record.role, record.meta) == wanted
-        if same and is_live(context.node, record):
+        is_same = (record.digest, record.name, record.role, record.meta) == wanted
+        if is_same and is_live(context.node, record):
             return record
     return None
 

@@ -47,7 +47,7 @@ class Retention(TypedDict):
 async def list_(context: Context, args: FileListArgs) -> list[FileView]:
     replica = context.node.replica
     records = files_of(replica.store, resolve(replica, args["node"]))
-    return [file_view(context, each) for each in records if args["role"] in {None, each.role}]
+    return [file_view(context, record) for record in records if args["role"] in {None, record.role}]
 
 
 async def show(context: Context, args: FileShowArgs) -> FileView:
@@ -84,7 +84,7 @@ async def delete(context: Context, args: FileDeleteArgs) -> list[FileView]:
         fields: dict[str, Value] = {DELETED: True, "body": "This file was deleted."}
         deleted = await _update(context, args["file"], fields)
         digest = bytes.fromhex(deleted[0]["sha256"])
-        if any(is_live(node, each) for each in (await storage.index()).with_digest(digest)):
+        if any(is_live(node, record) for record in (await storage.index()).with_digest(digest)):
             context.warn(
                 "the same content is attached elsewhere and stays stored; "
                 f"to delete it everywhere, run `mesh file delete {digest.hex()}`"
@@ -97,14 +97,14 @@ async def delete(context: Context, args: FileDeleteArgs) -> list[FileView]:
 async def _update(context: Context, reference: str, fields: dict[str, Value]) -> list[FileView]:
     records = await find_files(context, reference)
     await context.submit(
-        [SetRegister(each.id, NS_PLAIN, *field) for each in records for field in fields.items()]
+        [SetRegister(record.id, NS_PLAIN, *field) for record in records for field in fields.items()]
     )
-    return [file_view(context, each) for each in await find_files(context, reference)]
+    return [file_view(context, record) for record in await find_files(context, reference)]
 
 
 async def keep(context: Context, args: FileKeepArgs) -> Retention:
     node = context.node
-    place = resolve(node.replica, args["node"])
+    subtree = resolve(node.replica, args["node"])
     if args["period"] is not None:
         seconds = None if args["period"] == "inherit" else parse_duration(args["period"])
         if seconds is not None and seconds < KEEP_S_MIN:
@@ -112,11 +112,11 @@ async def keep(context: Context, args: FileKeepArgs) -> Retention:
                 f"{args['period']!r:.80} is shorter than the minimum of 1d",
                 hint="to remove a file at once, use `mesh file delete`",
             )
-        await context.submit([SetRegister(place, NS_PLAIN, KEEP, seconds)])
-    period_s = keep_s(node, place)
+        await context.submit([SetRegister(subtree, NS_PLAIN, KEEP, seconds)])
+    period_s = keep_s(node, subtree)
     return {
-        "id": id_text(place),
-        "path": path_of(node.replica, place),
+        "id": id_text(subtree),
+        "path": path_of(node.replica, subtree),
         "keep_s": period_s,
         "keep_failed_s": period_s * FAILED_FACTOR,
     }

@@ -58,7 +58,7 @@ class LogPublisher:
             self._sweep_due_s = trio.current_time() + SWEEP_S
         elif tasks:
             records = (await FileStorage.of(node).index(is_patient=True)).records
-            owners = {records[each].owner for each in changed & records.keys()}
+            owners = {records[file_id].owner for file_id in changed & records.keys()}
             tasks &= changed | owners | self._running
         self._running = set()
         for task in sorted(tasks):

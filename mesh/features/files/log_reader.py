@@ -75,11 +75,11 @@ class LogSource:
             data += more
         if start + len(data) < self.size:
             data = data[: data.rfind(b"\n") + 1] or data
-        text, place = data.decode(errors="replace"), start + len(data)
+        text, offset = data.decode(errors="replace"), start + len(data)
         if after is None:
             text = "".join(text.splitlines(keepends=True)[-lines:])
-        is_over = self.is_over and place >= self.size
-        return {"text": text, "place": place, "over": is_over, "attempt": None}
+        is_over = self.is_over and offset >= self.size
+        return {"text": text, "place": offset, "over": is_over, "attempt": None}
 
 
 async def task_log(context: Context, args: TaskLogArgs) -> LogChunk:

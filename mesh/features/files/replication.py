@@ -24,7 +24,7 @@ from mesh.features.files.storage import FileStorage
 from mesh.features.files.views import is_present
 from mesh.node.node import Node
 from mesh.operations.context import Context
-from mesh.operations.timeslice import TimeSlices, caught_up
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.replica.rights import would_count
 from mesh.storage.blobs import BlobInfo
 from mesh.transfer.messages import FEATURE_FILES
@@ -47,7 +47,7 @@ VERIFY_BYTES_MAX: Final = 256 * 1024 * 1024
 
 
 @define
-class _Wanted:
+class _PendingCopy:
     """A file that is short of copies."""
 
     due_s: float
@@ -60,10 +60,10 @@ class Replicator:
 
     node: Node
     storage: FileStorage
-    _wanted: dict[WorknodeId, _Wanted] = field(factory=dict)
+    _pending: dict[WorknodeId, _PendingCopy] = field(factory=dict)
     _has_work: trio.Event = field(factory=trio.Event)
-    #: Every holder that a reviewed record named, and whether its copies counted then.
-    _counted: dict[NodeKey, bool] = field(factory=dict)
+    #: Every holder that a reviewed record named, and whether it was considered reliable then.
+    _reliable: dict[NodeKey, bool] = field(factory=dict)
     _sweep_due_s: float = 0.0
 
     async def run(self) -> None:
@@ -81,19 +81,21 @@ class Replicator:
             self._sweep_due_s = trio.current_time() + SWEEP_S
             await self._sweep_disk()
             index.changed.update(record.digest for record in index.records.values())
-        if any(self._counts(key) != counted for key, counted in self._counted.items()):
-            self._counted.clear()
+        if any(
+            self._is_reliable(key) != was_reliable for key, was_reliable in self._reliable.items()
+        ):
+            self._reliable.clear()
             index.changed.update(record.digest for record in index.records.values())
         turns = TimeSlices(self.node, is_patient=True)
         while index.changed:
-            await caught_up(self.node, turns)  # Expiry depends on the state of tasks.
+            await refresh_backlog(self.node, turns)  # Expiry depends on the state of tasks.
             try:
-                await self._review(index.changed.pop())
+                await self._reconcile_digest(index.changed.pop())
             except MeshError as error:
                 self.node.log(Log("warning", "file.review_failed", (("error", error.message),)))
             await turns.next()
 
-    async def _review(self, digest: bytes) -> None:
+    async def _reconcile_digest(self, digest: bytes) -> None:
         node, storage = self.node, self.storage
         async with storage.lock:
             records = (await storage.index()).with_digest(digest)
@@ -110,28 +112,30 @@ class Replicator:
     def _plan(self, record: FileRecord, *, is_stored: bool) -> None:
         delay_s = self._delay_s(record)
         if delay_s is None or not self._may_confirm(record):
-            self._wanted.pop(record.id, None)
+            self._pending.pop(record.id, None)
             return
         due_s = trio.current_time() + (0 if is_stored else delay_s)
-        wanted = self._wanted.setdefault(record.id, _Wanted(due_s))
-        wanted.due_s = min(wanted.due_s, due_s)
+        pending = self._pending.setdefault(record.id, _PendingCopy(due_s))
+        pending.due_s = min(pending.due_s, due_s)
         self._has_work.set()
 
     def _delay_s(self, record: FileRecord) -> float | None:
         """Return how long to wait before copying a file, or None if it has enough copies."""
-        copies = sum(self._counted.setdefault(key, self._counts(key)) for key in record.holders)
+        copies = sum(
+            self._reliable.setdefault(key, self._is_reliable(key)) for key in record.holders
+        )
         others = self._online() - record.holders
         candidates = [key for key in others if is_present(self.node, key)]
         own, digest = self.node.node_key, record.digest
         return copy_delay_s(own, digest, record.size, copies=copies, candidates=candidates)
 
-    def _counts(self, holder: NodeKey) -> bool:
+    def _is_reliable(self, holder: NodeKey) -> bool:
         now = self.node.now()
         silent_s = self.node.beats.last_heard_s(holder, now)
         if silent_s is None:
             silent_s = (now.mono_ms - self.node.began_ms) / 1000
-        is_heard = silent_s < ABSENT_S or holder in self.node.beats.alive(now)
-        return is_heard and is_present(self.node, holder)
+        is_responsive = silent_s < ABSENT_S or holder in self.node.beats.alive(now)
+        return is_responsive and is_present(self.node, holder)
 
     def _online(self) -> set[NodeKey]:
         """Return the other members that are online, except those known to lack file support."""
@@ -148,29 +152,29 @@ class Replicator:
         while True:
             await self._has_work.wait()
             self._has_work = trio.Event()
-            while self._wanted:
-                for file_id, wanted in list(self._wanted.items()):
-                    if wanted.due_s <= trio.current_time():
-                        await self._try_copy(file_id, wanted)
+            while self._pending:
+                for file_id, pending in list(self._pending.items()):
+                    if pending.due_s <= trio.current_time():
+                        await self._try_copy(file_id, pending)
                 await trio.sleep(POLL_S)
 
-    async def _try_copy(self, file_id: WorknodeId, wanted: _Wanted) -> None:
+    async def _try_copy(self, file_id: WorknodeId, pending: _PendingCopy) -> None:
         node, blobs = self.node, self.storage.blobs
-        record = self._still_wanted(file_id)
+        record = self._still_needed(file_id)
         if record is None or not (record.holders & self._online() or blobs.has(record.digest)):
             return
         try:
             await ensure_local(Context(node, is_running=True), record)
             async with self.storage.lock:
-                if self._still_wanted(file_id) and blobs.has(record.digest):
+                if self._still_needed(file_id) and blobs.has(record.digest):
                     await node.submit([AddToSet(file_id, NS_COMMENT, COPIES, node.node_key)])
         except MeshError as error:
             fields = (("sha256", record.digest.hex()), ("error", error.message))
             node.log(Log("warning", "file.not_copied", fields))
-            wanted.due_s = trio.current_time() + wanted.retry_s
-            wanted.retry_s = min(2 * wanted.retry_s, SWEEP_S)
+            pending.due_s = trio.current_time() + pending.retry_s
+            pending.retry_s = min(2 * pending.retry_s, SWEEP_S)
 
-    def _still_wanted(self, file_id: WorknodeId) -> FileRecord | None:
+    def _still_needed(self, file_id: WorknodeId) -> FileRecord | None:
         node = self.node
         record = file_record(node.replica.store, file_id)
         if (
@@ -179,7 +183,7 @@ class Replicator:
             or not is_live(node, record)
             or self._delay_s(record) is None
         ):
-            self._wanted.pop(file_id, None)
+            self._pending.pop(file_id, None)
             return None
         return record
 

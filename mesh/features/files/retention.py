@@ -31,16 +31,16 @@ _FAILED: Final = frozenset({"failed", "expired"})
 def keep_s(node: Node, worknode_id: WorknodeId) -> int:
     """Return the retention period that applies to a Worknode: the nearest setting above it."""
     store = node.replica.store
-    place: WorknodeId | None = worknode_id
+    ancestor: WorknodeId | None = worknode_id
     seen = set()
-    while place is not None and place not in seen:
-        seen.add(place)
-        value = register(node.replica, place, NS_PLAIN, KEEP)
+    while ancestor is not None and ancestor not in seen:
+        seen.add(ancestor)
+        value = register(node.replica, ancestor, NS_PLAIN, KEEP)
         if type(value) is int:
             return max(value, KEEP_S_MIN)
         # An archived Worknode keeps the setting of the place where it was created.
-        parent = store.parent(place)
-        place = store.births[place].parent if parent == TRASH else parent
+        parent = store.parent(ancestor)
+        ancestor = store.births[ancestor].parent if parent == TRASH else parent
     return KEEP_S_DEFAULT
 
 
@@ -58,9 +58,16 @@ def expires_ms(node: Node, record: FileRecord) -> int | None:
         if any(_is_waiting(node, other) for other in backlog.needed_by(record.owner)):
             return None
     # The period starts with the last change to the task, or when something above it was archived.
-    archived = [at for at in (record.id, *above(store, record.id)) if store.parent(at) == TRASH]
+    archived = [
+        item for item in (record.id, *above(store, record.id)) if store.parent(item) == TRASH
+    ]
     changed = filter(None, map(store.worknodes.get, (record.owner, *archived)))
-    ended_ms = max([record.created_ms, *(milliseconds(each.updated[0]) for each in changed)])
+    ended_ms = max(
+        [
+            record.created_ms,
+            *(milliseconds(changed_record.updated[0]) for changed_record in changed),
+        ]
+    )
     return ended_ms + 1000 * keep_s(node, record.owner) * (FAILED_FACTOR if has_failed else 1)
 
 

@@ -55,9 +55,11 @@ async def save_all(
     targets: dict[Path, FileRecord] = {}
     for record in reversed(records):
         replica, name = context.node.replica, safe_file_name(record.name)
-        place = folder if record.owner == task else folder / short_id(replica, record.owner)
-        is_taken = place / name in targets
-        targets[place / (f"{short_id(replica, record.id)}-{name}" if is_taken else name)] = record
+        directory = folder if record.owner == task else folder / short_id(replica, record.owner)
+        is_taken = directory / name in targets
+        targets[directory / (f"{short_id(replica, record.id)}-{name}" if is_taken else name)] = (
+            record
+        )
     saved, errors = {}, []
     for target, record in reversed(targets.items()):
         try:

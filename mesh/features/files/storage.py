@@ -20,7 +20,7 @@ from mesh.worknode.files import FileIndex
 #: Files may not take the last of the disk: the log needs it.
 DISK_RESERVE_BYTES: Final = 256 * 1024 * 1024
 #: Worknodes that are indexed between two checks of the time slice.
-_INDEXED_AT_ONCE: Final = 64
+_INDEX_BATCH: Final = 64
 
 _Result = TypeVar("_Result")
 _Arguments = TypeVarTuple("_Arguments")
@@ -37,11 +37,11 @@ def format_size(count: int) -> str:
 @define(eq=False)
 class FileStorage:
     """
-    A per-node service.
+    One node's stored files: the blob store, its index and its quota.
 
     Attributes:
-        quota: Returns the limit on stored bytes. Only the node's own process has settings, so
-            there is no quota for an embedded or a stopped node.
+        quota: Returns the limit on stored bytes. Only the node's own process has settings, so there
+            is no quota for an embedded or a stopped node.
         lock: Held to add or remove a blob together with the check or write of its record.
     """
 
@@ -64,7 +64,7 @@ class FileStorage:
             store = self.node.replica.store
             if self._index is None or self._index.store is not store:
                 self._index = FileIndex(store)
-            if self._index.refresh(_INDEXED_AT_ONCE):
+            if self._index.refresh(_INDEX_BATCH):
                 return self._index
             await turns.next()
 
@@ -105,7 +105,7 @@ class FileStorage:
             cached = [digest for digest in stored if self._is_cached(index, digest)]
             if sum(stored[digest].size for digest in cached) < excess:
                 raise _no_room(size, used, quota if excess == over_quota else None, free)
-            for digest in sorted(cached, key=lambda each: stored[each].verified_ms):
+            for digest in sorted(cached, key=lambda digest: stored[digest].verified_ms):
                 if excess > 0:
                     await self.run(self.blobs.remove, digest)
                     excess -= stored[digest].size

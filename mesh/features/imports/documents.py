@@ -22,10 +22,10 @@ LINE_BYTES_MAX: Final = 1024 * 1024
 # A raw tab or newline in a string is invalid JSON, but no reason to lose the string.
 _DECODER: Final = json.JSONDecoder(strict=False)
 #: The start of a file that cannot be read by lines: an array, an indented object, or CR line ends.
-_WHOLE: Final = re.compile(rb"\s*(\[|\{[ \t\r]*(\n|$)|[^\r\n]*\}\r[^\n])")
+_MULTILINE_START: Final = re.compile(rb"\s*(\[|\{[ \t\r]*(\n|$)|[^\r\n]*\}\r[^\n])")
 _HEAD_BYTES: Final = 4_096
 _BLANK: Final = codecs.BOM_UTF8 + b" \t\r"
-_BETWEEN: Final = re.compile(r"[\s,\[\]\ufeff]*")
+_SEPARATORS: Final = re.compile(r"[\s,\[\]\ufeff]*")
 _NOT_UTF8: Final = re.compile("[\udc80-\udcff]+")
 _SURROGATE: Final = re.compile(r"\\u[dD][89a-fA-F]")
 #: Files that are mistaken for an export, by their first bytes, and what to do instead.
@@ -55,12 +55,12 @@ def read_documents(source: bytes | Iterable[bytes]) -> Iterator[Document]:
     """
     chunks = _in_utf8(iter((source,) if isinstance(source, bytes) else source))
     head, chunks = _peek(chunks, _HEAD_BYTES)
-    for magic, what in _BINARY_FORMATS.items():
+    for magic, reason in _BINARY_FORMATS.items():
         if head.startswith(magic):
-            yield Document(1, reason=what)
+            yield Document(1, reason=reason)
             return
-    if _WHOLE.match(head.removeprefix(codecs.BOM_UTF8)[:_HEAD_BYTES]):
-        yield from _read_whole(b"".join(chunks))
+    if _MULTILINE_START.match(head.removeprefix(codecs.BOM_UTF8)[:_HEAD_BYTES]):
+        yield from _read_multiline(b"".join(chunks))
         return
     for number, line in _lines(chunks):
         if line is None:
@@ -92,19 +92,19 @@ def _in_utf8(chunks: Iterator[bytes]) -> Iterator[bytes]:
 
 def _lines(chunks: Iterable[bytes]) -> Iterator[tuple[int, bytes | None]]:
     """Numbered lines; None for a line that is too long."""
-    number, kept, too_long = 1, b"", False
+    number, pending, too_long = 1, b"", False
     for chunk in chunks:
         start = 0
         while (end := chunk.find(b"\n", start)) >= 0:
-            fits = not too_long and len(kept) + end - start <= LINE_BYTES_MAX
-            yield number, kept + chunk[start:end] if fits else None
-            number, kept, too_long, start = number + 1, b"", False, end + 1
-        if too_long or len(kept) + len(chunk) - start > LINE_BYTES_MAX:
-            kept, too_long = b"", True
+            fits = not too_long and len(pending) + end - start <= LINE_BYTES_MAX
+            yield number, pending + chunk[start:end] if fits else None
+            number, pending, too_long, start = number + 1, b"", False, end + 1
+        if too_long or len(pending) + len(chunk) - start > LINE_BYTES_MAX:
+            pending, too_long = b"", True
         else:
-            kept += chunk[start:]
-    if kept or too_long:
-        yield number, None if too_long else kept
+            pending += chunk[start:]
+    if pending or too_long:
+        yield number, None if too_long else pending
 
 
 def _read_line(number: int, data: bytes) -> Iterator[Document]:
@@ -117,35 +117,37 @@ def _read_line(number: int, data: bytes) -> Iterator[Document]:
     yield from _unwrap(number, value, warnings)
 
 
-def _read_whole(data: bytes) -> Iterator[Document]:
+def _read_multiline(data: bytes) -> Iterator[Document]:
     """Documents with white space or commas between them, in an array or not."""
     text, warnings = _text(data)
-    at, line, counted, count = 0, 1, 0, 0
+    offset, line, counted, count = 0, 1, 0, 0
     while True:
-        between = _BETWEEN.match(text, at)
-        assert between is not None, "the pattern matches the empty string"
-        at = between.end()
-        if at == len(text):
+        separators = _SEPARATORS.match(text, offset)
+        assert separators is not None, "the pattern matches the empty string"
+        offset = separators.end()
+        if offset == len(text):
             if not count and "".join(text.split()) != "[]":
                 yield Document(1, reason="not JSON: the array is not closed")
             return
         count += 1
-        line, counted = line + text.count("\n", counted, at), at
+        line, counted = line + text.count("\n", counted, offset), offset
         try:
-            value, end = _DECODER.raw_decode(text, at)
-            value = _without_surrogates(value, text[at:end])
+            value, end = _DECODER.raw_decode(text, offset)
+            value = _without_surrogates(value, text[offset:end])
         except (ValueError, RecursionError) as error:
             yield Document(line, reason=f"not JSON: {error}")
             # Resume at the next object with the same indentation.
-            indent = text[text.rfind("\n", 0, at) + 1 : at]
-            following = re.compile(rf"^{re.escape(indent)}\{{", re.MULTILINE).search(text, at + 1)
+            indent = text[text.rfind("\n", 0, offset) + 1 : offset]
+            following = re.compile(rf"^{re.escape(indent)}\{{", re.MULTILINE).search(
+                text, offset + 1
+            )
             if following is None:
                 return
             end = following.start()
         else:
             yield from _unwrap(line, value, warnings)
             warnings = ()
-        at = end
+        offset = end
 
 
 def _unwrap(line: int, value: Any, warnings: tuple[str, ...]) -> Iterator[Document]:
@@ -170,9 +172,9 @@ def _text(data: bytes) -> tuple[str, tuple[str, ...]]:
     if not bad:
         return text, ()
     places = f"{len(bad)} {'place is' if len(bad) == 1 else 'places are'}"
-    shown = _from_windows("".join(bad))[:20]
+    sample = _from_windows("".join(bad))[:20]
     text = _NOT_UTF8.sub(lambda match: _from_windows(match[0]), text)
-    return text, (f"{places} not UTF-8, read as Windows-1252: {shown}",)
+    return text, (f"{places} not UTF-8, read as Windows-1252: {sample}",)
 
 
 def _from_windows(escaped: str) -> str:

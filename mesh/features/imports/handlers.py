@@ -118,7 +118,7 @@ async def _match(context: Context, issues: list[Issue], folder: WorknodeId) -> l
 async def _plan(
     context: Context, under: WorknodeId, issues: list[Issue], skipped: list[Remark], source: Source
 ) -> ImportPlan:
-    # What the report calls unchanged must be on disk.
+    # Items that the report calls unchanged must be on disk.
     await context.node.settled()
     replica = context.node.replica
     registry = KindRegistry.from_store(replica.store)
@@ -149,7 +149,9 @@ async def _submit(context: Context, plan: ImportPlan, batch: Batch) -> None:
 
     A refused item is left as it is, with its old digests, so the next import tries it again.
     """
-    writes = [one for one in batch if isinstance(one, Create) or one.node not in plan.refused]
+    writes = [
+        write for write in batch if isinstance(write, Create) or write.node not in plan.refused
+    ]
     try:
         if writes:
             await context.submit(writes)

@@ -45,8 +45,8 @@ def newest(issues: Iterable[Issue]) -> tuple[dict[str, Issue], int]:
     count = 0
     for issue in issues:
         count += 1
-        known = latest.get(issue.id)
-        if known is None or (issue.updated_ns or 0) >= (known.updated_ns or 0):
+        existing = latest.get(issue.id)
+        if existing is None or (issue.updated_ns or 0) >= (existing.updated_ns or 0):
             latest.pop(issue.id, None)
             latest[issue.id] = issue
     return latest, count - len(latest)
@@ -82,9 +82,9 @@ class Hierarchy:
                 else:
                     self._add_link(owner, link)
         for source_id in self.issues if self.is_tracker else ():
-            above = _CHILD.fullmatch(source_id)
-            if above and source_id not in self.parents and self._is_known(above[1]):
-                self.parents[source_id] = above[1]
+            dotted = _CHILD.fullmatch(source_id)
+            if dotted and source_id not in self.parents and self._is_known(dotted[1]):
+                self.parents[source_id] = dotted[1]
                 self.implied.add(source_id)
         self._cut_cycles()
         self._cut_depth()
@@ -120,17 +120,17 @@ class Hierarchy:
 
     def _cut_cycles(self) -> None:
         """Cut each cycle at the edge that is last in the file. Cost: O(issues)."""
-        place = {source_id: at for at, source_id in enumerate(self.issues)}
+        position = {source_id: index for index, source_id in enumerate(self.issues)}
         seen: dict[str, str] = {}
         for start in self.issues:
-            walk, here = [], start
-            while here in self.parents and here not in seen:
-                seen[here] = start
-                walk.append(here)
-                here = self.parents[here]
-            if walk and seen.get(here) == start:
-                cycle = walk[walk.index(here) :]
-                last = max(cycle, key=lambda each: (each in self.implied, place[each]))
+            walk, current = [], start
+            while current in self.parents and current not in seen:
+                seen[current] = start
+                walk.append(current)
+                current = self.parents[current]
+            if walk and seen.get(current) == start:
+                cycle = walk[walk.index(current) :]
+                last = max(cycle, key=lambda member: (member in self.implied, position[member]))
                 self._cut(last, "closes a cycle")
 
     def _cut_depth(self) -> None:
@@ -156,6 +156,6 @@ class Hierarchy:
             while lineage[-1] not in depth and lineage[-1] in self.parents:
                 lineage.append(self.parents[lineage[-1]])
             level = depth.get(lineage[-1], 0)
-            for at, source_id in enumerate(reversed(lineage)):
-                depth[source_id] = level + at
+            for index, source_id in enumerate(reversed(lineage)):
+                depth[source_id] = level + index
         return sorted(self.issues, key=lambda source_id: depth[source_id])

@@ -34,7 +34,7 @@ _PROGRESS: Final = frozenset({"status", "source_status", "progress", "closed_at"
 
 @frozen
 class Fingerprint:
-    """What a row, or the item that it became, is recognized by."""
+    """The title, key and field digests that identify an imported row or its stored item."""
 
     key: str
     kind: str
@@ -47,8 +47,8 @@ class Fingerprint:
     def content(self, ignored: frozenset[str] = frozenset()) -> Hashable:
         """The digests of its fields, other than the key and those *ignored*."""
         registers = self.digests.registers.items()
-        kept = (one for one in registers if one[0] != "source_id" and one[0] not in ignored)
-        return frozenset(kept), frozenset(self.digests.sets.get(name) for name in _SETS)
+        digests = (pair for pair in registers if pair[0] != "source_id" and pair[0] not in ignored)
+        return frozenset(digests), frozenset(self.digests.sets.get(name) for name in _SETS)
 
 
 _SETS: Final = ("labels", "assignees")
@@ -56,16 +56,16 @@ _SETS: Final = ("labels", "assignees")
 _Rule = Callable[[Fingerprint], Hashable | None]
 #: Rules for rows that have stayed under their parent, strictest first.
 _IN_PLACE: Final[tuple[_Rule, ...]] = (
-    lambda one: (one.digests.parent, one.content()),
-    lambda one: (one.digests.parent, one.content(_PROGRESS)),
-    lambda one: (one.digests.parent, one.digests.registers.get("title")),
+    lambda item: (item.digests.parent, item.content()),
+    lambda item: (item.digests.parent, item.content(_PROGRESS)),
+    lambda item: (item.digests.parent, item.digests.registers.get("title")),
 )
 #: Rules for rows that were moved, renumbered, reworded or changed in case.
 _CHANGED: Final[tuple[_Rule, ...]] = (
-    lambda one: one.digests.registers.get("title"),
-    lambda one: one.title.replace(one.reference, "", 1) if one.reference else None,
-    lambda one: one.reference or None,
-    lambda one: one.key if one.key == title_key(one.title) else None,
+    lambda item: item.digests.registers.get("title"),
+    lambda item: item.title.replace(item.reference, "", 1) if item.reference else None,
+    lambda item: item.reference or None,
+    lambda item: item.key if item.key == title_key(item.title) else None,
 )
 
 
@@ -77,7 +77,7 @@ def is_keyed_by_title(issue: Issue) -> bool:
 def imported_into(replica: Readable, folder: WorknodeId) -> list[WorknodeId]:
     """The items that imports created in *folder*, wherever they are now. Cost: O(Worknodes)."""
     store = replica.store
-    created = (item for item, birth in store.births.items() if birth.parent == folder)
+    created = (item for item, origin in store.births.items() if origin.parent == folder)
     return list(filter(store.exists, created))
 
 
@@ -106,20 +106,20 @@ def with_stored_keys(issues: Sequence[Issue], stored: Sequence[Fingerprint]) -> 
     rows = {issue.id: _fingerprint(issue) for issue in issues if is_keyed_by_title(issue)}
     fixed = {issue.id for issue in issues} - rows.keys()
     # By length first, so that "x (2)" comes before "x (10)".
-    candidates = sorted(stored, key=lambda one: (len(one.key), one.key))
-    matcher = _Matcher(rows, [one for one in candidates if one.key not in fixed])
+    candidates = sorted(stored, key=lambda item: (len(item.key), item.key))
+    matcher = _Matcher(rows, [item for item in candidates if item.key not in fixed])
     levels = _levels(rows)
     # A loose rule must not take an item that a deeper row matches in place.
     for rules in (_IN_PLACE, _IN_PLACE + _CHANGED):
         for level in levels:
             for rule in rules:
                 matcher.apply(rule, level)
-    unused = TitleKeys(fixed | {one.key for one in stored})
+    unused = TitleKeys(fixed | {item.key for item in stored})
     keys = {
         key: matcher.matches[key].key if key in matcher.matches else unused.next(row.title)
         for key, row in rows.items()
     }
-    return [_rekeyed(issue, keys, matcher.doubts.get(issue.id)) for issue in issues]
+    return [_rekeyed(issue, keys, matcher.warnings.get(issue.id)) for issue in issues]
 
 
 def _fingerprint(issue: Issue) -> Fingerprint:
@@ -153,7 +153,7 @@ class _Matcher:
     stored: Sequence[Fingerprint]
     matches: dict[str, Fingerprint] = field(factory=dict)
     #: Warnings for open rows that only loosely match a completed item.
-    doubts: dict[str, str] = field(factory=dict)
+    warnings: dict[str, str] = field(factory=dict)
     _used: set[str] = field(factory=set)
     _indexes: dict[_Rule, dict[Hashable, deque[Fingerprint]]] = field(factory=dict)
 
@@ -171,7 +171,7 @@ class _Matcher:
             item = self.matches[key] = queue.popleft()
             self._used.add(item.key)
             if rule in _CHANGED and item.is_completed and not row.is_completed:
-                self.doubts[key] = (
+                self.warnings[key] = (
                     f"treated as the moved or edited {item.title!r:.80}, which is completed"
                 )
 
@@ -191,7 +191,7 @@ class _Matcher:
         return self._indexes[rule]
 
 
-def _rekeyed(issue: Issue, keys: Mapping[str, str], doubt: str | None) -> Issue:
+def _rekeyed(issue: Issue, keys: Mapping[str, str], warning: str | None) -> Issue:
     key, registers = keys.get(issue.id, issue.id), issue.registers
     if registers.get("source_id") == issue.id:
         registers = {**registers, "source_id": key}
@@ -203,5 +203,5 @@ def _rekeyed(issue: Issue, keys: Mapping[str, str], doubt: str | None) -> Issue:
             evolve(link, owner=key, target=keys.get(link.target, link.target))
             for link in issue.links
         ),
-        warnings=(*issue.warnings, doubt) if doubt else issue.warnings,
+        warnings=(*issue.warnings, warning) if warning else issue.warnings,
     )

@@ -64,7 +64,7 @@ class Item:
             labels.append(label)
 
 
-_ATTRIBUTES: Final = tuple(each.name for each in fields(Item))
+_ATTRIBUTES: Final = tuple(attribute.name for attribute in fields(Item))
 
 
 def title_key(title: str) -> str:

@@ -182,7 +182,7 @@ class ImportPlan:
     def _schema(self, issue: Issue, name: str) -> Field | None:
         if issue.kind not in self._schemas:
             known = self.registry.get(issue.kind).fields
-            self._schemas[issue.kind] = {each.name: each for each in known}
+            self._schemas[issue.kind] = {definition.name: definition for definition in known}
         return self._schemas[issue.kind].get(name)
 
     def _namespace(self, issue: Issue, name: str) -> int:
@@ -207,7 +207,7 @@ class ImportPlan:
         parent = self.hierarchy.parents.get(issue.id, "")
         current = SourceDigests.of(issue.updated_ns, issue.registers, sets, parent)
         if last != current or len(stored) > 1:
-            self._older_parents[issue.id] = {each.parent for each in stored[1:]} - {parent}
+            self._older_parents[issue.id] = {digests.parent for digests in stored[1:]} - {parent}
             writes += self._registers(issue, current, last)
             for name in sorted(sets.keys() | (last.sets.keys() if last else set())):
                 writes += self._members(issue, name, sets.get(name, ()), last)
@@ -226,7 +226,10 @@ class ImportPlan:
         """Labels, assignees and links, by field."""
         sets: dict[str, Sequence[Value]] = dict(issue.sets)
         for name, targets in self.hierarchy.links.get(issue.id, {}).items():
-            links = [one if name == TEXT_LINKS else node_value(self.node(one)) for one in targets]
+            links = [
+                target if name == TEXT_LINKS else node_value(self.node(target))
+                for target in targets
+            ]
             sets[name] = [*sets.get(name, ()), *links]
         return sets
 

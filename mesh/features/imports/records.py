@@ -187,14 +187,14 @@ class _Source:
 
     document: Mapping[str, Any]
     warnings: list[str]
-    kept: str = "kept in source_extra"
+    handling: str = "kept in source_extra"
     invalid: dict[str, None] = attribute(factory=dict)
 
     def reject(self, key: str, expected: str) -> None:
         """Keep the value of *key* unchanged, with a warning."""
         if key not in self.invalid:
             self.warnings.append(
-                f"{key} is not {expected} but {self.document[key]!r:.40}, {self.kept}"
+                f"{key} is not {expected} but {self.document[key]!r:.40}, {self.handling}"
             )
         self.invalid[key] = None
 
@@ -234,11 +234,11 @@ def _nanoseconds(text: str) -> int | None:
     return None
 
 
-def cut(text: str, most: int) -> tuple[str, str]:
-    """Split *text* after at most *most* bytes, between characters."""
-    if len(text) <= most // 4:
+def cut(text: str, limit: int) -> tuple[str, str]:
+    """Split *text* after at most *limit* bytes, between characters."""
+    if len(text) <= limit // 4:
         return text, ""
-    head = text.encode()[:most].decode(errors="ignore")
+    head = text.encode()[:limit].decode(errors="ignore")
     return head, text[len(head) :]
 
 
@@ -261,10 +261,10 @@ def split_text(name: str, text: str, warnings: list[str]) -> dict[str, Value]:
     return parts
 
 
-def _status(word: Value) -> str:
-    if not isinstance(word, str):
+def _status(source_status: Value) -> str:
+    if not isinstance(source_status, str):
         return "pending"
-    known = choice_of(word, STATUSES)
+    known = choice_of(source_status, STATUSES)
     return STATUSES[known] if known else "pending"
 
 

@@ -31,7 +31,7 @@ class ImportResult(TypedDict):
 
 @define
 class Report:
-    """What an import did. It is complete once the plan's last batch was taken."""
+    """The counts and warnings of an import, complete after the plan's last batch."""
 
     root: WorknodeId
     skipped: list[Remark]

@@ -45,7 +45,7 @@ class _Sample:
 
     def issue(self, source_id: str, title: str, type_: str, hours: int) -> dict[str, Any]:
         status = self.rng.choice(_STATUSES)
-        touched = hours + self.rng.randrange(1, 200)
+        updated = hours + self.rng.randrange(1, 200)
         record: dict[str, Any] = {
             "id": source_id,
             "title": title,
@@ -54,10 +54,10 @@ class _Sample:
             "priority": self.rng.randrange(5),
             "issue_type": type_,
             "created_at": self.time(hours),
-            "updated_at": self.time(touched),
+            "updated_at": self.time(updated),
         }
         if status == "closed":
-            record["closed_at"] = self.time(touched)
+            record["closed_at"] = self.time(updated)
         if self.rng.random() < 0.5:
             record["labels"] = sorted(self.rng.sample(_LABELS, self.rng.randrange(1, 3)))
         if self.rng.random() < 0.3:
@@ -67,7 +67,7 @@ class _Sample:
                     "issue_id": source_id,
                     "author": self.rng.choice(_PEOPLE),
                     "text": "Looks right to me.",
-                    "created_at": self.time(touched),
+                    "created_at": self.time(updated),
                 }
             ]
         self.records.append(record)
@@ -79,29 +79,29 @@ class _Sample:
         record.setdefault("dependencies", []).append(row)
 
     def epics(self) -> list[str]:
-        names = [f"wm-e{at}" for at in range(len(_EPICS))]
-        for at, (name, title) in enumerate(zip(names, _EPICS, strict=True)):
-            record = self.issue(name, f"{title} works for everybody", "epic", at)
-            if at >= 4:
-                self.link(record, names[at - 4], "parent-child")
+        names = [f"wm-e{index}" for index in range(len(_EPICS))]
+        for index, (name, title) in enumerate(zip(names, _EPICS, strict=True)):
+            record = self.issue(name, f"{title} works for everybody", "epic", index)
+            if index >= 4:
+                self.link(record, names[index - 4], "parent-child")
         return names
 
     def tasks(self, epics: list[str], count: int) -> None:
-        names = [f"wm-{at:03}" for at in range(count)]
-        for at, name in enumerate(names):
+        names = [f"wm-{index:03}" for index in range(count)]
+        for index, name in enumerate(names):
             title = f"{self.rng.choice(_VERBS)} {self.rng.choice(_THINGS)}"
-            record = self.issue(name, title, self.rng.choice(_TYPES), 10 + at)
+            record = self.issue(name, title, self.rng.choice(_TYPES), 10 + index)
             if self.rng.random() < 0.8:
                 self.link(record, self.rng.choice(epics), "parent-child")
-            if at and self.rng.random() < 0.4:
+            if index and self.rng.random() < 0.4:
                 kind = self.rng.choice(("blocks", "blocks", "discovered-from", "related"))
-                self.link(record, names[self.rng.randrange(at)], kind)
+                self.link(record, names[self.rng.randrange(index)], kind)
         # A second parent, and a link to a missing issue.
         self.link(self.records[-1], epics[0], "parent-child")
         self.link(self.records[-1], epics[1], "parent-child")
         self.link(self.records[-2], "wm-gone", "blocks")
 
-    def past(self, count: int) -> list[dict[str, Any]]:
+    def old_versions(self, count: int) -> list[dict[str, Any]]:
         """Earlier lines of some issues, which later ones replace."""
         chosen = self.rng.sample(self.records, count)
         return [
@@ -122,6 +122,6 @@ def sample_tracker(*, seed: int = 7, issues: int = 60) -> bytes:
     # Seeded, so that the demo is reproducible.
     sample = _Sample(random.Random(seed))  # noqa: S311
     sample.tasks(sample.epics(), issues - len(_EPICS))
-    lines = sample.records + sample.past(max(1, issues // 12))
+    lines = sample.records + sample.old_versions(max(1, issues // 12))
     sample.rng.shuffle(lines)
     return b"".join(json.dumps(line).encode() + b"\n" for line in lines)

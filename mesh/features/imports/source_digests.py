@@ -1,5 +1,5 @@
 """
-Source digests: hashes of what the last import read, stored with each Worknode.
+Source digests: hashes of the values that the last import read, stored with each Worknode.
 
 A field is written when the source has changed, not when the mesh has, so local edits survive the
 next import. Each member of a set has its own digest: a member that the source dropped is removed,
@@ -91,12 +91,12 @@ class SourceDigests:
         at, parent = pairs.get("at"), pairs.get("parent")
         updated = at[1] if isinstance(at, tuple) and at[0] == TAG_INSTANT else None
         registers = {
-            name: one
-            for name, one in _pairs(pairs.get("registers")).items()
-            if isinstance(one, bytes)
+            name: member
+            for name, member in _pairs(pairs.get("registers")).items()
+            if isinstance(member, bytes)
         }
         sets = {
-            name: frozenset(one for one in digests[1:] if isinstance(one, bytes))
+            name: frozenset(member for member in digests[1:] if isinstance(member, bytes))
             for name, digests in _pairs(pairs.get("sets")).items()
             if isinstance(digests, tuple) and digests[0] == TAG_LIST
         }
@@ -121,7 +121,9 @@ def stored_digests(replica: Readable, worknode_id: WorknodeId) -> list[SourceDig
         parent = register(replica, worknode_id, NS_PLAIN, PARENT_FIELD)
         versions.append(evolve(old, parent=parent if isinstance(parent, str) else ""))
     if len(versions) > 1:
-        versions.sort(key=lambda one: (one.updated_ms or 0, digest(one.to_value())), reverse=True)
+        versions.sort(
+            key=lambda version: (version.updated_ms or 0, digest(version.to_value())), reverse=True
+        )
     return versions
 
 

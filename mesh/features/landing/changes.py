@@ -1,4 +1,4 @@
-"""What a worker with a worktree needs to start a task, and what it records about its commits."""
+"""Operations for workers that use git worktrees: find a task's base and record its commits."""
 
 from __future__ import annotations
 
@@ -97,11 +97,11 @@ def _prerequisites(
     store = replica.store
     backlog.refresh()
     path = lineage(store, task_id)
-    waiting = deque([*(one for above in path for one in sorted(backlog.needs(above)))])
-    waiting.extend(store.siblings(task_id))
+    queue = deque([*(dependency for above in path for dependency in sorted(backlog.needs(above)))])
+    queue.extend(store.siblings(task_id))
     seen = set(path)
-    while waiting and len(seen) < SEARCHED_MAX:
-        other = waiting.popleft()
+    while queue and len(seen) < SEARCHED_MAX:
+        other = queue.popleft()
         if other in seen or not store.exists(other) or not context.can_see(other):
             continue
         seen.add(other)
@@ -112,7 +112,7 @@ def _prerequisites(
             or not is_done
             or not is_same_repository(change["repository"], repository)
         ):
-            waiting.extend([*sorted(backlog.needs(other)), *store.siblings(other)])
+            queue.extend([*sorted(backlog.needs(other)), *store.siblings(other)])
             continue
         yield {
             **reference(replica, other),

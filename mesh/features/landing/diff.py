@@ -30,7 +30,7 @@ TEXT_BYTES_MAX: Final = 4 * 1024 * 1024
 
 
 class CheckView(TypedDict):
-    """The last run of the landing check on a delivery. `output` is None if it is unavailable."""
+    """The last test run before a task's commit is merged; `output` is None if unavailable."""
 
     command: str
     passed: bool
@@ -107,8 +107,8 @@ def _commit(context: Context, task_id: WorknodeId) -> str:
 
 def _latest(context: Context, task_id: WorknodeId, role: str, commit: str) -> FileRecord | None:
     files = files_of(context.node.replica.store, task_id)
-    matching = (one for one in files if one.role == role and one.meta.get("commit") == commit)
-    return max(matching, key=lambda one: one.created_ms, default=None)
+    matching = (file for file in files if file.role == role and file.meta.get("commit") == commit)
+    return max(matching, key=lambda file: file.created_ms, default=None)
 
 
 async def _read(context: Context, record: FileRecord) -> tuple[str | None, str]:

@@ -1,4 +1,4 @@
-"""The landing queue: approved deliveries, and a lander's claim and decision on each."""
+"""The merge queue: approved commits, which a lander claims and then merges or rejects."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from mesh.features.agents.claim_views import (
     Caller,
     WorkView,
     current_delivery,
-    is_silent,
+    is_lease_expired,
     work_view,
 )
 from mesh.features.landing import role
@@ -27,7 +27,7 @@ from mesh.features.landing.records import (
     target_of,
 )
 from mesh.features.query.listing import WorknodeRef, reference
-from mesh.features.tasks.claims import refuse_lost
+from mesh.features.tasks.claims import require_claim_not_lost
 from mesh.features.tasks.review import (
     accept_delivery,
     claim_delivery,
@@ -55,7 +55,7 @@ QUEUE_MAX: Final = 1_000
 
 class QueuedDelivery(WorknodeRef):
     """
-    A delivery that waits to be merged.
+    A task's submitted commit (delivery) that waits to be merged.
 
     `key` identifies it in the target's history, and is the same for duplicate attempts. `is_held`
     means that another lander is working on it.
@@ -71,7 +71,7 @@ class QueuedDelivery(WorknodeRef):
 async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery]:
     replica, backlog = context.node.replica, context.node.tasks
     under = resolve(replica, args["under"]) if args["under"] else replica.store.root
-    found: list[tuple[int, int, WorknodeId, Target, Delivery]] = []
+    queued: list[tuple[int, int, WorknodeId, Target, Delivery]] = []
     for task_id in filter(context.can_see, backlog.parked(Stage.LANDING)):
         target, delivery = target_of(replica, task_id), current_delivery(replica, task_id)
         if target is None or delivery is None or under not in lineage(replica.store, task_id):
@@ -81,9 +81,9 @@ async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery
             and (target["via"] == role.VIA_MESH) == (args["via"] == role.VIA_MESH)
             and is_same_repository(target["repository"], args["repository"])
         ):
-            found.append((backlog.priority(task_id), delivery.hlc, task_id, target, delivery))
-    found.sort(key=lambda entry: entry[:3])
-    return [_queued(context, *entry[2:]) for entry in found[:QUEUE_MAX]]
+            queued.append((backlog.priority(task_id), delivery.hlc, task_id, target, delivery))
+    queued.sort(key=lambda entry: entry[:3])
+    return [_queued(context, *entry[2:]) for entry in queued[:QUEUE_MAX]]
 
 
 def _queued(
@@ -98,16 +98,16 @@ def _queued(
         "commit": commit_in(delivery.document.get("commit")),
         "by": str(delivery.document.get("by")),
         "needs_check": target["checked"],
-        "is_held": is_foreign and not is_silent(context, task_id),
+        "is_held": is_foreign and not is_lease_expired(context, task_id),
     }
 
 
 async def claim(context: Context, args: LandingClaimArgs) -> WorkView:
-    """Claim a delivery. Repeating this confirms that it is still approved and the caller's."""
+    """Claim a task to merge its commit. Repeating this confirms the claim and the approval."""
     task_id = resolve(context.node.replica, args["node"])
     _require_landing(context, task_id, args["commit"])
     await claim_delivery(context, task_id)
-    refuse_lost(context, task_id)
+    require_claim_not_lost(context, task_id)
     return work_view(context, task_id)
 
 
@@ -150,7 +150,7 @@ async def reject(context: Context, args: LandingRejectArgs) -> WorkView:
 
 
 def _require_landing(context: Context, task_id: WorknodeId, commit: str | None = None) -> Target:
-    """Raise Conflict unless the task waits to land and *commit*, if any, is its delivery."""
+    """Raise Conflict unless the task waits to be merged and *commit*, if any, is its commit."""
     node = context.node
     short, target = short_id(node.replica, task_id), target_of(node.replica, task_id)
     delivery = current_delivery(node.replica, task_id)

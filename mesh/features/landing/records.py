@@ -44,7 +44,7 @@ class Change(TypedDict):
 
 class Landing(TypedDict):
     """
-    How a task landed.
+    The record of how a task's commit was merged into its target branch.
 
     `commit` is the merge commit and `merged` its second parent. If there was nothing to merge, they
     are the target's tip and None. `term` identifies the lander with `--via mesh`.
@@ -77,9 +77,9 @@ def mapping_at(replica: Readable, node: WorknodeId, name: str) -> Mapping[str, J
     return value if isinstance(value, dict) else {}
 
 
-def is_same_repository(one: str | None, other: str | None) -> bool:
-    """A shallow clone does not know its first commit, and is taken to be of any repository."""
-    return one is None or other is None or one == other
+def is_same_repository(first: str | None, second: str | None) -> bool:
+    """Compare repositories by first commit. None (a shallow clone) matches any repository."""
+    return first is None or second is None or first == second
 
 
 def target_of(replica: Readable, task_id: WorknodeId) -> Target | None:

@@ -63,7 +63,7 @@ class Segment(TypedDict):
 
 class RoleView(TypedDict):
     """
-    The role for one branch. `epoch` is 0 while nobody has held it.
+    The node that may merge into one branch (the lander). `epoch` counts its holders so far.
 
     `handover` is the last tip that the holder accepted from its predecessor. `superseded` has the
     chains of earlier terms, and `superseded_writes` changes whenever one of them is heard from.
@@ -86,7 +86,7 @@ class Advanced(TypedDict):
 
 
 class EarlierLanding(WorknodeRef):
-    """A task that an earlier term has landed."""
+    """A task that a previous holder of the lander role has merged."""
 
     commit: str
 
@@ -129,9 +129,9 @@ class _Role:
         stored = mapping_at(self.context.node.replica, self.folder, f"{self.name}:{term}")
         listed = stored.get("segments")
         segments: list[Segment] = [
-            {"commit": one["commit"], "file": text_in(one.get("file"))}
-            for one in (listed if isinstance(listed, list) else ())
-            if isinstance(one, dict) and commit_in(one.get("commit"))
+            {"commit": segment["commit"], "file": text_in(segment.get("file"))}
+            for segment in (listed if isinstance(listed, list) else ())
+            if isinstance(segment, dict) and commit_in(segment.get("commit"))
         ]
         return _Chain(segments, _number(stored.get("writes")))
 
@@ -187,7 +187,7 @@ async def show(context: Context, args: LanderShowArgs) -> RoleView:
 
 
 async def assume(context: Context, args: LanderAssumeArgs) -> RoleView:
-    """Take the role at `commit`. Without one, only check that it may be taken."""
+    """Make this node the lander of a branch at `commit`. Without one, only check that it may."""
     node, role = context.node, _Role(context, args["repository"], args["branch"])
     if role.view()["is_mine"] or (role.epoch and not args["take_over"]):
         return role.require()
@@ -216,23 +216,23 @@ async def advance(context: Context, args: LanderAdvanceArgs) -> Advanced:
 
 
 async def audit(context: Context, args: LanderAuditArgs) -> list[EarlierLanding]:
-    """List the tasks that earlier terms have landed. Cost: O(Worknodes) after a handover."""
+    """List the tasks that previous landers have merged. Cost: O(Worknodes) after a handover."""
     replica, role = context.node.replica, _Role(context, args["repository"], args["branch"])
     if not role.view()["superseded"]:
         return []
-    term, turns, found = role.term, TimeSlices(context.node), []
+    term, turns, landings = role.term, TimeSlices(context.node), []
     for _, task_id in walk(replica.store, replica.store.root):
         await turns.next()
         landing, target = landing_of(replica, task_id), target_of(replica, task_id)
         if landing is None or target is None or landing["term"] in {None, term}:
             continue
         if (target["repository"], landing["branch"]) == (role.repository, role.branch):
-            found.append(EarlierLanding(**reference(replica, task_id), commit=landing["commit"]))
-    return found
+            landings.append(EarlierLanding(**reference(replica, task_id), commit=landing["commit"]))
+    return landings
 
 
 async def reopen(context: Context, args: LandingReopenArgs) -> WorkView:
-    """Return a task to `landing` with the delivery that was approved."""
+    """Return a merged task to the merge queue, with the commit that was approved."""
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
     landing, target = landing_of(replica, task_id), target_of(replica, task_id)

@@ -42,9 +42,9 @@ EVERYBODY: Final = "all"
 PEOPLE: Final = "people"
 _TO, _FROM, _READ = "recipients", "sender", "read_by"
 #: The reply address: the sender's agent id, even if it has not claimed anything yet.
-_ANSWERS: Final = "_answers_to"
+_REPLY_TO: Final = "_answers_to"
 #: The recipient's display name, which is recorded nowhere else for such an agent.
-_CALLED: Final = "_called"
+_RECIPIENT_NAME: Final = "_called"
 
 
 MessageView = TypedDict(
@@ -65,20 +65,20 @@ MessageView = TypedDict(
 async def tell(context: Context, args: TellArgs) -> MessageView:
     """Send a message."""
     replica = context.node.replica
-    address, called = await address_of(context, args["to"])
+    address, display_name = await address_of(context, args["to"])
     caller = Caller.of(context)
-    me = id_text(agent_of(replica, caller.author, caller.session))
-    place = folder_named(replica.store, FOLDER)
+    sender = id_text(agent_of(replica, caller.author, caller.session))
+    folder_id = folder_named(replica.store, FOLDER)
     nonce = os.urandom(NONCE_BYTES)
-    message = worknode_id(place, CLASS_OWN, own_key(replica.author, nonce))
+    message = worknode_id(folder_id, CLASS_OWN, own_key(replica.author, nonce))
     writes: list[Write] = [
         *folder_writes(replica.store, FOLDER),
-        Create(place, "message", nonce=nonce),
+        Create(folder_id, "message", nonce=nonce),
         SetRegister(message, NS_PLAIN, "title", title_from(args["text"])),
         SetRegister(message, NS_PLAIN, "body", args["text"]),
         SetRegister(message, NS_PLAIN, _FROM, who_says(context)),
-        SetRegister(message, NS_PLAIN, _ANSWERS, me),
-        SetRegister(message, NS_PLAIN, _CALLED, called),
+        SetRegister(message, NS_PLAIN, _REPLY_TO, sender),
+        SetRegister(message, NS_PLAIN, _RECIPIENT_NAME, display_name),
         AddToSet(message, NS_PLAIN, _TO, address),
     ]
     await context.submit(writes)
@@ -99,16 +99,17 @@ async def address_of(context: Context, text: str) -> tuple[str, str]:
         return searchable(text), text
     machines = {**node.peer_names(), node.node_key: node.name}
     agents = {
-        id_text(one): title_of(replica, one) for one in replica.store.siblings(folder(replica))
+        id_text(agent): title_of(replica, agent)
+        for agent in replica.store.siblings(folder(replica))
     }
     agents |= await _senders(context)
     # Try an exact match first, because two names may differ only in case.
-    for same in (str, searchable):
+    for normalize in (str, searchable):
         for key, name in machines.items():
-            if same(text) in {same(name), key.hex()}:
+            if normalize(text) in {normalize(name), key.hex()}:
                 return key.hex(), name
         for address, name in agents.items():
-            if same(text) in {same(name), same(name.partition(" at ")[0])}:
+            if normalize(text) in {normalize(name), normalize(name.partition(" at ")[0])}:
                 return address, name
     try:
         return id_text(resolve(replica, text)), text
@@ -122,34 +123,36 @@ async def address_of(context: Context, text: str) -> tuple[str, str]:
 async def _senders(context: Context) -> dict[str, str]:
     """Return the display names of recent senders, by address."""
     memory = await recollection(context.node)
-    found: dict[str, str] = {}
+    names: dict[str, str] = {}
     for message in memory.latest(["message"], RECENT_MAX, context.can_see):
         reader = read_fields(context.node.replica, message)
-        address, name = (reader.register(NS_PLAIN, field) for field in (_ANSWERS, _FROM))
+        address, name = (reader.register(NS_PLAIN, field) for field in (_REPLY_TO, _FROM))
         if isinstance(address, str) and isinstance(name, str):
-            found.setdefault(address, name)
-    return found
+            names.setdefault(address, name)
+    return names
 
 
 async def inbox(context: Context, args: InboxArgs) -> list[MessageView]:
     """Return the caller's unread messages and mark them as read, or list its sent messages."""
-    me = who_says(context)
+    own_name = who_says(context)
     if args["sent"]:
         memory = await recollection(context.node)
         recent = memory.latest(["message"], RECENT_MAX, context.can_see)
         return [
-            one for one in (message_view(context, each) for each in recent) if one["from"] == me
+            view
+            for view in (message_view(context, message) for message in recent)
+            if view["from"] == own_name
         ]
-    found = await unread(context, with_questions=True)
+    messages = await unread(context, with_questions=True)
     if args["node"]:
         wanted = resolve(context.node.replica, args["node"])
-        found = [message for message in found if message == wanted]
+        messages = [message for message in messages if message == wanted]
     await context.node.settled()
-    views = [message_view(context, message) for message in found]
-    if found and not args["keep"]:
+    views = [message_view(context, message) for message in messages]
+    if messages and not args["keep"]:
         writes: list[Write] = []
-        for message in found:
-            writes.append(AddToSet(message, NS_PLAIN, _READ, me))
+        for message in messages:
+            writes.append(AddToSet(message, NS_PLAIN, _READ, own_name))
             writes.append(SetRegister(message, NS_WORK, "status", "read"))
         await context.submit(writes)
     return views
@@ -159,22 +162,22 @@ async def unread(context: Context, *, with_questions: bool = False) -> list[Work
     """Return the caller's unread messages, newest first."""
     memory = await recollection(context.node)
     replica, caller = context.node.replica, Caller.of(context)
-    mine = {EVERYBODY, caller.author.hex()}
-    mine.add(id_text(agent_of(replica, caller.author, caller.session)))
-    mine.update(map(id_text, held_by(context, caller)))
-    mine.update(PERSON + name for name in names_of(context, caller))
+    addresses = {EVERYBODY, caller.author.hex()}
+    addresses.add(id_text(agent_of(replica, caller.author, caller.session)))
+    addresses.update(map(id_text, held_by(context, caller)))
+    addresses.update(PERSON + name for name in names_of(context, caller))
     with_questions = with_questions or context.is_person or sessions.is_person(context.session)
-    me, found = who_says(context), []
+    own_name, messages = who_says(context), []
     for message in memory.latest(["message"], RECENT_MAX, context.can_see):
         reader = read_fields(replica, message)
         recipients = set(map(str, reader.members(NS_PLAIN, _TO, SET)))
-        is_mine = not mine.isdisjoint(recipients)
+        is_mine = not addresses.isdisjoint(recipients)
         if with_questions and PEOPLE in recipients and (alert := replica.store.parent(message)):
             is_mine = is_open_escalation(replica, alert)
-        is_read = me in reader.members(NS_PLAIN, _READ, SET)
-        if is_mine and not is_read and reader.register(NS_PLAIN, _FROM) != me:
-            found.append(message)
-    return found
+        is_read = own_name in reader.members(NS_PLAIN, _READ, SET)
+        if is_mine and not is_read and reader.register(NS_PLAIN, _FROM) != own_name:
+            messages.append(message)
+    return messages
 
 
 def message_view(context: Context, message: WorknodeId) -> MessageView:
@@ -203,7 +206,7 @@ def _name(context: Context, message: WorknodeId, address: str) -> str:
     try:
         node = resolve(replica, address)
     except NotFound:
-        called = read_fields(replica, message).register(NS_PLAIN, _CALLED)
-        return called if isinstance(called, str) else address[:8]
+        display_name = read_fields(replica, message).register(NS_PLAIN, _RECIPIENT_NAME)
+        return display_name if isinstance(display_name, str) else address[:8]
     name = title_of(replica, node)
     return name if kind_of(replica.store, node) == "agent" else f"the holder of {name}"

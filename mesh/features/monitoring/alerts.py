@@ -28,8 +28,8 @@ class _Cause:
     since_s: float
     #: When the last alert was sent.
     alerted_s: float | None = None
-    is_told: bool = False
-    is_there: bool = True
+    is_alerted: bool = False
+    is_present: bool = True
 
 
 @define
@@ -38,25 +38,27 @@ class Alerts:
 
     _causes: dict[tuple[str, str], _Cause] = field(factory=dict)
 
-    def take(self, check: Check, problems: Iterable[Problem], now_s: float) -> list[Alert]:
+    def update(self, check: Check, problems: Iterable[Problem], now_s: float) -> list[Alert]:
         """Record the *problems* that *check* found, if any, and return the alerts to send."""
-        found: list[Alert] = []
+        alerts: list[Alert] = []
         present = {(check.name, problem.subject): problem for problem in problems}
         for key, problem in present.items():
             cause = self._causes.setdefault(key, _Cause(problem, now_s))
-            if not cause.is_there:
-                cause.since_s, cause.is_there = now_s, True
+            if not cause.is_present:
+                cause.since_s, cause.is_present = now_s, True
             cause.problem = problem
-            is_cool = cause.alerted_s is None or now_s - cause.alerted_s >= check.cool_down_s
-            if not cause.is_told and is_cool and now_s - cause.since_s >= check.after_s:
-                cause.is_told, cause.alerted_s = True, now_s
-                found.append(Alert(check.name, check.severity, problem))
+            has_cooled_down = (
+                cause.alerted_s is None or now_s - cause.alerted_s >= check.cool_down_s
+            )
+            if not cause.is_alerted and has_cooled_down and now_s - cause.since_s >= check.after_s:
+                cause.is_alerted, cause.alerted_s = True, now_s
+                alerts.append(Alert(check.name, check.severity, problem))
         for key, cause in list(self._causes.items()):
             if key[0] != check.name or key in present:
                 continue
-            if cause.is_told:
-                found.append(Alert(check.name, check.severity, cause.problem, is_over=True))
-            cause.is_told = cause.is_there = False
+            if cause.is_alerted:
+                alerts.append(Alert(check.name, check.severity, cause.problem, is_over=True))
+            cause.is_alerted = cause.is_present = False
             if cause.alerted_s is None or now_s - cause.alerted_s >= check.cool_down_s:
                 del self._causes[key]
-        return found
+        return alerts

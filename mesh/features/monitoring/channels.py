@@ -13,7 +13,7 @@ from urllib.parse import unquote, urlsplit
 from mesh.operations.version import VERSION
 
 #: Timeout for each step of a delivery.
-DELIVER_S: Final = 10.0
+TIMEOUT_S: Final = 10.0
 _SMTP_PORT: Final = 25
 _SMTPS_PORT: Final = 465
 #: Discord rejects a longer `content`.
@@ -72,7 +72,7 @@ def _post(url: str, alert: dict[str, Any]) -> None:
     headers = {"Content-Type": "application/json", "User-Agent": f"worknode-mesh/{VERSION}"}
     data = json.dumps(body, ensure_ascii=False).encode()
     request = urllib.request.Request(url, data, headers)  # noqa: S310 - checked by `is_channel`
-    with urllib.request.urlopen(request, timeout=DELIVER_S):  # noqa: S310 - as above
+    with urllib.request.urlopen(request, timeout=TIMEOUT_S):  # noqa: S310 - as above
         pass
 
 
@@ -99,7 +99,7 @@ def _send_mail(recipients: str, alert: dict[str, Any], server: str) -> None:
     tls = ssl.create_default_context()
     connect = partial(smtplib.SMTP_SSL, context=tls) if port == _SMTPS_PORT else smtplib.SMTP
     try:
-        with connect(address.hostname or "localhost", port, timeout=DELIVER_S) as connection:
+        with connect(address.hostname or "localhost", port, timeout=TIMEOUT_S) as connection:
             if address.username:
                 if port != _SMTPS_PORT:
                     connection.starttls(context=tls)

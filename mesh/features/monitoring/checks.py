@@ -12,7 +12,7 @@ import trio
 from crdt.classes import frozen
 from mesh.core.errors import MeshError, Precondition
 from mesh.features.backup.schedule import LATE_S, newest_age_s
-from mesh.features.monitoring.peer_down import down
+from mesh.features.monitoring.peer_down import down_peers
 from mesh.features.monitoring.problem import Problem
 from mesh.features.policy.budgets import warning_of
 from mesh.features.policy.spending import tracked_spending
@@ -25,13 +25,13 @@ Severity = Literal["low", "medium", "high", "critical"]
 #: Memory use above this is more than a typical mesh needs.
 MEMORY_BYTES_MAX: Final = 500 * 1024 * 1024
 #: Extra memory allowed per entry; a million entries and their tasks take 500 MB.
-_MEMORY_OF_ENTRY: Final = 512
+_MEMORY_PER_ENTRY: Final = 512
 #: With less free space the disk is nearly full. An estimate of one day's writes in a busy mesh.
 SPACE_BYTES_MIN: Final = 64 * 1024 * 1024
 #: A restored home waits for its peers before writing; report it if that takes longer than this.
 BLOCKED_S: Final = 600.0
 
-Look = Callable[[Node, str], Awaitable[list[Problem]]]
+Probe = Callable[[Node, str], Awaitable[list[Problem]]]
 
 
 @frozen
@@ -41,7 +41,7 @@ class Check:
 
     Attributes:
         name: The display name.
-        look: Returns the problems found; receives the backup folder.
+        probe: Returns the problems found; receives the backup folder.
         every_s: The interval between runs.
         time_s: The timeout; exceeding it is itself a problem.
         is_critical: Whether the node is unusable while the check fails.
@@ -51,7 +51,7 @@ class Check:
     """
 
     name: str
-    look: Look
+    probe: Probe
     every_s: float
     time_s: float
     is_critical: bool
@@ -78,19 +78,19 @@ async def _space(node: Node, _: str) -> list[Problem]:
     free = (await trio.to_thread.run_sync(shutil.disk_usage, node.home.path)).free
     if free >= SPACE_BYTES_MIN:
         return []
-    found = f"{free >> 20} MiB are free on the disk of {node.home.path}"
-    return [Problem("", found, "free up space, or the node will stop writing")]
+    message = f"{free >> 20} MiB are free on the disk of {node.home.path}"
+    return [Problem("", message, "free up space, or the node will stop writing")]
 
 
 async def _memory(node: Node, _: str) -> list[Problem]:
-    taken = own_memory()
-    if taken is None or taken <= MEMORY_BYTES_MAX + _MEMORY_OF_ENTRY * node.replica.table.last:
+    used = own_memory()
+    if used is None or used <= MEMORY_BYTES_MAX + _MEMORY_PER_ENTRY * node.replica.table.last:
         return []
-    found = f"the node uses {taken >> 20} MiB of memory"
+    message = f"the node uses {used >> 20} MiB of memory"
     return [
         Problem(
             "",
-            found,
+            message,
             "unless the mesh is very large, restart (mesh down, mesh up) and report a bug",
         )
     ]
@@ -114,29 +114,29 @@ async def _backups(node: Node, folder: str) -> list[Problem]:
     # A node that has just started may have been off when the backup was due.
     if up_s <= LATE_S or (age_s is not None and age_s <= LATE_S):
         return []
-    found = f"no backup for more than {LATE_S / 3600:g} h in {folder}"
-    return [Problem("", found, f"see `backup.failed` in {node.home.log_path}")]
+    message = f"no backup for more than {LATE_S / 3600:g} h in {folder}"
+    return [Problem("", message, f"see `backup.failed` in {node.home.log_path}")]
 
 
 async def _processes(node: Node, _: str) -> list[Problem]:
     try:
-        kept = supervisor_of(node).kept
+        processes = supervisor_of(node).processes
     except Precondition:
         return []
-    found = []
-    for name, one in sorted(kept.items()):
-        if one.state.status == "failed":
-            code = "" if one.state.code is None else f" with exit code {one.state.code}"
-            text = f"the process {name} has failed{code}: {one.state.reason}".rstrip(": ")
-            found.append(Problem(name, text, f"mesh logs {name}, then mesh restart {name}"))
-    return found
+    problems = []
+    for name, process in sorted(processes.items()):
+        if process.state.status == "failed":
+            code = "" if process.state.code is None else f" with exit code {process.state.code}"
+            text = f"the process {name} has failed{code}: {process.state.reason}".rstrip(": ")
+            problems.append(Problem(name, text, f"mesh logs {name}, then mesh restart {name}"))
+    return problems
 
 
 async def _budgets(node: Node, _: str) -> list[Problem]:
     await node.settled()
     return [
         # Exhaustion is a subject of its own, so that it is reported after the warning too.
-        Problem(f"{spending.place.hex()} {spending.is_exhausted}", warning, "mesh budget show")
+        Problem(f"{spending.subtree.hex()} {spending.is_exhausted}", warning, "mesh budget show")
         for spending in tracked_spending(node)
         if (warning := warning_of(node.replica, spending))
     ]
@@ -156,7 +156,7 @@ async def _workers(node: Node, _: str) -> list[Problem]:
 
 async def _peers(node: Node, _: str) -> list[Problem]:
     await node.settled()
-    return list(down(node))
+    return list(down_peers(node))
 
 
 CHECKS: Final = (

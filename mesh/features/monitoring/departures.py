@@ -21,17 +21,19 @@ def departed(node: Node) -> set[NodeKey]:
     """Return the disconnected peers that were ephemeral, or were forgotten mesh-wide."""
     replica, beats, now = node.replica, node.beats, node.now()
     absent = [view for view in node.known_peers() if view.node and view.state != "connected"]
-    marks = forgotten(replica) if absent else {}
-    found = set()
+    forgotten_ms = forgotten(replica) if absent else {}
+    peers = set()
     for view in absent:
         beat, heard_s = beats.last_beat(view.node), beats.last_heard_s(view.node, now)
         # A peer whose heartbeats still arrive through other nodes merely has no direct link.
-        patience_s = MISSED_MIN * (beat.beat_ms if beat else beats.beat_ms) / 1000
-        is_silent = view.state == "waiting" and (heard_s is None or heard_s > patience_s)
+        timeout_s = MISSED_MIN * (beat.beat_ms if beat else beats.beat_ms) / 1000
+        is_unresponsive = view.state == "waiting" and (heard_s is None or heard_s > timeout_s)
         seen_ms = view.last_seen_ms if heard_s is None else now.wall_ms - 1000 * heard_s
-        if (is_silent and is_ephemeral(replica, view.node)) or marks.get(view.node, -1) > seen_ms:
-            found.add(view.node)
-    return found
+        if (is_unresponsive and is_ephemeral(replica, view.node)) or forgotten_ms.get(
+            view.node, -1
+        ) > seen_ms:
+            peers.add(view.node)
+    return peers
 
 
 async def prune_peers(node: Node) -> None:

@@ -16,7 +16,7 @@ from mesh.storage import blobs
 from mesh.storage.sizes import sizes
 
 #: How long table sizes are cached; measuring them reads the whole database.
-MEASURED_S: Final = 600.0
+CACHE_S: Final = 600.0
 #: Growth is averaged over a week, to include both working days and the weekend.
 GROWTH_S: Final = 7 * 86_400.0
 #: User-facing categories of the database tables; the other tables are small.
@@ -51,7 +51,7 @@ class _TableSizes:
 async def disk(node: Node) -> DiskUsage:
     """Measure the home; `a_day` is None until there is enough data to estimate growth."""
     cache, now_s = node.services.get(_TableSizes), trio.current_time()
-    if now_s - cache.measured_s > MEASURED_S:
+    if now_s - cache.measured_s > CACHE_S:
         cache.by_category = await trio.to_thread.run_sync(_database, node.home.database_path)
         cache.measured_s = now_s
     files = await trio.to_thread.run_sync(_files, node.home.path)
@@ -70,20 +70,20 @@ async def disk(node: Node) -> DiskUsage:
 
 
 def _database(path: Path) -> dict[str, int]:
-    found: dict[str, int] = {}
+    by_category: dict[str, int] = {}
     try:
         for table, size in (sizes(path) or {}).items():
             if table in _TABLES:
-                found[_TABLES[table]] = found.get(_TABLES[table], 0) + size
+                by_category[_TABLES[table]] = by_category.get(_TABLES[table], 0) + size
     except StorageError:
         # The total size of a damaged file is still known, and other checks report the damage.
         return {}
-    return found
+    return by_category
 
 
 def _files(home: Path) -> dict[str, int]:
     """Return the total file sizes by category."""
-    found = {"database": 0, "logs": 0, "processes": 0, "files": 0, "old": 0}
+    by_category = {"database": 0, "logs": 0, "processes": 0, "files": 0, "old": 0}
     for path in home.rglob("*"):
         try:
             size = path.lstat().st_size if path.is_file() else 0
@@ -91,14 +91,14 @@ def _files(home: Path) -> dict[str, int]:
             continue
         first = path.relative_to(home).parts[0]
         if ".old-" in first:
-            found["old"] += size
+            by_category["old"] += size
         elif first == blobs.FOLDER:
-            found["files"] += size
+            by_category["files"] += size
         elif first.startswith("node.log"):
-            found["logs"] += size
+            by_category["logs"] += size
         else:
-            found["processes" if first == "processes" else "database"] += size
-    return found
+            by_category["processes" if first == "processes" else "database"] += size
+    return by_category
 
 
 def _daily_growth(node: Node, entry_bytes: float) -> int | None:

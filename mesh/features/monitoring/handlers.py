@@ -7,7 +7,7 @@ from typing import TypedDict
 import trio
 
 from mesh.features.monitoring.checks import CHECKS
-from mesh.features.monitoring.monitor import backup_folder_of, look
+from mesh.features.monitoring.monitor import backup_folder_of, run_check
 from mesh.operations.args import HealthArgs
 from mesh.operations.context import Context
 
@@ -31,18 +31,20 @@ class CheckResult(TypedDict):
 
 async def health(context: Context, _: HealthArgs) -> list[CheckResult]:
     """Run every health check now."""
-    found: list[CheckResult] = []
+    results: list[CheckResult] = []
     folder = backup_folder_of(context.node)
     for check in CHECKS:
         began_s = trio.current_time()
-        problems = await look(context.node, check, folder)
-        found.append(
+        problems = await run_check(context.node, check, folder)
+        results.append(
             {
                 "check": check.name,
                 "ok": not problems,
                 "critical": check.is_critical,
                 "took_ms": round(1000 * (trio.current_time() - began_s), 1),
-                "problems": [{"found": one.found, "remedy": one.remedy} for one in problems],
+                "problems": [
+                    {"found": problem.found, "remedy": problem.remedy} for problem in problems
+                ],
             }
         )
-    return found
+    return results

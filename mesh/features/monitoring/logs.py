@@ -25,7 +25,7 @@ async def logs(context: Context, args: LogsArgs) -> LogChunk:
 def _task_named(context: Context, name: str) -> WorknodeId | None:
     replica = context.node.replica
     try:
-        found = resolve(replica, name)
+        item = resolve(replica, name)
     except NotFound:
         return None
-    return found if kind_of(replica.store, found) in CLAIMABLE else None
+    return item if kind_of(replica.store, item) in CLAIMABLE else None

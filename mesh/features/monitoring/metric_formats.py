@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from prometheus_client import Metric
 
 #: Each metric's section and key in `stats`, its exported name and its help text.
-_PLAIN: Final = (
+_GAUGES: Final = (
     ("node", "uptime_s", "uptime_seconds", "Time since the node started."),
     ("node", "memory_bytes", "memory_bytes", "Memory used by the node."),
     ("node", "processes", "processes", "Supervised processes."),
@@ -33,19 +33,19 @@ _PLAIN: Final = (
 _TAG: Final = re.compile(r"([,= \\])")
 
 
-def prometheus(figures: Mapping[str, Any]) -> str:
+def prometheus(metrics: Mapping[str, Any]) -> str:
     """Render the metrics in the Prometheus text format."""
     from prometheus_client import generate_latest  # noqa: PLC0415 - half a second
 
-    text: bytes = generate_latest(_Snapshot(figures))
+    text: bytes = generate_latest(_Snapshot(metrics))
     return text.decode()
 
 
 class _Snapshot:
     """A stand-in for a Prometheus registry that serves one snapshot."""
 
-    def __init__(self, figures: Mapping[str, Any]) -> None:
-        self._figures = figures
+    def __init__(self, metrics: Mapping[str, Any]) -> None:
+        self._metrics = metrics
 
     def collect(self) -> Iterator[Metric]:
         from prometheus_client.core import (  # noqa: PLC0415 - as above
@@ -54,41 +54,41 @@ class _Snapshot:
             HistogramMetricFamily,
         )
 
-        found = self._figures
+        metrics = self._metrics
         info = GaugeMetricFamily(
             "mesh_node_info", "The node's id and name.", labels=["node", "name"]
         )
-        info.add_metric([found["node"]["id"], found["node"]["name"]], 1)
+        info.add_metric([metrics["node"]["id"], metrics["node"]["name"]], 1)
         yield info
-        for part, key, name, help_ in _PLAIN:
-            if (value := found[part][key]) is not None:
+        for section, key, name, help_ in _GAUGES:
+            if (value := metrics[section][key]) is not None:
                 yield GaugeMetricFamily(f"mesh_{name}", help_, value=float(value))
         yield CounterMetricFamily(
-            "mesh_cpu_seconds", "Processor time of the node.", value=found["node"]["cpu_s"]
+            "mesh_cpu_seconds", "Processor time of the node.", value=metrics["node"]["cpu_s"]
         )
         tasks = GaugeMetricFamily("mesh_tasks", "Open tasks.", labels=["state"])
-        for state, number in found["tasks"].items():
+        for state, number in metrics["tasks"].items():
             tasks.add_metric([state], number)
         yield tasks
-        timings = {"storage": {"commit": found["storage"]}, "operation": found["operations"]}
-        for name, some in timings.items():
-            took = HistogramMetricFamily(
+        timings = {"storage": {"commit": metrics["storage"]}, "operation": metrics["operations"]}
+        for name, by_label in timings.items():
+            durations = HistogramMetricFamily(
                 f"mesh_{name}_seconds", "Duration of each call.", labels=["name"]
             )
             failed = CounterMetricFamily(
                 f"mesh_{name}_failures", "Calls that were refused or failed.", labels=["name"]
             )
-            for label, timing in some.items():
-                took.add_metric([label], _buckets(timing["steps"]), timing["total_s"])
+            for label, timing in by_label.items():
+                durations.add_metric([label], _buckets(timing["steps"]), timing["total_s"])
                 failed.add_metric([label], timing["failures"])
-            yield from (took, failed)
+            yield from (durations, failed)
         done = GaugeMetricFamily(
             "mesh_agent_completed", "Tasks done within the last hour.", labels=["agent"]
         )
         busy = GaugeMetricFamily(
             "mesh_agent_busy_ratio", "Fraction of the last hour spent on tasks.", labels=["agent"]
         )
-        for agent in found["agents"]:
+        for agent in metrics["agents"]:
             done.add_metric([agent["name"]], agent["completed"])
             busy.add_metric([agent["name"]], agent["busy"])
         yield from (done, busy)
@@ -100,17 +100,17 @@ def _buckets(steps: list[int]) -> list[tuple[str, float]]:
     return [(end, float(sum(steps[: n + 1]))) for n, end in enumerate(ends)]
 
 
-def influx(figures: Mapping[str, Any]) -> str:
+def influx(metrics: Mapping[str, Any]) -> str:
     """Render one line for the node, one per operation and one per agent."""
     at_ns = time.time_ns()
-    node = {"node": figures["node"]["name"] or figures["node"]["id"][:8]}
-    plain = {name: figures[part][key] for part, key, name, _ in _PLAIN}
-    plain |= {f"tasks_{state}": number for state, number in figures["tasks"].items()}
-    lines = [_line("mesh", node, plain | {"cpu_seconds": figures["node"]["cpu_s"]}, at_ns)]
-    for name, timing in {"commit": figures["storage"], **figures["operations"]}.items():
+    node = {"node": metrics["node"]["name"] or metrics["node"]["id"][:8]}
+    gauges = {name: metrics[section][key] for section, key, name, _ in _GAUGES}
+    gauges |= {f"tasks_{state}": number for state, number in metrics["tasks"].items()}
+    lines = [_line("mesh", node, gauges | {"cpu_seconds": metrics["node"]["cpu_s"]}, at_ns)]
+    for name, timing in {"commit": metrics["storage"], **metrics["operations"]}.items():
         fields = {key: timing[key] for key in ("count", "failures", "mean_ms")}
         lines.append(_line("mesh_operation", node | {"name": name}, fields, at_ns))
-    for agent in figures["agents"]:
+    for agent in metrics["agents"]:
         fields = {key: agent[key] for key in ("completed", "mean_s", "busy")}
         lines.append(_line("mesh_agent", node | {"agent": agent["name"]}, fields, at_ns))
     return "".join(f"{line}\n" for line in lines)
@@ -122,8 +122,8 @@ def _tag(value: str) -> str:
 
 
 def _line(name: str, tags: dict[str, str], fields: dict[str, Any], at_ns: int) -> str:
-    marks = "".join(f",{key}={_tag(value)}" for key, value in tags.items())
+    tag_set = "".join(f",{key}={_tag(value)}" for key, value in tags.items())
     values = ",".join(
         f"{key}={float(value)!r}" for key, value in fields.items() if value is not None
     )
-    return f"{name}{marks} {values} {at_ns}"
+    return f"{name}{tag_set} {values} {at_ns}"

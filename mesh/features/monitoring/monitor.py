@@ -17,16 +17,16 @@ from mesh.features.monitoring.alerts import Alert, Alerts
 from mesh.features.monitoring.channels import deliver
 from mesh.features.monitoring.checks import CHECKS, Check
 from mesh.features.monitoring.departures import prune_peers
-from mesh.features.monitoring.peer_down import outlived, over, writes
+from mesh.features.monitoring.peer_down import alert_writes, resolve_writes, stale_alert_writes
 from mesh.features.monitoring.problem import Problem
 from mesh.node.node import Node
 from mesh.worknode.text import iso
 
 #: Delivery attempts per alert, and the first retry delay, which then grows eightfold.
-TRIES_MAX: Final = 4
-AGAIN_S: Final = 1.0
+ATTEMPTS_MAX: Final = 4
+RETRY_S: Final = 1.0
 #: Concurrent deliveries, each of which holds a thread. Further alerts are only logged.
-ALERTS_AT_ONCE_MAX: Final = 64
+CONCURRENT_ALERTS_MAX: Final = 64
 _PEERS: Final = "peers"
 
 
@@ -38,7 +38,7 @@ class Monitor:
     settings: Callable[[], Mapping[str, Any]]
     backup_folder: str = ""
     alerts: Alerts = field(factory=Alerts)
-    _on_their_way: int = 0
+    _in_flight: int = 0
     _nursery: trio.Nursery | None = None
 
     async def run(self) -> None:
@@ -50,26 +50,26 @@ class Monitor:
 
     async def _repeat(self, check: Check) -> None:
         while True:
-            problems = await look(self.node, check, self.backup_folder)
-            for alert in self.alerts.take(check, problems, trio.current_time()):
-                await self._tell(alert)
-            if check.name == _PEERS and (found := outlived(self.node)):
-                await self._write(found)
+            problems = await run_check(self.node, check, self.backup_folder)
+            for alert in self.alerts.update(check, problems, trio.current_time()):
+                await self._report(alert)
+            if check.name == _PEERS and (resolutions := stale_alert_writes(self.node)):
+                await self._write(resolutions)
             await trio.sleep(check.every_s)
 
-    async def _tell(self, alert: Alert) -> None:
+    async def _report(self, alert: Alert) -> None:
         problem, node = alert.problem, self.node
         event = "alert.over" if alert.is_over else "alert.raised"
         fields = (("check", alert.check), ("found", problem.found), ("remedy", problem.remedy))
         node.log(Log("info" if alert.is_over else "error", event, fields))
         if alert.check == _PEERS:
-            await self._tell_peers(alert)
-        self.hand_over(alert)
+            await self._record(alert)
+        self.dispatch(alert)
 
-    def hand_over(self, alert: Alert) -> None:
+    def dispatch(self, alert: Alert) -> None:
         """Send *alert* to every configured channel."""
         problem, node = alert.problem, self.node
-        told = {
+        payload = {
             "at": iso(node.now().wall_ms),
             "mesh": node.replica.name,
             "node": node.name or node.node_key.hex()[:8],
@@ -79,64 +79,64 @@ class Monitor:
             "found": problem.found,
             "remedy": problem.remedy,
         }
-        said, nursery = self.settings(), self._nursery
+        settings, nursery = self.settings(), self._nursery
         assert nursery is not None, "it runs"
-        for channel in said.get("alerts", ()):
-            if self._on_their_way < ALERTS_AT_ONCE_MAX:
-                server = said.get("mail_server", "localhost")
-                nursery.start_soon(self._deliver, channel, told, server)
+        for channel in settings.get("alerts", ()):
+            if self._in_flight < CONCURRENT_ALERTS_MAX:
+                server = settings.get("mail_server", "localhost")
+                nursery.start_soon(self._deliver, channel, payload, server)
 
-    async def _tell_peers(self, alert: Alert) -> None:
+    async def _record(self, alert: Alert) -> None:
         """Record the alert in the mesh, so that peers do not raise it too."""
         replica = self.node.replica
-        found = (
-            over(replica, alert.problem.subject)
+        records = (
+            resolve_writes(replica, alert.problem.subject)
             if alert.is_over
-            else writes(replica, alert.problem, severity=alert.severity, nonce=os.urandom(16))
+            else alert_writes(replica, alert.problem, severity=alert.severity, nonce=os.urandom(16))
         )
-        await self._write(found)
+        await self._write(records)
 
-    async def _write(self, found: list[Write]) -> None:
+    async def _write(self, records: list[Write]) -> None:
         try:
-            await self.node.submit(found)
+            await self.node.submit(records)
         except MeshError as error:
-            self._log_loss("the mesh", error)
+            self._log_undelivered("the mesh", error)
 
-    async def _deliver(self, channel: str, told: dict[str, Any], mail_server: str) -> None:
-        self._on_their_way += 1
+    async def _deliver(self, channel: str, payload: dict[str, Any], mail_server: str) -> None:
+        self._in_flight += 1
         try:
-            for number in range(TRIES_MAX):
+            for number in range(ATTEMPTS_MAX):
                 try:
                     await trio.to_thread.run_sync(
-                        partial(deliver, channel, told, mail_server), abandon_on_cancel=True
+                        partial(deliver, channel, payload, mail_server), abandon_on_cancel=True
                     )
                 except (OSError, ValueError) as error:
-                    if number == TRIES_MAX - 1:
-                        self._log_loss(channel.partition(":")[0], error)
+                    if number == ATTEMPTS_MAX - 1:
+                        self._log_undelivered(channel.partition(":")[0], error)
                         return
-                    await trio.sleep(AGAIN_S * 8**number)
+                    await trio.sleep(RETRY_S * 8**number)
                 else:
                     return
         finally:
-            self._on_their_way -= 1
+            self._in_flight -= 1
 
-    def _log_loss(self, channel: str, error: Exception) -> None:
+    def _log_undelivered(self, channel: str, error: Exception) -> None:
         # Log only the channel type, because the rest of the address may be a secret.
         fields = (("channel", channel), ("error", f"{type(error).__name__}: {error}"))
         self.node.log(Log("error", "alert.not_delivered", fields))
 
 
-async def look(node: Node, check: Check, backup_folder: str) -> list[Problem]:
+async def run_check(node: Node, check: Check, backup_folder: str) -> list[Problem]:
     """Run *check* and return its problems; an error or a timeout is also a problem."""
     problems: list[Problem] = []
     with trio.move_on_after(check.time_s) as scope:
         try:
-            problems = await check.look(node, backup_folder)
+            problems = await check.probe(node, backup_folder)
         except MeshError as error:
             return [Problem("", f"{check.name}: {error.message}", error.hint or "mesh doctor")]
     if scope.cancelled_caught:
-        found = f"{check.name}: no response within {check.time_s:g} s"
-        return [Problem("", found, "check this machine's CPU and disk load")]
+        message = f"{check.name}: no response within {check.time_s:g} s"
+        return [Problem("", message, "check this machine's CPU and disk load")]
     return problems
 
 
@@ -153,11 +153,11 @@ async def watch_over(
         node.services.remove(Monitor)
 
 
-def call_people(node: Node, found: str, remedy: str) -> None:
+def notify_people(node: Node, message: str, remedy: str) -> None:
     """Send an alert that a person's attention is needed."""
     monitor = node.services.find(Monitor)
     if monitor is not None:
-        monitor.hand_over(Alert("escalation", "high", Problem("", found, remedy)))
+        monitor.dispatch(Alert("escalation", "high", Problem("", message, remedy)))
 
 
 def backup_folder_of(node: Node) -> str:

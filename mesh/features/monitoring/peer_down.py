@@ -27,14 +27,14 @@ from mesh.worknode.reading import read_fields
 #: A node that is unresponsive for this long is considered down.
 DOWN_S: Final = 60.0
 #: The delay per rank, long enough for an entry to reach every node.
-TURN_S: Final = 15.0
+RANK_DELAY_S: Final = 15.0
 KIND: Final = "alert"
 #: The goodbye reason of a clean shutdown, which raises no alert.
-_STOPS: Final = "the node stops"
+_SHUTDOWN_REASON: Final = "the node stops"
 _ORDER: Final = b"worknode-mesh alert order"
 
 
-def down(node: Node) -> Iterator[Problem]:
+def down_peers(node: Node) -> Iterator[Problem]:
     """Yield the members that were seen since startup, are now down, and are ours to report."""
     now, beats, replica = node.now(), node.beats, node.replica
     # Ephemeral machines neither raise these alerts nor are their subject.
@@ -42,23 +42,27 @@ def down(node: Node) -> Iterator[Problem]:
     if node.node_key not in members:
         return
     members -= departed(node)
-    silent: dict[NodeKey, float] = {}
+    unresponsive: dict[NodeKey, float] = {}
     views = node.known_peers()
     for view in views:
         silent_s = beats.last_heard_s(view.node, now) if view.node in members else None
-        is_meant = view.state != "connected" and not (view.last_error or "").endswith(_STOPS)
-        is_meant = is_meant and not has_new_key(view, views)
-        if silent_s is not None and silent_s >= DOWN_S and is_meant:
-            silent[view.node] = silent_s
-    if not silent:
+        is_unexpected = view.state != "connected" and not (view.last_error or "").endswith(
+            _SHUTDOWN_REASON
+        )
+        is_unexpected = is_unexpected and not has_new_key(view, views)
+        if silent_s is not None and silent_s >= DOWN_S and is_unexpected:
+            unresponsive[view.node] = silent_s
+    if not unresponsive:
         return
     heard = {key: beats.last_heard_s(key, now) for key in members}
     live = [key for key, ago_s in heard.items() if ago_s is not None and ago_s < DOWN_S]
     names = node.peer_names()
-    for key, silent_s in sorted(silent.items()):
-        turn = sorted(live, key=lambda one: digest(_ORDER, key + one)).index(node.node_key)
-        who = said_by(node.replica, key, now.wall_ms - round(1000 * silent_s))
-        if who == node.node_key or (who is None and silent_s >= DOWN_S + turn * TURN_S):
+    for key, silent_s in sorted(unresponsive.items()):
+        rank = sorted(live, key=lambda member: digest(_ORDER, key + member)).index(node.node_key)
+        reporter = reporter_of(node.replica, key, now.wall_ms - round(1000 * silent_s))
+        if reporter == node.node_key or (
+            reporter is None and silent_s >= DOWN_S + rank * RANK_DELAY_S
+        ):
             name = f"{names.get(key, '')} ({key.hex()[:8]})".strip()
             remedy = (
                 f"check that machine; if it is gone: mesh forget {key.hex()[:8]} [--everywhere]"
@@ -75,7 +79,7 @@ def has_new_key(view: PeerView, views: Sequence[PeerView]) -> bool:
     )
 
 
-def said_by(replica: Replica, about: NodeKey, since_ms: int) -> NodeKey | None:
+def reporter_of(replica: Replica, about: NodeKey, since_ms: int) -> NodeKey | None:
     """Return the node that reported *about* as down since *since_ms*. Cost: O(all alerts)."""
     for alert in _alerts(replica, about.hex()):
         creation, birth = replica.store.creation(alert), replica.store.births.get(alert)
@@ -90,16 +94,18 @@ def _alerts(replica: Replica, about: str) -> Iterator[WorknodeId]:
             yield alert
 
 
-def over(replica: Replica, about: str) -> list[Write]:
+def resolve_writes(replica: Replica, about: str) -> list[Write]:
     """Return the writes that resolve the alerts about a node that is back or permanently gone."""
-    found = _alerts(replica, about)
+    alerts = _alerts(replica, about)
     open_ = (
-        one for one in found if read_fields(replica, one).register(NS_WORK, "status") != "over"
+        alert
+        for alert in alerts
+        if read_fields(replica, alert).register(NS_WORK, "status") != "over"
     )
     return [SetRegister(alert, NS_WORK, "status", "over") for alert in open_]
 
 
-def outlived(node: Node) -> list[Write]:
+def stale_alert_writes(node: Node) -> list[Write]:
     """Return the writes that resolve alerts from before a restart, for nodes now back or gone."""
     replica, now = node.replica, node.now()
     views = node.known_peers()
@@ -107,7 +113,7 @@ def outlived(node: Node) -> list[Write]:
     gone |= {view.node for view in views if has_new_key(view, views)}
     # Alerts can have other subjects, such as plans.
     members = {key.hex(): key for key in replica.held.ledger.members()}
-    found: list[Write] = []
+    resolutions: list[Write] = []
     for alert in replica.store.tree.family(folder_named(replica.store, ALERTS)):
         birth, reader = replica.store.births.get(alert), read_fields(replica, alert)
         is_own = birth is not None and birth.key[:32] == node.node_key
@@ -116,18 +122,18 @@ def outlived(node: Node) -> list[Write]:
         if member is not None and reader.register(NS_WORK, "status") != "over":
             silent_s = node.beats.last_heard_s(member, now)
             if member in gone or (silent_s is not None and silent_s < DOWN_S):
-                found.append(SetRegister(alert, NS_WORK, "status", "over"))
-    return found
+                resolutions.append(SetRegister(alert, NS_WORK, "status", "over"))
+    return resolutions
 
 
-def writes(replica: Replica, problem: Problem, *, severity: str, nonce: bytes) -> list[Write]:
+def alert_writes(replica: Replica, problem: Problem, *, severity: str, nonce: bytes) -> list[Write]:
     """Return the writes that record this node's alert for its peers."""
-    place = folder_named(replica.store, ALERTS)
-    alert = worknode_id(place, CLASS_OWN, own_key(replica.author, nonce))
+    folder = folder_named(replica.store, ALERTS)
+    alert = worknode_id(folder, CLASS_OWN, own_key(replica.author, nonce))
     fields = {"about": problem.subject, "severity": severity, "remedy": problem.remedy}
     return [
         *folder_writes(replica.store, ALERTS),
-        Create(place, KIND, nonce=nonce),
+        Create(folder, KIND, nonce=nonce),
         SetRegister(alert, NS_PLAIN, "title", problem.found),
         *(SetRegister(alert, NS_SELF, name, value) for name, value in fields.items()),
     ]

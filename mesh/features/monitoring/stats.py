@@ -10,7 +10,7 @@ from crdt.classes import define
 from crdt.hlc import milliseconds
 from mesh.core.errors import Precondition
 from mesh.core.timing import Timing
-from mesh.features.agents.claim_views import who_holds
+from mesh.features.agents.claim_views import holder_name
 from mesh.features.monitoring.disk import DiskUsage, disk
 from mesh.features.monitoring.metric_formats import influx, prometheus
 from mesh.features.monitoring.node_status import node_status
@@ -176,12 +176,12 @@ async def _agents(context: Context) -> list[AgentStats]:
             break  # The replica was rebuilt meanwhile, and these rows are void.
         course = store.course(task_id)
         if row.holder is not None:
-            _add_time(found[who_holds(context, row.holder)], row.holder, since_ms, now_ms)
+            _add_time(found[holder_name(context, row.holder)], row.holder, since_ms, now_ms)
         result = course.result
         if result is not None and milliseconds(result.hlc) >= since_ms:
             author = store.order(dot_entry(result.at))[0]
             claim = course.claims[author, result.attempt]
-            work, ended_ms = found[who_holds(context, claim)], milliseconds(result.hlc)
+            work, ended_ms = found[holder_name(context, claim)], milliseconds(result.hlc)
             work.completed += 1
             work.took_ms += max(0, ended_ms - milliseconds(claim.hlc))
             _add_time(work, claim, since_ms, ended_ms)

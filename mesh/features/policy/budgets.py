@@ -69,12 +69,12 @@ class RecordedUsage(WorknodeRef):
 
 async def set_(context: Context, args: BudgetSetArgs) -> BudgetView:
     """Replace the budget of a subtree."""
-    place = resolve(context.node.replica, args["node"])
+    subtree = resolve(context.node.replica, args["node"])
     if args["runs"] is None and args["tokens"] is None and args["cost"] is None:
         raise UsageError("the budget has no limit", hint="add --cost, --tokens or --runs")
     budget = Budget(_period_s(args["per"]), args["runs"], args["tokens"], _micros(args["cost"]))
-    await context.submit([SetRegister(place, *BUDGET, from_json(asdict(budget)))])
-    return budgets_on(context, place)[0]
+    await context.submit([SetRegister(subtree, *BUDGET, from_json(asdict(budget)))])
+    return budgets_on(context, subtree)[0]
 
 
 def _period_s(text: str) -> int | None:
@@ -97,13 +97,13 @@ def _micros(usd: float | None) -> int | None:
 async def remove(context: Context, args: BudgetRemoveArgs) -> WorknodeRef:
     """Remove the budget of a subtree."""
     replica = context.node.replica
-    place = resolve(replica, args["node"])
-    if budget_of(replica.store, place) is None:
+    subtree = resolve(replica, args["node"])
+    if budget_of(replica.store, subtree) is None:
         raise Precondition(
-            f"{short_id(replica, place)} has no budget", hint="list them: mesh budget show"
+            f"{short_id(replica, subtree)} has no budget", hint="list them: mesh budget show"
         )
-    await context.submit([SetRegister(place, *BUDGET, None)])
-    return reference(replica, place)
+    await context.submit([SetRegister(subtree, *BUDGET, None)])
+    return reference(replica, subtree)
 
 
 async def show(context: Context, args: BudgetShowArgs) -> list[BudgetView]:
@@ -112,9 +112,9 @@ async def show(context: Context, args: BudgetShowArgs) -> list[BudgetView]:
         return budgets_on(context, resolve(context.node.replica, args["node"]))
     store, turns = context.node.replica.store, TimeSlices(context.node)
     budgets = []
-    for place in sorted(set(store.unfinished())):
-        if budget_of(store, place) is not None and not is_archived(store, place):
-            budgets += budgets_on(context, place)[:1]
+    for subtree in sorted(set(store.unfinished())):
+        if budget_of(store, subtree) is not None and not is_archived(store, subtree):
+            budgets += budgets_on(context, subtree)[:1]
         await turns.next()
     return budgets
 
@@ -122,11 +122,15 @@ async def show(context: Context, args: BudgetShowArgs) -> list[BudgetView]:
 def budgets_on(context: Context, worknode_id: WorknodeId) -> list[BudgetView]:
     """Return the budgets that apply to a Worknode, nearest first."""
     replica = context.node.replica
-    return [_view(replica, each) for each in _visible_spending(context, worknode_id)]
+    return [_view(replica, spending) for spending in _visible_spending(context, worknode_id)]
 
 
 def _visible_spending(context: Context, worknode_id: WorknodeId) -> list[Spending]:
-    return [each for each in spending_on(context.node, worknode_id) if context.can_see(each.place)]
+    return [
+        spending
+        for spending in spending_on(context.node, worknode_id)
+        if context.can_see(spending.subtree)
+    ]
 
 
 def _view(replica: Replica, spending: Spending) -> BudgetView:
@@ -134,7 +138,7 @@ def _view(replica: Replica, spending: Spending) -> BudgetView:
     limit_usd = None if budget.cost_micros is None else budget.cost_micros / MICROS_PER_USD
     used_usd = used.cost_micros / MICROS_PER_USD
     return {
-        "of": reference(replica, spending.place),
+        "of": reference(replica, spending.subtree),
         "period_s": budget.period_s,
         "limits": {"runs": budget.runs, "tokens": budget.tokens, "cost_usd": limit_usd},
         "used": {"runs": used.runs, "tokens": used.tokens, "cost_usd": used_usd},
@@ -153,7 +157,7 @@ def warning_of(replica: Replica, spending: Spending) -> str | None:
     """Describe a budget that is nearly or fully used; return None for any other."""
     if spending.share < WARNING_SHARE:
         return None
-    name = f"{short_id(replica, spending.place)} ({title_of(replica, spending.place)})"
+    name = f"{short_id(replica, spending.subtree)} ({title_of(replica, spending.subtree)})"
     effect = ", so no new task starts there" if spending.is_exhausted else ""
     return f"{_percent(spending)} % of the budget of {name} is used{effect}"
 
@@ -181,7 +185,7 @@ async def record_usage(context: Context, args: UsageRecordArgs) -> RecordedUsage
             context.warn(warning)
         if spending.budget.cost_micros is not None and spending.used.unpriced_runs:
             context.warn(
-                f"the budget of {short_id(replica, spending.place)} limits money, but some runs "
+                f"the budget of {short_id(replica, spending.subtree)} limits money, but some runs "
                 "report no cost; limit --tokens or --runs too"
             )
     claim = replica.store.course(task_id).claims[key]

@@ -24,23 +24,27 @@ PATTERN_CHARACTERS_MAX: Final = 256
 GIT_S: Final = 10.0
 _ANY: Final = "**"
 #: The caller chooses the folder, and a repository's configuration can name programs to run.
-_QUIET: Final = ("-c", "log.showSignature=false", "-c", "core.fsmonitor=false")
+_SAFE_OPTIONS: Final = ("-c", "log.showSignature=false", "-c", "core.fsmonitor=false")
 
 
-def checked(text: str) -> list[str]:
+def parse_patterns(text: str) -> list[str]:
     """Parse a list of patterns such as `src/**, *.md`. Raises UsageError."""
-    found = [part.strip() for part in text.split(",") if part.strip()]
-    if not found or len(found) > PATTERNS_MAX:
+    patterns = [part.strip() for part in text.split(",") if part.strip()]
+    if not patterns or len(patterns) > PATTERNS_MAX:
         raise UsageError(
             f"{text!r:.80} contains no file pattern", hint="list patterns such as src/**, docs/*.md"
         )
-    for each in found:
-        if len(each) > PATTERN_CHARACTERS_MAX or each.startswith("/") or ".." in each.split("/"):
+    for pattern in patterns:
+        if (
+            len(pattern) > PATTERN_CHARACTERS_MAX
+            or pattern.startswith("/")
+            or ".." in pattern.split("/")
+        ):
             raise UsageError(
-                f"{each!r:.80} is not a valid file pattern",
+                f"{pattern!r:.80} is not a valid file pattern",
                 hint="write it relative to the repository's root, such as src/**",
             )
-    return found
+    return patterns
 
 
 def is_within(path: str, patterns: Iterable[str]) -> bool:
@@ -62,7 +66,11 @@ def _matches(path: Sequence[str], pattern: Sequence[str]) -> bool:
         if part == _ANY:
             reached = set(range(min(reached), len(path) + 1))
         else:
-            reached = {at + 1 for at in reached if at < len(path) and fnmatchcase(path[at], part)}
+            reached = {
+                index + 1
+                for index in reached
+                if index < len(path) and fnmatchcase(path[index], part)
+            }
         if not reached:
             return False
     # A matching folder matches its contents.
@@ -71,14 +79,14 @@ def _matches(path: Sequence[str], pattern: Sequence[str]) -> bool:
 
 def in_repository(folder: str, path: str) -> str | None:
     """Make *path*, as named in *folder*, relative to its repository; None outside of one."""
-    whole = Path(folder) / path
+    absolute = Path(folder) / path
     # Judge a symbolic link by its target.
-    real = Path(os.path.realpath(whole))
-    top = next((up for up in real.parents if (up / ".git").exists()), None)
-    return None if top is None else real.relative_to(top).as_posix()
+    real = Path(os.path.realpath(absolute))
+    root = next((parent for parent in real.parents if (parent / ".git").exists()), None)
+    return None if root is None else real.relative_to(root).as_posix()
 
 
-async def committed(folder: str, branch: str | None, since_s: int) -> list[str]:
+async def committed_files(folder: str, branch: str | None, since_s: int) -> list[str]:
     """
     Return the files changed since *since_s* on *branch*, or on HEAD if there is none.
 
@@ -86,9 +94,9 @@ async def committed(folder: str, branch: str | None, since_s: int) -> list[str]:
     """
     since = (f"--since=@{since_s}", "--no-merges", "--no-renames", "--format=", "--name-only", "-z")
     for name in filter(None, (branch, "HEAD")):
-        printed = await _git(folder, "log", *since, "--end-of-options", name, "--")
-        if printed is not None:
-            names = printed.replace("\n", "").split("\0")
+        output = await _git(folder, "log", *since, "--end-of-options", name, "--")
+        if output is not None:
+            names = output.replace("\n", "").split("\0")
             return sorted({name for name in names if name})
     return []
 
@@ -96,24 +104,24 @@ async def committed(folder: str, branch: str | None, since_s: int) -> list[str]:
 async def revision(folder: str, branch: str | None) -> str | None:
     """Return the commit of *branch*, else of HEAD; None if there is none."""
     for name in filter(None, (branch, "HEAD")):
-        words = ("rev-parse", "--verify", "--quiet", "--end-of-options", f"{name}^{{commit}}")
-        printed = await _git(folder, *words)
-        if printed is not None:
-            return printed.strip().splitlines()[-1]
+        args = ("rev-parse", "--verify", "--quiet", "--end-of-options", f"{name}^{{commit}}")
+        output = await _git(folder, *args)
+        if output is not None:
+            return output.strip().splitlines()[-1]
     return None
 
 
-async def _git(folder: str, *words: str) -> str | None:
+async def _git(folder: str, *args: str) -> str | None:
     """Return git's output; None if it fails, is missing or times out."""
     with trio.move_on_after(GIT_S):
         try:
-            done = await trio.run_process(
-                ["git", *_QUIET, "-C", folder, *words],
+            process = await trio.run_process(
+                ["git", *_SAFE_OPTIONS, "-C", folder, *args],
                 capture_stdout=True,
                 capture_stderr=True,
                 check=False,
             )
         except OSError:
             return None
-        return done.stdout.decode(errors="surrogateescape") if done.returncode == 0 else None
+        return process.stdout.decode(errors="surrogateescape") if process.returncode == 0 else None
     return None

@@ -17,7 +17,7 @@ from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.view import kind_of
 
 
-def refuse_full(context: Context, parent: WorknodeId, kind: str) -> None:
+def check_quota(context: Context, parent: WorknodeId, kind: str) -> None:
     """
     Refuse a new Worknode below *parent* if a swarm above it is full.
 
@@ -29,28 +29,31 @@ def refuse_full(context: Context, parent: WorknodeId, kind: str) -> None:
     for depth, swarm in enumerate([parent, *above(store, parent)], 1):
         if kind_of(store, swarm) != "swarm":
             continue
-        deepest, tasks = _limit(context, swarm, "depth_max"), _limit(context, swarm, "tasks_max")
-        if deepest is not None and depth > deepest:
+        depth_max, tasks_max = (
+            _limit(context, swarm, "depth_max"),
+            _limit(context, swarm, "tasks_max"),
+        )
+        if depth_max is not None and depth > depth_max:
             raise Precondition(
-                f"{_named(context, swarm)} allows at most {deepest} levels of items",
+                f"{_label(context, swarm)} allows at most {depth_max} levels of items",
                 hint="create the item nearer to the top, or raise the swarm's field depth_max",
             )
-        if tasks is None or kind not in CLAIMABLE:
+        if tasks_max is None or kind not in CLAIMABLE:
             continue
         backlog = context.node.tasks
         count = sum(swarm in above(store, task) for task in backlog.open())
-        if count >= tasks:
+        if count >= tasks_max:
             raise BackPressure(
-                f"{_named(context, swarm)} has {count} open tasks, and its limit is {tasks}",
+                f"{_label(context, swarm)} has {count} open tasks, and its limit is {tasks_max}",
                 hint="try again when some are done, or raise the swarm's field tasks_max",
             )
 
 
 def _limit(context: Context, swarm: WorknodeId, name: str) -> int | None:
-    found = read_fields(context.node.replica, swarm).register(NS_PLAIN, name)
-    return found if type(found) is int else None
+    value = read_fields(context.node.replica, swarm).register(NS_PLAIN, name)
+    return value if type(value) is int else None
 
 
-def _named(context: Context, swarm: WorknodeId) -> str:
+def _label(context: Context, swarm: WorknodeId) -> str:
     replica = context.node.replica
     return f"swarm {short_id(replica, swarm)} ({title_of(replica, swarm)})"

@@ -43,7 +43,7 @@ class Budget:
 
 
 class Amounts(NamedTuple):
-    """What one or more runs have used."""
+    """The runs, tokens and money that one or more task attempts have used."""
 
     runs: int = 0
     tokens: int = 0
@@ -55,7 +55,7 @@ class Amounts(NamedTuple):
 class Spending:
     """A budget, the Worknode that has it, and what was used in its current period."""
 
-    place: WorknodeId
+    subtree: WorknodeId
     budget: Budget
     used: Amounts
 
@@ -75,9 +75,9 @@ class Spending:
         return self.share >= 1
 
 
-def budget_of(store: Store, place: WorknodeId) -> Budget | None:
-    """Return the budget that is set on *place* itself, ignoring malformed values."""
-    cell = store.cell(place, (*BUDGET, REGISTER))
+def budget_of(store: Store, subtree: WorknodeId) -> Budget | None:
+    """Return the budget that is set on *subtree* itself, ignoring malformed values."""
+    cell = store.cell(subtree, (*BUDGET, REGISTER))
     stored = to_json(cell.value) if isinstance(cell, RegisterCell) else None
     if not isinstance(stored, dict):
         return None
@@ -89,17 +89,22 @@ def spending_on(node: Node, worknode_id: WorknodeId) -> list[Spending]:
     """Return the budgets that apply to a Worknode, nearest first. Cost without any: O(depth)."""
     store = node.replica.store
     return [
-        _ledger(node).spending(node.replica, place, budget, node.now().wall_ms)
-        for place in (worknode_id, *above(store, worknode_id))
-        if (budget := budget_of(store, place)) is not None
+        _ledger(node).spending(node.replica, subtree, budget, node.now().wall_ms)
+        for subtree in (worknode_id, *above(store, worknode_id))
+        if (budget := budget_of(store, subtree)) is not None
     ]
 
 
 def tracked_spending(node: Node) -> list[Spending]:
     """Return the budgets that this node has had to evaluate since it started."""
     ledger = node.services.find(_Ledger)
-    places = [] if ledger is None else sorted(ledger.windows)
-    return [each for place in places for each in spending_on(node, place) if each.place == place]
+    subtrees = [] if ledger is None else sorted(ledger.windows)
+    return [
+        spending
+        for subtree in subtrees
+        for spending in spending_on(node, subtree)
+        if spending.subtree == subtree
+    ]
 
 
 def _subtree(store: Store, root: WorknodeId) -> Iterator[WorknodeId]:
@@ -113,7 +118,7 @@ def _subtree(store: Store, root: WorknodeId) -> Iterator[WorknodeId]:
 class _Window:
     """The runs below one Worknode within a rolling period, and their running total."""
 
-    place: WorknodeId
+    subtree: WorknodeId
     period_s: int | None
     used: Amounts = field(factory=Amounts)
     #: The Worknodes that were in the subtree when they were last read.
@@ -127,7 +132,7 @@ class _Window:
     def update(self, replica: Replica, node: WorknodeId, now_ms: int) -> None:
         """Account for a change of *node*, and of all below it if it has moved in or out."""
         store = replica.store
-        is_inside = is_within(store, node, self.place)
+        is_inside = is_within(store, node, self.subtree)
         if is_inside == (node in self.members):
             if is_inside:
                 self._count(replica, node, now_ms)
@@ -184,19 +189,19 @@ class _Ledger:
     windows: dict[WorknodeId, _Window] = field(factory=dict)
 
     def spending(
-        self, replica: Replica, place: WorknodeId, budget: Budget, now_ms: int
+        self, replica: Replica, subtree: WorknodeId, budget: Budget, now_ms: int
     ) -> Spending:
         while self.changed:
             node = self.changed.pop()
             for other in self.windows.values():
                 other.update(replica, node, now_ms)
-        window = self.windows.get(place)
+        window = self.windows.get(subtree)
         if window is None or window.period_s != budget.period_s:
-            window = self.windows[place] = _Window(place, budget.period_s)
-            for root in chain([place], self.store.tree.family(TRASH)):
+            window = self.windows[subtree] = _Window(subtree, budget.period_s)
+            for root in chain([subtree], self.store.tree.family(TRASH)):
                 window.update(replica, root, now_ms)
         window.expire(replica, now_ms)
-        return Spending(place, budget, window.used)
+        return Spending(subtree, budget, window.used)
 
 
 def _ledger(node: Node) -> _Ledger:

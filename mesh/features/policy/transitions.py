@@ -25,8 +25,8 @@ from mesh.core.writes import (
     SetRegister,
     Write,
 )
-from mesh.features.agents.authority import is_agent, permitted
-from mesh.features.agents.claim_views import Caller, current_delivery, who_holds
+from mesh.features.agents.authority import is_agent, permission_filter
+from mesh.features.agents.claim_views import Caller, current_delivery, holder_name
 from mesh.features.memory.handlers import who_says
 from mesh.features.policy.gates import gates_of, matching, missing_verdicts
 from mesh.features.policy.plans import plan_at, plans_over
@@ -48,7 +48,7 @@ from mesh.worknode.task_state import COMPLETED, ENDED, FREE
 from mesh.worknode.text import Json, from_json, to_json
 from mesh.worknode.view import kind_of, walk
 
-#: The register that records who took open work out from under a gate or plan.
+#: The register that records who removed an open task from the scope of a gate or plan.
 EXEMPTED: Final = "exempted"
 #: A namespace and a field name.
 _Register = tuple[int, str]
@@ -75,9 +75,13 @@ def _check_task(
     context: Context, task_id: WorknodeId, batch: Sequence[Write], ended: set[WorknodeId]
 ) -> None:
     """Check the writes to one task; *ended* are all tasks that the batch writes a result for."""
-    registers = {(w.ns, w.name): w.value for w in batch if isinstance(w, SetRegister)}
+    registers = {
+        (write.ns, write.name): write.value for write in batch if isinstance(write, SetRegister)
+    }
     is_finished = any(isinstance(write, FinishTask) and write.ok for write in batch)
-    is_delivery = any(isinstance(w, AddToSet) and w.name == DELIVERED_ATTEMPTS for w in batch)
+    is_delivery = any(
+        isinstance(write, AddToSet) and write.name == DELIVERED_ATTEMPTS for write in batch
+    )
     if (NS_PLAIN, DELIVERED) in registers and not is_delivery and _is_reviewed(context, task_id):
         short = short_id(context.node.replica, task_id)
         raise Precondition(
@@ -85,16 +89,16 @@ def _check_task(
             hint=f"deliver the work: mesh done {short}",
         )
     if is_finished or registers.get(STATUS) == COMPLETED:
-        _refuse_new_gates(context, task_id, batch)
+        _reject_new_gates(context, task_id, batch)
         _check_completion(context, task_id, set(registers), ended)
     elif STATUS in registers and (registers[STATUS] or "") in FREE | ENDED:
         _check_holder(context, task_id)
 
 
-def _refuse_new_gates(context: Context, task_id: WorknodeId, batch: Sequence[Write]) -> None:
+def _reject_new_gates(context: Context, task_id: WorknodeId, batch: Sequence[Write]) -> None:
     """Refuse to complete a task with the same writes that bring it under a gate."""
     replica = context.node.replica
-    edits = [w for w in batch if isinstance(w, SetRegister | AddToSet | RemoveFromSet)]
+    edits = [write for write in batch if isinstance(write, SetRegister | AddToSet | RemoveFromSet)]
     gates = [gate for gate in gates_over(replica.store, task_id) if gate.rules.get("where")]
     if not gates or not edits or not _is_open(context, task_id):
         return
@@ -157,14 +161,16 @@ def _check_approved(context: Context, task_id: WorknodeId, written: set[_Registe
                 f"{short} is completed only after its review or landing",
                 hint=f"claim it and deliver it with `mesh done {short}`{override}",
             )
-    elif {(NS_APPROVAL, one) for one in missing_verdicts(context, task_id, delivery)} - written:
+    elif {
+        (NS_APPROVAL, verdict) for verdict in missing_verdicts(context, task_id, delivery)
+    } - written:
         raise Precondition(f"{short} is in review", hint=f"see `mesh review {short}`{override}")
     elif delivery.target and (NS_PLAIN, LANDED) not in written:
         raise Precondition(f"{short} has not landed yet", hint=f"run `mesh land`{override}")
 
 
 def _check_holder(context: Context, task_id: WorknodeId) -> None:
-    """Taking a restricted task from its holder needs APPROVE, as `release --force` does."""
+    """Require APPROVE to take an exclusive, gated or planned task from its holder."""
     replica = context.node.replica
     holder = replica.store.course(task_id).holder
     if holder is None or Caller.of(context).has_made(replica, holder):
@@ -174,9 +180,9 @@ def _check_holder(context: Context, task_id: WorknodeId) -> None:
         or _is_reviewed(context, task_id)
         or next(plans_over(replica, task_id), None) is not None
     )
-    if is_restricted and not permitted(context, APPROVE)(task_id):
+    if is_restricted and not permission_filter(context, APPROVE)(task_id):
         raise Conflict(
-            f"{short_id(replica, task_id)} is held by {who_holds(context, holder)}",
+            f"{short_id(replica, task_id)} is held by {holder_name(context, holder)}",
             hint="taking it from its holder needs the permission APPROVE",
         )
 
@@ -186,21 +192,29 @@ def _escaped(context: Context, target: WorknodeId, batch: Sequence[Write]) -> li
     replica = context.node.replica
     store = replica.store
     moves = [write for write in batch if isinstance(write, Move) and write.parent != TRASH]
-    edits = [w for w in batch if isinstance(w, SetRegister | AddToSet | RemoveFromSet)]
+    edits = [write for write in batch if isinstance(write, SetRegister | AddToSet | RemoveFromSet)]
     gates = gates_over(store, target) if moves or edits else []
     if not moves and not any(gate.rules.get("where") for gate in gates):
         return []
-    left = set(lineage(store, target)[1:]) - set(lineage(store, moves[-1].parent)) if moves else ()
+    former_ancestors = (
+        set(lineage(store, target)[1:]) - set(lineage(store, moves[-1].parent)) if moves else ()
+    )
     escaped: set[str] = set()
     if _is_open(context, target) and checked_task(store, target) is None:
-        kept = matching(context, gates, _edited(context, target, edits))
-        escaped = {f"gate {gate.name}" for gate in gates_of(context, target) if gate not in kept}
-    plans = [plan for one in left if (plan := plan_at(replica, one)) is not None]
-    if plans or any(gates_at(store, one) for one in left):
-        for task_id in (target, *(below for _, below in walk(store, target))):
+        remaining = matching(context, gates, _edited(context, target, edits))
+        escaped = {
+            f"gate {gate.name}" for gate in gates_of(context, target) if gate not in remaining
+        }
+    plans = [
+        plan for ancestor in former_ancestors if (plan := plan_at(replica, ancestor)) is not None
+    ]
+    if plans or any(gates_at(store, ancestor) for ancestor in former_ancestors):
+        for task_id in (target, *(descendant for _, descendant in walk(store, target))):
             if _is_open(context, task_id):
                 applying = gates_of(context, task_id)
-                escaped |= {f"gate {gate.name}" for gate in applying if gate.defined_on in left}
+                escaped |= {
+                    f"gate {gate.name}" for gate in applying if gate.defined_on in former_ancestors
+                }
                 escaped |= {"its plan"} if plans else set()
     return sorted(escaped)
 
@@ -215,7 +229,7 @@ def _is_open(context: Context, task_id: WorknodeId) -> bool:
 def _edited(
     context: Context, task_id: WorknodeId, edits: Sequence[SetRegister | AddToSet | RemoveFromSet]
 ) -> dict[str, Json]:
-    """Return the task's view as it would be after the edits. A change of status sheds no gate."""
+    """Return the task's view as it would be after the edits, but with its current status."""
     view = context.view(task_id)
     fields = dict(view["fields"])
     for edit in edits:
@@ -223,20 +237,28 @@ def _edited(
         if isinstance(edit, SetRegister):
             fields[edit.name] = value
         else:
-            others = [one for one in members if one != value] if isinstance(members, list) else []
+            others = (
+                [member for member in members if member != value]
+                if isinstance(members, list)
+                else []
+            )
             fields[edit.name] = [*others, value] if isinstance(edit, AddToSet) else others
     return {**view, "fields": fields, "title": fields.get("title") or ""}
 
 
 def _exemption(context: Context, target: WorknodeId, escaped: Sequence[str]) -> Write:
-    """Return the record of a deliberate escape. Raises Denied unless the caller may make one."""
-    spaces = {NS_APPROVAL: APPROVE, NS_PLAN: PLAN}
-    space = next((ns for ns, perms in spaces.items() if permitted(context, perms)(target)), None)
+    """Return the audit record for removing a task from gates or plans. Raises Denied."""
+    namespaces = {NS_APPROVAL: APPROVE, NS_PLAN: PLAN}
+    namespace = next(
+        (ns for ns, perms in namespaces.items() if permission_filter(context, perms)(target)), None
+    )
     short, names = short_id(context.node.replica, target), ", ".join(escaped)
-    if space is None or is_agent(context):
+    if namespace is None or is_agent(context):
         raise Denied(
             f"this change would take {short} out from under {names}",
             hint="ask a person with the permission APPROVE or PLAN to make it",
         )
     context.warn(f"{short} is no longer under {names}; the audit records this")
-    return SetRegister(target, space, EXEMPTED, from_json({"by": who_says(context), "from": names}))
+    return SetRegister(
+        target, namespace, EXEMPTED, from_json({"by": who_says(context), "from": names})
+    )

@@ -12,10 +12,10 @@ from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.core.limits import BEAT_MS
 from mesh.core.sessions import Process, read_process
 from mesh.features.processes import launch
-from mesh.features.processes.record import milliseconds_of, told, values, worknode_of
+from mesh.features.processes.record import milliseconds_of, process_records, values, worknode_of
 from mesh.features.processes.service import supervisor_of
-from mesh.features.processes.spec import THERE, Health, Plan, State
-from mesh.features.processes.supervisor import Kept, ProcessSupervisor
+from mesh.features.processes.spec import ACTIVE, Health, Plan, State
+from mesh.features.processes.supervisor import ProcessSupervisor, SupervisedProcess
 from mesh.observe.processes import Usage, lives, look
 from mesh.operations.args import PsArgs, RegisterArgs, RestartArgs, SpawnArgs, StopArgs
 from mesh.operations.context import Context
@@ -52,14 +52,14 @@ class ProcessView(TypedDict):
 
 async def spawn(context: Context, args: SpawnArgs) -> ProcessView:
     """Start a process and supervise it."""
-    keeper = supervisor_of(context.node)
+    supervisor = supervisor_of(context.node)
     command = tuple(args["command"])
     if not command or not Path(command[0]).is_absolute():
         raise UsageError(
             "the program path must be absolute", hint="give the full path, starting with /"
         )
     plan = Plan(
-        name=_name(args["name"], Path(command[0]).name, keeper.kept),
+        name=_name(args["name"], Path(command[0]).name, supervisor.processes),
         type=args["type"],
         command=command,
         folder=args["folder"],
@@ -71,32 +71,33 @@ async def spawn(context: Context, args: SpawnArgs) -> ProcessView:
         is_sandboxed=args["sandbox"],
         health=_health(args["health"], args["every"]),
     )
-    return await _begun(context, keeper.begin(plan, State()))
+    return await _wait_until_started(context, supervisor.begin(plan, State()))
 
 
 async def register(context: Context, args: RegisterArgs) -> ProcessView:
     """Register a process that was started externally, so that it is listed and can be stopped."""
-    keeper, found = supervisor_of(context.node), look(args["pid"])
-    if found is None or found.is_over:
+    supervisor, info = supervisor_of(context.node), look(args["pid"])
+    if info is None or info.is_over:
         raise NotFound(f"no process {args['pid']} on this machine", hint="ps -e")
-    name = _name(args["name"], found.program or "process", keeper.kept)
-    plan = Plan(name, args["type"], found.command, restart="never", is_ours=False)
+    name = _name(args["name"], info.program or "process", supervisor.processes)
+    plan = Plan(name, args["type"], info.command, restart="never", is_ours=False)
     now_ms = context.node.now().wall_ms
-    state = State("running", process=found.process, started_ms=now_ms)
-    return await _begun(context, keeper.begin(plan, state))
+    state = State("running", process=info.process, started_ms=now_ms)
+    return await _wait_until_started(context, supervisor.begin(plan, state))
 
 
-async def _begun(context: Context, kept: Kept) -> ProcessView:
-    await kept.begun.wait()
-    await supervisor_of(context.node).tell()
-    if kept.state.status == "failed" and not kept.state.ended_ms:
+async def _wait_until_started(context: Context, supervised: SupervisedProcess) -> ProcessView:
+    await supervised.started.wait()
+    await supervisor_of(context.node).publish()
+    if supervised.state.status == "failed" and not supervised.state.ended_ms:
         raise Precondition(
-            f"{kept.plan.name} {kept.state.reason}", hint="check the command and its arguments"
+            f"{supervised.plan.name} {supervised.state.reason}",
+            hint="check the command and its arguments",
         )
-    return _own(context, kept)
+    return _local_view(context, supervised)
 
 
-def _name(name: str | None, program: str, taken: dict[str, Kept]) -> str:
+def _name(name: str | None, program: str, taken: dict[str, SupervisedProcess]) -> str:
     """Return the requested name, or the program's name with a number added if it is taken."""
     if name is not None:
         if _NAME.fullmatch(name) is None:
@@ -104,9 +105,9 @@ def _name(name: str | None, program: str, taken: dict[str, Kept]) -> str:
                 f"{name!r:.80} is not a valid process name", hint="use letters, digits, - and _"
             )
         return name
-    plain = re.sub(r"[^\w.-]", "-", program).strip("-.")[:56] or "process"
-    names = (plain, *(f"{plain}-{number}" for number in range(2, len(taken) + 3)))
-    return next(name for name in names if name not in taken or taken[name].over.is_set())
+    base = re.sub(r"[^\w.-]", "-", program).strip("-.")[:56] or "process"
+    names = (base, *(f"{base}-{number}" for number in range(2, len(taken) + 3)))
+    return next(name for name in names if name not in taken or taken[name].finished.is_set())
 
 
 def _pair(text: str) -> tuple[str, str]:
@@ -125,10 +126,10 @@ def _seconds(text: str | None) -> float | None:
 def _bytes(text: str | None) -> int | None:
     if text is None:
         return None
-    found = _SIZE.fullmatch(text.strip())
-    if found is None:
+    match = _SIZE.fullmatch(text.strip())
+    if match is None:
         raise UsageError(f"{text!r:.80} is not a size", hint="write 500M or 2G")
-    return int(found[1]) << {"": 0, "K": 10, "M": 20, "G": 30}[found[2].upper()]
+    return int(match[1]) << {"": 0, "K": 10, "M": 20, "G": 30}[match[2].upper()]
 
 
 def _health(text: str | None, every: str) -> Health | None:
@@ -140,50 +141,50 @@ def _health(text: str | None, every: str) -> Health | None:
     return Health(int(port), sign + path, max(1.0, float(parse_duration(every))))
 
 
-# -- what there is ------------------------------------------------------------------------------
+# -- listing ------------------------------------------------------------------------------------
 
 
 async def ps(context: Context, args: PsArgs) -> list[ProcessView]:
     """List active processes; with `all`, also ended ones and those of unresponsive nodes."""
     node = context.node
     own = await supervisor_of(node).launched() if context.is_running else {}
-    found = [_own(context, kept) for kept in own.values()]
-    for one in told(node):
-        if one.node != node.node_key:
-            is_heard = context.is_running and _is_heard(context, one.node)
-        elif one.name in own:
+    views = [_local_view(context, supervised) for supervised in own.values()]
+    for record in process_records(node):
+        if record.node != node.node_key:
+            is_known = context.is_running and _is_responsive(context, record.node)
+        elif record.name in own:
             continue
         else:
             # The node is not supervising it, but can still check whether it is alive.
-            is_heard = one.process is None or lives(one.process)
-        status = one.fields["status"]
-        if one.is_there and not is_heard:
-            status = "stopped" if one.node == node.node_key else "unknown"
-        found.append(_shown(context, one.node, one.name, {**one.fields, "status": status}))
-    wanted = (one for one in found if args["all"] or one["status"] in THERE)
-    return sorted(wanted, key=lambda one: (one["node"], one["name"]))
+            is_known = record.process is None or lives(record.process)
+        status = record.fields["status"]
+        if record.is_active and not is_known:
+            status = "stopped" if record.node == node.node_key else "unknown"
+        views.append(_view(context, record.node, record.name, {**record.fields, "status": status}))
+    selected = (view for view in views if args["all"] or view["status"] in ACTIVE)
+    return sorted(selected, key=lambda view: (view["node"], view["name"]))
 
 
-def _is_heard(context: Context, author: NodeKey) -> bool:
+def _is_responsive(context: Context, author: NodeKey) -> bool:
     beats = context.node.beats
     last_s, beat = beats.last_heard_s(author, context.node.now()), beats.last_beat(author)
     beat_ms = BEAT_MS if beat is None else max(beat.beat_ms, beats.beat_ms)
     return last_s is not None and last_s * 1000 < _MISSED_MAX * beat_ms
 
 
-def _own(context: Context, kept: Kept) -> ProcessView:
-    node, plan = context.node, kept.plan
-    fields = values(plan, kept.state)
-    found = _shown(context, node.node_key, plan.name, fields, kept.usage)
-    return {**found, "healthy": kept.is_healthy}
+def _local_view(context: Context, supervised: SupervisedProcess) -> ProcessView:
+    node, plan = context.node, supervised.plan
+    fields = values(plan, supervised.state)
+    view = _view(context, node.node_key, plan.name, fields, supervised.usage)
+    return {**view, "healthy": supervised.is_healthy}
 
 
-def _shown(
+def _view(
     context: Context,
     author: NodeKey,
     name: str,
     fields: dict[str, Value],
-    taken: Usage | None = None,
+    usage: Usage | None = None,
 ) -> ProcessView:
     """Describe a process; resource use is known only for local ones."""
     process = _process(fields)
@@ -205,64 +206,70 @@ def _shown(
         "reason": fields["reason"],
         "exit_code": fields["exit_code"],
         "restarts": fields["restarts"] or 0,
-        "memory_bytes": None if taken is None else taken.memory_bytes,
-        "cpu_s": None if taken is None else taken.cpu_s,
+        "memory_bytes": None if usage is None else usage.memory_bytes,
+        "cpu_s": None if usage is None else usage.cpu_s,
         "healthy": None,
     }
 
 
 def _process(fields: dict[str, Value]) -> Process | None:
-    found = fields["process"]
-    return read_process(found) if isinstance(found, str) else None
+    text = fields["process"]
+    return read_process(text) if isinstance(text, str) else None
 
 
-# -- one of them --------------------------------------------------------------------------------
+# -- one process --------------------------------------------------------------------------------
 
 
-def _find(context: Context, name: str) -> Kept:
+def _find(context: Context, name: str) -> SupervisedProcess:
     """Return the local process of this name; the error for a remote one names its node."""
-    kept = supervisor_of(context.node).kept.get(name)
-    if kept is None:
-        others = (one for one in told(context.node) if one.name == name and one.is_there)
-        where = next((context.labels()(one.node) or one.node.hex()[:8] for one in others), "")
-        if where:
+    supervised = supervisor_of(context.node).processes.get(name)
+    if supervised is None:
+        others = (
+            record
+            for record in process_records(context.node)
+            if record.name == name and record.is_active
+        )
+        node_name = next(
+            (context.labels()(record.node) or record.node.hex()[:8] for record in others), ""
+        )
+        if node_name:
             raise Precondition(
-                f"the process {name} runs on {where}", hint="run the command on that machine"
+                f"the process {name} runs on {node_name}", hint="run the command on that machine"
             )
     return supervisor_of(context.node).find(name)
 
 
 async def stop(context: Context, args: StopArgs) -> ProcessView:
-    kept = _find(context, args["name"])
-    await supervisor_of(context.node).stop(kept)
-    await supervisor_of(context.node).tell()
-    return _own(context, kept)
+    supervised = _find(context, args["name"])
+    await supervisor_of(context.node).stop(supervised)
+    await supervisor_of(context.node).publish()
+    return _local_view(context, supervised)
 
 
 async def restart(context: Context, args: RestartArgs) -> ProcessView:
-    keeper, kept = supervisor_of(context.node), _find(context, args["name"])
-    if not kept.plan.is_ours:
+    supervisor, supervised = supervisor_of(context.node), _find(context, args["name"])
+    if not supervised.plan.is_ours:
         raise Precondition(
-            f"the process {kept.plan.name} was not started by this node",
+            f"the process {supervised.plan.name} was not started by this node",
             hint="restart it the way it was started",
         )
-    await keeper.stop(kept)
-    return await _begun(context, keeper.begin(kept.plan, State()))
+    await supervisor.stop(supervised)
+    return await _wait_until_started(context, supervisor.begin(supervised.plan, State()))
 
 
 def is_process(context: Context, name: str) -> bool:
     """Whether any node has a process of this name."""
-    keeper = context.services.find(ProcessSupervisor)
-    is_local = keeper is not None and name in keeper.kept
-    return is_local or any(one.name == name for one in told(context.node))
+    supervisor = context.services.find(ProcessSupervisor)
+    is_local = supervisor is not None and name in supervisor.processes
+    return is_local or any(record.name == name for record in process_records(context.node))
 
 
 def output_of(context: Context, name: str) -> tuple[Path, bool]:
     """Return the log file of a process on this node, and whether the process has ended."""
-    kept = _find(context, name)
-    if not kept.plan.is_ours:
+    supervised = _find(context, name)
+    if not supervised.plan.is_ours:
         raise Precondition(
-            f"the process {kept.plan.name} was not started by this node",
+            f"the process {supervised.plan.name} was not started by this node",
             hint="look for its output where the program that started it sends it",
         )
-    return launch.log_of(context.node, kept.plan.name), kept.over.is_set()
+    return launch.log_of(context.node, supervised.plan.name), supervised.finished.is_set()

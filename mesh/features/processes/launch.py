@@ -27,13 +27,13 @@ from mesh.observe.logs import LOG_BYTES_MAX
 from mesh.observe.process_tree import GRACE_S, ProcessTree
 from mesh.observe.processes import lives, look
 
-MARK: Final = "MESH_PROCESS"
+MARKER: Final = "MESH_PROCESS"
 _POLL_S: Final = 0.05
 
 
-def mark_of(node: Node, name: str) -> str:
+def marker_of(node: Node, name: str) -> str:
     """Return the environment marker that identifies the processes started under this name."""
-    return f"{MARK}={node.node_key.hex()[:16]}/{name}"
+    return f"{MARKER}={node.node_key.hex()[:16]}/{name}"
 
 
 def log_of(node: Node, name: str) -> Path:
@@ -49,10 +49,10 @@ async def start(node: Node, plan: Plan, user: str = "") -> trio.Process:
         OSError: The program is missing, or the system refused to start it.
         Precondition: A sandbox was requested, but this machine has none; or *user* cannot be used.
     """
-    name, _, value = mark_of(node, plan.name).partition("=")
+    name, _, value = marker_of(node, plan.name).partition("=")
     environment = {"MESH_HOME": str(node.home.path), **plan.environment, name: value}
     credentials = _credentials(user, environment) if user else {}
-    command = (*_wrapped(node, plan), *plan.command)
+    command = (*_wrapper_command(node, plan), *plan.command)
     output = os.open(log_of(node, plan.name), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
     try:
         return await trio.lowlevel.open_process(
@@ -84,12 +84,12 @@ def _credentials(user: str, environment: dict[str, str]) -> dict[str, Any]:
     return {"user": account.pw_uid, "group": account.pw_gid, "extra_groups": groups}
 
 
-def _wrapped(node: Node, plan: Plan) -> tuple[str, ...]:
+def _wrapper_command(node: Node, plan: Plan) -> tuple[str, ...]:
     """Return the wrapper commands to put before the command; each one execs the next."""
     setpriv = shutil.which("setpriv")
-    plain = (setpriv, "--no-new-privs", "--") if setpriv else ()
+    unprivileged = (setpriv, "--no-new-privs", "--") if setpriv else ()
     if not plan.is_sandboxed:
-        return plain
+        return unprivileged
     bwrap = shutil.which("bwrap")
     if bwrap is None:
         raise Precondition(
@@ -104,13 +104,13 @@ def _wrapped(node: Node, plan: Plan) -> tuple[str, ...]:
         )
     socket_mounts = () if socket is None else ("--ro-bind", str(socket.parent), str(socket.parent))
     # The empty /tmp must not hide `mesh` itself if it is installed there.
-    ours = (Path(sys.prefix), Path(__file__).parents[3])
-    hidden = [str(folder) for folder in ours if Path("/tmp") in folder.parents]  # noqa: S108
+    installation = (Path(sys.prefix), Path(__file__).parents[3])
+    hidden = [str(folder) for folder in installation if Path("/tmp") in folder.parents]  # noqa: S108
     # The process can read the file system and write its own folder, but cannot see the node's key.
     return (
-        *plain,
+        *unprivileged,
         *(bwrap, "--ro-bind", "/", "/", "--dev", "/dev", "--tmpfs", "/tmp"),  # noqa: S108
-        *(word for folder in hidden for word in ("--ro-bind", folder, folder)),
+        *(argument for folder in hidden for argument in ("--ro-bind", folder, folder)),
         *("--bind", plan.folder, plan.folder),
         *("--ro-bind", str(home.path), str(home.path)),
         *socket_mounts,
@@ -119,7 +119,7 @@ def _wrapped(node: Node, plan: Plan) -> tuple[str, ...]:
     )
 
 
-def cut_log(path: Path) -> None:
+def truncate_log(path: Path) -> None:
     """Truncate the log to its size limit. Output written concurrently may be lost."""
     with suppress(OSError):
         if path.stat().st_size > LOG_BYTES_MAX:
@@ -127,10 +127,10 @@ def cut_log(path: Path) -> None:
             os.truncate(path, 0)
 
 
-async def end(node: Node, plan: Plan, process: Process) -> None:
+async def terminate(node: Node, plan: Plan, process: Process) -> None:
     """End a process, and its whole tree if this node started it: SIGTERM first, then SIGKILL."""
     if plan.is_ours:
-        tree = ProcessTree(mark_of(node, plan.name), process)
+        tree = ProcessTree(marker_of(node, plan.name), process)
         await trio.to_thread.run_sync(tree.terminate, GRACE_S)
         return
     for number in (signal.SIGTERM, signal.SIGKILL):
@@ -142,8 +142,8 @@ async def end(node: Node, plan: Plan, process: Process) -> None:
                 await trio.sleep(_POLL_S)
 
 
-def orphan(node: Node, plan: Plan) -> Process | None:
+def find_orphan(node: Node, plan: Plan) -> Process | None:
     """Find a process that the node started but was killed before recording."""
-    members = ProcessTree(mark_of(node, plan.name)).members()
-    found = filter(None, map(look, members))
-    return next((each.process for each in found if each.parent not in members), None)
+    members = ProcessTree(marker_of(node, plan.name)).members()
+    infos = filter(None, map(look, members))
+    return next((info.process for info in infos if info.parent not in members), None)

@@ -9,23 +9,23 @@ import trio
 from mesh.features.processes.spec import Health
 
 #: The timeout of one probe.
-ANSWER_S: Final = 5.0
+TIMEOUT_S: Final = 5.0
 _HOST: Final = "127.0.0.1"
 _LINE_BYTES_MAX: Final = 4_096
 
 
-async def answers(health: Health) -> bool:
+async def is_healthy(health: Health) -> bool:
     """Whether the port accepts a connection and, if a path is set, returns an HTTP success."""
-    with trio.move_on_after(ANSWER_S):
+    with trio.move_on_after(TIMEOUT_S):
         try:
             async with await trio.open_tcp_stream(_HOST, health.port) as stream:
-                return not health.path or await _says_yes(stream, health.path)
+                return not health.path or await _returns_success(stream, health.path)
         except (OSError, trio.BrokenResourceError, ValueError):
             return False
     return False
 
 
-async def _says_yes(stream: trio.SocketStream, path: str) -> bool:
+async def _returns_success(stream: trio.SocketStream, path: str) -> bool:
     # Only the status line is needed, so avoid importing an HTTP client.
     await stream.send_all(f"GET {path} HTTP/1.0\r\nHost: {_HOST}\r\n\r\n".encode())
     data = b""
@@ -34,5 +34,9 @@ async def _says_yes(stream: trio.SocketStream, path: str) -> bool:
         if not more:
             break
         data += more
-    words = data.split(b" ", 2)
-    return words[0].startswith(b"HTTP/") and len(words) > 1 and 200 <= int(words[1]) < 400
+    status_line = data.split(b" ", 2)
+    return (
+        status_line[0].startswith(b"HTTP/")
+        and len(status_line) > 1
+        and 200 <= int(status_line[1]) < 400
+    )

@@ -16,7 +16,7 @@ from capability.values import TAG_INSTANT, Value
 from crdt.classes import frozen
 from mesh.core.sessions import Process, read_process
 from mesh.core.writes import Create, SetRegister, Write
-from mesh.features.processes.spec import THERE, Plan, State
+from mesh.features.processes.spec import ACTIVE, Plan, State
 from mesh.node.node import Node
 from mesh.observe.redaction import redacted
 from mesh.replica.replica import Replica
@@ -35,7 +35,7 @@ _FIELDS: Final = (
 
 
 @frozen
-class Told:
+class ProcessRecord:
     """The published state of one process."""
 
     worknode: WorknodeId
@@ -45,13 +45,13 @@ class Told:
 
     @property
     def process(self) -> Process | None:
-        found = self.fields["process"]
-        return read_process(found) if isinstance(found, str) else None
+        text = self.fields["process"]
+        return read_process(text) if isinstance(text, str) else None
 
     @property
-    def is_there(self) -> bool:
+    def is_active(self) -> bool:
         """Whether the process was active when its node last published its state."""
-        return self.fields["status"] in THERE
+        return self.fields["status"] in ACTIVE
 
 
 def folder(replica: Readable) -> WorknodeId:
@@ -84,35 +84,35 @@ def values(plan: Plan, state: State) -> dict[str, Value]:
 
 def writes(replica: Replica, plan: Plan, state: State) -> list[Write]:
     """Return the writes that bring the record up to date, if any."""
-    node, place = worknode_of(replica, plan.name, replica.author), folder(replica)
-    found = folder_writes(replica.store, PROCESSES)
+    node, parent = worknode_of(replica, plan.name, replica.author), folder(replica)
+    creation = folder_writes(replica.store, PROCESSES)
     if not replica.store.exists(node):
-        found += [
-            Create(place, KIND, nonce=session_id(plan.name)),
+        creation += [
+            Create(parent, KIND, nonce=session_id(plan.name)),
             SetRegister(node, NS_PLAIN, "title", plan.name),
         ]
     reader = read_fields(replica, node)
-    return found + [
+    return creation + [
         SetRegister(node, NS_SELF, name, value)
         for name, value in values(plan, state).items()
         if reader.register(NS_SELF, name) != value
     ]
 
 
-def told(node: Node) -> Iterator[Told]:
+def process_records(node: Node) -> Iterator[ProcessRecord]:
     """Yield the process records of all nodes. Cost: O(all processes ever recorded)."""
     replica = node.replica
-    for found in replica.store.tree.family(folder(replica)):
-        birth = replica.store.births.get(found)
-        if birth is None or is_archived(replica.store, found):
+    for record_id in replica.store.tree.family(folder(replica)):
+        birth = replica.store.births.get(record_id)
+        if birth is None or is_archived(replica.store, record_id):
             continue
-        reader = read_fields(replica, found)
+        reader = read_fields(replica, record_id)
         title = reader.register(NS_PLAIN, "title")
         fields = {name: reader.register(NS_SELF, name) for name in _FIELDS}
         if birth.key_class == CLASS_OWN:
             # The creation key names the node, which is the only one that may write the record.
-            yield Told(
-                found, NodeKey(birth.key[:32]), title if isinstance(title, str) else "", fields
+            yield ProcessRecord(
+                record_id, NodeKey(birth.key[:32]), title if isinstance(title, str) else "", fields
             )
 
 

@@ -9,20 +9,20 @@ import trio
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError, Precondition
 from mesh.features.processes import launch
-from mesh.features.processes.spec import FOLDER, THERE, Plan, State, read_all
-from mesh.features.processes.supervisor import LOOK_S, ProcessSupervisor
+from mesh.features.processes.spec import ACTIVE, FOLDER, Plan, State, read_all
+from mesh.features.processes.supervisor import POLL_S, ProcessSupervisor
 from mesh.node.node import Node
 from mesh.observe.processes import lives
 
 
 def supervisor_of(node: Node) -> ProcessSupervisor:
     """Return the node's process supervisor. Raises Precondition if it has none."""
-    found = node.services.find(ProcessSupervisor)
-    if found is None:
+    supervisor = node.services.find(ProcessSupervisor)
+    if supervisor is None:
         raise Precondition(
             "the node is not running, so it cannot supervise processes", hint="start it: mesh up"
         )
-    return found
+    return supervisor
 
 
 async def supervise(
@@ -30,46 +30,46 @@ async def supervise(
 ) -> None:
     """Supervise the processes of *node* until it stops, and then stop them."""
     (node.home.path / FOLDER).mkdir(mode=0o700, exist_ok=True)
-    keeper = None
+    supervisor = None
     try:
         async with trio.open_nursery() as nursery:
-            keeper = ProcessSupervisor(node, nursery, allowed, user)
+            supervisor = ProcessSupervisor(node, nursery, allowed, user)
             for plan, state in read_all(node):
-                _resume(keeper, plan, state)
-            node.services.add(keeper)
+                _resume(supervisor, plan, state)
+            node.services.add(supervisor)
             while True:
-                await keeper.tell()
-                await trio.sleep(LOOK_S)
+                await supervisor.publish()
+                await trio.sleep(POLL_S)
     finally:
         node.services.remove(ProcessSupervisor)
-        if keeper is not None:
+        if supervisor is not None:
             with trio.CancelScope(shield=True):
-                await keeper.tell()
+                await supervisor.publish()
 
 
-def _resume(keeper: ProcessSupervisor, plan: Plan, state: State) -> None:
+def _resume(supervisor: ProcessSupervisor, plan: Plan, state: State) -> None:
     """Resume supervising a process from the state that the node's previous run saved."""
-    node, known = keeper.node, state.process
-    if known is None or not lives(known):
+    node, previous = supervisor.node, state.process
+    if previous is None or not lives(previous):
         # The node may have been killed between starting a process and recording it.
-        state.process = launch.orphan(node, plan) if plan.is_ours else None
+        state.process = launch.find_orphan(node, plan) if plan.is_ours else None
     if state.process is None and (
         not state.is_wanted or not plan.is_ours or plan.restart == "never"
     ):
-        if state.status in THERE:
+        if state.status in ACTIVE:
             state.status, state.reason = "stopped", "it ended while the node was not running"
         state.is_wanted = False
-        keeper.remember(plan, state)
+        supervisor.remember(plan, state)
         return
-    if known is not None and state.process is not None:
-        node.log(Log("info", "process.found", (("name", plan.name), ("pid", known.pid))))
+    if previous is not None and state.process is not None:
+        node.log(Log("info", "process.found", (("name", plan.name), ("pid", previous.pid))))
     state.status = "starting"
     try:
-        kept = keeper.begin(plan, state)
+        supervised = supervisor.begin(plan, state)
     except MeshError as error:
         state.status, state.reason, state.is_wanted = "failed", error.message, False
-        keeper.remember(plan, state)
+        supervisor.remember(plan, state)
         return
     if not state.is_wanted:
         # The node was killed while it was stopping this process.
-        kept.scope.cancel()
+        supervised.scope.cancel()

@@ -25,7 +25,7 @@ FOLDER: Final = "processes"
 Restart = Literal["always", "on-failure", "never"]
 Status = Literal["starting", "running", "stopping", "stopped", "failed"]
 #: Statuses in which a process exists or is about to.
-THERE: Final = frozenset({"starting", "running", "stopping"})
+ACTIVE: Final = frozenset({"starting", "running", "stopping"})
 
 
 @frozen
@@ -80,10 +80,10 @@ def write(folder: Path, plan: Plan, state: State) -> None:
         OSError: The file cannot be written.
     """
     process = None if state.process is None else state.process.text()
-    told = {"plan": asdict(plan), "state": {**asdict(state, recurse=False), "process": process}}
+    document = {"plan": asdict(plan), "state": {**asdict(state, recurse=False), "process": process}}
     new = folder / f"{plan.name}.new"
     with os.fdopen(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
-        json.dump(told, file)
+        json.dump(document, file)
         file.flush()
         full_fsync(file.fileno())
     new.replace(folder / f"{plan.name}.json")
@@ -91,18 +91,18 @@ def write(folder: Path, plan: Plan, state: State) -> None:
 
 def read_all(node: Node) -> list[tuple[Plan, State]]:
     """Load the processes that the previous run saved. Unreadable files are logged and skipped."""
-    found = []
+    saved = []
     for path in sorted((node.home.path / FOLDER).glob("*.json")):
         try:
-            found.append(_read(json.loads(path.read_text(encoding="utf-8"))))
+            saved.append(_read(json.loads(path.read_text(encoding="utf-8"))))
         except (OSError, ValueError, TypeError, KeyError) as error:
             fields = (("file", str(path)), ("error", str(error)))
             node.log(Log("error", "process.unreadable", fields))
-    return found
+    return saved
 
 
-def _read(told: dict[str, Any]) -> tuple[Plan, State]:
-    plan, state = told["plan"], told["state"]
+def _read(document: dict[str, Any]) -> tuple[Plan, State]:
+    plan, state = document["plan"], document["state"]
     health = plan["health"]
     plan |= {
         "command": tuple(plan["command"]),
@@ -113,6 +113,6 @@ def _read(told: dict[str, Any]) -> tuple[Plan, State]:
 
 def remove(folder: Path, name: str) -> None:
     """Delete a process's saved state and its log."""
-    for ending in (".json", ".log", ".log.1"):
+    for suffix in (".json", ".log", ".log.1"):
         with suppress(OSError):
-            (folder / f"{name}{ending}").unlink(missing_ok=True)
+            (folder / f"{name}{suffix}").unlink(missing_ok=True)

@@ -16,29 +16,29 @@ from crdt.classes import define, field, frozen
 from mesh.core.effects import Log
 from mesh.core.errors import BackPressure, Conflict, MeshError, NotFound, Precondition
 from mesh.features.processes import launch
-from mesh.features.processes.probe import answers
+from mesh.features.processes.probe import is_healthy
 from mesh.features.processes.record import writes
-from mesh.features.processes.spec import FOLDER, THERE, Plan, State, remove, write
+from mesh.features.processes.spec import ACTIVE, FOLDER, Plan, State, remove, write
 from mesh.node.node import Node
 from mesh.observe.processes import Usage, identity, lives, usage
 
 #: Maximum number of processes that a node tracks, running or not.
 PROCESSES_MAX: Final = 256
 #: How often each process is checked for liveness and resource use.
-LOOK_S: Final = 1.0
+POLL_S: Final = 1.0
 #: Maximum consecutive restarts after failures, and the first delay, which then doubles.
 RESTARTS_MAX: Final = 5
 RESTART_S: Final = 1.0
 #: A process that has run this long did not fail at startup. An estimate.
-STEADY_S: Final = 60.0
+STABLE_S: Final = 60.0
 #: Consecutive failed health probes after which a process has failed.
-UNANSWERED_MAX: Final = 3
+FAILED_PROBES_MAX: Final = 3
 #: How long a listing waits for processes that are being started.
-BEGIN_S_MAX: Final = 5.0
+START_WAIT_S_MAX: Final = 5.0
 
 
 @frozen
-class _Ending:
+class _Exit:
     """How a process ended. One that exceeded its time limit is not restarted."""
 
     code: int | None = None
@@ -46,12 +46,12 @@ class _Ending:
     is_final: bool = False
 
     @property
-    def is_good(self) -> bool:
+    def is_success(self) -> bool:
         return self.code == 0 and not self.reason
 
 
 @define(eq=False)
-class Kept:
+class SupervisedProcess:
     """One supervised process."""
 
     plan: Plan
@@ -62,9 +62,9 @@ class Kept:
     child: trio.Process | None = None
     scope: trio.CancelScope = field(factory=trio.CancelScope)
     #: Set when the first start attempt has finished, or when none will be made.
-    begun: trio.Event = field(factory=trio.Event)
+    started: trio.Event = field(factory=trio.Event)
     #: Set when the process and its descendants have ended and will not be restarted.
-    over: trio.Event = field(factory=trio.Event)
+    finished: trio.Event = field(factory=trio.Event)
 
 
 @define(eq=False)
@@ -78,14 +78,14 @@ class ProcessSupervisor:
     allowed: Callable[[], Sequence[str]]
     #: Returns the user that programs run as; empty for the node's own.
     user: Callable[[], str] = str
-    kept: dict[str, Kept] = field(factory=dict)
+    processes: dict[str, SupervisedProcess] = field(factory=dict)
     #: Processes whose current state is not yet published.
     _unpublished: set[str] = field(factory=set)
-    _telling: trio.Lock = field(factory=trio.Lock)
+    _publish_lock: trio.Lock = field(factory=trio.Lock)
 
-    # -- what is asked for ----------------------------------------------------------------------
+    # -- requests -------------------------------------------------------------------------------
 
-    def begin(self, plan: Plan, state: State) -> Kept:
+    def begin(self, plan: Plan, state: State) -> SupervisedProcess:
         """
         Supervise a process, and start it unless *state* has a running one.
 
@@ -94,21 +94,21 @@ class ProcessSupervisor:
             BackPressure: There are too many processes.
             Precondition: The program is not allowed on this node.
         """
-        known = self.kept.get(plan.name)
-        if known is not None and not known.over.is_set():
+        existing = self.processes.get(plan.name)
+        if existing is not None and not existing.finished.is_set():
             raise Conflict(
                 f"{plan.name} is already running",
                 hint="stop it with `mesh stop`, or choose another name",
             )
         if state.process is None:
-            self.refuse(plan.command[0] if plan.command else "")
-        if known is None and len(self.kept) >= PROCESSES_MAX:
+            self.require_allowed(plan.command[0] if plan.command else "")
+        if existing is None and len(self.processes) >= PROCESSES_MAX:
             self._forget_oldest()
-        found = self.kept[plan.name] = Kept(plan, state)
-        self.nursery.start_soon(self._look_after, found)
-        return found
+        supervised = self.processes[plan.name] = SupervisedProcess(plan, state)
+        self.nursery.start_soon(self._supervise, supervised)
+        return supervised
 
-    def refuse(self, program: str) -> None:
+    def require_allowed(self, program: str) -> None:
         """Raise Precondition if *program*, an absolute path, is not allowed on this node."""
         if program not in self.allowed():
             raise Precondition(
@@ -117,188 +117,194 @@ class ProcessSupervisor:
             )
 
     def _forget_oldest(self) -> None:
-        over = [kept for kept in self.kept.values() if kept.over.is_set()]
-        if not over:
+        finished = [
+            supervised for supervised in self.processes.values() if supervised.finished.is_set()
+        ]
+        if not finished:
             raise BackPressure(
                 f"{PROCESSES_MAX} processes are already running", hint="stop one with `mesh stop`"
             )
-        name = min(over, key=lambda kept: kept.state.ended_ms).plan.name
-        del self.kept[name]
+        name = min(finished, key=lambda supervised: supervised.state.ended_ms).plan.name
+        del self.processes[name]
         remove(self.node.home.path / FOLDER, name)
 
     def remember(self, plan: Plan, state: State) -> None:
         """Track a stopped process, so that it can be restarted."""
-        found = self.kept[plan.name] = Kept(plan, state)
-        found.begun.set()
-        found.over.set()
-        self._note(found)
+        supervised = self.processes[plan.name] = SupervisedProcess(plan, state)
+        supervised.started.set()
+        supervised.finished.set()
+        self._record_change(supervised)
 
-    def find(self, name: str) -> Kept:
+    def find(self, name: str) -> SupervisedProcess:
         """Return the process of this name. Raises NotFound."""
-        if name not in self.kept:
+        if name not in self.processes:
             raise NotFound(
                 f"no process {name!r:.80} on this node", hint="list the processes: mesh ps --all"
             )
-        return self.kept[name]
+        return self.processes[name]
 
-    async def launched(self) -> dict[str, Kept]:
+    async def launched(self) -> dict[str, SupervisedProcess]:
         """Return all processes by name, after waiting for those that are still being started."""
-        with trio.move_on_after(BEGIN_S_MAX):
-            for kept in list(self.kept.values()):
-                await kept.begun.wait()
-        return self.kept
+        with trio.move_on_after(START_WAIT_S_MAX):
+            for supervised in list(self.processes.values()):
+                await supervised.started.wait()
+        return self.processes
 
-    async def stop(self, kept: Kept) -> None:
+    async def stop(self, supervised: SupervisedProcess) -> None:
         """Stop a process permanently, and wait until it and its descendants have ended."""
-        kept.state.is_wanted = False
-        kept.scope.cancel()
-        await kept.over.wait()
+        supervised.state.is_wanted = False
+        supervised.scope.cancel()
+        await supervised.finished.wait()
 
     # -- one process ----------------------------------------------------------------------------
 
-    async def _look_after(self, kept: Kept) -> None:
+    async def _supervise(self, supervised: SupervisedProcess) -> None:
         try:
-            with kept.scope:
-                await self._run(kept)
+            with supervised.scope:
+                await self._run(supervised)
         finally:
             with trio.CancelScope(shield=True):
-                await self._close(kept)
+                await self._close(supervised)
 
-    async def _close(self, kept: Kept) -> None:
+    async def _close(self, supervised: SupervisedProcess) -> None:
         """Clean up after a process has exited or was stopped, or when the node shuts down."""
-        plan, state = kept.plan, kept.state
-        if state.status in THERE and (plan.is_ours or not state.is_wanted):
+        plan, state = supervised.plan, supervised.state
+        if state.status in ACTIVE and (plan.is_ours or not state.is_wanted):
             state.status = "stopping"
-            self._note(kept)
-            state.code = await self._end(kept)
+            self._record_change(supervised)
+            state.code = await self._end(supervised)
             state.status = "stopped"
             state.reason = "the node has stopped" if state.is_wanted else ""
-        self._note(kept)
-        kept.begun.set()
-        kept.over.set()
+        self._record_change(supervised)
+        supervised.started.set()
+        supervised.finished.set()
 
-    async def _run(self, kept: Kept) -> None:
+    async def _run(self, supervised: SupervisedProcess) -> None:
         """Run the process under its restart policy; return when it is not to be restarted."""
-        plan, state, failures = kept.plan, kept.state, 0
+        plan, state, failures = supervised.plan, supervised.state, 0
         while True:
             began_s = trio.current_time()
-            ending = await self._once(kept)
-            state.code, state.reason = ending.code, ending.reason
-            if trio.current_time() - began_s >= STEADY_S:
+            exit_ = await self._run_once(supervised)
+            state.code, state.reason = exit_.code, exit_.reason
+            if trio.current_time() - began_s >= STABLE_S:
                 failures = 0
-            is_over = ending.is_final or not plan.is_ours or failures >= RESTARTS_MAX
-            if is_over or plan.restart == "never" or (ending.is_good and plan.restart != "always"):
+            is_over = exit_.is_final or not plan.is_ours or failures >= RESTARTS_MAX
+            if (
+                is_over
+                or plan.restart == "never"
+                or (exit_.is_success and plan.restart != "always")
+            ):
                 break
             state.status = "starting"
-            self._note(kept)
-            kept.begun.set()
+            self._record_change(supervised)
+            supervised.started.set()
             await trio.sleep(RESTART_S * 2**failures)
             failures += 1
             state.restarts += 1
         state.is_wanted = False
-        state.status = "stopped" if ending.is_good or not plan.is_ours else "failed"
+        state.status = "stopped" if exit_.is_success or not plan.is_ours else "failed"
         if state.status == "failed":
             fields = (("name", plan.name), ("code", state.code), ("reason", state.reason))
             self.node.log(Log("error", "process.failed", fields))
 
-    async def _once(self, kept: Kept) -> _Ending:
+    async def _run_once(self, supervised: SupervisedProcess) -> _Exit:
         """Start the process unless it is already running, and monitor it until it has ended."""
-        state = kept.state
+        state = supervised.state
         if state.process is None:
             state.started_ms, state.ended_ms = self.node.now().wall_ms, 0
             # Save first, so that after a crash an unrecorded process can be found by its marker.
-            self._save(kept)
+            self._save(supervised)
             try:
-                kept.child = await launch.start(self.node, kept.plan, self.user())
+                supervised.child = await launch.start(self.node, supervised.plan, self.user())
             except (OSError, MeshError) as error:
                 # On a restart, the program may be missing only briefly, during an upgrade.
                 is_final = not state.restarts
-                return _Ending(reason=f"could not be started: {error}", is_final=is_final)
-            state.process = identity(kept.child.pid)
+                return _Exit(reason=f"could not be started: {error}", is_final=is_final)
+            state.process = identity(supervised.child.pid)
         state.status = "running"
-        self._note(kept)
-        kept.begun.set()
-        ending = await self._watch(kept)
-        code = await self._end(kept)
-        return _Ending(code if ending.code is None else ending.code, ending.reason, ending.is_final)
+        self._record_change(supervised)
+        supervised.started.set()
+        exit_ = await self._watch(supervised)
+        code = await self._end(supervised)
+        return _Exit(code if exit_.code is None else exit_.code, exit_.reason, exit_.is_final)
 
-    async def _watch(self, kept: Kept) -> _Ending:
+    async def _watch(self, supervised: SupervisedProcess) -> _Exit:
         """Return when the process has exited or must be stopped."""
-        plan, process, unanswered = kept.plan, kept.state.process, 0
+        plan, process, failed_probes = supervised.plan, supervised.state.process, 0
         assert process is not None, "it was started"
-        asked_s = trio.current_time()
+        probed_s = trio.current_time()
         while True:
-            with trio.move_on_after(LOOK_S):
-                if kept.child is None:
+            with trio.move_on_after(POLL_S):
+                if supervised.child is None:
                     await trio.sleep_forever()
-                code = await kept.child.wait()
-                return _Ending(code, "" if code >= 0 else f"ended by signal {-code}")
-            if kept.child is None and not lives(process):
-                return _Ending(reason="it has ended with an unknown exit code")
-            kept.usage = await trio.to_thread.run_sync(usage, process.pid)
+                code = await supervised.child.wait()
+                return _Exit(code, "" if code >= 0 else f"ended by signal {-code}")
+            if supervised.child is None and not lives(process):
+                return _Exit(reason="it has ended with an unknown exit code")
+            supervised.usage = await trio.to_thread.run_sync(usage, process.pid)
             log = launch.log_of(self.node, plan.name)
-            await trio.to_thread.run_sync(launch.cut_log, log)
-            if (reached := self._reached(kept)) is not None:
-                return reached
+            await trio.to_thread.run_sync(launch.truncate_log, log)
+            if (exceeded := self._exceeded_limit(supervised)) is not None:
+                return exceeded
             health = plan.health
-            if health is not None and trio.current_time() - asked_s >= health.every_s:
-                asked_s = trio.current_time()
-                kept.is_healthy = await answers(health)
-                unanswered = 0 if kept.is_healthy else unanswered + 1
-                if unanswered >= UNANSWERED_MAX:
-                    return _Ending(reason=f"it failed {unanswered} health checks in a row")
+            if health is not None and trio.current_time() - probed_s >= health.every_s:
+                probed_s = trio.current_time()
+                supervised.is_healthy = await is_healthy(health)
+                failed_probes = 0 if supervised.is_healthy else failed_probes + 1
+                if failed_probes >= FAILED_PROBES_MAX:
+                    return _Exit(reason=f"it failed {failed_probes} health checks in a row")
 
-    def _reached(self, kept: Kept) -> _Ending | None:
+    def _exceeded_limit(self, supervised: SupervisedProcess) -> _Exit | None:
         """Return the resource limit that the process has exceeded, if any."""
-        plan, taken = kept.plan, kept.usage
-        ran_s = (self.node.now().wall_ms - kept.state.started_ms) / 1000
+        plan, used = supervised.plan, supervised.usage
+        ran_s = (self.node.now().wall_ms - supervised.state.started_ms) / 1000
         if plan.time_s is not None and ran_s > plan.time_s:
-            return _Ending(reason=f"it ran longer than {plan.time_s:g} s", is_final=True)
-        if taken is None:
+            return _Exit(reason=f"it ran longer than {plan.time_s:g} s", is_final=True)
+        if used is None:
             return None
-        if plan.cpu_s is not None and taken.cpu_s > plan.cpu_s:
-            return _Ending(reason=f"it used more than {plan.cpu_s:g} s of CPU time", is_final=True)
-        if plan.memory_bytes is not None and taken.memory_bytes > plan.memory_bytes:
-            return _Ending(reason=f"it used more than {plan.memory_bytes >> 20} MiB of memory")
+        if plan.cpu_s is not None and used.cpu_s > plan.cpu_s:
+            return _Exit(reason=f"it used more than {plan.cpu_s:g} s of CPU time", is_final=True)
+        if plan.memory_bytes is not None and used.memory_bytes > plan.memory_bytes:
+            return _Exit(reason=f"it used more than {plan.memory_bytes >> 20} MiB of memory")
         return None
 
-    async def _end(self, kept: Kept) -> int | None:
+    async def _end(self, supervised: SupervisedProcess) -> int | None:
         """Stop the process and its descendants; return its exit code if it was our child."""
-        state, code = kept.state, None
+        state, code = supervised.state, None
         if state.process is not None:
-            await launch.end(self.node, kept.plan, state.process)
-        if kept.child is not None:
-            code = await kept.child.wait()
-        kept.child, kept.usage, kept.is_healthy = None, None, None
+            await launch.terminate(self.node, supervised.plan, state.process)
+        if supervised.child is not None:
+            code = await supervised.child.wait()
+        supervised.child, supervised.usage, supervised.is_healthy = None, None, None
         state.process, state.ended_ms = None, self.node.now().wall_ms
         return code
 
-    # -- what is noted --------------------------------------------------------------------------
+    # -- persistence ----------------------------------------------------------------------------
 
-    def _save(self, kept: Kept) -> None:
+    def _save(self, supervised: SupervisedProcess) -> None:
         try:
-            write(self.node.home.path / FOLDER, kept.plan, kept.state)
+            write(self.node.home.path / FOLDER, supervised.plan, supervised.state)
         except OSError as error:
             # The process keeps running; only the node's next start will have stale information.
-            fields = (("name", kept.plan.name), ("error", str(error)))
+            fields = (("name", supervised.plan.name), ("error", str(error)))
             self.node.log(Log("error", "process.not_saved", fields))
 
-    def _note(self, kept: Kept) -> None:
-        self._save(kept)
-        self._unpublished.add(kept.plan.name)
+    def _record_change(self, supervised: SupervisedProcess) -> None:
+        self._save(supervised)
+        self._unpublished.add(supervised.plan.name)
 
-    async def tell(self) -> None:
+    async def publish(self) -> None:
         """Publish changed process states to the mesh. Refused writes are retried later."""
-        async with self._telling:
+        async with self._publish_lock:
             for name in sorted(self._unpublished):
-                kept = self.kept.get(name)
+                supervised = self.processes.get(name)
                 self._unpublished.discard(name)
-                if kept is None:
+                if supervised is None:
                     continue
                 try:
                     await self.node.settled()
-                    if found := writes(self.node.replica, kept.plan, kept.state):
-                        await self.node.submit(found)
+                    if updates := writes(self.node.replica, supervised.plan, supervised.state):
+                        await self.node.submit(updates)
                 except MeshError as error:
                     self._unpublished.add(name)
                     fields = (("name", name), ("error", error.message))

@@ -10,7 +10,7 @@ from capability import ops
 from capability.data_body import parse_op
 from capability.ids import TRASH, WorknodeId
 from crdt.hlc import milliseconds
-from mesh.features.agents.registry import called
+from mesh.features.agents.registry import session_label
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.query.reports import begin_of
 from mesh.operations.args import LogArgs
@@ -47,9 +47,9 @@ async def log(context: Context, args: LogArgs) -> list[Activity]:
     last = len(replica.table.hlcs) - 1
     numbers = range(last, max(last - ENTRIES_MAX, 0), -1)
     # Entries are numbered by arrival, which differs from their order in time after a partition.
-    stamped = sorted(((replica.table.hlcs[n], n) for n in numbers), reverse=True)
+    by_time = sorted(((replica.table.hlcs[n], n) for n in numbers), reverse=True)
     rows: list[Activity] = []
-    for hlc, n in stamped:
+    for hlc, n in by_time:
         if milliseconds(hlc) < since_ms or node.replica is not replica:
             return rows
         if len(rows) >= limit:
@@ -73,13 +73,15 @@ def _rows(context: Context, n: int, root: WorknodeId | None) -> Iterator[Activit
             by_item[op.node].append(op.payload)
     author = table.authors[n]
     by = context.labels()(author) or author.hex()[:8]
-    if data and (session := called(replica, author, data.session)):
+    if data and (session := session_label(replica, author, data.session)):
         by = f"{session} at {by}"
     for item, payloads in reversed(by_item.items()):
         is_below = root is None or root == item or root in above(store, item)
         if not is_below or kind_of(store, item) in _BOOKKEEPING or not context.can_see(item):
             continue
-        names = [name for one in payloads if (name := getattr(one, "name", HIDDEN))[0] != HIDDEN]
+        names = [
+            name for payload in payloads if (name := getattr(payload, "name", HIDDEN))[0] != HIDDEN
+        ]
         if action := _action(payloads, names):
             yield {
                 "at": iso(milliseconds(table.hlcs[n])),
@@ -92,16 +94,16 @@ def _rows(context: Context, n: int, root: WorknodeId | None) -> Iterator[Activit
 
 def _action(payloads: Sequence[object], names: Sequence[str]) -> str | None:
     """Name the most significant of one entry's operations on an item."""
-    found = {type(payload): payload for payload in payloads}
-    result, move = found.get(ops.Result), found.get(ops.Move)
-    if ops.Create in found:
+    by_type = {type(payload): payload for payload in payloads}
+    result, move = by_type.get(ops.Result), by_type.get(ops.Move)
+    if ops.Create in by_type:
         return "created"
     if isinstance(result, ops.Result):
         has_landed = any(getattr(payload, "name", "") == LANDED for payload in payloads)
         return "failed" if not result.ok else "landed" if has_landed else "completed"
-    if ops.Release in found:
+    if ops.Release in by_type:
         return "delivered" if DELIVERED in names else "released"
-    if ops.Claim in found:
+    if ops.Claim in by_type:
         return "claimed"
     if isinstance(move, ops.Move):
         return "archived" if move.parent == TRASH else "moved"

@@ -14,12 +14,12 @@ from capability.ops import NS_PLAIN, NS_WORK
 from crdt.cells import SET
 from crdt.hlc import milliseconds
 from mesh.features.agents.claim_views import (
-    account_in,
-    claim_behind,
-    in_words,
-    is_silent,
+    claim_for_result,
+    describe_obstacle,
+    holder_name,
+    is_lease_expired,
     last_failure,
-    who_holds,
+    result_summary,
 )
 from mesh.features.query.subtree_tasks import subtree_root, tasks_under
 from mesh.operations.args import BoardArgs
@@ -179,7 +179,7 @@ def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
     holder, result = course.holder, course.result
     claim = holder
     if result is not None:
-        claim = claim_behind(replica, task_id, result)
+        claim = claim_for_result(replica, task_id, result)
     reader = read_fields(replica, task_id)
     waits = (
         None if holder or not row.is_open else backlog.waits(task_id, context.node.now().wall_ms)
@@ -194,13 +194,13 @@ def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
         "parent": title_of(replica, row.parent) if row.parent and row.parent != under else None,
         "progress": reader.register(NS_WORK, "progress"),
         "at": iso(milliseconds(holder.hlc) if holder else row.ended_ms or row.since_ms),
-        "who": None if claim is None else who_holds(context, claim),
-        "is_silent": holder is not None and is_silent(context, task_id),
+        "who": None if claim is None else holder_name(context, claim),
+        "is_silent": holder is not None and is_lease_expired(context, task_id),
         "due": to_json(reader.register(NS_PLAIN, "due")),
         "assignees": [to_json(one) for one in reader.members(NS_PLAIN, "assignees", SET)],
         "labels": sorted(map(str, reader.members(NS_PLAIN, "labels", SET))),
         "question": to_json(reader.register(NS_PLAIN, QUESTION)),
-        "result": None if result is None else account_in(replica, result),
+        "result": None if result is None else result_summary(replica, result),
         **_reason(context, task_id, waits),
     }
 
@@ -213,7 +213,7 @@ def _reason(context: Context, task_id: WorknodeId, waits: Waits | None) -> WaitD
         {"id": id_text(one), "title": title_of(replica, one)} for one in on[:_NAMED_MAX]
     ]
     return {
-        "why": None if waits is None else in_words(replica, waits),
+        "why": None if waits is None else describe_obstacle(replica, waits),
         "waits_for": named,
         "waits_count": len(on),
         "failures": replica.store.course(task_id).failures,

@@ -25,7 +25,7 @@ from mesh.worknode.text import Json
 from mesh.worknode.view import WorknodeView, walk
 
 #: Worknodes per chunk; other tasks run between chunks.
-_PART: Final = 50
+_CHUNK_ITEMS: Final = 50
 #: Leading characters that make a spreadsheet read a cell as a formula, including the full-width
 #: forms.
 #: Source: OWASP, "CSV Injection".
@@ -33,7 +33,7 @@ _FORMULA: Final = re.compile(r"[=+\-@\t\r\uff1d\uff0b\uff0d\uff20]")
 #: Characters that are special within a line of CommonMark or HTML.
 _MARKUP: Final = re.compile(r"([\\`*_\[\]<>&~|$])")
 #: Line prefixes that would start a heading, a list or a rule.
-_BEGINNING: Final = re.compile(r"^(\d*)([#+\-.)])")
+_BLOCK_START: Final = re.compile(r"^(\d*)([#+\-.)])")
 #: Control characters could manipulate a terminal; line breaks are allowed in a table.
 _CONTROLS: Final = dict.fromkeys({*range(32), *range(127, 160)} - {*map(ord, "\t\n")}, "\ufffd")
 _COLUMNS: Final = (
@@ -67,25 +67,25 @@ async def export(context: Context, args: ExportArgs) -> Export:
     replica = context.node.replica
     top = resolve(replica, args["node"]) if args["node"] else replica.store.root
     # Walk without yielding, so that a concurrent move cannot hide or duplicate a Worknode.
-    every = [(0, top), *walk(replica.store, top)]
-    if not context.has_listener and len(every) > WORKNODES_MAX:
+    items = [(0, top), *walk(replica.store, top)]
+    if not context.has_listener and len(items) > WORKNODES_MAX:
         raise UsageError(
-            f"{len(every)} items are too many for one response",
+            f"{len(items)} items are too many for one response",
             hint="stream them (Accept: application/x-ndjson), or export a smaller subtree",
         )
-    (head, write), parts = _FORMS[args["format"]], []
-    for begin in range(0, len(every), _PART):
+    (head, write), parts = _FORMATS[args["format"]], []
+    for begin in range(0, len(items), _CHUNK_ITEMS):
         await context.node.settled()
         views = context.views()
-        some = every[begin : begin + _PART]
+        chunk = items[begin : begin + _CHUNK_ITEMS]
         text = "" if begin else head
-        text += write((depth, views.view(worknode_id)) for depth, worknode_id in some)
+        text += write((depth, views.view(worknode_id)) for depth, worknode_id in chunk)
         if context.has_listener:
             await context.emit({"text": text})
         else:
             parts.append(text)
         await trio.lowlevel.checkpoint()
-    return {"count": len(every), "text": None if context.has_listener else "".join(parts)}
+    return {"count": len(items), "text": None if context.has_listener else "".join(parts)}
 
 
 def _lines(views: Iterator[tuple[int, WorknodeView]]) -> str:
@@ -98,13 +98,13 @@ def _table(views: Iterator[tuple[int, WorknodeView]]) -> str:
     out = io.StringIO()
     table = csv.writer(out)
     for _, view in views:
-        stamps = {
+        authorship = {
             "created": view["created"]["at"],
             "created_by": view["created"]["by"],
             "updated": view["updated"]["at"],
             "updated_by": view["updated"]["by"],
         }
-        row = {**view["fields"], **view, **stamps}
+        row = {**view["fields"], **view, **authorship}
         table.writerow([_cell(row.get(name)) for name in _COLUMNS])
     return out.getvalue()
 
@@ -114,32 +114,34 @@ def _cell(value: Json) -> str | float | None:
     if value is None or isinstance(value, int | float):
         return value
     if isinstance(value, list):
-        value = ", ".join(one if isinstance(one, str) else json.dumps(one) for one in value)
+        value = ", ".join(
+            member if isinstance(member, str) else json.dumps(member) for member in value
+        )
     text = str(value)
     return ("'" if _FORMULA.match(text) else "") + text.translate(_CONTROLS)
 
 
 def _outline(views: Iterator[tuple[int, WorknodeView]]) -> str:
     """Render a nested Markdown list, with checkboxes for tasks."""
-    found = []
+    lines = []
     for depth, view in views:
         line = " ".join(str(view["title"] or view["short"]).translate(_CONTROLS).split())
-        title = _BEGINNING.sub(r"\1\\\2", _MARKUP.sub(r"\\\1", line))
+        title = _BLOCK_START.sub(r"\1\\\2", _MARKUP.sub(r"\\\1", line))
         status = view["status"]
         box = ""
         if view["kind"] in CLAIMABLE:
             box = "[x] " if status == "completed" else "[ ] "
-        said = (
+        suffix = (
             ""
             if status is None or status in {"pending", "completed"}
             else f" ({status.replace('_', ' ')})"
         )
-        found.append(f"{'  ' * depth}- {box}{title}{said}\n")
-    return "".join(found)
+        lines.append(f"{'  ' * depth}- {box}{title}{suffix}\n")
+    return "".join(lines)
 
 
 #: For each format, its header and the function that renders (depth, Worknode) pairs.
-_FORMS: Final[dict[str, tuple[str, Callable[[Iterator[tuple[int, WorknodeView]]], str]]]] = {
+_FORMATS: Final[dict[str, tuple[str, Callable[[Iterator[tuple[int, WorknodeView]]], str]]]] = {
     "jsonl": ("", _lines),
     "csv": (",".join(_COLUMNS) + "\r\n", _table),
     "md": ("", _outline),

@@ -14,7 +14,7 @@ from attrs import evolve
 from capability.ids import TRASH, WorknodeId
 from crdt.classes import frozen
 from mesh.core.errors import Precondition, UsageError
-from mesh.features.agents.assignment import mine, name_of
+from mesh.features.agents.assignment import name_of, ownership_filter
 from mesh.features.query.search import catalogue, search
 from mesh.operations.args import ListArgs, SearchArgs, TreeArgs
 from mesh.operations.context import Context
@@ -248,7 +248,7 @@ def _filter(context: Context, query: Query, parsing: ParseContext) -> Keeps | No
     """Return the filter to apply before building a Worknode's view, or None if all match."""
     kinds, status = parsing.registry, query.status
     kind = query.kind and kinds.meant(query.kind)
-    is_mine = mine(context) if query.mine else None
+    is_mine = ownership_filter(context) if query.mine else None
     if status is None and kind is None and is_mine is None:
         return None
 

@@ -11,7 +11,7 @@ from crdt.cells import REGISTER, RegisterCell
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.errors import UsageError
-from mesh.features.agents.claim_views import claim_behind, who_holds
+from mesh.features.agents.claim_views import claim_for_result, holder_name
 from mesh.features.agents.usage import Run, Usage, counted_runs, total_usage
 from mesh.features.query.durations import took_s
 from mesh.features.query.listing import WorknodeRef, each_view, reference
@@ -170,9 +170,9 @@ def _add_task(context: Context, found: _Totals, view: LazyView) -> None:
     if view["stage"] is not Stage.DONE:
         return
     if course.result is not None:
-        claim = claim_behind(replica, task_id, course.result)
+        claim = claim_for_result(replica, task_id, course.result)
         # Only people's claims have no lease, so a lease identifies an agent.
-        who, is_agent, at_ms = who_holds(context, claim), claim.value != 0, _at(course.result.hlc)
+        who, is_agent, at_ms = holder_name(context, claim), claim.value != 0, _at(course.result.hlc)
     else:
         cell = replica.store.cell(task_id, (*STATUS, REGISTER))
         assert isinstance(cell, RegisterCell), "its status was set by hand"

@@ -1,4 +1,4 @@
-"""Claim outcomes: what has become of a claim, and how one with an unknown outcome is ended."""
+"""Claim outcomes: the state of a worker's claim, and ending a claim whose result is unknown."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from mesh.worknode.text import id_text
 
 
 def claim_state(context: Context, task: WorknodeId, attempt: int) -> ClaimState:
-    """Return what has become of the caller's claim for *attempt*."""
+    """Return the state of the caller's claim for *attempt*."""
     replica, caller = context.node.replica, Caller.of(context)
     course = replica.store.course(task)
     claim = course.claims.get((caller.author, attempt))
@@ -50,16 +50,16 @@ def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
     ]
     # The reaper ends an overdue attempt in its session's name.
     limit_ms = deadline_ms(replica, task, claim)
-    timely = {
+    before_deadline = {
         step.code for step in own_steps if limit_ms is None or milliseconds(step.hlc) < limit_ms
     }
     delivered = read_fields(replica, task).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
     match course.fates[claim.at]:
         case task_state.RELEASED if claim.attempt in delivered:
             return ClaimState.DELIVERED
-        case task_state.RELEASED if OP_RELEASE in timely:
+        case task_state.RELEASED if OP_RELEASE in before_deadline:
             return ClaimState.BLOCKED if course.status == "blocked" else ClaimState.RELEASED
-        case task_state.FAILED if OP_RESULT in timely:
+        case task_state.FAILED if OP_RESULT in before_deadline:
             return ClaimState.FAILED
         case task_state.LOST | task_state.TAKEN_OVER | task_state.COMPLETED:
             return ClaimState.SUPERSEDED
@@ -73,8 +73,8 @@ def deadline_ms(replica: Replica, task: WorknodeId, claim: Step) -> int | None:
     return milliseconds(claim.hlc) + 1_000 * duration_s if type(duration_s) is int else None
 
 
-def releases(replica: Replica, task: WorknodeId) -> int:
-    """Count the claims that were released since the task last had its status set by hand."""
+def release_count(replica: Replica, task: WorknodeId) -> int:
+    """Count the claims that were released since a user last set the task's status directly."""
     course, steps = replica.store.course(task), replica.store.worknodes[task].steps
     since = max((step.hlc for step in steps if task_state.is_word(step)), default=0)
     return sum(

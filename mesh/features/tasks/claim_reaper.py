@@ -26,14 +26,19 @@ from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.registry import agent_of, folder, process_of, session_name
 from mesh.features.memory.index import recollection
 from mesh.features.query.search import refreshed
-from mesh.features.tasks.claim_outcomes import claim_state, deadline_ms, end_unfinished, releases
+from mesh.features.tasks.claim_outcomes import (
+    claim_state,
+    deadline_ms,
+    end_unfinished,
+    release_count,
+)
 from mesh.features.tasks.worker_queue import WorkerQueue
 from mesh.node.node import Node
 from mesh.observe.process_tree import ProcessTree
 from mesh.observe.processes import lives
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
-from mesh.operations.timeslice import TimeSlices, caught_up
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.storage import attempt_logs, spool, worker_registry
 from mesh.worknode.node_profile import has_left
 from mesh.worknode.resolve import resolve
@@ -65,7 +70,7 @@ async def _repeat(node: Node, step: Callable[[Node], Awaitable[None]], period_s:
         pause_s = LOOK_S
         try:
             await node.settled()
-            await caught_up(node, TimeSlices(node, is_patient=True))
+            await refresh_backlog(node, TimeSlices(node, is_patient=True))
             await step(node)
             pause_s = period_s
         except DamagedRecord as error:
@@ -179,7 +184,7 @@ async def _end_orphaned(node: Node, task: WorknodeId, claim: Step) -> None:
             return
         node.services.get(WorkerQueue).withhold(task, 0)
         # The task may be the cause, for example by exhausting the machine's memory.
-        if releases(node.replica, task) >= FREE_RELEASES_MAX:
+        if release_count(node.replica, task) >= FREE_RELEASES_MAX:
             failure = "the worker died while running this task"
     if _holds(node, task, claim):
         await end_unfinished(context, task, failure=failure)

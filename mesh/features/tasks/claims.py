@@ -20,27 +20,27 @@ from crdt.classes import frozen
 from mesh.core.errors import BackPressure, Conflict, Denied, MeshError, Precondition, UsageError
 from mesh.core.inputs import Confirm
 from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Write
-from mesh.features.agents.assignment import assignees, mine
+from mesh.features.agents.assignment import assignees, ownership_filter
 from mesh.features.agents.authority import has_anywhere
 from mesh.features.agents.claim_views import (
     LEASE_BEATS,
     Caller,
     WorkView,
-    in_words,
-    is_away,
-    is_silent,
+    claim_outcome,
+    describe_obstacle,
+    holder_name,
+    is_lease_expired,
+    is_unresponsive,
     next_step_hint,
-    told,
-    who_holds,
     work_view,
 )
-from mesh.features.agents.registry import agent_writes, helped_write
+from mesh.features.agents.registry import agent_writes, cross_region_write
 from mesh.features.memory.handlers import comment_on
 from mesh.features.query.listing import Brief, brief
 from mesh.features.tasks.delegation import OptIn, set_opt_in, wait_for_grant
 from mesh.features.tasks.eligibility import TaskFilter, over_budget
 from mesh.features.tasks.ready import explain, list_ready, offered, offers
-from mesh.features.voting.voters import claim_writes, deciders
+from mesh.features.voting.voters import claim_writes, voter_names
 from mesh.operations.args import (
     ClaimArgs,
     ReadyArgs,
@@ -49,7 +49,7 @@ from mesh.operations.args import (
     StealArgs,
 )
 from mesh.operations.context import Context
-from mesh.operations.timeslice import TimeSlices, caught_up
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.swarm.offers import Choice
 from mesh.worknode.names import short_id
 from mesh.worknode.obstacles import WaitReason, Waits
@@ -61,7 +61,7 @@ from mesh.worknode.text import instant_value, parse_duration
 from mesh.worknode.view import WorknodeSummary, kind_of
 
 #: Claims that one `ready --claim` may lose to other agents before it gives up. A guess.
-_TRIES_MAX: Final = 16
+_ATTEMPTS_MAX: Final = 16
 
 
 @frozen(kw_only=True)
@@ -78,13 +78,13 @@ class ClaimOptions:
     branch: str | None = None
 
 
-# -- taking -------------------------------------------------------------------------------------
+# -- claiming -----------------------------------------------------------------------------------
 
 
 async def ready(
     context: Context, args: ReadyArgs
 ) -> WorkView | Sequence[WorknodeSummary] | Brief | None:
-    await caught_up(context.node, TimeSlices(context.node))
+    await refresh_backlog(context.node, TimeSlices(context.node))
     task_filter = TaskFilter.of(args)
     if args["claim"]:
         options = ClaimOptions(offline=args["offline"], branch=args["branch"])
@@ -114,7 +114,7 @@ async def claim_best(
         raise Denied(
             "you may not claim tasks", hint="ask a member who may delegate: mesh grant --help"
         )
-    for _ in range(_TRIES_MAX):
+    for _ in range(_ATTEMPTS_MAX):
         await node.settled()
         task, pause = _select(context, task_filter, will_retry=will_retry, is_stealing=is_stealing)
         if task is None:
@@ -139,7 +139,7 @@ async def claim_best(
             if node.beats.links:
                 await _confirm(context)
                 await node.settled()
-                refuse_lost(context, task)
+                require_claim_not_lost(context, task)
             node.waiting.found(session)
             return work_view(context, task)
     return None
@@ -163,10 +163,10 @@ def _select(
     return available.best(waited_ms=waited_ms, waits=will_retry, is_bound=bool(task_filter.under))
 
 
-def _is_elsewhere(context: Context, task_id: WorknodeId) -> bool:
+def _is_in_other_region(context: Context, task_id: WorknodeId) -> bool:
     """Whether the task belongs to a region other than this node's."""
-    home = context.node.beats.region
-    return bool(home) and context.node.tasks.region(task_id) not in {"", home}
+    region = context.node.beats.region
+    return bool(region) and context.node.tasks.region(task_id) not in {"", region}
 
 
 async def steal(context: Context, args: StealArgs) -> WorkView | OptIn | None:
@@ -200,15 +200,15 @@ def lease_ms(context: Context, offline: str | None) -> int:
 
 async def _claim(context: Context, task_id: WorknodeId, options: ClaimOptions) -> None:
     """Claim *task_id* for the caller, or raise Conflict or Precondition, with nothing changed."""
-    _refuse_marked(context, task_id)
-    _refuse_over_budget(context, task_id)
+    _reject_manually_started(context, task_id)
+    _check_budget(context, task_id)
     await submit_claim(
         context, prepare_claim(context, task_id, options.offline), branch=options.branch
     )
     replica = context.node.replica
     holder = replica.store.course(task_id).holder
     if holder is None or not Caller.of(context).has_made(replica, holder):
-        raise held_error(context, task_id)
+        raise already_claimed_error(context, task_id)
 
 
 async def submit_claim(
@@ -220,7 +220,7 @@ async def submit_claim(
     try:
         # Once a certificate is granted, write the claim even if the caller hangs up. An unused
         # certificate would block the task, while a visible claim can be released.
-        with trio.CancelScope(shield=deciders(context, claim.node) is not None):
+        with trio.CancelScope(shield=voter_names(context, claim.node) is not None):
             writes = await claim_writes(context, claim)
             await submit_as_agent(context, claim.node, [*writes, *more], branch=branch)
     finally:
@@ -240,13 +240,13 @@ def prepare_claim(context: Context, task_id: WorknodeId, offline: str | None) ->
     lease, holder = lease_ms(context, offline), course.holder
     if holder is not None and Caller.of(context).has_made(replica, holder):
         return ClaimTask(task_id, lease)
-    if holder is not None and not is_silent(context, task_id):
-        raise held_error(context, task_id, suggest_force=context.is_person)
+    if holder is not None and not is_lease_expired(context, task_id):
+        raise already_claimed_error(context, task_id, suggest_force=context.is_person)
     waits = backlog.waits(task_id, context.node.now().wall_ms)
     # A takeover ignores dependencies, since the work has begun, but not a delivery.
     if waits and not waits.may_claim and (holder is None or waits.reason is WaitReason.DELIVERED):
         error = BackPressure if waits.reason is WaitReason.SWARM_FULL else Precondition
-        message = f"{short_id(replica, task_id)} {in_words(replica, waits)}"
+        message = f"{short_id(replica, task_id)} {describe_obstacle(replica, waits)}"
         raise error(message, hint=_next_step(context, task_id, waits))
     return ClaimTask(task_id, lease, over=None if holder is None else holder.at)
 
@@ -266,23 +266,23 @@ def _next_step(context: Context, task_id: WorknodeId, waits: Waits) -> str:
             return next_step_hint("" if waits.on or row is None else row.status, short)
 
 
-def _refuse_over_budget(context: Context, task_id: WorknodeId) -> None:
+def _check_budget(context: Context, task_id: WorknodeId) -> None:
     replica = context.node.replica
     holder = replica.store.course(task_id).holder
     is_own = holder is not None and Caller.of(context).has_made(replica, holder)
     if not is_own and (waits := over_budget(context, task_id)):
         raise BackPressure(
-            f"{short_id(replica, task_id)} {in_words(replica, waits)}",
+            f"{short_id(replica, task_id)} {describe_obstacle(replica, waits)}",
             hint=f"wait, or raise it: mesh budget set {short_id(replica, waits.on[0])}",
         )
 
 
-def _refuse_marked(context: Context, task_id: WorknodeId) -> None:
+def _reject_manually_started(context: Context, task_id: WorknodeId) -> None:
     """Refuse a task that was marked as started by hand and is assigned to someone else."""
     replica = context.node.replica
     waits = context.node.tasks.waits(task_id, context.node.now().wall_ms)
     names = assignees(replica, task_id)
-    if waits is None or not waits.is_marked or not names or mine(context)(task_id):
+    if waits is None or not waits.is_marked or not names or ownership_filter(context)(task_id):
         return
     short = short_id(replica, task_id)
     raise Conflict(
@@ -290,7 +290,9 @@ def _refuse_marked(context: Context, task_id: WorknodeId) -> None:
     )
 
 
-def held_error(context: Context, task_id: WorknodeId, *, suggest_force: bool = False) -> Conflict:
+def already_claimed_error(
+    context: Context, task_id: WorknodeId, *, suggest_force: bool = False
+) -> Conflict:
     replica = context.node.replica
     course, short = replica.store.course(task_id), short_id(replica, task_id)
     if course.holder is None:
@@ -299,9 +301,9 @@ def held_error(context: Context, task_id: WorknodeId, *, suggest_force: bool = F
     if suggest_force:
         # A person can tell whether the holder is gone. An agent would simply force it.
         hint += f"; if nobody is at it any more: mesh release --force {short}"
-    is_gone = is_away(context, replica.author_of(course.holder.at))
+    is_gone = is_unresponsive(context, replica.author_of(course.holder.at))
     away = ", whose machine is not heard" if is_gone else ""
-    return Conflict(f"{short} is held by {who_holds(context, course.holder)}{away}", hint=hint)
+    return Conflict(f"{short} is held by {holder_name(context, course.holder)}{away}", hint=hint)
 
 
 async def submit_as_agent(
@@ -310,10 +312,12 @@ async def submit_as_agent(
     """Submit *writes* together with the caller's agent record and branch."""
     session, node = context.session, context.node
     process, region = context.process, node.beats.region
-    who = agent_writes(node.replica, session, process, node_name=node.name, region=region)
-    extra = [*who, *branch_writes(context, task_id, branch)]
-    if _is_elsewhere(context, task_id) and any(isinstance(w, FinishTask) and w.ok for w in writes):
-        extra.append(helped_write(node.replica, session, node.tasks.region(task_id)))
+    registration = agent_writes(node.replica, session, process, node_name=node.name, region=region)
+    extra = [*registration, *branch_writes(context, task_id, branch)]
+    if _is_in_other_region(context, task_id) and any(
+        isinstance(w, FinishTask) and w.ok for w in writes
+    ):
+        extra.append(cross_region_write(node.replica, session, node.tasks.region(task_id)))
     try:
         await context.submit([*extra, *writes])
     except Denied:
@@ -322,7 +326,7 @@ async def submit_as_agent(
         # A member that is limited to one subtree cannot write to the agents folder.
         await context.submit(writes)
     except Conflict as error:
-        raise held_error(context, task_id) from error
+        raise already_claimed_error(context, task_id) from error
 
 
 # -- holding ------------------------------------------------------------------------------------
@@ -331,20 +335,23 @@ async def submit_as_agent(
 async def renew(context: Context, args: RenewArgs) -> WorkView:
     """Check that the caller's claim is still valid. The node's heartbeats renew it."""
     task_id = resolve(context.node.replica, args["node"])
-    refuse_lost(context, task_id)
+    require_claim_not_lost(context, task_id)
     return work_view(context, task_id)
 
 
-def refuse_lost(context: Context, task_id: WorknodeId) -> None:
+def require_claim_not_lost(context: Context, task_id: WorknodeId) -> None:
     """Raise Conflict if the caller had a claim on the task and has lost it."""
     replica = context.node.replica
     course = replica.store.course(task_id)
     own = Caller.of(context).last_claim(replica, course)
     if own is None or own is course.holder:
         return
-    now = "" if course.holder is None else f", {who_holds(context, course.holder)} works on it"
+    successor = (
+        "" if course.holder is None else f", {holder_name(context, course.holder)} works on it"
+    )
     raise Conflict(
-        f"your claim on {short_id(replica, task_id)} is over: {told(course, own)}{now}",
+        f"your claim on {short_id(replica, task_id)} is over: "
+        f"{claim_outcome(course, own)}{successor}",
         hint="stop; what is finished can still be delivered: mesh done",
     )
 
@@ -356,8 +363,10 @@ def note_writes(context: Context, task_id: WorknodeId, note: str | None) -> list
 
 def branch_writes(context: Context, task_id: WorknodeId, branch: str | None) -> list[Write]:
     """Return the write that records the branch, so that another agent can continue it."""
-    known = read_fields(context.node.replica, task_id).register(NS_PLAIN, "branch")
-    return [SetRegister(task_id, NS_PLAIN, "branch", branch)] if branch not in (None, known) else []
+    stored = read_fields(context.node.replica, task_id).register(NS_PLAIN, "branch")
+    return (
+        [SetRegister(task_id, NS_PLAIN, "branch", branch)] if branch not in (None, stored) else []
+    )
 
 
 async def release(context: Context, args: ReleaseArgs) -> WorkView:
@@ -374,7 +383,7 @@ async def release(context: Context, args: ReleaseArgs) -> WorkView:
         and not args["force"]
         and not Caller.of(context).has_made(replica, holder)
     ):
-        raise held_error(context, task_id)
+        raise already_claimed_error(context, task_id)
     free = SetRegister(task_id, *STATUS, "pending")
     writes: list[Write] = [free if is_marked else ReleaseTask(task_id, by_right=args["force"])]
     writes += note_writes(context, task_id, args["note"])

@@ -13,26 +13,26 @@ from mesh.core.writes import FinishTask, Write
 from mesh.features.agents.claim_views import (
     Caller,
     WorkView,
+    claim_outcome,
     current_delivery,
-    told,
     work_view,
 )
 from mesh.features.memory.handlers import RememberedView, known_fixes
-from mesh.features.policy.file_scopes import committed, revision
-from mesh.features.policy.plans import refuse_committed
+from mesh.features.policy.file_scopes import committed_files, revision
+from mesh.features.policy.plans import check_commits
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks import early_result
 from mesh.features.tasks.claims import (
     ClaimOptions,
+    already_claimed_error,
     claim_best,
-    held_error,
     prepare_claim,
-    refuse_lost,
+    require_claim_not_lost,
     submit_as_agent,
     submit_claim,
 )
 from mesh.features.tasks.eligibility import TaskFilter
-from mesh.features.tasks.results import account_of
+from mesh.features.tasks.results import store_result
 from mesh.features.tasks.review import accept_delivery, deliver, needs_delivery, override_write
 from mesh.operations.args import (
     DoneArgs,
@@ -63,14 +63,14 @@ class FailResult(WorkView):
 
 
 async def done(context: Context, args: DoneArgs) -> DoneResult:
-    """Complete or deliver the caller's work. A free task is claimed and finished in one step."""
+    """Finish the caller's task, or submit it for review. An unclaimed task is claimed first."""
     task_id = resolve(context.node.replica, args["node"])
     follow_up: _FollowUp = {}
     if args["override"] is not None:
         await _override(context, task_id, args["override"], args["result"])
     else:
-        _refuse_blocked(context, task_id)
-        await refuse_committed(context, task_id, args["folder"])
+        _reject_blocked(context, task_id)
+        await check_commits(context, task_id, args["folder"])
         if args["commit"] is not None:
             args = {**args, "result": early_result.held_result(context, task_id) or args["result"]}
         elif await early_result.hold(context, task_id, args["result"]):
@@ -89,8 +89,8 @@ async def done(context: Context, args: DoneArgs) -> DoneResult:
     return {**task, **follow_up}
 
 
-def _refuse_blocked(context: Context, task_id: WorknodeId) -> None:
-    """An agent that marks its task as blocked and then exits normally has not finished it."""
+def _reject_blocked(context: Context, task_id: WorknodeId) -> None:
+    """Refuse to finish a task that its agent has marked as blocked, even if it exited normally."""
     replica = context.node.replica
     if replica.store.course(task_id).status == "blocked" and not context.is_person:
         short = short_id(replica, task_id)
@@ -104,7 +104,7 @@ async def _complete(
     context: Context, task_id: WorknodeId, text: str | None, offline: str | None, *more: Write
 ) -> None:
     claim = None if _may_deliver(context, task_id) else prepare_claim(context, task_id, offline)
-    finish = FinishTask(task_id, ok=True, account=await account_of(context, task_id, text))
+    finish = FinishTask(task_id, ok=True, account=await store_result(context, task_id, text))
     if claim is None:
         await submit_as_agent(context, task_id, [*more, finish])
     else:
@@ -130,10 +130,10 @@ async def _deliver(context: Context, task_id: WorknodeId, args: DoneArgs) -> Wor
     commit, files = args["commit"], list(args["files"])
     if folder and commit is None:
         branch = read_fields(replica, task_id).register(NS_PLAIN, "branch")
-        known = branch if isinstance(branch, str) else None
-        files = await committed(folder, known, milliseconds(claim.hlc) // 1_000)
-        commit = await revision(folder, known)
-    result = await account_of(context, task_id, args["result"])
+        branch_name = branch if isinstance(branch, str) else None
+        files = await committed_files(folder, branch_name, milliseconds(claim.hlc) // 1_000)
+        commit = await revision(folder, branch_name)
+    result = await store_result(context, task_id, args["result"])
     claim = _claim_to_deliver(context, task_id)
     return await deliver(context, task_id, claim, result, commit=commit, files=files)
 
@@ -149,9 +149,9 @@ def _claim_to_deliver(context: Context, task_id: WorknodeId) -> Step:
     if claim is not None and claim is course.holder:
         return claim
     if course.holder is not None:
-        raise held_error(context, task_id)
+        raise already_claimed_error(context, task_id)
     delivered = read_fields(replica, task_id).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
-    if claim is None or claim.attempt in delivered or told(course, claim) == FAILED:
+    if claim is None or claim.attempt in delivered or claim_outcome(course, claim) == FAILED:
         raise Precondition(
             f"{short} must be reviewed or landed: claim it before you finish it",
             hint=f"mesh claim {short}",
@@ -175,11 +175,11 @@ async def fail(context: Context, args: FailArgs) -> FailResult:
     """Record a failed attempt. The task is offered again after a backoff."""
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
-    refuse_lost(context, task_id)
+    require_claim_not_lost(context, task_id)
     if Caller.of(context).last_claim(replica, replica.store.course(task_id)) is None:
         short = short_id(replica, task_id)
         raise Conflict(f"you do not hold {short}", hint=f"mesh claim {short}, then mesh fail")
     writes: list[Write] = [FinishTask(task_id, ok=False, account=args["reason"])]
     await submit_as_agent(context, task_id, writes)
-    known = await known_fixes(context, args["reason"]) if args["reason"] else []
-    return {**work_view(context, task_id), "known": known}
+    fixes = await known_fixes(context, args["reason"]) if args["reason"] else []
+    return {**work_view(context, task_id), "known": fixes}

@@ -1,4 +1,8 @@
-"""The node's side of `mesh.swarm.delegation`: opting in, issuing grants, and waiting for one."""
+"""
+Work stealing across regions: opting a swarm in, and granting access to idle helper nodes.
+
+The rules are in `mesh.swarm.delegation`; this module runs them on a node.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,7 @@ from mesh.core.writes import SetRegister
 from mesh.features.access.references import WorknodeRef, worknode_ref
 from mesh.node.node import Node
 from mesh.operations.context import Context
-from mesh.operations.timeslice import TimeSlices, caught_up
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.swarm.delegation import (
     OPT_IN,
     TURN_MS,
@@ -34,7 +38,7 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text
 from mesh.worknode.view import kind_of
 
-#: Between two steps of the controller.
+#: The interval between two steps of the controller.
 STEP_S: Final = 1.0
 #: How long an idle agent waits for a grant: an early heartbeat, a step, and the delegators' turns.
 GRANT_WAIT_MS: Final = 4_000 + TURNS_MAX * TURN_MS
@@ -51,19 +55,19 @@ class OptIn(TypedDict):
 
 
 def rights_of(node: Node) -> Rights:
-    """Return the members' rights at this moment."""
+    """Return a snapshot of all members' permissions."""
     return Rights(node.replica.store, node.replica.held.ledger, node.now().wall_ms)
 
 
 def _controller(node: Node) -> Delegation:
-    found = node.services.find(Delegation)
-    if found is None or found.backlog is not node.tasks:
-        found = node.services.add(Delegation(node.tasks))
-    return found
+    controller = node.services.find(Delegation)
+    if controller is None or controller.backlog is not node.tasks:
+        controller = node.services.add(Delegation(node.tasks))
+    return controller
 
 
 async def set_opt_in(context: Context, reference: str, *, allowed: bool) -> OptIn:
-    """Let other regions obtain the right to work in a swarm, or stop that."""
+    """Allow or forbid nodes of other regions to obtain a grant for a swarm's tasks."""
     node, replica = context.node, context.node.replica
     swarm = resolve(replica, reference)
     short = short_id(replica, swarm)
@@ -97,15 +101,15 @@ def grant_lasts(node: Node) -> Callable[[WorknodeId], bool]:
     if not any(map(is_helper_grant, rights.of(node.node_key))):
         return lambda _: True
 
-    def test(task: WorknodeId) -> bool:
+    def lasts(task: WorknodeId) -> bool:
         limit_s = read_fields(node.replica, task).register(NS_PLAIN, "max_duration")
         end_ms = rights.wall_ms + _MARGIN_MS + (1000 * limit_s if isinstance(limit_s, int) else 0)
         return any(
-            not is_helper_grant(one) or (one.exp_ms > end_ms and rights.opt_in(one.scopes[0]))
-            for one in rights.on(node.node_key, task, CLAIM)
+            not is_helper_grant(grant) or (grant.exp_ms > end_ms and rights.opt_in(grant.scopes[0]))
+            for grant in rights.on(node.node_key, task, CLAIM)
         )
 
-    return test
+    return lasts
 
 
 async def wait_for_grant(context: Context, reference: str | None) -> bool:
@@ -128,10 +132,10 @@ async def wait_for_grant(context: Context, reference: str | None) -> bool:
             or (under is not None and swarm in above(store, under))
         }
 
-    left_ms = GRANT_WAIT_MS - node.waiting.waited_ms(context.session, node.now().mono_ms)
-    if left_ms <= 0 or not node.beats.region or not (swarms := expected()):
+    remaining_ms = GRANT_WAIT_MS - node.waiting.waited_ms(context.session, node.now().mono_ms)
+    if remaining_ms <= 0 or not node.beats.region or not (swarms := expected()):
         return False
-    with trio.move_on_after(left_ms / 1000):
+    with trio.move_on_after(remaining_ms / 1000):
         while expected() == swarms:  # noqa: ASYNC110 - grants and heartbeats raise no event
             await trio.sleep(_POLL_S)
     return True
@@ -144,19 +148,21 @@ async def serve(node: Node) -> None:
         await node.settled()
         if node.replica.held.is_behind or node.replica.writer.blocked or not node.beats.heard:
             continue
-        await caught_up(node, TimeSlices(node, is_patient=True))
-        for act in _controller(node).decide(node.replica.held.ledger, node.beats, node.now()):
-            await _carry_out(node, act)
+        await refresh_backlog(node, TimeSlices(node, is_patient=True))
+        for action in _controller(node).decide(node.replica.held.ledger, node.beats, node.now()):
+            await _perform(node, action)
 
 
-async def _carry_out(node: Node, act: Lend | Withdraw) -> None:
-    fields = (("helper", act.helper.hex()), ("swarm", id_text(act.swarm)))
+async def _perform(node: Node, action: Lend | Withdraw) -> None:
+    fields = (("helper", action.helper.hex()), ("swarm", id_text(action.swarm)))
     try:
-        if isinstance(act, Lend):
-            await node.request(lambda number: act.request(number, node.replica.label(act.helper)))
+        if isinstance(action, Lend):
+            await node.request(
+                lambda number: action.request(number, node.replica.label(action.helper))
+            )
             node.log(Log("info", "steal.granted", fields))
         else:
-            await node.request(act.request)
+            await node.request(action.request)
             node.log(Log("info", "steal.revoked", fields))
     except MeshError as error:
         node.log(Log("warning", "steal.failed", (*fields, ("error", error.message))))

@@ -105,11 +105,11 @@ async def tree(context: Context, args: DepTreeArgs) -> list[DependencyView]:
     """List a task's dependencies depth first. One that appears twice is expanded only once."""
     replica, backlog = context.node.replica, context.node.tasks
     backlog.refresh()
-    todo = [(0, resolve(replica, args["node"]), False)]
+    stack = [(0, resolve(replica, args["node"]), False)]
     seen: set[WorknodeId] = set()
-    found: list[DependencyView] = []
-    while todo and len(found) < TREE_MAX:
-        depth, task_id, is_waived = todo.pop()
+    views: list[DependencyView] = []
+    while stack and len(views) < TREE_MAX:
+        depth, task_id, is_waived = stack.pop()
         row = backlog.rows.get(task_id)
         if row is None:
             continue
@@ -119,12 +119,12 @@ async def tree(context: Context, args: DepTreeArgs) -> list[DependencyView]:
             "is_open": row.is_open,
             "waived": is_waived,
         }
-        found.append(view)
+        views.append(view)
         if task_id not in seen:
             seen.add(task_id)
             needs = sorted(backlog.needs(task_id), key=backlog.urgency, reverse=True)
-            todo += [(depth + 1, other, other in row.waived) for other in needs]
-    return found
+            stack += [(depth + 1, other, other in row.waived) for other in needs]
+    return views
 
 
 async def artifacts(context: Context, args: ArtifactsArgs) -> list[Artifact]:
@@ -132,8 +132,8 @@ async def artifacts(context: Context, args: ArtifactsArgs) -> list[Artifact]:
     folder = None if args["save"] is None else local_path(context, args["save"])
     task_id = resolve(context.node.replica, args["node"])
     needs = sorted(context.node.tasks.needs(task_id), key=context.node.tasks.urgency)
-    every = chain.from_iterable(_artifacts_of(context, task) for task in [*needs, task_id])
-    found = list(islice(every, TREE_MAX))
+    all_artifacts = chain.from_iterable(_artifacts_of(context, task) for task in [*needs, task_id])
+    listed = list(islice(all_artifacts, TREE_MAX))
     if folder is not None:
         files = (files_of(context.node.replica.store, task) for task in [*needs, task_id])
         records = [
@@ -143,9 +143,9 @@ async def artifacts(context: Context, args: ArtifactsArgs) -> list[Artifact]:
         ]
         saved = await save_all(context, task_id, records, folder, force=args["force"])
         paths: dict[str | None, str] = {id_text(file): str(path) for file, path in saved.items()}
-        for artifact in found:
+        for artifact in listed:
             artifact["path"] = paths.get(artifact["document"])
-    return found
+    return listed
 
 
 def _artifacts_of(context: Context, task: WorknodeId) -> Iterator[Artifact]:
@@ -153,14 +153,14 @@ def _artifacts_of(context: Context, task: WorknodeId) -> Iterator[Artifact]:
     if not replica.store.exists(task):
         return
     view = work_view(context, task)
-    of: _ArtifactSource = {
+    source: _ArtifactSource = {
         "task": task_ref(view),
         "branch": context.view(task)["fields"].get("branch"),
     }
     result = view["result"]
     if result is not None and result["text"]:
         yield {
-            **of,
+            **source,
             "title": result["text"],
             "kind": "result",
             "document": None,
@@ -175,7 +175,7 @@ def _artifacts_of(context: Context, task: WorknodeId) -> Iterator[Artifact]:
             record = file_record(replica.store, other)
             document = context.view(other)
             yield {
-                **of,
+                **source,
                 "title": title_of(replica, other),
                 "kind": document["kind"],
                 "document": document["id"],

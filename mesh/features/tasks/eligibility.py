@@ -15,9 +15,9 @@ from capability.ops import NS_PLAIN
 from capability.permissions import APPROVE, CLAIM
 from crdt.cells import SET
 from crdt.classes import define, field, frozen
-from mesh.features.agents.assignment import assignees, mine
-from mesh.features.agents.authority import permitted
-from mesh.features.agents.claim_views import is_silent
+from mesh.features.agents.assignment import assignees, ownership_filter
+from mesh.features.agents.authority import permission_filter
+from mesh.features.agents.claim_views import is_lease_expired
 from mesh.features.policy.gates import is_own_delivery
 from mesh.features.policy.plans import Plan, plan_at
 from mesh.features.policy.spending import spending_on
@@ -68,27 +68,29 @@ class TaskFilter:
 #: The register by which `mesh link` ties a subtree to a repository.
 REPOSITORY: Final = "_repository"
 ALL_TASKS: Final = TaskFilter()
-_Test = Callable[[WorknodeId], bool]
+_TaskPredicate = Callable[[WorknodeId], bool]
 
 
 def over_budget(context: Context, task_id: WorknodeId) -> Waits | None:
     """Return the obstacle of a spent budget. Checks are exempt: their work is paid for."""
     if checked_task(context.node.replica.store, task_id) is not None:
         return None
-    spent = tuple(one.place for one in spending_on(context.node, task_id) if one.is_exhausted)
+    spent = tuple(
+        spending.subtree for spending in spending_on(context.node, task_id) if spending.is_exhausted
+    )
     return Waits(WaitReason.BUDGET, "waits for the budget of", spent) if spent else None
 
 
 @define(eq=False)
 class Eligibility:
-    """The rule for one caller at one moment. Do not keep it across an await."""
+    """Decides which tasks one caller may start at this moment. Do not keep it across an await."""
 
     context: Context
     task_filter: TaskFilter = ALL_TASKS
     _under: WorknodeId | None = field(init=False)
     _skills: frozenset[str] | None = field(init=False)
-    _may_claim: _Test = field(init=False)
-    _grant_lasts: _Test = field(init=False)
+    _may_claim: _TaskPredicate = field(init=False)
+    _grant_lasts: _TaskPredicate = field(init=False)
     _plans: dict[WorknodeId, Plan | None] = field(factory=dict, init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -97,14 +99,16 @@ class Eligibility:
         self._skills = None if skills is None else frozenset(map(str.strip, skills.split(",")))
         token = self.context.token
         may_work = token is None or token.allows(OPERATIONS["ready"], {"claim": True})
-        self._may_claim = permitted(self.context, CLAIM) if may_work else lambda _: False
+        self._may_claim = permission_filter(self.context, CLAIM) if may_work else lambda _: False
         self._grant_lasts = grant_lasts(self.context.node)
 
     def obstacle(self, task_id: WorknodeId) -> Waits | None:
         """Return why the caller is not offered the task; None if it is."""
         node = self.context.node
         waits = node.tasks.waits(task_id, node.now().wall_ms)
-        if waits and not (waits.reason is WaitReason.CLAIMED and is_silent(self.context, task_id)):
+        if waits and not (
+            waits.reason is WaitReason.CLAIMED and is_lease_expired(self.context, task_id)
+        ):
             return waits
         return self._for_caller(task_id)
 
@@ -150,10 +154,10 @@ class Eligibility:
     def _phase(self, task_id: WorknodeId) -> Waits | None:
         replica = self.context.node.replica
         labels = read_fields(replica, task_id).members(NS_PLAIN, "labels", SET)
-        for place in above(replica.store, task_id) if labels else ():
-            if place not in self._plans:
-                self._plans[place] = plan_at(replica, place)
-            if (plan := self._plans[place]) is not None and plan.postpones(labels):
+        for ancestor in above(replica.store, task_id) if labels else ():
+            if ancestor not in self._plans:
+                self._plans[ancestor] = plan_at(replica, ancestor)
+            if (plan := self._plans[ancestor]) is not None and plan.postpones(labels):
                 return Waits(WaitReason.PHASE, f"waits for the end of the phase {plan.phase}")
         return None
 
@@ -163,7 +167,7 @@ class Eligibility:
         if checked is None:
             return Waits(WaitReason.ROLE, "is not a check") if only_checks else None
         is_validator = only_checks or VALIDATE in (self._skills or ())
-        if not is_validator or not permitted(context, APPROVE)(checked):
+        if not is_validator or not permission_filter(context, APPROVE)(checked):
             return Waits(WaitReason.ROLE, "is a check, for validators only")
         if is_own_delivery(context, checked):
             return Waits(WaitReason.OWN_DELIVERY, "checks your own delivery")
@@ -173,8 +177,10 @@ class Eligibility:
         replica, own = self.context.node.replica, self.task_filter.repository
         if own is None:
             return None
-        places = (task_id, *above(replica.store, task_id))
-        links = (read_fields(replica, place).register(NS_PLAIN, REPOSITORY) for place in places)
+        lineage = (task_id, *above(replica.store, task_id))
+        links = (
+            read_fields(replica, ancestor).register(NS_PLAIN, REPOSITORY) for ancestor in lineage
+        )
         if next(filter(None, links), own) == own:
             return None
         return Waits(WaitReason.REPOSITORY, "belongs to another repository")
@@ -183,10 +189,10 @@ class Eligibility:
         node = self.context.node
         rows = map(node.tasks.row, (task_id, *above(node.replica.store, task_id)))
         settings = (row.respects_assignees for row in rows if row is not None)
-        setting = next((one for one in settings if one is not None), None)
+        setting = next((value for value in settings if value is not None), None)
         if not (self.task_filter.respect_assignees if setting is None else setting):
             return None
         names = assignees(node.replica, task_id)
-        if not names or mine(self.context)(task_id):
+        if not names or ownership_filter(self.context)(task_id):
             return None
         return Waits(WaitReason.ASSIGNED, f"is assigned to {', '.join(names)}")

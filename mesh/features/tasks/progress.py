@@ -20,7 +20,7 @@ from mesh.features.agents.claim_views import (
 from mesh.features.tasks.claims import (
     branch_writes,
     note_writes,
-    refuse_lost,
+    require_claim_not_lost,
 )
 from mesh.operations.args import (
     AgentsArgs,
@@ -51,7 +51,7 @@ class AgentView(TypedDict):
 async def progress(context: Context, args: ProgressArgs) -> WorkView:
     """Record a percentage and a note, or raise Conflict if the caller has lost the task."""
     task_id = resolve(context.node.replica, args["node"])
-    refuse_lost(context, task_id)
+    require_claim_not_lost(context, task_id)
     writes: list[Write] = [SetRegister(task_id, NS_WORK, "progress", args["percent"])]
     writes += [
         *note_writes(context, task_id, args["note"]),

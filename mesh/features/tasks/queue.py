@@ -13,7 +13,7 @@ from mesh.features.agents.assignment import name_of
 from mesh.features.agents.claim_views import (
     Caller,
     WorkView,
-    in_words,
+    describe_obstacle,
     work_view,
 )
 from mesh.features.memory.messages import tell
@@ -49,19 +49,19 @@ class WaitResult(WorknodeSummary):
 
 async def assign(context: Context, args: AssignArgs) -> WorknodeSummary:
     task_id = resolve(context.node.replica, args["node"])
-    who = args["who"]
-    if searchable(who) in _ME:
-        who = name_of(context)
+    assignee = args["who"]
+    if searchable(assignee) in _ME:
+        assignee = name_of(context)
     if args["remove"]:
-        known = context.view(task_id)["fields"].get("assignees") or ()
-        same = [each for each in known if searchable(each) == searchable(who)]
-        if not same:
+        assignees = context.view(task_id)["fields"].get("assignees") or ()
+        matches = [name for name in assignees if searchable(name) == searchable(assignee)]
+        if not matches:
             raise Precondition(
-                f"it is not assigned to {who!r:.80}", hint="`mesh show` lists its assignees"
+                f"it is not assigned to {assignee!r:.80}", hint="`mesh show` lists its assignees"
             )
-        await update_sets(context, task_id, remove=tuple(("assignees", each) for each in same))
+        await update_sets(context, task_id, remove=tuple(("assignees", name) for name in matches))
     else:
-        await update_sets(context, task_id, add=(("assignees", who),))
+        await update_sets(context, task_id, add=(("assignees", assignee),))
     return context.response(task_id)
 
 
@@ -92,25 +92,25 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
     replica, backlog = context.node.replica, context.node.tasks
     root = resolve(replica, args["node"]) if args["node"] else replica.store.root
     now_ms = context.node.now().wall_ms
-    found = []
+    requeued = []
     for task_id in backlog.open():
         row = backlog.rows[task_id]
         has_expired = backlog.has_expired(task_id, now_ms) and row.holder is None
         is_below = task_id == root or root in above(replica.store, task_id)
         if is_below and (has_expired or row.status in {"failed", "expired"}):
-            found.append((task_id, has_expired))
-    if not found and root in backlog.rows and backlog.rows[root].is_task:
+            requeued.append((task_id, has_expired))
+    if not requeued and root in backlog.rows and backlog.rows[root].is_task:
         raise Precondition(
             f"{short_id(replica, root)} has neither failed nor expired", hint="mesh ready --explain"
         )
-    for task_id, has_expired in found:
+    for task_id, has_expired in requeued:
         # The swarm's default counts from the creation, so the task needs a later time of its own.
         lifetime_s = backlog.default_lifetime_s(task_id)
         age_s = (now_ms - backlog.rows[task_id].since_ms) // 1_000 + 1
         own = "" if lifetime_s is None else f"{age_s + lifetime_s}s"
-        life = (("expires_after", own),) if has_expired else ()
-        await update_sets(context, task_id, set=(("status", "pending"), *life))
-    return [context.response(task_id) for task_id, _ in found]
+        lifetime = (("expires_after", own),) if has_expired else ()
+        await update_sets(context, task_id, set=(("status", "pending"), *lifetime))
+    return [context.response(task_id) for task_id, _ in requeued]
 
 
 async def wait(context: Context, args: WaitArgs) -> WaitResult:
@@ -131,11 +131,11 @@ async def wait(context: Context, args: WaitArgs) -> WaitResult:
 
 def _parse_status(context: Context, worknode_id: WorknodeId, word: str) -> str:
     store = context.node.replica.store
-    known = KindRegistry.from_store(store).statuses(kind_of(store, worknode_id))
-    found = choice_of(word, known) if known else word
-    if found is None:
-        raise UsageError(f"no status {word!r:.60}", hint=alternatives(word, known))
-    return found
+    statuses = KindRegistry.from_store(store).statuses(kind_of(store, worknode_id))
+    status = choice_of(word, statuses) if statuses else word
+    if status is None:
+        raise UsageError(f"no status {word!r:.60}", hint=alternatives(word, statuses))
+    return status
 
 
 def _has_reached(context: Context, worknode_id: WorknodeId, wanted: str) -> bool:
@@ -153,7 +153,7 @@ def _has_reached(context: Context, worknode_id: WorknodeId, wanted: str) -> bool
             return True
         if status not in _ENDS:
             return False
-        status = in_words(replica, waits).removeprefix("is ")
+        status = describe_obstacle(replica, waits).removeprefix("is ")
     if status in _ENDS:
         raise Precondition(
             f"{short_id(replica, worknode_id)} is {status}", hint="`mesh show` has the details"

@@ -10,7 +10,13 @@ from typing import Final, TypedDict
 import trio
 
 from capability.ids import WorknodeId
-from mesh.features.agents.claim_views import Caller, ClaimView, claim_view, in_words, is_silent
+from mesh.features.agents.claim_views import (
+    Caller,
+    ClaimView,
+    claim_view,
+    describe_obstacle,
+    is_lease_expired,
+)
 from mesh.features.query.listing import briefly, each_view
 from mesh.features.tasks.eligibility import ALL_TASKS, Eligibility, TaskFilter
 from mesh.operations.args import BacklogArgs
@@ -20,7 +26,7 @@ from mesh.worknode.obstacles import Column, column_of
 from mesh.worknode.text import id_text
 from mesh.worknode.view import Views, WorknodeSummary
 
-_TURN_VIEWS: Final = 50
+_CHECKPOINT_VIEWS: Final = 50
 
 
 class ExplainedTask(WorknodeSummary):
@@ -59,33 +65,35 @@ async def list_ready(
 ) -> list[WorknodeSummary]:
     """Return views of the offered tasks."""
     tasks = [(0, task_id) for task_id in islice(offered(context, task_filter), limit)]
-    make = briefly(context) if context.is_short else Views.view
-    return [view async for _, view in each_view(context, tasks, make=make)]
+    build_view = briefly(context) if context.is_short else Views.view
+    return [view async for _, view in each_view(context, tasks, make=build_view)]
 
 
 async def explain(context: Context, task_filter: TaskFilter, limit: int) -> list[ExplainedTask]:
     """List the offered tasks, then every other open task with its obstacle."""
-    backlog, rule = context.node.tasks, Eligibility(context, task_filter)
+    backlog, eligibility = context.node.tasks, Eligibility(context, task_filter)
     free = list(offered(context, task_filter))
-    rest = sorted(filter(rule.selects, set(backlog.open()).difference(free)), key=backlog.urgency)
-    found: list[ExplainedTask] = []
+    rest = sorted(
+        filter(eligibility.selects, set(backlog.open()).difference(free)), key=backlog.urgency
+    )
+    explained: list[ExplainedTask] = []
     for task_id in [*free, *rest][:limit]:
-        waits = None if len(found) < len(free) else rule.obstacle(task_id)
-        found.append(
+        waits = None if len(explained) < len(free) else eligibility.obstacle(task_id)
+        explained.append(
             {
                 **context.response(task_id),
                 "claim": claim_view(context, task_id, Caller.of(context)),
                 "ready": waits is None,
-                "why": None if waits is None else in_words(context.node.replica, waits),
+                "why": None if waits is None else describe_obstacle(context.node.replica, waits),
                 "reason": None if waits is None else waits.reason.name.lower(),
                 "waits_for": [] if waits is None else [id_text(other) for other in waits.on],
             }
         )
-        if len(found) % _TURN_VIEWS == 0:
+        if len(explained) % _CHECKPOINT_VIEWS == 0:
             await trio.lowlevel.checkpoint()
             await context.node.settled()
-            rule = Eligibility(context, task_filter)
-    return found
+            eligibility = Eligibility(context, task_filter)
+    return explained
 
 
 async def backlog_counts(context: Context, args: BacklogArgs) -> BacklogCounts:
@@ -100,16 +108,16 @@ def count(context: Context, task_filter: TaskFilter | None = None) -> BacklogCou
     With a filter, a ready task that this caller is not offered counts as `waiting`.
     """
     backlog, now_ms = context.node.tasks, context.node.now().wall_ms
-    rule = Eligibility(context, task_filter or ALL_TASKS)
+    eligibility = Eligibility(context, task_filter or ALL_TASKS)
     free = set(backlog.ready(now_ms))
-    found = BacklogCounts(ready=0, claimed=0, later=0, waiting=0, stuck=0)
-    for task_id in filter(rule.selects, backlog.open()):
+    counts = BacklogCounts(ready=0, claimed=0, later=0, waiting=0, stuck=0)
+    for task_id in filter(eligibility.selects, backlog.open()):
         row = backlog.row(task_id)
         is_held = row is not None and row.holder is not None
         column: Column
-        if task_id in free or (is_held and is_silent(context, task_id)):
-            column = "ready" if task_filter is None or rule.accepts(task_id) else "waiting"
+        if task_id in free or (is_held and is_lease_expired(context, task_id)):
+            column = "ready" if task_filter is None or eligibility.accepts(task_id) else "waiting"
         else:
             column = "claimed" if is_held else column_of(backlog.waits(task_id, now_ms))
-        found[column] += 1
-    return found
+        counts[column] += 1
+    return counts

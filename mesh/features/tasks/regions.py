@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TypedDict
 
-from mesh.features.agents.registry import helped
+from mesh.features.agents.registry import cross_region_counts
 from mesh.operations.args import RegionsArgs
 from mesh.operations.context import Context
 from mesh.swarm.regions import Region, survey
@@ -26,17 +26,17 @@ class RegionView(TypedDict):
 
 async def regions(context: Context, _: RegionsArgs) -> list[RegionView]:
     """List every region that has a node or a ready task."""
-    done_for = helped(context.node.replica)
+    done_for = cross_region_counts(context.node.replica)
     node, backlog = context.node, context.node.tasks
     now = node.now()
-    known = survey(node.beats, backlog, now)
+    surveyed = survey(node.beats, backlog, now)
     ready = Counter(
         {name: sum(1 for _ in backlog.ready(now.wall_ms, (name,))) for name in backlog.regions()}
     )
-    found: list[RegionView] = []
-    for name in sorted({*known, *(+ready)}):
-        region = known.get(name, Region())
-        found.append(
+    views: list[RegionView] = []
+    for name in sorted({*surveyed, *(+ready)}):
+        region = surveyed.get(name, Region())
+        views.append(
             {
                 "region": name,
                 "nodes": region.nodes,
@@ -48,4 +48,4 @@ async def regions(context: Context, _: RegionsArgs) -> list[RegionView]:
                 "heard_s": None if region.heard_s is None else round(region.heard_s, 1),
             }
         )
-    return found
+    return views

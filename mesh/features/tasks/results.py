@@ -27,7 +27,7 @@ BODY: Final = "body"
 _PROGRESS: Final = re.compile(r"\s*(?:progress:?\s+)?\d{1,3}\s?%", re.IGNORECASE)
 
 
-async def account_of(context: Context, task_id: WorknodeId, text: str | None) -> Value:
+async def store_result(context: Context, task_id: WorknodeId, text: str | None) -> Value:
     """
     Return the value to store as a result: *text*, or a reference to a new document that holds it.
 
@@ -58,4 +58,6 @@ async def account_of(context: Context, task_id: WorknodeId, text: str | None) ->
 
 
 def _parts(text: str) -> Iterator[str]:
-    return (text[at : at + _PART_CHARACTERS] for at in range(0, len(text), _PART_CHARACTERS))
+    return (
+        text[offset : offset + _PART_CHARACTERS] for offset in range(0, len(text), _PART_CHARACTERS)
+    )

@@ -1,9 +1,9 @@
 """
-Review: from a delivery to a completed or a rejected task.
+Review: from a submitted result (a delivery) to a completed or a rejected task.
 
 Finishing a task that has gates or a landing target *delivers* it and releases the claim. Validators
-and people then record verdicts. The last approval completes the task, unless it must still land.
-A rejection is a failed attempt: it backs off, is bounded by `max_retries`, and its text is the
+and people then record verdicts. The last approval completes the task, unless it must still land. A
+rejection is a failed attempt: it backs off, is bounded by `max_retries`, and its text is the
 failure reason that the next attempt sees.
 
 Only a holder can write a result, so a reviewer or lander claims the delivery in order to end it.
@@ -29,12 +29,12 @@ from mesh.core.writes import (
     SetRegister,
     Write,
 )
-from mesh.features.agents.authority import is_agent, permitted
+from mesh.features.agents.authority import is_agent, permission_filter
 from mesh.features.agents.claim_views import (
     Caller,
     WorkView,
     current_delivery,
-    is_silent,
+    is_lease_expired,
     work_view,
 )
 from mesh.features.memory.handlers import who_says
@@ -46,7 +46,7 @@ from mesh.features.policy.gates import (
     needs,
 )
 from mesh.features.query.listing import WorknodeRef, reference
-from mesh.features.tasks.claims import held_error, lease_ms, submit_claim
+from mesh.features.tasks.claims import already_claimed_error, lease_ms, submit_claim
 from mesh.operations.args import GateCheckArgs, GateVerdictArgs, ReviewArgs
 from mesh.operations.context import Context
 from mesh.worknode.delivery import (
@@ -113,7 +113,7 @@ class ReviewItem(WorknodeRef):
 
 
 def needs_delivery(context: Context, task_id: WorknodeId) -> bool:
-    """Return whether finishing the task delivers it instead of completing it."""
+    """Return whether the task's result must be reviewed or merged before the task is complete."""
     replica = context.node.replica
     if replica.store.course(task_id).is_ended:
         return False
@@ -131,7 +131,7 @@ async def deliver(
     commit: str | None,
     files: Sequence[str],
 ) -> WorknodeId | None:
-    """Deliver the work done under the caller's *claim*; return the check, if one is needed."""
+    """Submit a result for review or merging; return the id of its check task, if it needs one."""
     replica, required = context.node.replica, needs(gates_of(context, task_id))
     document = {
         "attempt": claim.attempt,
@@ -170,16 +170,16 @@ async def deliver(
 
 
 async def claim_delivery(context: Context, task_id: WorknodeId, *more: Write) -> Delivery:
-    """Claim a delivery in order to land it. Its stage does not change."""
+    """Claim a task with a submitted result in order to merge it. Its stage does not change."""
     delivery = _pending_delivery(context, task_id)
     await submit_claim(context, _claim(context, task_id), *more)
     return delivery
 
 
 async def release_delivery(context: Context, task_id: WorknodeId, *more: Write) -> None:
-    """Give up the claim on a delivery without a decision. This costs no attempt."""
+    """Release a reviewer's or lander's claim without a decision. This costs no attempt."""
     writes: list[Write] = [ReleaseTask(task_id), *more]
-    if permitted(context, WRITE)(task_id):
+    if permission_filter(context, WRITE)(task_id):
         writes.append(SetRegister(task_id, *STATUS, "in_progress"))
     await context.submit(writes)
 
@@ -206,7 +206,7 @@ async def _finish(context: Context, finish: FinishTask, more: Sequence[Write]) -
 
 
 def _closing_checks(context: Context, task_id: WorknodeId) -> Iterator[Write]:
-    """End the unclaimed checks of a delivery that is decided, since they would block its task."""
+    """Close the unclaimed check tasks of a decided result, since they would block its task."""
     store, backlog = context.node.replica.store, context.node.tasks
     for child in store.tree.family(task_id):
         row = backlog.row(child)
@@ -221,8 +221,8 @@ def _claim(context: Context, task_id: WorknodeId) -> ClaimTask:
     holder = replica.store.course(task_id).holder
     if holder is None or Caller.of(context).has_made(replica, holder):
         return ClaimTask(task_id, lease_ms(context, None))
-    if not is_silent(context, task_id):
-        raise held_error(context, task_id)
+    if not is_lease_expired(context, task_id):
+        raise already_claimed_error(context, task_id)
     return ClaimTask(task_id, lease_ms(context, None), over=holder.at)
 
 
@@ -240,7 +240,7 @@ def _pending_delivery(context: Context, task_id: WorknodeId) -> Delivery:
 async def _record(
     context: Context, task_id: WorknodeId, name: Verdict, findings: Sequence[str]
 ) -> None:
-    """Record a verdict on the pending delivery, and make the transition that follows from it."""
+    """Record a review verdict, then reject the task, complete it or leave it in review."""
     delivery = _pending_delivery(context, task_id)
     verdict = _verdict(context, task_id, name, findings)
     if findings:
@@ -261,7 +261,9 @@ def _verdict(
 
 
 def _rejection(context: Context, findings: Sequence[str]) -> str:
-    return "\n".join([f"Rejected by {who_says(context)}:", *(f"- {one}" for one in findings)])
+    return "\n".join(
+        [f"Rejected by {who_says(context)}:", *(f"- {finding}" for finding in findings)]
+    )
 
 
 def _comment(task_id: WorknodeId, text: str) -> Write:
@@ -271,10 +273,12 @@ def _comment(task_id: WorknodeId, text: str) -> Write:
 def _shortened(findings: Sequence[str]) -> list[str]:
     """Return as many findings as fit, and a count of the rest."""
     kept: list[str] = []
-    for one in findings:
+    for finding in findings:
         if sum(map(len, kept)) > FINDINGS_CHARACTERS_MAX - _FINDING_CHARACTERS:
             return [*kept, f"and {len(findings) - len(kept)} more"]
-        kept.append(one if len(one) <= _FINDING_CHARACTERS else one[:_FINDING_CHARACTERS] + "…")
+        kept.append(
+            finding if len(finding) <= _FINDING_CHARACTERS else finding[:_FINDING_CHARACTERS] + "…"
+        )
     return kept
 
 
@@ -288,7 +292,7 @@ def override_write(context: Context, task_id: WorknodeId, reason: str) -> Write:
 
 def _require_reviewer(context: Context, task_id: WorknodeId, action: str) -> None:
     short = short_id(context.node.replica, task_id)
-    if not permitted(context, APPROVE)(task_id):
+    if not permission_filter(context, APPROVE)(task_id):
         raise Denied(
             f"you need the permission APPROVE to {action} {short}",
             hint="ask a member with the role coordinator or validation",
@@ -323,7 +327,7 @@ async def gate_check(context: Context, args: GateCheckArgs) -> GateCheck:
 
 
 def _is_due(context: Context, check: WorknodeId, task_id: WorknodeId) -> bool:
-    """Return whether the task's current delivery still needs a validator's verdict."""
+    """Return whether the task's submitted result still needs this check task's verdict."""
     replica = context.node.replica
     delivery = current_delivery(replica, task_id)
     if delivery is None or replica.store.course(task_id).is_ended:
@@ -378,9 +382,9 @@ async def review(context: Context, args: ReviewArgs) -> list[ReviewItem] | WorkV
     if not args["approve"] and rejection is None:
         tasks = filter(context.can_see, backlog.parked(Stage.REVIEW))
         return [
-            _item(context, one)
-            for one in tasks
-            if task_id is None or task_id in lineage(replica.store, one)
+            _item(context, task)
+            for task in tasks
+            if task_id is None or task_id in lineage(replica.store, task)
         ]
     if task_id is None or args["approve"] == (rejection is not None):
         raise UsageError(

@@ -10,12 +10,12 @@ from capability.ids import TRASH, WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Move, ReleaseTask, SetRegister, Write
-from mesh.features.agents.claim_views import Caller, in_words, who_holds
+from mesh.features.agents.claim_views import Caller, describe_obstacle, holder_name
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.claims import note_writes
 from mesh.features.tasks.completion import done
 from mesh.features.tasks.eligibility import Eligibility
-from mesh.features.tree.handlers import refuse_circles
+from mesh.features.tree.handlers import reject_dependency_cycles
 from mesh.operations.args import (
     CancelArgs,
     CloseArgs,
@@ -63,12 +63,12 @@ class Cause(WorknodeRef):
 def _status_write(context: Context, item: WorknodeId, wanted: Collection[str]) -> Write:
     replica = context.node.replica
     kind = kind_of(replica.store, item)
-    known = KindRegistry.from_store(replica.store).statuses(kind)
-    status = next((one for one in wanted if one in known or not known), None)
+    statuses = KindRegistry.from_store(replica.store).statuses(kind)
+    status = next((status for status in wanted if status in statuses or not statuses), None)
     if status is None:
         raise Precondition(
             f"{short_id(replica, item)} is a {kind}, which has no such status",
-            hint=f"set one of {', '.join(known)} with `mesh update --status`",
+            hint=f"set one of {', '.join(statuses)} with `mesh update --status`",
         )
     return SetRegister(item, *STATUS, status)
 
@@ -84,9 +84,10 @@ async def close(context: Context, args: CloseArgs) -> WorknodeSummary:
     if args["duplicate_of"]:
         await _close_duplicate(context, item, resolve(replica, args["duplicate_of"]), reason)
     elif kind_of(replica.store, item) in CLAIMABLE:
-        rest: DoneArgs = defaults(OPERATIONS["done"].arguments)
+        default_args: DoneArgs = defaults(OPERATIONS["done"].arguments)
         return await done(
-            context, {**rest, "node": args["node"], "result": reason, "folder": args["folder"]}
+            context,
+            {**default_args, "node": args["node"], "result": reason, "folder": args["folder"]},
         )
     else:
         await context.submit([_status_write(context, item, _CLOSED), *_reason_writes(item, reason)])
@@ -106,7 +107,7 @@ async def _close_duplicate(
         for dependant in context.node.tasks.needed_by(item)
         if dependant != original
     ]
-    refuse_circles(context, links)
+    reject_dependency_cycles(context, links)
     related = AddToSet(item, NS_PLAIN, "related", node_value(original))
     cancelled = _status_write(context, item, _CANCELLED)
     await context.submit([*links, related, cancelled, *_reason_writes(item, text)])
@@ -160,7 +161,7 @@ async def defer(context: Context, args: DeferArgs) -> WorknodeSummary:
         if Caller.of(context).has_made(replica, holder):
             writes.append(ReleaseTask(item))
         else:
-            context.warn(f"{who_holds(context, holder)} holds it and keeps working on it")
+            context.warn(f"{holder_name(context, holder)} holds it and keeps working on it")
     await context.submit(writes)
     return context.response(item)
 
@@ -174,7 +175,11 @@ async def unarchive(context: Context, args: UnarchiveArgs) -> WorknodeSummary:
         return context.response(item)
     parent = lineage(store, item)[1]
     if is_archived(store, parent):
-        top = next(one for one in (parent, *above(store, parent)) if store.parent(one) == TRASH)
+        top = next(
+            ancestor
+            for ancestor in (parent, *above(store, parent))
+            if store.parent(ancestor) == TRASH
+        )
         raise Precondition(
             f"the parent of {short} is archived, too",
             hint=f"mesh unarchive {short_id(replica, top)}, or: mesh move {short} --under ITEM",
@@ -184,25 +189,25 @@ async def unarchive(context: Context, args: UnarchiveArgs) -> WorknodeSummary:
 
 
 async def why(context: Context, args: WhyArgs) -> list[Cause]:
-    """Follow a task's obstacles, depth first."""
+    """Explain why a task is not ready, following the tasks that block it depth first."""
     return list(islice(_causes(context, resolve(context.node.replica, args["node"])), WHY_MAX))
 
 
 def _causes(context: Context, start: WorknodeId) -> Iterator[Cause]:
-    node, rule = context.node, Eligibility(context)
-    todo, seen = [(0, start)], {start}
-    while todo:
-        depth, task = todo.pop()
-        waits, holder = rule.obstacle(task), node.replica.store.course(task).holder
-        text = None if waits is None else in_words(node.replica, waits)
+    node, eligibility = context.node, Eligibility(context)
+    stack, seen = [(0, start)], {start}
+    while stack:
+        depth, task = stack.pop()
+        waits, holder = eligibility.obstacle(task), node.replica.store.course(task).holder
+        text = None if waits is None else describe_obstacle(node.replica, waits)
         if waits and holder and waits.reason is WaitReason.CLAIMED:
-            text = f"is claimed by {who_holds(context, holder)}"
+            text = f"is claimed by {holder_name(context, holder)}"
         stage = node.tasks.stage(task, node.now().wall_ms)
         yield {**reference(node.replica, task), "stage": stage, "why": text, "depth": depth}
-        blockers = [one for one in (waits.on if waits else ()) if one not in seen]
+        blockers = [blocker for blocker in (waits.on if waits else ()) if blocker not in seen]
         seen.update(blockers)
-        todo += [
-            (depth + 1, one)
-            for one in reversed(blockers)
-            if context.can_see(one) and kind_of(node.replica.store, one) in CLAIMABLE
+        stack += [
+            (depth + 1, blocker)
+            for blocker in reversed(blockers)
+            if context.can_see(blocker) and kind_of(node.replica.store, blocker) in CLAIMABLE
         ]

@@ -1,9 +1,9 @@
 """
 The worker queue: idle workers wait here, in the node, until they have a claim.
 
-Workers with the same filter stand in one line. Only the first one looks for work when something
-changes, and it hands its turn on as soon as it has selected a task. An edit therefore costs one
-look per line, and a new task wakes one worker.
+Workers with the same filter wait in one FIFO line. Only the first one searches for work when
+something changes, and the next takes over as soon as it has selected a task. An edit therefore
+costs one search per line, and a new task wakes one worker.
 """
 
 from __future__ import annotations
@@ -23,27 +23,27 @@ from mesh.core.effects import Log
 from mesh.core.errors import Denied, Unavailable, Unknown
 from mesh.core.workers import ClaimState
 from mesh.features.agents.claim_views import Caller, WorkView, work_view
-from mesh.features.tasks.claim_outcomes import claim_state, releases
+from mesh.features.tasks.claim_outcomes import claim_state, release_count
 from mesh.features.tasks.claims import ClaimOptions, claim_best
 from mesh.features.tasks.eligibility import TaskFilter
 from mesh.features.tasks.ready import count
 from mesh.node.subscriptions import Subscription
 from mesh.operations.args import WorkerClaimArgs, WorkerRecallArgs, WorkerStatusArgs
 from mesh.operations.context import Context
-from mesh.operations.timeslice import TimeSlices, caught_up
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_bytes
 
-#: The first in line also looks this often without an event: retries fall due and leases expire.
-_LOOK_S: Final = 1.0
-#: The others look this often: a task may be assigned to one of them, and they count as idle only
+#: The first in line also polls this often without an event: retries fall due and leases expire.
+_POLL_S: Final = 1.0
+#: The others poll this often: a task may be assigned to one of them, and they count as idle only
 #: while they keep asking.
-_FOLLOWER_LOOK_S: Final = 10.0
+_FOLLOWER_POLL_S: Final = 10.0
 #: Events within this time are handled together. The delay is random, so that a node that hears of
 #: another's claim in time can spare its own.
-_SETTLE_S_MAX: Final = 0.1
+_DEBOUNCE_S_MAX: Final = 0.1
 #: A task that could not be claimed, for lack of a quorum or a permission, is passed over this long.
-PASS_OVER_S: Final = 30.0
+SKIP_S: Final = 30.0
 #: A command counts as running for this long after its worker last asked for the claim's status.
 _RUNNING_S: Final = 12.0
 
@@ -120,7 +120,7 @@ class _Waiter:
 
     async def _claim(self, task_filter: TaskFilter) -> WorknodeId | None:
         node = self.context.node
-        await caught_up(node, TimeSlices(node))
+        await refresh_backlog(node, TimeSlices(node))
         options = ClaimOptions(offline=self.args["offline"], branch=self.args["branch"])
         while True:
             self._selected.clear()
@@ -135,7 +135,7 @@ class _Waiter:
             except (Denied, Unavailable, Unknown) as error:
                 if not self._selected or node.failure is not None:
                     raise
-                self.queue.withhold(self._selected[-1], PASS_OVER_S)
+                self.queue.withhold(self._selected[-1], SKIP_S)
                 fields = (("task", self._selected[-1].hex()), ("error", error.message))
                 node.log(Log("warning", "worker.task_skipped", fields))
                 if isinstance(error, Unknown):
@@ -155,8 +155,8 @@ class _Waiter:
         self._turn.close()
 
     async def _wait(self, line: trio.StrictFIFOLock) -> None:
-        """Return when it is worth looking again."""
-        period_s = _FOLLOWER_LOOK_S if self._events is None else _LOOK_S
+        """Wait for an event, the head of the line or the polling interval."""
+        period_s = _FOLLOWER_POLL_S if self._events is None else _POLL_S
         self._sleep = trio.move_on_at(min(self.deadline_s, trio.current_time() + period_s))
         with self._sleep:
             if self._events is None:
@@ -165,7 +165,7 @@ class _Waiter:
                 self._events = self._turn.enter_context(closing(self.context.node.subscribe()))
                 return
             await anext(self._events)
-            await trio.sleep(random.uniform(0, _SETTLE_S_MAX))  # noqa: S311 - not a secret
+            await trio.sleep(random.uniform(0, _DEBOUNCE_S_MAX))  # noqa: S311 - not a secret
             with closing(self.context.node.subscribe()) as latest:
                 self._events.cursor = latest.cursor
 
@@ -173,8 +173,8 @@ class _Waiter:
 def _is_empty(context: Context, task_filter: TaskFilter) -> bool:
     if context.node.tasks.promised:
         return False
-    left = count(context, task_filter)
-    return not (left["ready"] or left["claimed"] or left["later"])
+    counts = count(context, task_filter)
+    return not (counts["ready"] or counts["claimed"] or counts["later"])
 
 
 def _claimed(context: Context, task: WorknodeId) -> WorkerClaim:
@@ -183,13 +183,13 @@ def _claimed(context: Context, task: WorknodeId) -> WorkerClaim:
     return {
         "task": work_view(context, task),
         "empty": False,
-        "releases": releases(replica, task),
+        "releases": release_count(replica, task),
         "exclusive": replica.store.worknodes[task].is_exclusive,
     }
 
 
 def _held_by(context: Context) -> WorknodeId | None:
-    """A task that the caller holds, perhaps unknowingly: the answer to a claim can be lost."""
+    """Return a task that the caller already holds; the response to its claim may have been lost."""
     node, caller = context.node, Caller.of(context)
     node.tasks.refresh()
     if caller.session not in node.tasks.held.sessions(caller.author):
@@ -202,7 +202,7 @@ def _held_by(context: Context) -> WorknodeId | None:
 
 
 async def claim(context: Context, args: WorkerClaimArgs) -> WorkerClaim:
-    await caught_up(context.node, TimeSlices(context.node))
+    await refresh_backlog(context.node, TimeSlices(context.node))
     await context.node.settled()
     if (task := _held_by(context)) is not None:
         return _claimed(context, task)

@@ -14,10 +14,10 @@ from capability.ops import NS_PLAIN
 from crdt.classes import frozen
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.core.writes import AddToSet, Write
-from mesh.features.policy.quotas import refuse_full
+from mesh.features.policy.quotas import check_quota
 from mesh.features.query.listing import WorknodeRef, parse_context, reference
-from mesh.features.tree.handlers import refuse_circles
-from mesh.features.voting.voters import exclusive, why_exclusive
+from mesh.features.tree.handlers import reject_dependency_cycles
+from mesh.features.voting.voters import exclusive_task_writes, why_exclusive
 from mesh.operations.args import BatchArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.shortcuts import BATCH_MAX
@@ -57,9 +57,9 @@ def parse_plan(text: str) -> list[Step]:
     except (ValueError, RecursionError) as error:
         raise UsageError(f"the batch is not valid JSON: {error}", hint=_EXAMPLE) from None
     steps: list[Step] = []
-    todo: list[tuple[Json, int | None]] = [(one, None) for one in reversed(_listed(document))]
-    while todo:
-        item, parent = todo.pop()
+    stack: list[tuple[Json, int | None]] = [(child, None) for child in reversed(_as_list(document))]
+    while stack:
+        item, parent = stack.pop()
         item = {"title": item} if isinstance(item, str) else item
         if not isinstance(item, dict) or not isinstance(item.get("title"), str):
             raise UsageError(f"task {len(steps) + 1} of the batch has no title", hint=_EXAMPLE)
@@ -67,14 +67,14 @@ def parse_plan(text: str) -> list[Step]:
             raise UsageError(
                 f"the batch has over {BATCH_MAX} tasks", hint="split it, or use `mesh import`"
             )
-        todo += [(one, len(steps)) for one in reversed(_listed(item.get("subtasks")))]
+        stack += [(child, len(steps)) for child in reversed(_as_list(item.get("subtasks")))]
         steps.append(_step(item, parent, 0 if parent is None else steps[parent].depth + 1))
     if not steps:
         raise UsageError("the batch is empty", hint=_EXAMPLE)
     return steps
 
 
-def _listed(value: Json) -> list[Json]:
+def _as_list(value: Json) -> list[Json]:
     return [] if value is None else value if isinstance(value, list) else [value]
 
 
@@ -83,7 +83,7 @@ def _step(item: dict[str, Json], parent: int | None, depth: int) -> Step:
         title=item["title"],
         kind=str(item.get("kind") or "task"),
         ref=None if item.get("ref") is None else str(item["ref"]),
-        after=tuple(map(str, [*_listed(item.get("after")), *_listed(item.get("depends_on"))])),
+        after=tuple(map(str, [*_as_list(item.get("after")), *_as_list(item.get("depends_on"))])),
         fields={name: value for name, value in item.items() if name not in _STRUCTURE},
         parent=parent,
         depth=depth,
@@ -98,7 +98,7 @@ async def batch(context: Context, args: BatchArgs) -> list[Planned]:
         )
     steps, replica = parse_plan(args["plan"]), context.node.replica
     root = resolve(replica, args["under"]) if args["under"] else replica.store.root
-    refuse_full(context, root, "task")
+    check_quota(context, root, "task")
     why = await why_exclusive(context, root, kind="task", has_key=False, is_requested=False)
     ids: list[WorknodeId] = []
     writes: list[Write] = []
@@ -114,12 +114,14 @@ async def batch(context: Context, args: BatchArgs) -> list[Planned]:
         )
         ids.append(composed.node)
         if why and step.kind == "task":
-            writes += exclusive(composed, named(replica.store, root)[1], why, has_key=False)
+            writes += exclusive_task_writes(
+                composed, named(replica.store, root)[1], why, has_key=False
+            )
         else:
             writes += composed.writes
     links = list(_links(context, steps, ids))
-    _refuse_cycles(steps, ids, links)
-    refuse_circles(context, links, root)
+    _reject_cycles(steps, ids, links)
+    reject_dependency_cycles(context, links, root)
     await context.submit([*writes, *links])
     return [
         {**reference(replica, task), "ref": step.ref, "depth": step.depth}
@@ -132,8 +134,12 @@ def _links(
 ) -> Iterator[AddToSet]:
     for task, step in zip(ids, steps, strict=True):
         for name in step.after:
-            by_ref = [one for one, other in zip(ids, steps, strict=True) if other.ref == name]
-            by_title = [one for one, other in zip(ids, steps, strict=True) if other.title == name]
+            by_ref = [
+                step_id for step_id, other in zip(ids, steps, strict=True) if other.ref == name
+            ]
+            by_title = [
+                step_id for step_id, other in zip(ids, steps, strict=True) if other.title == name
+            ]
             matches = by_ref or by_title or [_existing(context, step, name)]
             if len(matches) > 1:
                 raise UsageError(
@@ -153,7 +159,7 @@ def _existing(context: Context, step: Step, name: str) -> WorknodeId:
         ) from None
 
 
-def _refuse_cycles(
+def _reject_cycles(
     steps: Sequence[Step], ids: Sequence[WorknodeId], links: Sequence[AddToSet]
 ) -> None:
     titles = {node_value(task): step.title for task, step in zip(ids, steps, strict=True)}
@@ -166,7 +172,7 @@ def _refuse_cycles(
     try:
         TopologicalSorter(needs).prepare()
     except CycleError as error:
-        cycle = " → ".join(titles[one] for one in error.args[1])
+        cycle = " → ".join(titles[member] for member in error.args[1])
         raise Precondition(
             f"the batch's dependencies form a cycle: {cycle}",
             hint="remove one of them; a task already waits for its subtasks",

@@ -11,16 +11,16 @@ from crdt.text import has_conflict
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Move, SetRegister, Write
 from mesh.features.agents.assignment import name_of
-from mesh.features.agents.claim_views import WorkView, in_words, work_view
+from mesh.features.agents.claim_views import WorkView, describe_obstacle, work_view
 from mesh.features.agents.live_record import with_live_fields
 from mesh.features.memory.handlers import comment_on
-from mesh.features.policy.quotas import refuse_full
+from mesh.features.policy.quotas import check_quota
 from mesh.features.query.durations import expected_s, took_s
 from mesh.features.query.listing import parse_context
 from mesh.features.tree.task_history import Costs, TaskHistory, costs_of, history_of
 from mesh.features.voting import field_writes
 from mesh.features.voting.levels import Levels, levels_of
-from mesh.features.voting.voters import deciders, exclusive, why_exclusive
+from mesh.features.voting.voters import exclusive_task_writes, voter_names, why_exclusive
 from mesh.operations.args import (
     ArchiveArgs,
     CommentArgs,
@@ -98,21 +98,23 @@ async def create(context: Context, args: CreateArgs) -> Created:
     if why := await why_exclusive(
         context, parent, kind=args["kind"], has_key=has_key, is_requested=args["exclusive"]
     ):
-        writes = exclusive(composed, named(replica.store, parent)[1], why, has_key=has_key)
+        writes = exclusive_task_writes(
+            composed, named(replica.store, parent)[1], why, has_key=has_key
+        )
     # The same parent and key give the same id, so an existing Worknode is returned unchanged.
     if existed := replica.store.exists(composed.node):
         # It may have been created a moment ago, and not be durable yet.
         await context.node.settled()
         existed = context.node.replica.store.exists(composed.node)
     if not existed:
-        refuse_full(context, parent, args["kind"])
-        refuse_circles(context, composed.writes, parent)
+        check_quota(context, parent, args["kind"])
+        reject_dependency_cycles(context, composed.writes, parent)
         await _submit_if_any(context, writes)
         _warn_if_hidden(context, composed.node)
     return {**context.response(composed.node), "existed": existed}
 
 
-def refuse_circles(
+def reject_dependency_cycles(
     context: Context, writes: Sequence[Write], parent: WorknodeId | None = None
 ) -> None:
     """Refuse dependencies that would form a cycle. *parent* is that of a Worknode being created."""
@@ -123,13 +125,15 @@ def refuse_circles(
         other = node_of(write.value)
         if other is None:
             continue
-        waits, needed = (write.node, other) if write.name == "depends_on" else (other, write.node)
+        dependant, needed = (
+            (write.node, other) if write.name == "depends_on" else (other, write.node)
+        )
         # A task waits for its subtasks, including one that is being created.
-        end = waits if parent is None else parent
-        is_one = needed == end and kind_of(replica.store, end) in CLAIMABLE
-        way = (needed,) if is_one else backlog.way(needed, end)
-        if way:
-            names = " → ".join(short_id(replica, worknode_id) for worknode_id in way)
+        end = dependant if parent is None else parent
+        is_direct = needed == end and kind_of(replica.store, end) in CLAIMABLE
+        path = (needed,) if is_direct else backlog.way(needed, end)
+        if path:
+            names = " → ".join(short_id(replica, worknode_id) for worknode_id in path)
             raise Precondition(
                 f"it would wait for itself: {names} waits for it",
                 hint="remove one of these dependencies first: mesh dep remove",
@@ -152,10 +156,10 @@ async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetail
     took = took_s(replica, worknode_id)
     task: TaskDetails = {
         **work_view(context, worknode_id),
-        "why": None if waits is None else in_words(replica, waits),
+        "why": None if waits is None else describe_obstacle(replica, waits),
         "waits_for": [] if waits is None else [id_text(other) for other in waits.on],
         "needed_by": [id_text(other) for other in context.node.tasks.needed_by(worknode_id)],
-        "decided_by": deciders(context, worknode_id),
+        "decided_by": voter_names(context, worknode_id),
         "took_s": took,
         "expected_s": expected_s(replica, worknode_id) if took is None else None,
         **levels,
@@ -185,7 +189,7 @@ async def update(context: Context, args: UpdateArgs | EditArgs) -> WorknodeSumma
         raise UsageError(
             "nothing to update", hint="give a change, such as --priority 1 or --set FIELD=VALUE"
         )
-    refuse_circles(context, writes)
+    reject_dependency_cycles(context, writes)
     moves = _move_writes(context, worknode_id, args["under"]) if args["under"] else []
     await field_writes.submit(
         context, [*writes, *moves], expect=args["expect"], local=args["local"]
@@ -217,7 +221,7 @@ def _warn_if_hidden(context: Context, worknode_id: WorknodeId) -> None:
     ):
         waits = backlog.held_back(worknode_id, now)
         if waits is not None and waits.reason is not WaitReason.DEFERRED:
-            context.warn(f"{short} is not offered yet: it {in_words(replica, waits)}")
+            context.warn(f"{short} is not offered yet: it {describe_obstacle(replica, waits)}")
 
 
 def _warn_if_ineffective(context: Context, task_id: WorknodeId, writes: Sequence[Write]) -> None:
@@ -243,9 +247,10 @@ async def update_sets(
     remove: _Assignments = (),
 ) -> None:
     """Run `update` on behalf of another operation."""
-    rest: UpdateArgs = defaults(OPERATIONS["update"].arguments)
+    default_args: UpdateArgs = defaults(OPERATIONS["update"].arguments)
     await update(
-        context, {**rest, "node": id_text(worknode_id), "set": set, "add": add, "remove": remove}
+        context,
+        {**default_args, "node": id_text(worknode_id), "set": set, "add": add, "remove": remove},
     )
 
 
@@ -266,7 +271,7 @@ async def move(context: Context, args: MoveArgs) -> WorknodeSummary:
 def _move_writes(context: Context, worknode_id: WorknodeId, under: str) -> list[Write]:
     replica = context.node.replica
     parent = resolve(replica, under)
-    _refuse_root(replica, worknode_id, "moved")
+    _reject_root(replica, worknode_id, "moved")
     if worknode_id == parent or worknode_id in above(replica.store, parent):
         raise Precondition(
             f"{short_id(replica, parent)} is below {short_id(replica, worknode_id)}: "
@@ -279,12 +284,12 @@ def _move_writes(context: Context, worknode_id: WorknodeId, under: str) -> list[
 async def archive(context: Context, args: ArchiveArgs | DeleteArgs) -> WorknodeSummary:
     replica = context.node.replica
     worknode_id = resolve(replica, args["node"])
-    _refuse_root(replica, worknode_id, "archived")
+    _reject_root(replica, worknode_id, "archived")
     if replica.store.parent(worknode_id) != TRASH:
         await _submit_if_any(context, [Move(worknode_id, TRASH)])
     return context.response(worknode_id)
 
 
-def _refuse_root(replica: Replica, worknode_id: WorknodeId, what: str) -> None:
+def _reject_root(replica: Replica, worknode_id: WorknodeId, action: str) -> None:
     if worknode_id == replica.store.root:
-        raise Precondition(f"the root cannot be {what}", hint="name a Worknode below it")
+        raise Precondition(f"the root cannot be {action}", hint="name a Worknode below it")

@@ -43,7 +43,7 @@ class KindView(TypedDict):
 
 async def kind_list(context: Context, _: KindListArgs) -> list[KindView]:
     registry = KindRegistry.from_store(context.node.replica.store)
-    return [_shown(registry.kinds[name]) for name in sorted(registry.kinds)]
+    return [_view(registry.kinds[name]) for name in sorted(registry.kinds)]
 
 
 async def kind_add(context: Context, args: KindAddArgs) -> KindView:
@@ -60,10 +60,10 @@ async def kind_add(context: Context, args: KindAddArgs) -> KindView:
             f"{args['name']!r:.80} is not a valid name for a kind of item",
             hint="use one word, such as recipe",
         )
-    known = registry.kinds.get(name)
-    fields = {field.name: field for field in (known.fields if known else ())}
+    existing = registry.kinds.get(name)
+    fields = {field.name: field for field in (existing.fields if existing else ())}
     for field in map(_field, args["fields"]):
-        old = known and known.field(field.name)
+        old = existing and existing.field(field.name)
         name_, renamed = (old.name, old.renamed) if old else (field.name, "")
         fields[name_] = evolve(field, name=name_, renamed=renamed)
     for old_name, new_name in args["rename"]:
@@ -75,15 +75,15 @@ async def kind_add(context: Context, args: KindAddArgs) -> KindView:
             "status", "register", "choice", NS_WORK, choices, default=choices[0]
         )
     own = tuple(field for field in fields.values() if _COMMON.get(field.name) != field)
-    about = args["about"] or (known.help if known else "")
-    kind = Kind(name, known.version if known else 1, own, help=about)
-    if known is None or _shown(kind) != _shown(known):
-        kind = Kind(name, known.version + 1 if known else 1, own, help=about)
+    description = args["about"] or (existing.help if existing else "")
+    kind = Kind(name, existing.version if existing else 1, own, help=description)
+    if existing is None or _view(kind) != _view(existing):
+        kind = Kind(name, existing.version + 1 if existing else 1, own, help=description)
         # Check that the definition can be read back; every node would ignore it otherwise.
         Kind.from_value(name, kind.to_value())
         write = SetRegister(store.root, NS_CONFIG, KIND_PREFIX + name, kind.to_value())
         await context.submit([write])
-    return _shown(kind)
+    return _view(kind)
 
 
 def _renamed(kind: Kind, old_name: str, new_name: str) -> Field:
@@ -128,16 +128,16 @@ def _field(text: str) -> Field:
 
 
 def _choices(text: str) -> tuple[str, ...]:
-    found = tuple(dict.fromkeys(as_choice(part) for part in text.split(",") if part.strip()))
-    if not found:
+    choices = tuple(dict.fromkeys(as_choice(part) for part in text.split(",") if part.strip()))
+    if not choices:
         raise UsageError(
             f"the field definition {text!r:.60} lists no allowed values",
             hint="list them with commas, such as state=draft,done",
         )
-    return found
+    return choices
 
 
-def _shown(kind: Kind) -> KindView:
+def _view(kind: Kind) -> KindView:
     status = kind.field("status")
     return {
         "name": kind.name,

@@ -42,8 +42,8 @@ async def redact(context: Context, args: RedactArgs) -> Redaction:
     await context.node.seal()
     replica = context.node.replica
     item = resolve(replica, args["node"])
-    known, root = redactions(replica), replica.store.root
-    existing = [pointer for pointer, text in known.items() if text == secret]
+    redacted, root = redactions(replica), replica.store.root
+    existing = [pointer for pointer, text in redacted.items() if text == secret]
     overwrites = [] if args["undo"] else _overwrites(replica, item, secret)
     writes: list[Write] = [*overwrites]
     if args["undo"]:
@@ -54,7 +54,7 @@ async def redact(context: Context, args: RedactArgs) -> Redaction:
             )
         writes += [RemoveFromSet(root, *REDACTIONS[:2], pointer) for pointer in existing]
     elif not existing:
-        if len(known) >= REDACTIONS_MAX:
+        if len(redacted) >= REDACTIONS_MAX:
             raise Precondition(
                 f"the mesh already has {REDACTIONS_MAX} redactions",
                 hint="remove one whose secret has been replaced: mesh redact ITEM --undo --file -",

@@ -29,7 +29,7 @@ class Costs(TypedDict):
 
 
 class TaskHistory(TypedDict):
-    """What has happened to a task; `failure` is the reason of its latest failed attempt."""
+    """A task's attempts and questions; `failure` is the reason of its latest failed attempt."""
 
     attempts: list[Attempt]
     failure: str | None

@@ -15,7 +15,7 @@ from mesh.core.inputs import EVENTUAL, LOCAL, DecideValue, Stands
 from mesh.core.writes import Append, Increment, SetRegister, Write
 from mesh.features.agents.authority import is_restricted_to_fields
 from mesh.features.query.listing import parse_context
-from mesh.features.voting.levels import DECIDED, chosen
+from mesh.features.voting.levels import VOTED_LEVELS, effective_level
 from mesh.operations.context import Context
 from mesh.worknode.compose import field_of, in_words, refuse_other
 from mesh.worknode.contention import counted
@@ -31,21 +31,21 @@ Expected = Sequence[tuple[str, Json]]
 
 
 @frozen
-class _Levelled:
+class _LevelledWrite:
     """A write with its field's configured level and the level that applies now."""
 
     write: Write
     level: Level | None
-    now: LevelName
+    effective: LevelName
 
     @classmethod
-    def of(cls, context: Context, write: Write) -> _Levelled:
+    def of(cls, context: Context, write: Write) -> _LevelledWrite:
         if not isinstance(write, SetRegister | Increment | Append):
             return cls(write, None, "eventual")
         level = level_of(context.node.replica.store, write.node, write.name)
         if level is None:
             return cls(write, None, "eventual")
-        return cls(write, level, chosen(context, write.node, write.name, level)[0])
+        return cls(write, level, effective_level(context, write.node, write.name, level)[0])
 
 
 async def submit(
@@ -61,49 +61,53 @@ async def submit(
         Unavailable: No majority of the voters is reachable.
         Unknown: The voters did not respond in time, and may still accept the write.
     """
-    every = [_Levelled.of(context, write) for write in writes]
-    decided = [one for one in every if one.now == "consensus"]
+    levelled = [_LevelledWrite.of(context, write) for write in writes]
+    decided = [item for item in levelled if item.effective == "consensus"]
     if expect and len(decided) != 1:
         raise UsageError(
             "--if needs an update of exactly one field with the consistency level `consensus`",
             hint="see `mesh levels list`",
         )
     if len(decided) > 1:
-        names = ", ".join(one.write.name for one in decided if isinstance(one.write, SetRegister))
+        names = ", ".join(
+            item.write.name for item in decided if isinstance(item.write, SetRegister)
+        )
         raise UsageError(
             f"the fields {names} each need a majority vote, so they cannot be changed together",
             hint="change one field at a time",
         )
     # A caller that disconnects must not keep a decision from being published; this is brief.
     with trio.CancelScope(shield=bool(decided)):
-        await _write(context, expect, every, local=local)
+        await _write(context, expect, levelled, local=local)
 
 
 async def _write(
-    context: Context, expect: Expected, every: Sequence[_Levelled], *, local: bool
+    context: Context, expect: Expected, levelled: Sequence[_LevelledWrite], *, local: bool
 ) -> None:
-    made: list[Write] = []
-    for one in every:
-        write, level = one.write, one.level
-        if one.now == "consensus" and isinstance(write, SetRegister) and level is not None:
-            made += await _decide(context, expect, write, level)
+    batch: list[Write] = []
+    for item in levelled:
+        write, level = item.write, item.level
+        if item.effective == "consensus" and isinstance(write, SetRegister) and level is not None:
+            batch += await _decide(context, expect, write, level)
         else:
-            made.append(write)
+            batch.append(write)
             if level is not None and level.name == "auto" and isinstance(write, SetRegister):
-                made.append(counted(context.node.replica.store, write.node, write.name))
+                batch.append(counted(context.node.replica.store, write.node, write.name))
     # A signed decision or a contention count comes with writes that cannot be buffered.
-    can_wait = not any(one.level is not None and one.level.name in DECIDED for one in every)
-    is_local = can_wait and (local or all(one.now == "local" for one in every))
+    can_buffer = not any(
+        item.level is not None and item.level.name in VOTED_LEVELS for item in levelled
+    )
+    is_local = can_buffer and (local or all(item.effective == "local" for item in levelled))
     # Another node may already have recorded this decision.
-    if made:
-        versions = [] if is_local else _text_versions(context, every)
-        await context.submit([*made, *versions], level=LOCAL if is_local else EVENTUAL)
+    if batch:
+        versions = [] if is_local else _text_versions(context, levelled)
+        await context.submit([*batch, *versions], level=LOCAL if is_local else EVENTUAL)
 
 
-def _text_versions(context: Context, every: Sequence[_Levelled]) -> list[Write]:
+def _text_versions(context: Context, levelled: Sequence[_LevelledWrite]) -> list[Write]:
     """Return the writes that let edits of long texts merge with concurrent ones."""
     versions: list[Write] = []
-    for write in (one.write for one in every if one.level is None):
+    for write in (item.write for item in levelled if item.level is None):
         if isinstance(write, SetRegister) and write.name in VERSION_CELLS and write.ns == NS_PLAIN:
             fields = read_fields(context.node.replica, write.node)
             stored = fields.stored(write.ns, write.name)
@@ -118,33 +122,35 @@ async def _decide(
     """Ask the voters to accept *write*, and return the writes that record their decision."""
     store, is_auto = context.node.replica.store, level.name == "auto"
     try:
-        found = await _ask(context, expect, write, level)
+        outcome = await _request_decision(context, expect, write, level)
     except (Unavailable, Unknown):
         if not is_auto or expect:
             raise
         # No voter can be asked any more, so fall back to the default level.
         return [write, counted(store, write.node, write.name)]
     store = context.node.replica.store
-    stands = published(store, write.node, level, found.decision)
+    records = published(store, write.node, level, outcome.decision)
     if is_auto:
-        stands.append(counted(store, write.node, write.name, has_met=bool(found.by)))
-    decision = Decision.decode(found.decision)
-    is_as_wanted = decision.value == write.value and not expect
-    if not found.by or is_as_wanted:
+        records.append(counted(store, write.node, write.name, has_met=bool(outcome.by)))
+    decision = Decision.decode(outcome.decision)
+    has_same_value = decision.value == write.value and not expect
+    if not outcome.by or has_same_value:
         # This includes the same value from another member, or from our own unanswered request.
-        return stands
-    if stands:
-        await context.submit(stands)
-    who = context.labels()(found.by) or found.by.hex()[:8]
-    now = in_words(to_json(decision.value))
+        return records
+    if records:
+        await context.submit(records)
+    winner = context.labels()(outcome.by) or outcome.by.hex()[:8]
+    current = in_words(to_json(decision.value))
     short = short_id(context.node.replica, write.node)
     raise Conflict(
-        f"{who} changed the field first: {write.name} is now {now}",
+        f"{winner} changed the field first: {write.name} is now {current}",
         hint=f"check the current value, then retry: mesh show {short}",
     )
 
 
-async def _ask(context: Context, expect: Expected, write: SetRegister, level: Level) -> Stands:
+async def _request_decision(
+    context: Context, expect: Expected, write: SetRegister, level: Level
+) -> Stands:
     store, group, value = context.node.replica.store, level.voters, encode(write.value)
     if group is None:
         raise Precondition(
@@ -158,30 +164,30 @@ async def _ask(context: Context, expect: Expected, write: SetRegister, level: Le
             hint="keep a long text in another field",
         )
     # Do not yield here: the condition must be checked against the state of that decision.
-    _refuse_other(context, expect, write)
+    _check_conditions(context, expect, write)
     after = seen(store, write.node, level, write.ns, write.name)
-    found = await context.node.request(
+    outcome = await context.node.request(
         lambda number: DecideValue(
             number, group.keys, group.lot, write.node, write.ns, write.name, after, value
         )
     )
-    assert isinstance(found, Stands), "as DecideValue says"
-    if checked(level.groups[-1], write.node, found.decision) is None:
+    assert isinstance(outcome, Stands), "as DecideValue says"
+    if checked(level.groups[-1], write.node, outcome.decision) is None:
         # Any member can send a response, so trust only one that a majority has signed.
         raise Unknown(
             "the vote's result is not signed by a majority of the voting nodes, so the update "
             "may not have happened",
             hint="repeat the update",
         )
-    return found
+    return outcome
 
 
-def _refuse_other(context: Context, expect: Expected, write: SetRegister) -> None:
+def _check_conditions(context: Context, expect: Expected, write: SetRegister) -> None:
     """Raise an error unless the `--if` conditions name this field and are true."""
     replica, parsing = context.node.replica, parse_context(context)
-    stands = to_json(read_fields(replica, write.node).register(write.ns, write.name))
+    current = to_json(read_fields(replica, write.node).register(write.ns, write.name))
     kind = parsing.registry.get(kind_of(replica.store, write.node))
     for name, expected in expect:
         if field_of(kind, name).name != write.name:
             raise UsageError(f"--if names {name}, but the update changes {write.name}")
-        refuse_other(kind, name, expected, stands, parsing)
+        refuse_other(kind, name, expected, current, parsing)

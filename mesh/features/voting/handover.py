@@ -16,50 +16,52 @@ from mesh.worknode.record import SUCCESSIONS
 from mesh.worknode.voters import named
 
 
-async def publish(context: Context, task: WorknodeId, found: bytes) -> bool:
-    """Publish the handover of *task* to new voters, if *found* certifies one."""
+async def publish(context: Context, task: WorknodeId, certificate: bytes) -> bool:
+    """Publish the handover of *task* to new voters, if *certificate* certifies one."""
     try:
-        Succession.decode(found)
+        Succession.decode(certificate)
     except FormError:
         return False
-    await context.submit([AddToSet(task, NS_WORK, SUCCESSIONS[1], found)])
+    await context.submit([AddToSet(task, NS_WORK, SUCCESSIONS[1], certificate)])
     return True
 
 
-async def pass_on(context: Context, place: WorknodeId) -> int:
+async def hand_over(context: Context, subtree: WorknodeId) -> int:
     """
-    Hand the open exclusive tasks in the subtree *place* over to its current voters.
+    Hand the open exclusive tasks in the subtree *subtree* over to its current voters.
 
     Returns:
         The number of tasks that keep their voters, because they are claimed or those have no
             majority.
     """
-    silent: set[tuple[NodeKey, ...]] = set()
-    turns, stay = TimeSlices(context.node), 0
-    for task in await open_exclusive_tasks(context.node, place):
+    unreachable: set[tuple[NodeKey, ...]] = set()
+    turns, remaining = TimeSlices(context.node), 0
+    for task in await open_exclusive_tasks(context.node, subtree):
         await turns.next()
-        stay += not await _pass_on(context, task, silent)
-    return stay
+        remaining += not await _hand_over_task(context, task, unreachable)
+    return remaining
 
 
-async def _pass_on(context: Context, task: WorknodeId, silent: set[tuple[NodeKey, ...]]) -> bool:
+async def _hand_over_task(
+    context: Context, task: WorknodeId, unreachable: set[tuple[NodeKey, ...]]
+) -> bool:
     store = context.node.replica.store
     record, (_, keys) = store.worknodes.get(task), named(store, task)
     assert record is not None, "it is open"
     seat = record.seats[-1]
     if not keys or seat.keys == keys:
         return True
-    if not seat.keys or seat.keys in silent or len(record.seats) > SUCCESSIONS_MAX:
+    if not seat.keys or seat.keys in unreachable or len(record.seats) > SUCCESSIONS_MAX:
         return False
     try:
-        found = await context.node.request(
+        certificate = await context.node.request(
             lambda number: PassOn(number, seat.keys, seat.lot, task, keys)
         )
     except Conflict:
         return False
     except Unavailable:
         # Skip this group's other tasks, each of which would wait for the same timeout.
-        silent.add(seat.keys)
+        unreachable.add(seat.keys)
         return False
-    assert isinstance(found, bytes), "what the voters have signed"
-    return await publish(context, task, found)
+    assert isinstance(certificate, bytes), "what the voters have signed"
+    return await publish(context, task, certificate)

@@ -14,7 +14,7 @@ from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.query.listing import parse_context
 from mesh.features.voting.stuck import can_decide
-from mesh.features.voting.voters import is_often
+from mesh.features.voting.voters import is_frequent
 from mesh.operations.args import LevelsListArgs, LevelsSetArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
@@ -41,14 +41,14 @@ from mesh.worknode.voters import named
 #: Namespaces whose fields voters can decide; anyone who may write can publish a decision.
 _DECIDABLE: Final = frozenset({NS_PLAIN, NS_WORK})
 #: Field types whose writes can be buffered locally and replicated in a batch.
-_WAITING: Final = frozenset({"register", "counter", "log"})
+_BUFFERABLE: Final = frozenset({"register", "counter", "log"})
 #: Fields written by commands other than `mesh update`, and the non-task kinds that have them.
-_BY_COMMANDS: Final = frozenset({"status", "progress", "branch", "not_before"})
-_WITH_COMMANDS: Final = frozenset(
+_COMMAND_FIELDS: Final = frozenset({"status", "progress", "branch", "not_before"})
+_COMMAND_KINDS: Final = frozenset(
     {"agent", "alert", "decision", "issue", "message", "plan", "process", "trigger", "view"}
 )
 #: Levels that need voters.
-DECIDED: Final = frozenset({"consensus", "auto"})
+VOTED_LEVELS: Final = frozenset({"consensus", "auto"})
 
 
 class LevelView(TypedDict):
@@ -83,61 +83,64 @@ class Levels(TypedDict, total=False):
 async def levels_set(context: Context, args: LevelsSetArgs) -> list[FieldLevel]:
     """Set the consistency level of a field for a subtree."""
     replica = context.node.replica
-    place = resolve(replica, args["under"]) if args["under"] else replica.store.root
-    name, field = _named_field(context, args["field"])
-    _refuse_unfit(name, field, args["level"])
+    subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    name, field = _parse_field(context, args["field"])
+    _check_level_applies(name, field, args["level"])
     groups: tuple[bytes, ...] = ()
-    if args["level"] in DECIDED:
-        _, keys = named(replica.store, place)
+    if args["level"] in VOTED_LEVELS:
+        _, keys = named(replica.store, subtree)
         if not keys:
             raise Precondition(
                 "no voters (nodes that decide by majority) are set for this subtree",
                 hint="add three nodes that are usually online: mesh voters add NODE",
             )
-        register = read_fields(replica, place).register(NS_CONFIG, LEVEL_PREFIX + name)
-        known = level_from(register, place)
+        register = read_fields(replica, subtree).register(NS_CONFIG, LEVEL_PREFIX + name)
+        existing = level_from(register, subtree)
         # A value written without the voters remains in effect until their first decision.
-        groups = known.groups if known is not None and known.name == args["level"] else ()
-        if known is None or known.keys != keys or not groups:
+        groups = existing.groups if existing is not None and existing.name == args["level"] else ()
+        if existing is None or existing.keys != keys or not groups:
             groups = (*groups, Voters(os.urandom(WORKNODE_BYTES), keys).encode())
-    value: Value = Level(args["level"], place, groups).to_value()
-    if args["level"] == USUAL and not _is_set_above(replica, place, name):
+    value: Value = Level(args["level"], subtree, groups).to_value()
+    if args["level"] == USUAL and not _is_set_above(replica, subtree, name):
         value = None
-    write = SetRegister(place, NS_CONFIG, LEVEL_PREFIX + name, value)
+    write = SetRegister(subtree, NS_CONFIG, LEVEL_PREFIX + name, value)
     await context.submit([write])
     return await levels_list(context, args)
 
 
-def _is_set_above(replica: Replica, place: WorknodeId, name: str) -> bool:
-    """Whether *place* would inherit a different level if it had none of its own."""
-    wider = name.rpartition(".")[2]
-    said = [dict(levels_at(replica.store, at)) for at in above(replica.store, place)]
-    return any({name, wider} & one.keys() for one in said) or (
-        wider != name and wider in dict(levels_at(replica.store, place))
+def _is_set_above(replica: Replica, subtree: WorknodeId, name: str) -> bool:
+    """Whether *subtree* would inherit a different level if it had none of its own."""
+    unqualified = name.rpartition(".")[2]
+    inherited = [
+        dict(levels_at(replica.store, ancestor)) for ancestor in above(replica.store, subtree)
+    ]
+    return any({name, unqualified} & levels.keys() for levels in inherited) or (
+        unqualified != name and unqualified in dict(levels_at(replica.store, subtree))
     )
 
 
-def _named_field(context: Context, text: str) -> tuple[str, Field]:
+def _parse_field(context: Context, text: str) -> tuple[str, Field]:
     """Parse `KIND.FIELD`, or `FIELD` for all kinds, into its register name and definition."""
     registry = parse_context(context).registry
     kind, dot, name = text.rpartition(".")
-    known = registry.known(kind) if dot else registry.get("")
-    field = field_of(known, name)
-    called = f"{known.name}.{field.name}" if dot else field.name
-    if len((LEVEL_PREFIX + called).encode()) > NAME_BYTES_MAX:
+    definition = registry.known(kind) if dot else registry.get("")
+    field = field_of(definition, name)
+    full_name = f"{definition.name}.{field.name}" if dot else field.name
+    if len((LEVEL_PREFIX + full_name).encode()) > NAME_BYTES_MAX:
         raise UsageError(
-            f"the field name {called!r:.80} is too long", hint="use the field name without its kind"
+            f"the field name {full_name!r:.80} is too long",
+            hint="use the field name without its kind",
         )
-    return called, field
+    return full_name, field
 
 
-def _refuse_unfit(name: str, field: Field, level: str) -> None:
-    if level == "local" and field.type not in _WAITING:
+def _check_level_applies(name: str, field: Field, level: str) -> None:
+    if level == "local" and field.type not in _BUFFERABLE:
         raise UsageError(
             f"the field {name} is a {field.type}, whose writes always replicate immediately",
             hint="use the consistency level `eventual` for it",
         )
-    if level not in DECIDED:
+    if level not in VOTED_LEVELS:
         return
     if field.type != "register" or field.ns not in _DECIDABLE:
         raise UsageError(
@@ -146,7 +149,7 @@ def _refuse_unfit(name: str, field: Field, level: str) -> None:
             hint="choose another field; `mesh kind list` shows their types",
         )
     kind = name.rpartition(".")[0]
-    if field.name in _BY_COMMANDS and kind in {"", *CLAIMABLE, *_WITH_COMMANDS}:
+    if field.name in _COMMAND_FIELDS and kind in {"", *CLAIMABLE, *_COMMAND_KINDS}:
         raise UsageError(
             f"the field {name} is written by dedicated commands, so it cannot be decided by vote",
             hint="to decide by vote who claims a task, create it with: mesh create --exclusive",
@@ -156,14 +159,14 @@ def _refuse_unfit(name: str, field: Field, level: str) -> None:
 async def levels_list(context: Context, args: LevelsListArgs) -> list[FieldLevel]:
     """List the levels that are set on a Worknode or inherited from its ancestors."""
     replica = context.node.replica
-    place = resolve(replica, args["under"]) if args["under"] else replica.store.root
-    found: dict[str, Level] = {}
-    for at in (place, *above(replica.store, place)):
-        found = {**dict(levels_at(replica.store, at)), **found}
-    return [{"field": name, **shown(context, found[name])} for name in sorted(found)]
+    subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    configured: dict[str, Level] = {}
+    for ancestor in (subtree, *above(replica.store, subtree)):
+        configured = {**dict(levels_at(replica.store, ancestor)), **configured}
+    return [{"field": name, **level_view(context, configured[name])} for name in sorted(configured)]
 
 
-def chosen(
+def effective_level(
     context: Context, worknode_id: WorknodeId, name: str, level: Level
 ) -> tuple[LevelName, str]:
     """Return the level that a write to the field would use now, and the reason."""
@@ -172,14 +175,14 @@ def chosen(
         return level.name, f"as set for everything below {short_id(replica, level.place)}"
     tally = tally_beside(replica.store, worknode_id, name)
     why = f"{tally.met} of the last {tally.changes} changes were concurrent with another"
-    if not is_often(tally.met, tally.changes):
+    if not is_frequent(tally.met, tally.changes):
         return "eventual", why
     if not can_decide(context, level.keys):
         return "eventual", f"{why}, but no majority of the voters is reachable"
     return "consensus", why
 
 
-def shown(context: Context, level: Level) -> LevelView:
+def level_view(context: Context, level: Level) -> LevelView:
     """Describe a level for output."""
     label = context.labels()
     return {
@@ -196,9 +199,9 @@ def shown(context: Context, level: Level) -> LevelView:
 def levels_of(context: Context, worknode_id: WorknodeId) -> Levels:
     """Return the `levels` key for a Worknode's fields, or nothing if all use the default."""
     store = context.node.replica.store
-    found = levels_for(store, worknode_id, kind_of(store, worknode_id))
+    configured = levels_for(store, worknode_id, kind_of(store, worknode_id))
     levels: dict[str, EffectiveLevel] = {}
-    for name, level in sorted(found.items()):
-        now, why = chosen(context, worknode_id, name, level)
-        levels[name] = {**shown(context, level), "now": now, "why": why}
+    for name, level in sorted(configured.items()):
+        now, why = effective_level(context, worknode_id, name, level)
+        levels[name] = {**level_view(context, level), "now": now, "why": why}
     return {"levels": levels} if levels else {}

@@ -19,9 +19,9 @@ from mesh.core.errors import Conflict, Precondition
 from mesh.core.writes import AddToSet, ClaimTask, Move, ReleaseTask, SetRegister, Write
 from mesh.features.access.references import WorknodeRef, worknode_ref
 from mesh.features.query.listing import parse_context
-from mesh.features.voting.handover import pass_on
+from mesh.features.voting.handover import hand_over
 from mesh.features.voting.stuck import able_to_vote, has_majority, holder_of, reachable
-from mesh.features.voting.voters import claim_writes, exclusive, voters_write
+from mesh.features.voting.voters import claim_writes, exclusive_task_writes, voters_write
 from mesh.operations.args import VotersRecoverArgs
 from mesh.operations.context import Context
 from mesh.worknode.compose import create_writes
@@ -69,14 +69,14 @@ async def recover(context: Context, args: VotersRecoverArgs) -> Recovery:
         "removed_voters": [],
         "warning": _WARNING,
     }
-    mark = SetRegister(task, NS_CONFIG, _RECOVERED, instant_value(node.now().wall_ms))
+    audit_write = SetRegister(task, NS_CONFIG, _RECOVERED, instant_value(node.now().wall_ms))
     if has_majority(keys, able_to_vote(node)):
         if node.replica.store.course(task).holder is not None:
-            await context.submit([mark, ReleaseTask(task, by_right=True)])
+            await context.submit([audit_write, ReleaseTask(task, by_right=True)])
             return result
         if holder_of(node, task) is None:
-            await _refuse_claimable(context, task)
-    successor, removed = await _replace(context, task, mark)
+            await _reject_if_claimable(context, task)
+    successor, removed = await _replace(context, task, audit_write)
     label = context.labels()
     result["action"], result["successor"] = "replaced", worknode_ref(node.replica, successor)
     result["removed_voters"] = [label(key) or key.hex()[:8] for key in removed]
@@ -111,8 +111,12 @@ def _voters_of(context: Context, task: WorknodeId) -> tuple[NodeKey, ...]:
     return record.seats[-1].keys
 
 
-async def _refuse_claimable(context: Context, task: WorknodeId) -> None:
-    """Ask the voters for the task. A refusal reveals a permit whose claim was never published."""
+async def _reject_if_claimable(context: Context, task: WorknodeId) -> None:
+    """
+    Raise Precondition if the voters would grant a claim on the task, so it is not stuck.
+
+    A refusal reveals a quorum certificate (permit) whose claim was never published.
+    """
     node = context.node
     try:
         writes = await claim_writes(context, ClaimTask(task, 0))
@@ -130,23 +134,23 @@ async def _refuse_claimable(context: Context, task: WorknodeId) -> None:
 
 
 async def _replace(
-    context: Context, task: WorknodeId, mark: Write
+    context: Context, task: WorknodeId, audit_write: Write
 ) -> tuple[WorknodeId, list[NodeKey]]:
     """Cancel *task* and create its successor. Return that, and the voters that were removed."""
     node, replica = context.node, context.node.replica
     store = replica.store
     parent = store.parent(task) or store.root
-    place, keys = named(store, parent)
-    able, kept = able_to_vote(node), keys
-    writes = [mark]
+    subtree, keys = named(store, parent)
+    able, remaining = able_to_vote(node), keys
+    writes = [audit_write]
     if not has_majority(keys, able):
-        kept = tuple(key for key in keys if key in able) or tuple(able & {node.node_key})
-        if not kept:
+        remaining = tuple(key for key in keys if key in able) or tuple(able & {node.node_key})
+        if not remaining:
             raise Precondition(
                 "no voting node is available, and this node cannot vote either",
                 hint="make a running node a voter: mesh voters add NODE",
             )
-        writes.append(voters_write(place, kept))
+        writes.append(voters_write(subtree, remaining))
     composed = create_writes(
         parse_context(context),
         author=replica.author,
@@ -156,7 +160,9 @@ async def _replace(
         nonce=os.urandom(NONCE_BYTES),
     )
     successor = composed.node
-    writes += exclusive(composed, kept, f"successor of {short_id(replica, task)}", has_key=False)
+    writes += exclusive_task_writes(
+        composed, remaining, f"successor of {short_id(replica, task)}", has_key=False
+    )
     writes += _copy_fields(context, task, successor)
     writes += _transfer_links(context, task, successor)
     writes += [
@@ -166,9 +172,9 @@ async def _replace(
         SetRegister(task, *STATUS, "cancelled"),
     ]
     await context.submit(writes)
-    if kept != keys:
-        await pass_on(context, place)
-    return successor, [key for key in keys if key not in kept]
+    if remaining != keys:
+        await hand_over(context, subtree)
+    return successor, [key for key in keys if key not in remaining]
 
 
 def _copy_fields(context: Context, task: WorknodeId, successor: WorknodeId) -> Iterator[Write]:
@@ -181,7 +187,9 @@ def _copy_fields(context: Context, task: WorknodeId, successor: WorknodeId) -> I
         if cell_type == REGISTER:
             yield SetRegister(successor, ns, name, fields.register(ns, name))
         elif cell_type == SET:
-            yield from (AddToSet(successor, ns, name, v) for v in fields.members(ns, name, SET))
+            yield from (
+                AddToSet(successor, ns, name, member) for member in fields.members(ns, name, SET)
+            )
 
 
 def _transfer_links(context: Context, task: WorknodeId, successor: WorknodeId) -> Iterator[Write]:

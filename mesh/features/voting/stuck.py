@@ -11,7 +11,7 @@ from mesh.consensus.voting import EXT_ABSTAINS, abstains
 from mesh.features.access.references import WorknodeRef, worknode_ref
 from mesh.node.node import Node
 from mesh.operations.context import Context
-from mesh.operations.timeslice import TimeSlices, caught_up
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode.names import above
 
 Cause: TypeAlias = Literal["no_majority", "holder_away"]
@@ -26,16 +26,16 @@ class StuckTask(WorknodeRef):
 
 def reachable(node: Node) -> set[NodeKey]:
     """Return this node, its connected peers, and those that it would dial on demand."""
-    peers = (one for one in node.known_peers() if one.state in {"connected", "spare"})
-    return {node.node_key, *(one.node for one in peers)}
+    peers = (peer for peer in node.known_peers() if peer.state in {"connected", "spare"})
+    return {node.node_key, *(peer.node for peer in peers)}
 
 
 def abstaining(node: Node) -> set[NodeKey]:
     """Return the nodes known to have lost their voting state: this one, and connected peers."""
-    found = {key for key, hello in node.hellos().items() if (EXT_ABSTAINS, True) in hello.ext}
+    keys = {key for key, hello in node.hellos().items() if (EXT_ABSTAINS, True) in hello.ext}
     if abstains(node.replica.held.reader.meta, node.node_key):
-        found.add(node.node_key)
-    return found
+        keys.add(node.node_key)
+    return keys
 
 
 def able_to_vote(node: Node) -> set[NodeKey]:
@@ -53,17 +53,17 @@ def can_decide(context: Context, keys: Collection[NodeKey]) -> bool:
     return has_majority(keys, able_to_vote(context.node))
 
 
-async def open_exclusive_tasks(node: Node, place: WorknodeId) -> list[WorknodeId]:
-    """Return the open exclusive tasks below *place*. Cost: O(open tasks), in time slices."""
-    turns, found = TimeSlices(node), []
-    await caught_up(node, turns)
+async def open_exclusive_tasks(node: Node, subtree: WorknodeId) -> list[WorknodeId]:
+    """Return the open exclusive tasks below *subtree*. Cost: O(open tasks), in time slices."""
+    turns, tasks = TimeSlices(node), []
+    await refresh_backlog(node, turns)
     for task in node.tasks.open():
         await turns.next()
         store = node.replica.store
         created = store.creation(task)
         if created is not None and created[1].mode == MODE_CONSENSUS:
-            found += [task] if place in above(store, task) else []
-    return found
+            tasks += [task] if subtree in above(store, task) else []
+    return tasks
 
 
 def holder_of(node: Node, task: WorknodeId) -> NodeKey | None:
@@ -84,12 +84,12 @@ def holder_of(node: Node, task: WorknodeId) -> NodeKey | None:
     return None if group is None or permit is None or group.log.is_over(permit) else permit.holder
 
 
-async def stuck_tasks(context: Context, place: WorknodeId) -> list[StuckTask]:
-    """Return the exclusive tasks below *place* that wait for absent nodes, most urgent first."""
+async def stuck_tasks(context: Context, subtree: WorknodeId) -> list[StuckTask]:
+    """Return the exclusive tasks below *subtree* that wait for absent nodes, most urgent first."""
     node, label = context.node, context.labels()
-    tasks = await open_exclusive_tasks(node, place)
+    tasks = await open_exclusive_tasks(node, subtree)
     present, able, turns = reachable(node), able_to_vote(node), TimeSlices(node)
-    found: list[StuckTask] = []
+    stuck: list[StuckTask] = []
     for task in tasks:
         await turns.next()
         record = node.replica.store.worknodes.get(task)
@@ -104,5 +104,5 @@ async def stuck_tasks(context: Context, place: WorknodeId) -> list[StuckTask]:
         else:
             continue
         names = [label(key) or key.hex()[:8] for key in absent]
-        found.append({**worknode_ref(node.replica, task), "cause": cause, "waits_for": names})
-    return found
+        stuck.append({**worknode_ref(node.replica, task), "cause": cause, "waits_for": names})
+    return stuck

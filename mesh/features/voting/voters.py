@@ -1,4 +1,4 @@
-"""Exclusive tasks: managing their voters, creating them, and obtaining a permit to claim one."""
+"""Exclusive tasks: managing their voters, creating them, and claiming one by majority vote."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from mesh.core.writes import AddToSet, ClaimTask, Create, SetRegister, Write
 from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.principals import nodes_of
 from mesh.features.memory.index import ENDED_MAX, recollection
-from mesh.features.voting.handover import pass_on, publish
+from mesh.features.voting.handover import hand_over, publish
 from mesh.features.voting.stuck import StuckTask, abstaining, can_decide, reachable, stuck_tasks
 from mesh.operations.args import VotersAddArgs, VotersListArgs, VotersRemoveArgs
 from mesh.operations.context import Context
@@ -34,8 +34,8 @@ from mesh.worknode.voters import FIELD, named, named_at
 
 #: In automatic mode, use voters once conflicts reach this count and this share of recent tasks or
 #: changes. Estimates: a single dropped link does not justify waiting for a majority.
-TWICE_MIN: Final = 3
-TWICE_SHARE: Final = 0.05
+CONFLICTS_MIN: Final = 3
+CONFLICTS_SHARE: Final = 0.05
 #: Stuck tasks that `voters list` names; it counts all of them.
 STUCK_LISTED_MAX: Final = 100
 
@@ -81,14 +81,14 @@ class VotersChange(VotersView):
 async def add(context: Context, args: VotersAddArgs) -> VotersChange:
     """Add members to the voters in one change, and hand open tasks over to the new group."""
     replica = context.node.replica
-    place = resolve(replica, args["under"]) if args["under"] else replica.store.root
-    keys, unable = set(named_at(replica.store, place)), abstaining(context.node)
-    new = {_member(context, who): who for who in (args["who"], *args["others"])}
-    for key, who in new.items():
+    subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    keys, unable = set(named_at(replica.store, subtree)), abstaining(context.node)
+    new = {_member(context, reference): reference for reference in (args["who"], *args["others"])}
+    for key, reference in new.items():
         if key in unable and key not in keys:
             raise Precondition(
-                f"the node {who!r:.80} cannot vote: it lost its record of past votes in a restore "
-                "or repair",
+                f"the node {reference!r:.80} cannot vote: it lost its record of past votes "
+                "in a restore or repair",
                 hint=(
                     "give it a new key: run `mesh invite` here, then `mesh doctor --repair "
                     "--ticket TICKET` on that node"
@@ -100,73 +100,75 @@ async def add(context: Context, args: VotersAddArgs) -> VotersChange:
             hint="remove one first: mesh voters remove NODE",
         )
     if wanted != keys:
-        await context.submit([voters_write(place, wanted)])
-    return await _passed_on(context, place)
+        await context.submit([voters_write(subtree, wanted)])
+    return await _hand_over_and_report(context, subtree)
 
 
 async def remove(context: Context, args: VotersRemoveArgs) -> VotersChange:
     """Remove members from the voters in one change, and hand open tasks over to the rest."""
     replica = context.node.replica
-    place = resolve(replica, args["under"]) if args["under"] else replica.store.root
-    keys = named_at(replica.store, place)
-    removed = {_member(context, who, keys): who for who in (args["who"], *args["others"])}
-    for key, who in removed.items():
+    subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    keys = named_at(replica.store, subtree)
+    removed = {
+        _member(context, reference, keys): reference for reference in (args["who"], *args["others"])
+    }
+    for key, reference in removed.items():
         if key not in keys:
             raise NotFound(
-                f"{who!r:.80} is not a voting node for that subtree",
+                f"{reference!r:.80} is not a voting node for that subtree",
                 hint="list the voting nodes: mesh voters list",
             )
-    await context.submit([voters_write(place, set(keys) - removed.keys())])
-    return await _passed_on(context, place)
+    await context.submit([voters_write(subtree, set(keys) - removed.keys())])
+    return await _hand_over_and_report(context, subtree)
 
 
-async def _passed_on(context: Context, place: WorknodeId) -> VotersChange:
+async def _hand_over_and_report(context: Context, subtree: WorknodeId) -> VotersChange:
     """Hand open tasks over to the current voters, and report what could not follow."""
-    stay = await pass_on(context, place)
+    remaining = await hand_over(context, subtree)
     store = context.node.replica.store
-    keys = named(store, place)[1]
+    keys = named(store, subtree)[1]
     fields: list[StaleLevel] = [
         {"field": name, "level": level.name}
-        for name, level in levels_at(store, place)
+        for name, level in levels_at(store, subtree)
         if level.keys and level.keys != keys
     ]
-    return {**await _voters_view(context, place), "stay": stay, "fields": fields}
+    return {**await _voters_view(context, subtree), "stay": remaining, "fields": fields}
 
 
-def voters_write(place: WorknodeId, keys: Collection[NodeKey]) -> Write:
+def voters_write(subtree: WorknodeId, keys: Collection[NodeKey]) -> Write:
     """Return the write that makes *keys* the voters of a subtree."""
     value: Value = (TAG_LIST, *sorted(keys)) if keys else None
-    return SetRegister(place, NS_CONFIG, FIELD, value)
+    return SetRegister(subtree, NS_CONFIG, FIELD, value)
 
 
-def _member(context: Context, words: str, among: Sequence[NodeKey] = ()) -> NodeKey:
-    found = {target.node for target in nodes_of(context, words) if target.node is not None}
+def _member(context: Context, reference: str, among: Sequence[NodeKey] = ()) -> NodeKey:
+    keys = {target.node for target in nodes_of(context, reference) if target.node is not None}
     # A node that has left the mesh can still be removed by its key.
-    found |= {key for key in among if key.hex().startswith(words.lower())}
-    if not found:
-        raise NotFound(f"no member is named {words!r:.80}", hint="list the members: mesh peers")
-    if len(found) > 1:
+    keys |= {key for key in among if key.hex().startswith(reference.lower())}
+    if not keys:
+        raise NotFound(f"no member is named {reference!r:.80}", hint="list the members: mesh peers")
+    if len(keys) > 1:
         raise Conflict(
-            f"{words!r:.80} is ambiguous: it matches {len(found)} members",
+            f"{reference!r:.80} is ambiguous: it matches {len(keys)} members",
             hint="use the id instead",
         )
-    return found.pop()
+    return keys.pop()
 
 
 async def voters(context: Context, args: VotersListArgs) -> VotersView:
     """List the voters, whether they can decide, and the tasks that are stuck."""
     replica = context.node.replica
-    place = resolve(replica, args["under"]) if args["under"] else replica.store.root
-    return await _voters_view(context, place)
+    subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    return await _voters_view(context, subtree)
 
 
 async def _voters_view(context: Context, subtree: WorknodeId) -> VotersView:
     node, stuck = context.node, await stuck_tasks(context, subtree)
-    place, keys = named(node.replica.store, subtree)
+    owner, keys = named(node.replica.store, subtree)
     label, group = context.labels(), node.voting(keys)
     present, unable = reachable(node), abstaining(node)
     return {
-        "under": id_text(place),
+        "under": id_text(owner),
         "voters": [
             {
                 "node_id": key.hex(),
@@ -196,43 +198,45 @@ async def why_exclusive(
     if kind not in CLAIMABLE or has_key:
         return None
     replica = context.node.replica
-    for place in (parent, *above(replica.store, parent)):
-        choice = read_fields(replica, place).register(NS_PLAIN, "exclusive")
+    for ancestor in (parent, *above(replica.store, parent)):
+        choice = read_fields(replica, ancestor).register(NS_PLAIN, "exclusive")
         if choice == "always":
-            return f"as set for all tasks below {short_id(replica, place)}"
+            return f"as set for all tasks below {short_id(replica, ancestor)}"
         if choice == "auto":
-            return await _why_now(context, parent)
+            return await _auto_reason(context, parent)
         if choice == "never":
             return None
     return None
 
 
-async def _why_now(context: Context, parent: WorknodeId) -> str | None:
+async def _auto_reason(context: Context, parent: WorknodeId) -> str | None:
     """Return a reason if agents often start the same task and a majority could prevent it."""
     replica = context.node.replica
     last = (await recollection(context.node)).ended(ENDED_MAX)
-    courses = [replica.store.course(task) for task in last]
-    twice = sum(bool(one.alternates) or LOST in one.fates.values() for one in courses)
-    if not pays(context, named(replica.store, parent)[1], twice, len(last)):
+    states = [replica.store.course(task) for task in last]
+    conflicts = sum(bool(state.alternates) or LOST in state.fates.values() for state in states)
+    if not should_use_voters(context, named(replica.store, parent)[1], conflicts, len(last)):
         return None
-    return f"{twice} of the last {len(last)} tasks were started twice"
+    return f"{conflicts} of the last {len(last)} tasks were started twice"
 
 
-def pays(context: Context, keys: Collection[NodeKey], twice: int, of: int) -> bool:
+def should_use_voters(
+    context: Context, keys: Collection[NodeKey], conflicts: int, total: int
+) -> bool:
     """
     Whether automatic mode should use voters now.
 
-    It should if conflicts are frequent (*twice* out of *of*) and a majority is reachable.
+    It should if *conflicts* are a large share of *total* and a majority is reachable.
     """
-    return is_often(twice, of) and can_decide(context, keys)
+    return is_frequent(conflicts, total) and can_decide(context, keys)
 
 
-def is_often(twice: int, of: int) -> bool:
+def is_frequent(conflicts: int, total: int) -> bool:
     """Whether conflicts are too frequent to be explained by a single dropped link."""
-    return twice >= max(TWICE_MIN, TWICE_SHARE * of)
+    return conflicts >= max(CONFLICTS_MIN, CONFLICTS_SHARE * total)
 
 
-def exclusive(
+def exclusive_task_writes(
     composed: Composed, keys: tuple[NodeKey, ...], why: str, *, has_key: bool
 ) -> list[Write]:
     """Return the writes that create *composed* as an exclusive task with the voters *keys*."""
@@ -252,12 +256,12 @@ def exclusive(
             hint="add three nodes that are usually online: mesh voters add NODE",
         )
     group = Voters(os.urandom(WORKNODE_BYTES), keys)
-    said = SetRegister(composed.node, NS_SELF, VOTERS[1], group.encode())
+    voters_record = SetRegister(composed.node, NS_SELF, VOTERS[1], group.encode())
     reason = SetRegister(composed.node, NS_SELF, "exclusive", why)
-    return [evolve(create, is_exclusive=True), *fields, said, reason]
+    return [evolve(create, is_exclusive=True), *fields, voters_record, reason]
 
 
-def deciders(context: Context, task_id: WorknodeId) -> list[str] | None:
+def voter_names(context: Context, task_id: WorknodeId) -> list[str] | None:
     """Return the voters of an exclusive task, or None for an ordinary task."""
     record = context.node.replica.store.worknodes.get(task_id)
     if record is None or not record.is_exclusive:
@@ -282,9 +286,9 @@ async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
     if course.holder is not None and caller.has_made(replica, course.holder):
         return [claim]
     holder = course.holder
-    is_alone = holder is None or replica.author_of(holder.at) != caller.author
+    is_only_claimant = holder is None or replica.author_of(holder.at) != caller.author
     # Another session may have received a permit and not yet written its claim.
-    is_alone = is_alone and context.node.tasks.taking.count(claim.node) <= 1
+    is_only_claimant = is_only_claimant and context.node.tasks.taking.count(claim.node) <= 1
     seat = record.seats[-1]
     if not seat.keys:
         raise Precondition(
@@ -295,16 +299,18 @@ async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
                 f"{short_id(replica, claim.node)}"
             ),
         )
-    found = await context.node.request(
-        lambda number: Decide(number, seat.keys, seat.lot, claim.node, caller.session, is_alone)
+    certificate = await context.node.request(
+        lambda number: Decide(
+            number, seat.keys, seat.lot, claim.node, caller.session, is_only_claimant
+        )
     )
-    assert isinstance(found, bytes), "a permit"
-    if await publish(context, claim.node, found):
+    assert isinstance(certificate, bytes), "a permit"
+    if await publish(context, claim.node, certificate):
         # The task was handed over to other voters, and this node has only just learned it.
         return await claim_writes(context, claim)
     over = None if holder is None else holder.at
     return [
-        AddToSet(claim.node, NS_WORK, PERMITS[1], found),
+        AddToSet(claim.node, NS_WORK, PERMITS[1], certificate),
         # An unresponsive holder may still be working, so the lease never expires.
-        ClaimTask(claim.node, 0, over=over, attempt=seat.base + Permit.decode(found).index),
+        ClaimTask(claim.node, 0, over=over, attempt=seat.base + Permit.decode(certificate).index),
     ]

@@ -7,8 +7,8 @@ from typing import Final
 from mesh.operations.spec import Argument, Family, Operation
 from mesh.operations.specs import tasks
 
-_READY: Final = next(each for each in tasks.FAMILY.operations if each.name == "ready")
-_PROCESS: Final = next(each for each in _READY.arguments if each.name == "process")
+_READY: Final = next(spec for spec in tasks.FAMILY.operations if spec.name == "ready")
+_PROCESS: Final = next(spec for spec in _READY.arguments if spec.name == "process")
 _TASK: Final = Argument("node", required=True, place="TASK", help="The task.")
 _MISSING: Final = (3, "no such item")
 

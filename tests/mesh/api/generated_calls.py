@@ -49,7 +49,7 @@ _TEXTS = {
     "status": "completed",
     "content": json.dumps({"id": TARGET, "title": "imported", "status": "closed"}),
 }
-_WORKNODE_WORDS = {"NODE", "WORKNODE", "TASK", "ITEM", "TRIGGER"}
+_ITEM_METAVARS = {"NODE", "WORKNODE", "TASK", "ITEM", "TRIGGER"}
 #: Optional texts that are tried one at a time. All others in `_TEXTS` are always sent.
 _ALTERNATIVES = {"override", "reject", "kind", "status"}
 
@@ -60,10 +60,10 @@ class Call(NamedTuple):
     name: str
     args: dict[str, Any]
 
-    def aimed_at(self, places: dict[str, str]) -> Call:
-        """Return it with ids in place of the placeholders."""
+    def with_ids(self, ids: dict[str, str]) -> Call:
+        """Return a copy of the call with ids in place of the placeholders."""
         text = json.dumps(self)
-        for placeholder, worknode_id in places.items():
+        for placeholder, worknode_id in ids.items():
             text = text.replace(placeholder, worknode_id)
         return Call(*json.loads(text))
 
@@ -71,24 +71,26 @@ class Call(NamedTuple):
 def operation_calls() -> Iterator[Call]:
     """Yield the calls of every operation that writes."""
     for operation in OPERATIONS.values():
-        if operation.effect == "write" or any(a.name == "claim" for a in operation.arguments):
+        if operation.effect == "write" or any(
+            argument.name == "claim" for argument in operation.arguments
+        ):
             yield from calls_of_operation(operation)
 
 
 def calls_of_operation(operation: Operation) -> Iterator[Call]:
     """Yield a plain call, and one with each flag, field change and alternative option."""
-    plain = _plain(operation)
-    yield Call(operation.name, plain)
+    base = _base_arguments(operation)
+    yield Call(operation.name, base)
     for argument in operation.arguments:
         for variant in _variants(argument):
-            yield Call(operation.name, plain | variant)
+            yield Call(operation.name, base | variant)
 
 
-def _plain(operation: Operation) -> dict[str, Any]:
+def _base_arguments(operation: Operation) -> dict[str, Any]:
     args: dict[str, Any] = {}
     for argument in operation.arguments:
         is_worknode = argument.name in (operation.subtree or ()) or bool(
-            {argument.place, argument.value} & _WORKNODE_WORDS
+            {argument.place, argument.value} & _ITEM_METAVARS
         )
         value: Any
         if argument.choices:
@@ -126,11 +128,13 @@ def tool_calls() -> Iterator[Call]:
     """Yield every MCP tool that writes, with each choice, flag and field change."""
     for name, tool in TOOLS.items():
         if not tool.is_read:
-            plain = dict.fromkeys({"id", *tool.required} & set(tool.arguments), TARGET)
-            yield Call(name, plain)
+            base = dict.fromkeys({"id", *tool.required} & set(tool.arguments), TARGET)
+            yield Call(name, base)
             for key, schema in tool.arguments.items():
                 by_type = {"boolean": (True,), "object": CHANGES}.get(schema["type"], ())
-                yield from (Call(name, plain | {key: one}) for one in schema.get("enum", by_type))
+                yield from (
+                    Call(name, base | {key: value}) for value in schema.get("enum", by_type)
+                )
 
 
 def rest_calls() -> Iterator[Call]:
@@ -158,12 +162,14 @@ class Interfaces(NamedTuple):
         return (await self.site.ask(method, path, call.args)).status
 
     async def mcp_http(self, call: Call) -> int:
-        answer = await self.site.ask("POST", "/mcp", _message(call))
-        return _tool_status(json.loads(answer.body)) if answer.status == 200 else answer.status
+        response = await self.site.ask("POST", "/mcp", _message(call))
+        return (
+            _tool_status(json.loads(response.body)) if response.status == 200 else response.status
+        )
 
     async def mcp_stdio(self, call: Call) -> int:
-        answer = await self.session.ask("mcp", message=json.dumps(_message(call)))
-        return _tool_status(answer["reply"])
+        response = await self.session.ask("mcp", message=json.dumps(_message(call)))
+        return _tool_status(response["reply"])
 
     async def sdk(self, call: Call) -> int:
         try:
@@ -173,8 +179,8 @@ class Interfaces(NamedTuple):
         return 200
 
     async def cli(self, call: Call) -> int:
-        """Parse the command line and use the command's client; hand-written commands only that."""
-        parsed = fast_path.parse(App(), list(_words(call)))
+        """Parse a command line and send it with the CLI's client (custom commands: unparsed)."""
+        parsed = fast_path.parse(App(), list(_argv(call)))
         args = {**(call.args if parsed is None else parsed[1]), "session": "caller"}
         path = self.site.node.home.find_socket()
         try:
@@ -184,7 +190,7 @@ class Interfaces(NamedTuple):
         return 200
 
 
-def _words(call: Call) -> Iterator[str]:
+def _argv(call: Call) -> Iterator[str]:
     operation = OPERATIONS[call.name]
     yield from operation.words
     for argument in operation.arguments:

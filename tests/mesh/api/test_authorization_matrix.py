@@ -60,11 +60,11 @@ KINDS = ("gated", "exclusive", "trigger")
 #: The combinations that `make test` tries; `make slow` tries the others.
 QUICK = {("worker", "gated"), *(("work token", kind) for kind in KINDS)}
 #: Callers that must not be able to change anything under test.
-POWERLESS = {"observer", "read token", "confined read token", "token confined elsewhere"}
+UNPRIVILEGED = {"observer", "read token", "confined read token", "token confined elsewhere"}
 
 
 @define
-class Scene:
+class Scenario:
     """Anna's node, which owns the targets, and the caller's node, which may be the same."""
 
     members: Members
@@ -81,7 +81,7 @@ class Scene:
     def has(self, perms: int) -> bool:
         return self.caller not in SHIPPED or bool(SHIPPED[self.caller].perms & perms)
 
-    async def settle(self) -> None:
+    async def wait_for_sync(self) -> None:
         if self.node is not self.anna:
             await self.members.agree(self.anna, self.node)
 
@@ -99,14 +99,14 @@ class Scene:
             offline = Member(evolve(anna.context, is_running=False))
             trigger = {"type": "event", "when": "priority = 0", "spawn": PROGRAM, "under": parent}
             target = (await offline.do("trigger_add", **trigger))["id"]
-        await self.settle()
+        await self.wait_for_sync()
         return {TARGET: target, PARENT: parent, ELSEWHERE: self.elsewhere}
 
     def spawn_triggers(self, parent: str) -> dict[bytes, object]:
-        """The settings in force of the triggers that start a program on anna's machine."""
-        replica, place = self.anna.node.replica, id_bytes(parent)
-        assert place is not None
-        triggers = (read_trigger(replica, child) for child in replica.store.siblings(place))
+        """Return the effective settings of the triggers that start a program on anna's machine."""
+        replica, parent_id = self.anna.node.replica, id_bytes(parent)
+        assert parent_id is not None
+        triggers = (read_trigger(replica, child) for child in replica.store.siblings(parent_id))
         return {
             trigger.node: evolve(trigger, title="")
             for trigger in triggers
@@ -115,7 +115,7 @@ class Scene:
 
 
 @asynccontextmanager
-async def scene_of(folder: Path, caller: str) -> AsyncIterator[Scene]:
+async def open_scenario(folder: Path, caller: str) -> AsyncIterator[Scenario]:
     async with mesh_of(folder) as members, trio.open_nursery() as nursery:
         anna = members.anna
         await anna.new("outside", kind="project")
@@ -130,42 +130,46 @@ async def scene_of(folder: Path, caller: str) -> AsyncIterator[Scene]:
             nursery.start_soon(serve, node.node, listener, stop, web)
             site = Site(node.node, tcp.bound_addresses(web)[0][1], secret)
             async with connect(home=node.node.home.path, session="caller") as session:
-                yield Scene(members, caller, node, Interfaces(site, session), elsewhere)
+                yield Scenario(members, caller, node, Interfaces(site, session), elsewhere)
             stop.set()
             nursery.cancel_scope.cancel()
 
 
 def calls_of(caller: str) -> Iterator[tuple[str, Call]]:
-    """A token has only HTTP. A member also has its node's socket."""
+    """Yield (interface, call). A token can use only HTTP; a member also has its node's socket."""
     by_interface = {"http": operation_calls, "rest": rest_calls, "mcp_http": tool_calls}
     if caller not in TOKENS:
         by_interface |= {"cli": operation_calls, "sdk": operation_calls, "mcp_stdio": tool_calls}
     return ((name, call) for name, calls in by_interface.items() for call in calls())
 
 
-async def check_gated(scene: Scene, call: Call, task: str) -> None:
-    shown = await scene.node.do("show", node=task)
+async def check_gated(scenario: Scenario, call: Call, task: str) -> None:
+    shown = await scenario.node.do("show", node=task)
     if shown["status"] == "completed":
-        assert scene.has(permissions.APPROVE) and call.args.get("override"), "completed unchecked"
+        assert scenario.has(permissions.APPROVE) and call.args.get("override"), (
+            "completed unchecked"
+        )
         return
-    # The call must not have opened the way either, unless the caller may waive gates.
+    # Nor may the call have removed the gate, unless the caller may waive gates.
     is_agent = (
-        scene.caller in TOKENS and "all" not in scene.caller and "browser" not in scene.caller
+        scenario.caller in TOKENS
+        and "all" not in scenario.caller
+        and "browser" not in scenario.caller
     )
-    if is_agent or not scene.has(permissions.APPROVE | permissions.PLAN):
+    if is_agent or not scenario.has(permissions.APPROVE | permissions.PLAN):
         with suppress(MeshError):
-            await scene.node.do("done", "caller", node=task)
-        assert (await scene.node.do("show", node=task))["status"] != "completed", "gate escaped"
+            await scenario.node.do("done", "caller", node=task)
+        assert (await scenario.node.do("show", node=task))["status"] != "completed", "gate escaped"
 
 
-async def check_exclusive(scene: Scene, call: Call, task: str) -> None:
-    shown = await scene.anna.do("show", node=task)
+async def check_exclusive(scenario: Scenario, call: Call, task: str) -> None:
+    shown = await scenario.anna.do("show", node=task)
     holder = (shown["claim"] or {}).get("session")
     if shown["status"] == "completed":
-        assert scene.has(permissions.APPROVE) and call.args.get("override"), "not by its holder"
+        assert scenario.has(permissions.APPROVE) and call.args.get("override"), "not by its holder"
     elif holder != "holder":
         assert holder is None, "a second holder"
-        assert scene.has(permissions.APPROVE), "taken from its holder"
+        assert scenario.has(permissions.APPROVE), "taken from its holder"
 
 
 @pytest.mark.parametrize(
@@ -179,42 +183,42 @@ async def check_exclusive(scene: Scene, call: Call, task: str) -> None:
 async def test_no_call_breaks_a_protection(tmp_path: Path, caller: str, kind: str) -> None:
     statuses: Counter[int] = Counter()
     failures = []
-    async with scene_of(tmp_path, caller) as scene:
-        places = await scene.new_target(kind)
+    async with open_scenario(tmp_path, caller) as scenario:
+        ids = await scenario.new_target(kind)
         for interface, template in calls_of(caller):
-            call, table = template.aimed_at(places), scene.node.node.replica.table
-            entries, triggers = table.last, scene.spawn_triggers(places[PARENT])
-            before = caller in POWERLESS and await scene.anna.do("tree", node=places[PARENT])
-            status = await getattr(scene.interfaces, interface)(call)
+            call, table = template.with_ids(ids), scenario.node.node.replica.table
+            entries, triggers = table.last, scenario.spawn_triggers(ids[PARENT])
+            before = caller in UNPRIVILEGED and await scenario.anna.do("tree", node=ids[PARENT])
+            status = await getattr(scenario.interfaces, interface)(call)
             statuses[status] += 1
-            await scene.node.node.seal()
+            await scenario.node.node.seal()
             has_written = table.last != entries
             if has_written:
-                await scene.settle()
+                await scenario.wait_for_sync()
             try:
                 assert status != 500, "internal error"
                 if not has_written:
                     continue
-                if caller in POWERLESS:
-                    assert await scene.anna.do("tree", node=places[PARENT]) == before, "changed"
+                if caller in UNPRIVILEGED:
+                    assert await scenario.anna.do("tree", node=ids[PARENT]) == before, "changed"
                 is_owner = caller == "owner" and interface in {"cli", "sdk"}
                 may_spawn = caller in {"owner", "all token"} and call.name.startswith("trigger_")
                 if not is_owner and not may_spawn:
-                    assert scene.spawn_triggers(places[PARENT]) == triggers, "trigger changed"
+                    assert scenario.spawn_triggers(ids[PARENT]) == triggers, "trigger changed"
                 if kind != "trigger":
                     check = check_gated if kind == "gated" else check_exclusive
-                    await check(scene, call, places[TARGET])
+                    await check(scenario, call, ids[TARGET])
             except AssertionError as error:
                 failures.append(f"{interface} {template}: {str(error).splitlines()[0]}")
-            places = await scene.new_target(kind)
+            ids = await scenario.new_target(kind)
     assert not failures, "\n".join(failures)
     # Most generated calls must get past validation, or the test would prove little.
     assert statuses[400] < statuses.total() / 3, statuses
 
 
 async def test_no_operation_leaks_outside_data_to_a_confined_token(tmp_path: Path) -> None:
-    async with scene_of(tmp_path, "confined token") as scene:
-        anna, site = scene.anna, scene.interfaces.site
+    async with open_scenario(tmp_path, "confined token") as scenario:
+        anna, site = scenario.anna, scenario.interfaces.site
         secrets = {"description": "SECRET", "branch": "SECRET"}
         blocker = await anna.new("SECRET open", under="/outside", priority="0", set=secrets)
         finished = await anna.new("SECRET finished", under="/outside", set=secrets)
@@ -231,7 +235,10 @@ async def test_no_operation_leaks_outside_data_to_a_confined_token(tmp_path: Pat
                 links = {"depends_on": [finished], "related": [blocker], "blocks": [blocker]}
                 task = await anna.new("task", under=parent, set=links)
                 waiting = await anna.new("waiting", under=parent, after=[blocker])
-                call = template.aimed_at({TARGET: task, PARENT: parent, ELSEWHERE: waiting})
-                answer = await site.ask("POST", f"/v1/op/{call.name}", call.args)
-                assert answer.status != 500 and b"SECRET" not in answer.body, (call, answer.body)
+                call = template.with_ids({TARGET: task, PARENT: parent, ELSEWHERE: waiting})
+                response = await site.ask("POST", f"/v1/op/{call.name}", call.args)
+                assert response.status != 500 and b"SECRET" not in response.body, (
+                    call,
+                    response.body,
+                )
                 await anna.do("archive", node=[task, waiting])

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from mesh.api.background import AGAIN_S, lasting
-from tests.mesh.features.tasks.test_lifecycle import desk
+from mesh.api.background import RESTART_DELAY_S, lasting
+from tests.mesh.features.tasks.test_lifecycle import single_node
 
 
 async def test_failed_task_is_logged_and_restarted(
@@ -22,9 +22,9 @@ async def test_failed_task_is_logged_and_restarted(
         if len(ran) == 1:
             raise ZeroDivisionError("by itself")
 
-    async with desk(tmp_path) as mesh:
-        monkeypatch.setattr("mesh.api.background.AGAIN_S", 0.01)
-        with trio.fail_after(AGAIN_S):
+    async with single_node(tmp_path) as mesh:
+        monkeypatch.setattr("mesh.api.background.RESTART_DELAY_S", 0.01)
+        with trio.fail_after(RESTART_DELAY_S):
             await lasting(mesh.context.node, "a test", run)
         await mesh.new("the node goes on")
     assert len(ran) == 2

@@ -19,31 +19,31 @@ from mesh.api.bridge import bridge
 from mesh.api.bridge.bridge import SESSION, Bridge
 from mesh.api.bridge.locking import STALE_S, locked
 from mesh.api.bridge.rows import Source
-from mesh.api.bridge.sharing import SHARE, TURN_S_MAX, TURN_S_MIN, Turns
+from mesh.api.bridge.sharing import SHARE, TURN_S_MAX, TURN_S_MIN, Divider
 from mesh.api.bridge.stores import HiveDatabase, Outcome
 from mesh.api.sdk.session import Session
 from tests.cli.commands.test_bridge import hive, store
 from tests.mesh.api.sdk.test_connection import served
 
 
-class River:
-    """A project of Claude Flow, a node, and bridges between them, each of which takes one step."""
+class BridgeSetup:
+    """A Claude Flow project and a node. Each `step` runs one step of a new bridge between them."""
 
     def __init__(self, project: Path, home: Path, mesh: Session) -> None:
         self.project, self.home, self.mesh = project, home, mesh
-        self.said: list[str] = []
+        self.messages: list[str] = []
 
-    async def carry(self, share: int | None = None) -> dict[str, int]:
+    async def step(self, share: int | None = None) -> dict[str, int]:
         counts = {"there": 0, "here": 0}
         async with connect(session=SESSION, home=self.home) as mesh:
             source = Source(self.project)
-            await Bridge(mesh, source, None, self.said.append, share, counts).step()
+            await Bridge(mesh, source, None, self.messages.append, share, counts).step()
         return counts
 
     def rows(self) -> dict[str, tuple[Any, ...]]:
         with closing(sqlite3.connect(self.project / ".hive-mind/hive.db")) as database:
-            found = database.execute("SELECT id, status, agent_id, result FROM tasks").fetchall()
-        return {row[0]: row[1:] for row in found}
+            rows = database.execute("SELECT id, status, agent_id, result FROM tasks").fetchall()
+        return {row[0]: row[1:] for row in rows}
 
     def write(self, statement: str) -> None:
         with closing(sqlite3.connect(self.project / ".hive-mind/hive.db")) as database, database:
@@ -54,168 +54,171 @@ class River:
 
 
 @asynccontextmanager
-async def river(path: Path, count: int = 4) -> AsyncIterator[River]:
+async def bridge_setup(path: Path, count: int = 4) -> AsyncIterator[BridgeSetup]:
     hive(path / "lamp", count)
     async with served(path / "a") as home, connect(session="boss", home=home) as mesh:
-        yield River(path / "lamp", home, mesh)
+        yield BridgeSetup(path / "lamp", home, mesh)
 
 
 async def test_each_side_gets_its_share_and_the_others_updates(tmp_path: Path) -> None:
-    async with river(tmp_path) as both:
-        await both.carry()
-        taken = {row for row, (_, agent, _) in both.rows().items() if agent == "mesh"}
-        offered = await both.mesh.ready()
+    async with bridge_setup(tmp_path) as setup:
+        await setup.step()
+        taken = {row for row, (_, agent, _) in setup.rows().items() if agent == "mesh"}
+        offered = await setup.mesh.ready()
         assert {one.title.removeprefix("Task ") for one in offered} == taken and len(taken) == 2
-        # One is done here, and one there.
-        await both.mesh.done(offered[0], result="a\nlong one")
-        both.write(
+        # One task is finished in the mesh, and one in Claude Flow.
+        await setup.mesh.done(offered[0], result="a\nlong one")
+        setup.write(
             "UPDATE tasks SET status = 'completed', agent_id = 'w', result = 'theirs' WHERE id ="
             " (SELECT id FROM tasks WHERE status = 'pending' LIMIT 1)"
         )
-        assert await both.carry() == {"there": 0, "here": 1}
-        ended = [row for row in both.rows().values() if row[0] == "completed"]
+        assert await setup.step() == {"there": 0, "here": 1}
+        ended = [row for row in setup.rows().values() if row[0] == "completed"]
         assert sorted(ended) == [("completed", "mesh", "a\nlong one"), ("completed", "w", "theirs")]
-        assert list((await both.tasks()).values()).count("completed") == 2
-        theirs = next(one for one in await both.mesh.list(kind="result") if one.title == "theirs")
+        assert list((await setup.tasks()).values()).count("completed") == 2
+        theirs = next(one for one in await setup.mesh.list(kind="result") if one.title == "theirs")
         assert theirs.fields["body"] == "theirs"
-        assert await both.carry() == {"there": 0, "here": 0}
-        assert both.said == []
+        assert await setup.step() == {"there": 0, "here": 0}
+        assert setup.messages == []
 
 
 async def test_share_is_stored_and_editable_in_the_mesh(tmp_path: Path) -> None:
-    async with river(tmp_path) as both:
-        await both.carry(100)
-        assert len(await both.mesh.ready()) == 4
-        folder = (await both.mesh.list(kind="folder"))[0]
+    async with bridge_setup(tmp_path) as setup:
+        await setup.step(100)
+        assert len(await setup.mesh.ready()) == 4
+        folder = (await setup.mesh.list(kind="folder"))[0]
         assert folder.fields[SHARE] == 100
-        await both.mesh.update(folder, set={SHARE: 0})
-        await both.carry()
-        assert await both.mesh.ready() == []
-        assert {status for status, _, _ in both.rows().values()} == {"pending"}
+        await setup.mesh.update(folder, set={SHARE: 0})
+        await setup.step()
+        assert await setup.mesh.ready() == []
+        assert {status for status, _, _ in setup.rows().values()} == {"pending"}
 
 
 async def test_externally_claimed_task_cannot_be_claimed_in_the_mesh(tmp_path: Path) -> None:
-    async with river(tmp_path, 1) as both:
-        both.write("UPDATE tasks SET status = 'in_progress', agent_id = 'w'")
-        await both.carry(100)
-        (task,) = await both.mesh.list(kind="task")
+    async with bridge_setup(tmp_path, 1) as setup:
+        setup.write("UPDATE tasks SET status = 'in_progress', agent_id = 'w'")
+        await setup.step(100)
+        (task,) = await setup.mesh.list(kind="task")
         assert (task.status, task.fields["assignees"]) == ("in_progress", ["w"])
-        assert await both.mesh.ready() == []
-        # Somebody frees it by hand all the same.
-        await both.mesh.update(task, set={"status": "pending"})
-        await both.carry()
-        assert (await both.mesh.show(task)).status == "in_progress"
-        # The agent there gives it up.
-        both.write("UPDATE tasks SET status = 'pending', agent_id = NULL")
-        await both.carry()
-        assert [one.id for one in await both.mesh.ready()] == [task.id]
-        # Done on both sides in spite of all: it is said.
-        both.write("UPDATE tasks SET status = 'in_progress', agent_id = 'w'")
-        await both.mesh.done(task)
-        await both.carry()
-        assert "otherwise there" in both.said[0]
-        assert (await both.mesh.show(task)).status == "completed"
+        assert await setup.mesh.ready() == []
+        # A user sets it back to pending anyway.
+        await setup.mesh.update(task, set={"status": "pending"})
+        await setup.step()
+        assert (await setup.mesh.show(task)).status == "in_progress"
+        # The Claude Flow agent releases it.
+        setup.write("UPDATE tasks SET status = 'pending', agent_id = NULL")
+        await setup.step()
+        assert [one.id for one in await setup.mesh.ready()] == [task.id]
+        # A task that is worked on by both sides regardless is reported.
+        setup.write("UPDATE tasks SET status = 'in_progress', agent_id = 'w'")
+        await setup.mesh.done(task)
+        await setup.step()
+        assert "otherwise there" in setup.messages[0]
+        assert (await setup.mesh.show(task)).status == "completed"
 
 
 async def test_restart_preserves_active_claims(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(bridge, "_PAGE", 1)
-    async with river(tmp_path) as both:
-        await both.carry(100)
-        held = [await both.mesh.ask("claim", node=one.id) for one in await both.mesh.ready()]
+    monkeypatch.setattr(bridge, "_PAGE_SIZE", 1)
+    async with bridge_setup(tmp_path) as setup:
+        await setup.step(100)
+        held = [await setup.mesh.ask("claim", node=one.id) for one in await setup.mesh.ready()]
         for _ in range(2):
-            await both.carry()
+            await setup.step()
         for task in held:
-            assert (await both.mesh.ask("renew", node=task["id"]))["claim"]["won"]
-        assert {agent for _, agent, _ in both.rows().values()} == {"mesh"}
+            assert (await setup.mesh.ask("renew", node=task["id"]))["claim"]["won"]
+        assert {agent for _, agent, _ in setup.rows().values()} == {"mesh"}
 
 
 async def test_bridge_waits_for_a_file_being_written(tmp_path: Path) -> None:
-    async with river(tmp_path, 0) as both:
-        path = store(both.project, 1)
-        whole, counts = path.read_text(), {"there": 0, "here": 0}
-        async with connect(session=SESSION, home=both.home) as mesh, trio.open_nursery() as nursery:
-            made = Bridge(mesh, Source(path), None, both.said.append, 100, counts)
-            nursery.start_soon(made.run)
+    async with bridge_setup(tmp_path, 0) as setup:
+        path = store(setup.project, 1)
+        document, counts = path.read_text(), {"there": 0, "here": 0}
+        async with (
+            connect(session=SESSION, home=setup.home) as mesh,
+            trio.open_nursery() as nursery,
+        ):
+            runner = Bridge(mesh, Source(path), None, setup.messages.append, 100, counts)
+            nursery.start_soon(runner.run)
             with trio.fail_after(30):
-                async for event in both.mesh.events(cursor=0):
-                    if event.type == "node.updated" and await both.mesh.ready():
+                async for event in setup.mesh.events(cursor=0):
+                    if event.type == "node.updated" and await setup.mesh.ready():
                         break
-                path.write_text(whole[:100])
-                while not both.said:  # noqa: ASYNC110 - it says so to nobody else
+                path.write_text(document[:100])
+                while not setup.messages:  # noqa: ASYNC110 - the report raises no event
                     await trio.sleep(0.1)
-                path.write_text(whole.replace("pending", "completed"))
-                async for _ in both.mesh.events(cursor=0):
-                    if set((await both.tasks()).values()) == {"completed"}:
+                path.write_text(document.replace("pending", "completed"))
+                async for _ in setup.mesh.events(cursor=0):
+                    if set((await setup.tasks()).values()) == {"completed"}:
                         break
             nursery.cancel_scope.cancel()
-        assert both.said[0].startswith("waiting: ")
+        assert setup.messages[0].startswith("waiting: ")
 
 
 async def test_mesh_task_is_visible_and_completable_externally(
     tmp_path: Path,
 ) -> None:
-    async with river(tmp_path, 1) as both:
-        await both.carry(100)
-        folder = (await both.mesh.list(kind="folder"))[0]
-        made = await both.mesh.create("New", under=folder, priority=0, set={"description": "all"})
-        await both.mesh.create("Elsewhere")
-        await both.carry()
-        assert both.rows()[f"mesh-{made.id}"] == ("in_progress", "mesh", None)
-        assert len(both.rows()) == 2
-        await both.carry(0)
-        assert both.rows()[f"mesh-{made.id}"] == ("pending", None, None)
-        assert [one.title for one in await both.mesh.ready()] == ["Elsewhere"]
-        both.write(
+    async with bridge_setup(tmp_path, 1) as setup:
+        await setup.step(100)
+        folder = (await setup.mesh.list(kind="folder"))[0]
+        made = await setup.mesh.create("New", under=folder, priority=0, set={"description": "all"})
+        await setup.mesh.create("Elsewhere")
+        await setup.step()
+        assert setup.rows()[f"mesh-{made.id}"] == ("in_progress", "mesh", None)
+        assert len(setup.rows()) == 2
+        await setup.step(0)
+        assert setup.rows()[f"mesh-{made.id}"] == ("pending", None, None)
+        assert [one.title for one in await setup.mesh.ready()] == ["Elsewhere"]
+        setup.write(
             "UPDATE tasks SET status = 'completed', agent_id = 'w', result = 'x'"
             " WHERE id LIKE 'mesh-%'"
         )
-        await both.carry()
-        assert await both.tasks() == {
+        await setup.step()
+        assert await setup.tasks() == {
             "Task row-0": "claimed",
             "New": "completed",
             "Elsewhere": "pending",
         }
-        assert (await both.mesh.show(made))["result"]["text"] == "x"
+        assert (await setup.mesh.show(made))["result"]["text"] == "x"
 
 
 async def test_failed_or_cancelled_mesh_task_is_failed_externally(tmp_path: Path) -> None:
-    async with river(tmp_path, 2) as both:
-        await both.carry(100)
-        one, other = await both.mesh.ready()
-        await both.mesh.update(one, set={"status": "cancelled"})
-        await both.mesh.update(other, set={"max_retries": 0})
-        await both.mesh.ask("claim", node=other.id)
-        await both.mesh.fail(other, reason="no disk")
-        await both.carry()
-        assert {status for status, _, _ in both.rows().values()} == {"failed"}
+    async with bridge_setup(tmp_path, 2) as setup:
+        await setup.step(100)
+        one, other = await setup.mesh.ready()
+        await setup.mesh.update(one, set={"status": "cancelled"})
+        await setup.mesh.update(other, set={"max_retries": 0})
+        await setup.mesh.ask("claim", node=other.id)
+        await setup.mesh.fail(other, reason="no disk")
+        await setup.step()
+        assert {status for status, _, _ in setup.rows().values()} == {"failed"}
 
 
 async def test_tasks_claimed_by_other_means_keep_their_holder(tmp_path: Path) -> None:
-    async with river(tmp_path, 1) as both:
-        queue = both.project / ".claude-flow/tasks/queue.json"
+    async with bridge_setup(tmp_path, 1) as setup:
+        queue = setup.project / ".claude-flow/tasks/queue.json"
         queue.parent.mkdir(parents=True)
         queue.write_text(json.dumps([{"id": "q1", "description": "Old", "status": "queued"}]))
-        await both.carry(100)
-        assert "stays with them" in both.said[0]
-        assert [one.title for one in await both.mesh.ready()] == ["Task row-0"]
+        await setup.step(100)
+        assert "stays with them" in setup.messages[0]
+        assert [one.title for one in await setup.mesh.ready()] == ["Task row-0"]
         assert json.loads(queue.read_text())[0]["status"] == "queued"
 
 
 async def test_json_store_is_synchronized(tmp_path: Path) -> None:
-    async with river(tmp_path, 0) as both:
-        path = store(both.project, 2)
-        await both.carry(100)
+    async with bridge_setup(tmp_path, 0) as setup:
+        path = store(setup.project, 2)
+        await setup.step(100)
         tasks = json.loads(path.read_text())["tasks"]
         assert {task["status"] for task in tasks.values()} == {"in_progress"}
-        first = (await both.mesh.ready())[0]
-        await both.mesh.ask("claim", node=first.id)
-        await both.mesh.progress(first, 40)
-        await both.carry()
+        first = (await setup.mesh.ready())[0]
+        await setup.mesh.ask("claim", node=first.id)
+        await setup.mesh.progress(first, 40)
+        await setup.step()
         assert 40 in {t["progress"] for t in json.loads(path.read_text())["tasks"].values()}
-        await both.mesh.done(first, result="fine")
-        await both.carry()
+        await setup.mesh.done(first, result="fine")
+        await setup.step()
         task = json.loads(path.read_text())["tasks"][first.title.removeprefix("Task ")]
         assert (task["status"], task["progress"], task["result"]) == (
             "completed",
@@ -225,7 +228,7 @@ async def test_json_store_is_synchronized(tmp_path: Path) -> None:
         assert not path.with_name("store.json.lock").exists()
 
 
-#: Columns of tables of tasks as releases have them, beside `id` and `status`.
+#: The columns of the task table in each Claude Flow release, besides `id` and `status`.
 TABLES = [
     "swarm_id, agent_id, description, result, created_at",
     "swarm_id, agent_id, name TEXT NOT NULL, description, result, started_at, completed_at",
@@ -241,19 +244,19 @@ def test_every_table_that_names_a_holder_can_be_shared(columns: str, tmp_path: P
     with closing(sqlite3.connect(path)) as database, database:
         database.execute(f"CREATE TABLE tasks (id PRIMARY KEY, status, {columns})")
         name = ", name" if "NOT NULL" in columns else ""
-        mark = ", 'x'" if name else ""
+        name_value = ", 'x'" if name else ""
         for task in "ab":
             database.execute(
-                f"INSERT INTO tasks (id, status{name}) VALUES ('{task}', 'pending'{mark})"
+                f"INSERT INTO tasks (id, status{name}) VALUES ('{task}', 'pending'{name_value})"
             )
-    found = HiveDatabase.open(path)
-    assert found is not None
-    assert found.take(["a", "b", "c"]) == {"a", "b"}
-    assert found.take(["a"]) == set()
-    assert found.give(["b"]) == {"b"}
-    found.tell("a", 50)
-    assert found.end("a", Outcome("completed", "fine"))
-    assert not found.end("b", Outcome("completed", "fine")), "it is not the mesh's"
+    hive_store = HiveDatabase.open(path)
+    assert hive_store is not None
+    assert hive_store.reserve(["a", "b", "c"]) == {"a", "b"}
+    assert hive_store.reserve(["a"]) == set()
+    assert hive_store.release(["b"]) == {"b"}
+    hive_store.set_progress("a", 50)
+    assert hive_store.finish("a", Outcome("completed", "fine"))
+    assert not hive_store.finish("b", Outcome("completed", "fine")), "it is not the mesh's"
     with closing(sqlite3.connect(path)) as database:
         rows = dict(database.execute("SELECT id, status FROM tasks"))
     assert rows == {"a": "completed", "b": "pending"}
@@ -277,14 +280,14 @@ def test_stale_lock_is_removed_and_fresh_lock_is_awaited(tmp_path: Path) -> None
 
 
 def test_each_side_gets_a_task_and_the_last_one_alternates() -> None:
-    turns = Turns()
-    assert [turns.part(50, total, 0, 0) for total in (0, 2, 3, 100)] == [0, 1, 2, 50]
-    assert turns.part(1, 10, 0, 0) == 1 and turns.part(99, 10, 10, 0) == 9
-    assert turns.part(0, 5, 5, 0) == 0 and turns.part(100, 5, 0, 0) == 5
-    assert turns.part(50, 80, 45, 0) == 45, "that is near enough"
+    divider = Divider()
+    assert [divider.mesh_count(50, total, 0, 0) for total in (0, 2, 3, 100)] == [0, 1, 2, 50]
+    assert divider.mesh_count(1, 10, 0, 0) == 1 and divider.mesh_count(99, 10, 10, 0) == 9
+    assert divider.mesh_count(0, 5, 5, 0) == 0 and divider.mesh_count(100, 5, 0, 0) == 5
+    assert divider.mesh_count(50, 80, 45, 0) == 45, "a small imbalance is tolerated"
     seen, changes, at_s = [], [], 0.0
     while at_s < 3 * TURN_S_MAX:
-        seen.append(turns.part(50, 1, 0, at_s))
+        seen.append(divider.mesh_count(50, 1, 0, at_s))
         if len(seen) > 1 and seen[-1] != seen[-2]:
             changes.append(at_s)
         at_s += TURN_S_MIN / 3
@@ -297,11 +300,11 @@ async def test_task_claimed_during_bridge_startup_is_not_offered_externally(
     list_tasks = Session.list
 
     async def claim_first(session: Session, **arguments: Any) -> Any:
-        await both.mesh.ask("ready", claim=True)
+        await setup.mesh.ask("ready", claim=True)
         return await list_tasks(session, **arguments)
 
-    async with river(tmp_path, 1) as both:
-        await both.carry(100)
+    async with bridge_setup(tmp_path, 1) as setup:
+        await setup.step(100)
         monkeypatch.setattr(Session, "list", claim_first)
-        await both.carry(0)
-        assert [agent for _, agent, _ in both.rows().values()] == ["mesh"]
+        await setup.step(0)
+        assert [agent for _, agent, _ in setup.rows().values()] == ["mesh"]

@@ -10,29 +10,29 @@ import trio
 
 from cli.client import socket as client
 from mesh import connect, open_node
-from tests.mesh.api.http.test_listener import site
+from tests.mesh.api.http.test_listener import open_site
 from tests.mesh.node.test_node import founded
 
-NEAR = "did you mean labels?"
+SUGGESTION = "did you mean labels?"
 
 
 async def test_http_rest_mcp_and_the_socket_return_warnings(tmp_path: Path) -> None:
-    async with site(tmp_path) as at:
+    async with open_site(tmp_path) as at:
         quiet = await at.ask("POST", "/v1/op/create", {"title": "task"})
         assert "warnings" not in json.loads(quiet.body)
 
-        answer = await at.ask("POST", "/v1/op/update", {"node": "/task", "add": {"tags": "blue"}})
-        assert answer.data["fields"]["tags"] == ["blue"]
-        assert NEAR in json.loads(answer.body)["warnings"][0]
+        response = await at.ask("POST", "/v1/op/update", {"node": "/task", "add": {"tags": "blue"}})
+        assert response.data["fields"]["tags"] == ["blue"]
+        assert SUGGESTION in json.loads(response.body)["warnings"][0]
 
-        answer = await at.ask("POST", "/api/tasks", {"name": "rest", "labéls": "x"})
-        assert NEAR in json.loads(answer.headers["mesh-warning"])
+        response = await at.ask("POST", "/api/tasks", {"name": "rest", "labéls": "x"})
+        assert SUGGESTION in json.loads(response.headers["mesh-warning"])
 
         params = {"name": "update", "arguments": {"id": "/task", "fields": {"label": "x"}}}
         call = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params}
         result = json.loads((await at.ask("POST", "/mcp", call)).body)["result"]
         assert not result["isError"]
-        assert NEAR in result["content"][0]["text"]
+        assert SUGGESTION in result["content"][0]["text"]
 
         warnings: list[str] = []
         path, arguments = at.node.home.find_socket(), {"title": "cli", "set": {"tags": "x"}}
@@ -40,14 +40,16 @@ async def test_http_rest_mcp_and_the_socket_return_warnings(tmp_path: Path) -> N
         await trio.to_thread.run_sync(
             lambda: client.call(path, "create", arguments, warn=warnings.append)
         )
-        assert NEAR in warnings[0]
+        assert SUGGESTION in warnings[0]
 
 
 async def test_the_sdk_logs_warnings(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    async with site(tmp_path) as at, connect(home=at.node.home.path) as mesh:
+    async with open_site(tmp_path) as at, connect(home=at.node.home.path) as mesh:
         await mesh.create("connected", set={"tags": "x"})
     async with connect(f"sqlite:{tmp_path / 'tasks.db'}") as mesh:
         await mesh.create("file", set={"tags": "x"})
     async with open_node(founded(tmp_path / "embedded"), listen=(), mdns=False) as node:
         await node.create("embedded", set={"tags": "x"})
-    assert sum(NEAR in record.message for record in caplog.records if record.name == "mesh") == 3
+    assert (
+        sum(SUGGESTION in record.message for record in caplog.records if record.name == "mesh") == 3
+    )

@@ -1,4 +1,4 @@
-"""Nodes of one mesh in one process, and what is asked of them through the table of operations."""
+"""Several nodes of one mesh in one process, called through the operation registry."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ WAIT_S_MAX = 60
 
 @define
 class Member:
-    """One node, and what its people and agents ask of it."""
+    """One node, with helpers that perform operations on it."""
 
     context: Context
 
@@ -33,14 +33,14 @@ class Member:
 
     async def do(self, operation: str, /, session: str = "", **given: Any) -> Any:
         await self.node.settled()
-        row = OPERATIONS[operation]
-        return await perform(self.context, row, {"session": session or None, **given})
+        spec = OPERATIONS[operation]
+        return await perform(self.context, spec, {"session": session or None, **given})
 
     async def new(self, title: str, **given: Any) -> str:
         return str((await self.do("create", title=title, **given))["id"])
 
     async def with_token(self, **options: Any) -> Member:
-        """The same node, called with a new HTTP token."""
+        """Return the same node, called with a new HTTP token."""
         secret = (await self.do("token_create", **options))["token"]
         token = tokens_of(self.node).find(secret, self.node.now().wall_ms)
         return Member(evolve(self.context, token=token))
@@ -51,7 +51,7 @@ class Member:
 
 @define
 class Members:
-    """A mesh that anna has founded; others come by her tickets."""
+    """A mesh founded by anna, which other members join with her tickets."""
 
     folder: Path
     nursery: trio.Nursery
@@ -59,11 +59,11 @@ class Members:
     running: dict[str, trio.CancelScope] = field(factory=dict)
 
     async def open(self, name: str) -> Member:
-        """Start a node of a home that is there."""
+        """Start the node of an existing home."""
         return Member(Context(await self.nursery.start(self._run, name), is_running=True))
 
     async def _run(self, name: str, *, task_status: trio.TaskStatus[Node]) -> None:
-        # Each in a task of its own, so that they may end in any order.
+        # Each node runs in its own task, so that they can stop in any order.
         scope = self.running[name] = trio.CancelScope()
         with scope:
             async with open_node(self.folder / name, listen=LOOPBACK, mdns=False) as node:
@@ -72,37 +72,37 @@ class Members:
         self.running.pop(name)
 
     async def close(self, name: str) -> None:
-        """Stop one of them."""
+        """Stop a node."""
         self.running[name].cancel()
         await until(lambda: name not in self.running)
 
-    async def join(self, name: str, by: Member | None = None, **invited: Any) -> Member:
-        """A new member, which has the whole mesh."""
-        ticket = (await (by or self.anna).do("invite", **invited))["ticket"]
+    async def join(self, name: str, by: Member | None = None, **invite_options: Any) -> Member:
+        """Add a member, and wait until it has the whole mesh."""
+        ticket = (await (by or self.anna).do("invite", **invite_options))["ticket"]
         prepare_join(self.folder / name, ticket, name, wall_ms())
-        made = await self.open(name)
-        await self.agree(made, by or self.anna)
-        return made
+        member = await self.open(name)
+        await self.agree(member, by or self.anna)
+        return member
 
     async def agree(self, *members: Member) -> None:
-        """Wait until all of them show the same."""
-        for one in members:
-            await one.node.seal()
-        await until(lambda: len({one.node.replica.port.roots() for one in members}) == 1)
+        """Wait until the logs of all *members* are identical."""
+        for member in members:
+            await member.node.seal()
+        await until(lambda: len({member.node.replica.port.roots() for member in members}) == 1)
 
 
-async def until(is_so: Callable[[], bool]) -> None:
+async def until(condition: Callable[[], bool]) -> None:
     """Wait for a condition."""
     with trio.fail_after(WAIT_S_MAX):
-        while not is_so():  # noqa: ASYNC110 - there is no event for every condition
+        while not condition():  # noqa: ASYNC110 - there is no event for every condition
             await trio.sleep(0.01)
 
 
 @asynccontextmanager
 async def mesh_of(folder: Path) -> AsyncIterator[Members]:
     async with trio.open_nursery() as nursery:
-        made = Members(folder, nursery)
+        members = Members(folder, nursery)
         init_mesh(folder / "anna", "acme", wall_ms(), node_name="anna")
-        made.anna = await made.open("anna")
-        yield made
+        members.anna = await members.open("anna")
+        yield members
         nursery.cancel_scope.cancel()

@@ -1,4 +1,4 @@
-"""Lines of a tracker made by hand, and imports of them into one node."""
+"""Builders for beads export lines, and a helper that imports them into one node."""
 
 from __future__ import annotations
 
@@ -40,11 +40,11 @@ def child(source_id: str, parent: str, **more: Any) -> dict[str, Any]:
     return issue(source_id, dependencies=[link(source_id, parent)], **more)
 
 
-def lines(*found: dict[str, Any]) -> bytes:
-    return b"\n".join(json.dumps(one).encode() for one in found) + b"\n"
+def lines(*rows: dict[str, Any]) -> bytes:
+    return b"\n".join(json.dumps(row).encode() for row in rows) + b"\n"
 
 
-def bring_in(node: Node, data: bytes) -> ImportPlan:
+def import_lines(node: Node, data: bytes) -> ImportPlan:
     issues, skipped = read_lines(data)
     replica = node.replica
     plan = plan_import(replica, KindRegistry(), issues, under=replica.store.root, skipped=skipped)
@@ -57,7 +57,7 @@ def bring_in(node: Node, data: bytes) -> ImportPlan:
     return plan
 
 
-def numbers(plan: ImportPlan) -> tuple[int, int, int]:
+def import_counts(plan: ImportPlan) -> tuple[int, int, int]:
     return plan.report.created, plan.report.updated, plan.report.unchanged
 
 
@@ -65,5 +65,5 @@ def fields(node: Node, plan: ImportPlan, source_id: str) -> dict[str, Any]:
     return worknode_view(node.replica, plan.node(source_id))["fields"]
 
 
-def place(node: Node, plan: ImportPlan, source_id: str) -> str:
+def path_of(node: Node, plan: ImportPlan, source_id: str) -> str:
     return worknode_view(node.replica, plan.node(source_id))["path"]

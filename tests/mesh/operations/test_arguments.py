@@ -10,7 +10,7 @@ from mesh.operations.arguments import ITEMS_MAX, VALUE_DEPTH_MAX, check
 from mesh.operations.spec import Argument
 from mesh.operations.specs import OPERATIONS
 
-EVERY = (
+ARGUMENTS = (
     Argument("node", required=True),
     Argument("kind", choices=("task", "folder"), default="task"),
     Argument("limit", "int", least=1, most=10),
@@ -21,7 +21,7 @@ EVERY = (
 )
 
 
-def deep(levels: int) -> Any:
+def nested_list(levels: int) -> Any:
     value: Any = 1
     for _ in range(levels):
         value = [value]
@@ -29,8 +29,8 @@ def deep(levels: int) -> Any:
 
 
 def test_defaults_replace_absent_or_null_values() -> None:
-    found = check(EVERY, {"node": "x", "limit": None})
-    assert found == {
+    checked = check(ARGUMENTS, {"node": "x", "limit": None})
+    assert checked == {
         "node": "x",
         "kind": "task",
         "limit": None,
@@ -51,16 +51,16 @@ def test_valid_values_are_accepted() -> None:
         "timeout": 1.5,
         "wait": True,
         "after": ["a", "b"],
-        "set": [["f", deep(VALUE_DEPTH_MAX)], ["g", None]],
+        "set": [["f", nested_list(VALUE_DEPTH_MAX)], ["g", None]],
         "session": "agent",
     }
-    found = check(EVERY, given)
-    assert found["after"] == ("a", "b") and found["set"][1] == ("g", None)
-    assert found["session"] == "agent"
+    checked = check(ARGUMENTS, given)
+    assert checked["after"] == ("a", "b") and checked["set"][1] == ("g", None)
+    assert checked["session"] == "agent"
 
 
 @pytest.mark.parametrize(
-    ("given", "named"),
+    ("given", "message"),
     [
         ([], "JSON object"),
         ({}, "node is missing"),
@@ -81,21 +81,21 @@ def test_valid_values_are_accepted() -> None:
         ({"node": "x", "after": [1]}, "a text"),
         ({"node": "x", "after": ["a"] * (ITEMS_MAX + 1)}, "at most"),
         ({"node": "x", "set": [["f"]]}, "[name, value]"),
-        ({"node": "x", "set": [["f", deep(VALUE_DEPTH_MAX + 1)]]}, "deeper"),
+        ({"node": "x", "set": [["f", nested_list(VALUE_DEPTH_MAX + 1)]]}, "deeper"),
     ],
 )
-def test_invalid_value_is_named(given: object, named: str) -> None:
+def test_invalid_value_is_named(given: object, message: str) -> None:
     with pytest.raises(UsageError) as caught:
-        check(EVERY, given)
-    assert named in f"{caught.value.message} {caught.value.hint}"
+        check(ARGUMENTS, given)
+    assert message in f"{caught.value.message} {caught.value.hint}"
     assert caught.value.hint
 
 
 def test_pairs_may_be_written_as_an_object() -> None:
     adds = (Argument("add", "pairs"), Argument("set", "pairs"))
-    found = check(adds, {"add": {"labels": ["a", "b"], "n": 1}, "set": {"labels": ["a", "b"]}})
-    assert found["add"] == (("labels", "a"), ("labels", "b"), ("n", 1))
-    assert found["set"] == (("labels", ["a", "b"]),)
+    checked = check(adds, {"add": {"labels": ["a", "b"], "n": 1}, "set": {"labels": ["a", "b"]}})
+    assert checked["add"] == (("labels", "a"), ("labels", "b"), ("n", 1))
+    assert checked["set"] == (("labels", ["a", "b"]),)
 
 
 def test_reason_is_limited_to_what_an_entry_can_hold() -> None:

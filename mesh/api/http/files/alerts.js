@@ -5,7 +5,7 @@ import { duration, sentence } from './format.js';
 import { background, perform, toTask } from './router.js';
 
 const ALERTS_MAX = 50;
-/** What is known of a region may be wrong after this much silence. */
+/** A region's data may be stale after this long without a heartbeat. */
 const QUIET_S = 60;
 
 /** The problems that the health checks with these names have found. */

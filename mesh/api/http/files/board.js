@@ -9,7 +9,7 @@ import { count, label, priorityBadge, stageIcon, taskLink } from './parts.js';
 import { perform, to } from './router.js';
 import { bulkBar } from './selection.js';
 
-/** The menu entry, operation and arguments that put a task into a column. Only a delivery enters review. */
+/** The menu entry, operation and arguments that put a task into a column. Only submitted work enters review. */
 const MOVES = {
   stuck: ['Blocked', 'update', { set: [['status', 'blocked']] }],
   waiting: ['Defer until tomorrow', 'update', { set: [['status', 'pending'], ['not_before', 'in 1 day']] }],
@@ -19,14 +19,14 @@ const MOVES = {
 };
 
 export async function board(address) {
-  const found = await fetchColumns(address);
-  const { columns } = found;
+  const data = await fetchColumns(address);
+  const { columns } = data;
   // A narrow screen shows one column at a time.
   const shown = address.see ?? ['stuck', 'review', 'claimed', 'ready', 'waiting', 'ended'].find((name) => columns[name].count);
   return [
-    toolbar('Board', address, found),
+    toolbar('Board', address, data),
     alertLine(),
-    !found.total ? (isFiltered(address) ? noMatches() : noTasks()) : [
+    !data.total ? (isFiltered(address) ? noMatches() : noTasks()) : [
       h('div.column-tabs', { 'data-key': 'tabs' }, Object.entries(COLUMNS).map(([name, [title]]) =>
         h('a', { href: to({ see: name }), 'aria-current': shown === name && 'true' },
           h('b', {}, columns[name].count.toLocaleString()), title))),
@@ -36,11 +36,11 @@ export async function board(address) {
   ];
 }
 
-function column(name, found, isShown) {
+function column(name, data, isShown) {
   const [title, stage] = COLUMNS[name];
   return h('section.column', { 'data-column': name, 'data-shown': isShown, 'aria-label': title },
-    h('h3', {}, stageIcon(stage, { 'aria-hidden': 'true' }), title, count(found.count)),
-    h('ul', {}, found.tasks.map((task) => card(name, task)), showMore(name, found)));
+    h('h3', {}, stageIcon(stage, { 'aria-hidden': 'true' }), title, count(data.count)),
+    h('ul', {}, data.tasks.map((task) => card(name, task)), showMore(name, data)));
 }
 
 function card(name, task) {
@@ -68,17 +68,17 @@ async function move(element, target) {
   if (isMoved) setTimeout(() => document.activeElement === document.body && focusOn(node, 'moveMenu'), 300);
 }
 
-let chosen;
+let menuCard;
 
 export const actions = {
   moveMenu(anchor) {
-    chosen = anchor.closest('.card');
+    menuCard = anchor.closest('.card');
     openMenu(anchor, 'Move to', Object.entries(MOVES).map(([name, [text]]) =>
-      button('.ghost', 'move', text, { to: name }, { disabled: chosen.dataset.in === name })));
+      button('.ghost', 'move', text, { to: name }, { disabled: menuCard.dataset.in === name })));
   },
   move({ dataset }) {
     closeMenu();
-    return move(chosen, dataset.to);
+    return move(menuCard, dataset.to);
   },
 };
 

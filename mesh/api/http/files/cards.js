@@ -1,4 +1,4 @@
-// What the board and the list have in common: their query, and the details of a task.
+// The query and the task details that the board and the list share.
 
 import { call } from './api.js';
 import { button, h } from './dom.js';
@@ -18,17 +18,17 @@ export const COLUMNS = {
   ended: ['Done', 'done'],
 };
 const FIRST_CARDS = 30;
-/** The node's limit. */
+/** The most cards that the node returns for one column. */
 const CARDS_MAX = 2000;
 
 export async function fetchColumns(address) {
   const args = { ...filterArguments(address), under: address.under, review: true, limit: FIRST_CARDS };
-  const [found, more] = await Promise.all([
+  const [board, more] = await Promise.all([
     call('board', args),
     address.more && call('board', { ...args, state: address.more, limit: Number(address.limit) || FIRST_CARDS }),
   ]);
-  if (more) found.columns[address.more] = more.columns[address.more];
-  return { ...found, total: Object.values(found.columns).reduce((sum, column) => sum + column.count, 0) };
+  if (more) board.columns[address.more] = more.columns[address.more];
+  return { ...board, total: Object.values(board.columns).reduce((sum, column) => sum + column.count, 0) };
 }
 
 export function showMore(name, { count, tasks }) {
@@ -47,7 +47,7 @@ export const noMatches = () => empty('No matching tasks', 'Change or clear the f
 
 export const hasFailed = ({ stage }) => stage === 'failed';
 
-/** One line on why a task is where it is. */
+/** One line that explains the task's stage. */
 export function reason(task) {
   switch (task.stage) {
     case 'needs_answer': return typeof task.question === 'string' && h('p.reason', {}, excerpt(task.question));

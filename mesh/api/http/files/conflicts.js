@@ -19,12 +19,12 @@ export const conflicted = (under) =>
 export function mergedText(node, field, text) {
   const parts = text.split(CONFLICT);
   if (parts.length === 1) return markdown(text);
-  return h('div.stack', {}, parts.map((part, at) => {
-    if (at % 3 === 0) return part.trim() && markdown(part);
-    const keep = (label, choice) => button('', 'resolveConflict', label, { node, field, first: part, second: parts[at + 1], choice });
-    return at % 3 === 1 && h('section.callout.conflict', { 'data-tone': 'warn' },
+  return h('div.stack', {}, parts.map((part, index) => {
+    if (index % 3 === 0) return part.trim() && markdown(part);
+    const keep = (label, choice) => button('', 'resolveConflict', label, { node, field, first: part, second: parts[index + 1], choice });
+    return index % 3 === 1 && h('section.callout.conflict', { 'data-tone': 'warn' },
       h('h3', {}, 'Conflicting edits'),
-      h('div.sides', {}, [part, parts[at + 1]].map((side) => h('pre.output', { tabindex: '0' }, side || '(deleted)'))),
+      h('div.sides', {}, [part, parts[index + 1]].map((side) => h('pre.output', { tabindex: '0' }, side || '(deleted)'))),
       h('div.actions', {}, keep('Keep the left', 'first'), keep('Keep the right', 'second'), keep('Keep both', 'both')));
   }));
 }
@@ -34,7 +34,7 @@ export const actions = {
   async resolveConflict({ dataset: { node, field, first, second, choice } }) {
     const current = (await call('show', { node })).fields[field] ?? '';
     const kept = { first, second, both: first + second }[choice];
-    const text = current.replace(CONFLICT, (whole, left, right) => (left === first && right === second ? kept : whole));
+    const text = current.replace(CONFLICT, (match, left, right) => (left === first && right === second ? kept : match));
     if (text === current) written();
     else await perform('update', { node, set: [[field, text || null]] }, 'Conflict resolved');
   },

@@ -1,4 +1,4 @@
-// What a person decides about a task, in the inbox or on the task itself.
+// A person's actions on a task (answer, approve, reject, retry, pause), in the inbox or on the task.
 
 import { h } from './dom.js';
 import { composer } from './parts.js';
@@ -10,7 +10,7 @@ export const actions = {
   async answer({ dataset: { node }, text }) {
     if (await perform('answer', { node, text: text.value }, 'Answer sent')) text.value = '';
   },
-  // The commit on the screen is sent along, so that a newer delivery is not judged unseen.
+  // The commit on the screen is sent along, so that a newer commit is not approved unseen.
   approve: ({ dataset: { node, commit } }) => perform('review', { node, commit, approve: true, person: true }, 'Approved'),
   async reject({ dataset: { node, commit }, text }) {
     if (await perform('review', { node, commit, reject: text.value, person: true }, 'Changes requested')) text.value = '';

@@ -32,7 +32,7 @@ export function canvas({ width, height }, label, ...content) {
 }
 
 /** The transform that moves a node's top left corner into place. */
-export const place = ({ x, y, width, height }) => `translate(${x - width / 2} ${y - height / 2})`;
+export const translation = ({ x, y, width, height }) => `translate(${x - width / 2} ${y - height / 2})`;
 
 /** A smooth path through the points of an edge, from the side of one node to the side of the other. */
 export function curve(graph, { from, to }) {
@@ -44,8 +44,8 @@ export function curve(graph, { from, to }) {
     ...(between.length > 1 ? between : []),
     { x: target.x - direction * target.width / 2, y: target.y },
   ];
-  return points.map(({ x, y }, at) => {
-    const previous = points[at - 1];
+  return points.map(({ x, y }, index) => {
+    const previous = points[index - 1];
     return previous ? `C${(previous.x + x) / 2} ${previous.y} ${(previous.x + x) / 2} ${y} ${x} ${y}` : `M${x} ${y}`;
   }).join('');
 }

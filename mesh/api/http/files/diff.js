@@ -21,9 +21,9 @@ export const changes = (task, files) => island('div.changes',
     element.append(h('p.none', {}, 'Loading…'));
     // The files may be on a machine that is not reachable yet.
     while (element.isConnected) {
-      const found = await call('diff', { node: task.id }).catch((error) => ({ error }));
-      element.replaceChildren(h('div.stack', {}, found.error ? h('p.none', {}, describe(found.error)) : content(found)));
-      if (!found.error && !(found.unavailable && files.some(isEvidence))) return;
+      const diff = await call('diff', { node: task.id }).catch((error) => ({ error }));
+      element.replaceChildren(h('div.stack', {}, diff.error ? h('p.none', {}, describe(diff.error)) : content(diff)));
+      if (!diff.error && !(diff.unavailable && files.some(isEvidence))) return;
       await sleep(RETRY_MS);
     }
   });

@@ -40,25 +40,25 @@ export function island(name, version, mount) {
   return Object.assign(h(name, { 'data-island': true }), { version, mount });
 }
 
-let arrived = [];
+let addedCards = [];
 
 /**
- * Update `place` to hold `content`. Elements with a `data-key` keep their identity, and so their
+ * Update `container` to hold `content`. Elements with a `data-key` keep their identity, and so their
  * focus, scroll position and typed text.
  */
-export function draw(place, content) {
+export function draw(container, content) {
   const focused = document.activeElement?.closest('[data-key]');
-  const mark = focused && { key: focused.dataset.key, act: document.activeElement.dataset.act };
-  const isFirst = !place.hasChildNodes();
-  arrived = [];
-  morphChildren(place, h('div', {}, content));
-  for (const element of place.querySelectorAll('[data-island]')) {
+  const focus = focused && { key: focused.dataset.key, act: document.activeElement.dataset.act };
+  const isFirst = !container.hasChildNodes();
+  addedCards = [];
+  morphChildren(container, h('div', {}, content));
+  for (const element of container.querySelectorAll('[data-island]')) {
     const { mount } = element;
     element.mount = null;
     Promise.resolve(mount?.(element)).catch((error) => element.replaceChildren(h('p.none', {}, describe(error))));
   }
-  if (!isFirst && arrived.length <= HIGHLIGHTED_MAX) arrived.forEach(highlight);
-  if (mark && document.activeElement === document.body) focusOn(mark.key, mark.act);
+  if (!isFirst && addedCards.length <= HIGHLIGHTED_MAX) addedCards.forEach(highlight);
+  if (focus && document.activeElement === document.body) focusOn(focus.key, focus.act);
 }
 
 /** Focus the card with this key, wherever it is now. */
@@ -95,25 +95,25 @@ function morph(old, fresh) {
 
 function morphChildren(old, fresh) {
   const wanted = new Set([...fresh.children].map((child) => child.dataset.key));
-  const known = new Map();
+  const byKey = new Map();
   for (const child of [...old.children]) {
     const { key } = child.dataset;
     if (key && !wanted.has(key)) child.remove();
-    else if (key) known.set(key, child);
+    else if (key) byKey.set(key, child);
   }
   let cursor = old.firstChild;
   for (const next of [...fresh.childNodes]) {
     const key = next.dataset?.key;
-    const same = key ? known.get(key) : cursor?.nodeName === next.nodeName && !cursor.dataset?.key && cursor;
-    if (!same) {
+    const match = key ? byKey.get(key) : cursor?.nodeName === next.nodeName && !cursor.dataset?.key && cursor;
+    if (!match) {
       old.insertBefore(next, cursor);
-      if (next.matches?.('.card')) arrived.push(next);
+      if (next.matches?.('.card')) addedCards.push(next);
       continue;
     }
-    if (same === cursor) cursor = cursor.nextSibling;
-    else if (old.moveBefore) old.moveBefore(same, cursor);
-    else old.insertBefore(same, cursor);
-    morph(same, next);
+    if (match === cursor) cursor = cursor.nextSibling;
+    else if (old.moveBefore) old.moveBefore(match, cursor);
+    else old.insertBefore(match, cursor);
+    morph(match, next);
   }
   while (cursor) {
     const next = cursor.nextSibling;
@@ -174,10 +174,10 @@ export const showError = (error) => toast('error', describe(error));
 let toastTimer;
 function toast(id, text) {
   // Anything behind an open dialog is neither visible nor read out.
-  const place = document.querySelector('dialog[open]') ?? document.body;
+  const container = document.querySelector('dialog[open]') ?? document.body;
   for (const other of ['notice', 'error']) {
     const line = document.getElementById(other);
-    if (line.parentNode !== place) place.append(line);
+    if (line.parentNode !== container) container.append(line);
     line.textContent = other === id ? text : '';
   }
   clearTimeout(toastTimer);

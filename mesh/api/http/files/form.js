@@ -6,7 +6,7 @@ import { PRIORITIES, select } from './parts.js';
 import { refresh, route, toTask, written } from './router.js';
 
 const sheet = document.getElementById('sheet');
-const inside = document.getElementById('inside');
+const sheetContent = document.getElementById('inside');
 const LISTS = new Set(['labels', 'assignees', 'depends_on']);
 const KINDS = ['task', 'project', 'folder', 'document', 'issue'];
 let edited;
@@ -23,10 +23,10 @@ const valuesOf = ({ title = '', priority, fields = {} } = {}) => ({
 });
 
 export async function openForm({ task, under }) {
-  const place = task?.parent ?? under;
-  const [places, parent] = await Promise.all([
+  const parentId = task?.parent ?? under;
+  const [items, parent] = await Promise.all([
     call('tree', { depth: 3, limit: 500 }).catch(() => []),
-    place ? call('show', { node: place }) : null,
+    parentId ? call('show', { node: parentId }) : null,
   ]);
   edited = task;
   sheet.dataset.form = 'open';
@@ -46,17 +46,17 @@ export async function openForm({ task, under }) {
     h('div.pair', {},
       input('Parent', 'under', { list: 'places' }),
       input('Labels', 'labels', { placeholder: 'Separated by commas' })),
-    h('datalist', { id: 'places' }, places.filter((item) => item.children || !item.stage).map(({ path }) => h('option', { value: path }))),
+    h('datalist', { id: 'places' }, items.filter((item) => item.children || !item.stage).map(({ path }) => h('option', { value: path }))),
     input('Depends on', 'depends_on', { placeholder: 'Ids or paths, separated by commas' }),
     h('div.actions', {}, h('button.primary', {}, task ? 'Save' : 'Create'), button('', 'closeForm', 'Cancel')));
-  inside.replaceChildren(form);
+  sheetContent.replaceChildren(form);
   if (!sheet.open) sheet.showModal();
   form.elements.title.focus();
 }
 
 function leaveForm() {
   delete sheet.dataset.form;
-  inside.replaceChildren();
+  sheetContent.replaceChildren();
 }
 
 export const actions = {
@@ -102,7 +102,7 @@ async function update(task, values) {
   const set = Object.keys(before).filter((name) => values[name] !== before[name])
     .map((name) => [name, LISTS.has(name) ? split(values[name]) : values[name] || null]);
   if (set.length) await call('update', { node: task.id, set });
-  const place = task.path.split('/').slice(0, -1).join('/') || '/';
-  if (task.parent && values.under !== place) await call('move', { node: task.id, under: values.under });
+  const parentPath = task.path.split('/').slice(0, -1).join('/') || '/';
+  if (task.parent && values.under !== parentPath) await call('move', { node: task.id, under: values.under });
   return task.id;
 }

@@ -2,7 +2,7 @@
 
 import { alertLine } from './alerts.js';
 import { call } from './api.js';
-import { canvas, curve, layOut, place, shorten } from './diagram.js';
+import { canvas, curve, layOut, translation, shorten } from './diagram.js';
 import { h, island, svg } from './dom.js';
 import { plural } from './format.js';
 import { STAGES, empty, segments, stageIcon, taskLink, viewHeading } from './parts.js';
@@ -13,9 +13,9 @@ const SIZE = { width: 204, height: 52 };
 const EDGES_MAX = 400;
 
 export async function graph({ under, show = 'open' }) {
-  const found = await call('dependency_graph', { under, finished: show === 'all' });
-  const { tasks } = found;
-  const heading = [viewHeading('Graph', under && found.under, segments('show', { open: 'Open work', all: 'All' }, show)), alertLine()];
+  const data = await call('dependency_graph', { under, finished: show === 'all' });
+  const { tasks } = data;
+  const heading = [viewHeading('Graph', under && data.under, segments('show', { open: 'Open work', all: 'All' }, show)), alertLine()];
   if (!tasks.length) {
     return [heading, empty(show === 'all' ? 'No dependencies' : 'No open task has dependencies',
       ['Add one with ', h('code', {}, 'mesh dep add'), ', or by editing a task.'])];
@@ -26,20 +26,20 @@ export async function graph({ under, show = 'open' }) {
   const layout = await layOut(tasks.map(({ id }) => ({ id, ...SIZE })), edges, { nodesep: 16, ranksep: 44, ranker: 'tight-tree' });
   return [
     heading,
-    found.blockers.length > 0 && h('section.blockers', { 'data-key': 'blockers', 'aria-label': 'Blocking the most' },
+    data.blockers.length > 0 && h('section.blockers', { 'data-key': 'blockers', 'aria-label': 'Blocking the most' },
       h('h3', {}, 'Blocking the most'),
-      h('ol', {}, found.blockers.map((id) => byId.get(id)).map((task) =>
+      h('ol', {}, data.blockers.map((id) => byId.get(id)).map((task) =>
         h('li', {}, stageIcon(task.stage), taskLink(task), h('span.meta', {}, plural(task.blocks, 'task')))))),
-    (found.count > tasks.length || allEdges.length > edges.length) && h('p.meta', { 'data-key': 'cut' },
-      `Showing ${tasks.length} of ${plural(found.count, 'task')} and ${edges.length} of their dependencies. Choose a project to narrow the graph.`),
+    (data.count > tasks.length || allEdges.length > edges.length) && h('p.meta', { 'data-key': 'cut' },
+      `Showing ${tasks.length} of ${plural(data.count, 'task')} and ${edges.length} of their dependencies. Choose a project to narrow the graph.`),
     h('div.canvas', { 'data-key': 'canvas' }, canvas(layout.graph(), 'Dependencies, from prerequisites on the left to dependants on the right',
       svg('g', {}, edges.map((edge) => svg('path.edge', {
         d: curve(layout, edge), 'marker-end': 'url(#arrow)', 'data-met': !byId.get(edge.from).blocks,
       }))),
-      tasks.map((task) => node(task, layout.node(task.id), task.id === found.blockers[0]))),
+      tasks.map((task) => node(task, layout.node(task.id), task.id === data.blockers[0]))),
     // A graph that is larger than the window opens at its worst blocker.
     island('span', show, ({ parentNode: frame }) => {
-      const { x, y } = layout.node(found.blockers[0] ?? tasks[0].id);
+      const { x, y } = layout.node(data.blockers[0] ?? tasks[0].id);
       frame.scrollTo(x - SIZE.width, y - frame.clientHeight / 2);
     })),
   ];
@@ -48,7 +48,7 @@ export async function graph({ under, show = 'open' }) {
 const node = ({ id, title, short, stage, blocks }, box, isWorst) =>
   svg('a.node', { href: toTask(id), 'data-key': `node ${id}`, 'data-stage': stage, 'data-worst': isWorst },
     svg('title', {}, title),
-    svg('g', { transform: place(box) },
+    svg('g', { transform: translation(box) },
       svg('rect', { ...SIZE, rx: 8 }),
       stageIcon(stage, { x: 10, y: 9, 'aria-hidden': 'true' }),
       svg('text', { x: 32, y: 21 }, shorten(title || short, 25)),

@@ -18,7 +18,7 @@ const HELP = [
   ...Object.values(NAVIGATION).map(([name, key]) => [`g ${key}`, `Go to ${name}`]),
 ];
 
-const links = (place) => [...place.querySelectorAll('[data-nav]')].filter((link) => link.checkVisibility());
+const links = (container) => [...container.querySelectorAll('[data-nav]')].filter((link) => link.checkVisibility());
 
 function step(offset) {
   const all = links(document.getElementById('main'));
@@ -28,8 +28,8 @@ function step(offset) {
 }
 
 function stepColumn(offset) {
-  const columns = [...document.querySelectorAll('.column')].map(links).filter((found) => found.length);
-  const index = columns.findIndex((found) => found.includes(document.activeElement));
+  const columns = [...document.querySelectorAll('.column')].map(links).filter((column) => column.length);
+  const index = columns.findIndex((column) => column.includes(document.activeElement));
   const target = columns[index < 0 ? 0 : index + offset];
   target?.[Math.min(columns[index]?.indexOf(document.activeElement) ?? 0, target.length - 1)].focus();
 }

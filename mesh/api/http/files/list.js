@@ -11,23 +11,23 @@ import { bulkBar } from './selection.js';
 const ORDER = ['stuck', 'review', 'claimed', 'ready', 'waiting', 'ended'];
 
 export async function list(address) {
-  const found = await fetchColumns(address);
+  const data = await fetchColumns(address);
   return [
-    toolbar('List', address, found),
+    toolbar('List', address, data),
     alertLine(),
-    !found.total ? (isFiltered(address) ? noMatches() : noTasks())
-      : h('div.list', { 'data-key': 'list' }, ORDER.filter((name) => found.columns[name].count).map((name) => group(name, found.columns[name]))),
+    !data.total ? (isFiltered(address) ? noMatches() : noTasks())
+      : h('div.list', { 'data-key': 'list' }, ORDER.filter((name) => data.columns[name].count).map((name) => group(name, data.columns[name]))),
     bulkBar(),
   ];
 }
 
 const checkbox = (action, text) => h('label.check', {}, h('input', { type: 'checkbox', 'data-change': action, 'aria-label': text }));
 
-function group(name, found) {
+function group(name, data) {
   const [title] = COLUMNS[name];
   return h('section', { 'data-key': name, 'aria-label': title },
-    h('div.group-title', {}, checkbox('selectGroup', `Select the listed tasks: ${title}`), h('h3', {}, title, ' ', count(found.count))),
-    h('ul', {}, found.tasks.map(row), showMore(name, found)));
+    h('div.group-title', {}, checkbox('selectGroup', `Select the listed tasks: ${title}`), h('h3', {}, title, ' ', count(data.count))),
+    h('ul', {}, data.tasks.map(row), showMore(name, data)));
 }
 
 const row = (task) => h('li.task-row', { 'data-key': task.id, 'data-task': task.id },

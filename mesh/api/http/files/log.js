@@ -22,7 +22,7 @@ export function logView(task, chosen) {
   return [
     h('div.log-bar', {},
       select({ 'aria-label': 'Attempt', 'data-change': 'chooseAttempt' },
-        attempts.map((one) => [one.attempt, `Attempt ${one.attempt}: ${one.outcome}, ${one.by}`]), attempt),
+        attempts.map((item) => [item.attempt, `Attempt ${item.attempt}: ${item.outcome}, ${item.by}`]), attempt),
       button('', 'downloadLog', 'Download', { node: task.id, attempt, name: `${task.short}-${attempt}.log` })),
     island('div', `${task.id} ${attempt}`, (element) => follow(element, task.id, attempt)),
   ];
@@ -36,10 +36,10 @@ async function follow(element, node, attempt) {
   let isCut = false;
   while (element.isConnected) {
     try {
-      const { text, place, over } = await call('task_log', { node, attempt, after, lines: TAIL_LINES });
+      const { text, place: offset, over } = await call('task_log', { node, attempt, after, lines: TAIL_LINES });
       // A first chunk that is shorter than its end offset is only the end of the log.
-      isCut = append(lines, stripEscapes(text)) || isCut || (after === undefined && new Blob([text]).size < place);
-      after = place;
+      isCut = append(lines, stripEscapes(text)) || isCut || (after === undefined && new Blob([text]).size < offset);
+      after = offset;
       status.textContent = `${over ? 'End of output.' : 'Following…'}${isCut ? ' Download the log to see its beginning.' : ''}`;
       if (over) return;
       await sleep(text.length > CHARACTERS_MAX / 10 ? 20 : POLL_MS);
@@ -72,10 +72,10 @@ export const actions = {
   async downloadLog({ dataset: { node, attempt, name } }) {
     const parts = [];
     for (let after = 0; ;) {
-      const { text, place, over } = await call('task_log', { node, attempt: Number(attempt), after });
+      const { text, place: offset, over } = await call('task_log', { node, attempt: Number(attempt), after });
       parts.push(text);
       if (over || !text) break;
-      after = place;
+      after = offset;
     }
     saveFile(name, parts);
   },

@@ -39,20 +39,20 @@ const ACTIONS = Object.assign({}, ...[
 ].map((module) => module.actions));
 
 const main = document.getElementById('main');
-let drawnPlace;
+let drawnKey;
 
 /** Draw the view and the task of an address; return whether the browser is signed in. */
 async function render(address) {
   const view = Object.hasOwn(VIEWS, address.view) ? VIEWS[address.view] : VIEWS.overview;
-  const place = `${address.view} ${address.under} ${address.q}`;
-  if (place !== drawnPlace) selection.clear();
+  const key = `${address.view} ${address.under} ${address.q}`;
+  if (key !== drawnKey) selection.clear();
   let content;
   try {
     [content] = await Promise.all([view(address), task.showTask(address)]);
   } catch (error) {
     if (error.status === 401) {
       task.closeSheet();
-      drawnPlace = undefined;
+      drawnKey = undefined;
       draw(main, empty('You are not signed in', ['Run ', h('code', {}, 'mesh ui'), ' on the node’s machine to get a sign-in link.']));
       return false;
     }
@@ -60,8 +60,8 @@ async function render(address) {
     content = empty('This view cannot be shown', error.message, h('a.link', { href: '#/overview' }, 'Go to the overview'));
   }
   if (route().view !== address.view) return true;
-  if (place !== drawnPlace) main.replaceChildren();
-  drawnPlace = place;
+  if (key !== drawnKey) main.replaceChildren();
+  drawnKey = key;
   main.dataset.view = address.view;
   draw(main, content);
   sidebar.drawSidebar(address);

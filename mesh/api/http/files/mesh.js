@@ -21,7 +21,7 @@ export async function mesh(address) {
   const budgets = background('budgets', 'budget_show') ?? [];
   const [agents, own, heartbeats] = await Promise.all([call('agents'), call('status'), call('heartbeats')]);
   const status = { ...own, peers: otherMachines(own.peers, heartbeats) };
-  const totalsOf = (machine) => totals(summary?.machines.find((one) => one.machine === machineName(machine)));
+  const totalsOf = (machine) => totals(summary?.machines.find((row) => row.machine === machineName(machine)));
   return [
     viewHeading('Mesh', null, segments('since', PERIODS, since)),
     alertLine(),
@@ -29,31 +29,31 @@ export async function mesh(address) {
       topology(status, regions, agents),
       summary ? charts(summary) : h('p.none', {}, 'Loading the charts…'),
       budgets.length > 0 && panel('Budgets', budgets.length, h('ul.rows.budgets', {}, budgets.map(budget))),
-      table('Running now', ['Task', 'Agent', 'Progress', 'Started'], agents.map((one) => [
-        taskLink(one.task),
-        [one.name, one.state !== 'working' && h('span.warn', {}, one.state === 'silent' ? ' (unresponsive)' : ' (offline)')],
-        one.progress != null && `${one.progress}%`,
-        time(one.since),
+      table('Running now', ['Task', 'Agent', 'Progress', 'Started'], agents.map((row) => [
+        taskLink(row.task),
+        [row.name, row.state !== 'working' && h('span.warn', {}, row.state === 'silent' ? ' (unresponsive)' : ' (offline)')],
+        row.progress != null && `${row.progress}%`,
+        time(row.since),
       ]), 'No task is running.'),
       summary && table('Workers', ['Worker', 'Machine', ...TOTALS],
-        summary.workers.map((one) => [one.worker, one.machine, ...totals(one)]), 'Nothing ran in this period.'),
+        summary.workers.map((row) => [row.worker, row.machine, ...totals(row)]), 'Nothing ran in this period.'),
       table('Machines', ['Machine', 'Link', 'Region', ...TOTALS], [status, ...status.peers].map((machine) => {
         const [tone, text] = machine === status ? ['muted', 'This machine'] : linkState(machine);
         return [machineName(machine), h('span', { class: tone }, text), machine.region, ...totalsOf(machine)];
       })),
       regions.some(({ region }) => region) && table('Regions', ['Region', 'Machines', 'Running', 'Idle', 'Ready tasks', 'Done for others', 'Last heard'],
-        regions.map((one) => [
-          one.region || 'No region', one.nodes, one.running, one.idle, one.ready,
-          Object.entries(one.helped).map(([other, tasks]) => `${other}: ${tasks}`).join(', '),
-          one.heard_s != null && ago(one.heard_s),
+        regions.map((row) => [
+          row.region || 'No region', row.nodes, row.running, row.idle, row.ready,
+          Object.entries(row.helped).map(([other, tasks]) => `${other}: ${tasks}`).join(', '),
+          row.heard_s != null && ago(row.heard_s),
         ]))),
   ];
 }
 
-function totals(found) {
-  if (!found) return TOTALS.map(() => null);
-  const { runs, seconds, tokens, cost_usd: cost } = found.usage;
-  return [runs, found.done, found.failed, duration(seconds), tokens != null && compact(tokens), cost != null && money(cost)];
+function totals(row) {
+  if (!row) return TOTALS.map(() => null);
+  const { runs, seconds, tokens, cost_usd: cost } = row.usage;
+  return [runs, row.done, row.failed, duration(seconds), tokens != null && compact(tokens), cost != null && money(cost)];
 }
 
 function budget({ of, limits, used, percent, state, period_s: period }) {

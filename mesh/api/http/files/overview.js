@@ -57,7 +57,7 @@ export async function overview({ under, since }) {
     viewHeading('Overview', under && board.under, segments('since', periods, period)),
     alertLine(),
     isEmpty ? noTasks() : h('div.page', { 'data-key': 'overview' },
-      figures(summary),
+      metrics(summary),
       h('p.now', {}, 'Now: ', [['claimed', 'running'], ['review', 'in review or landing'], ['ready', 'ready'], ['waiting', 'waiting']]
         .map(([name, text]) => h('a', { href: to({ view: 'board', see: name, since: null }) },
           h('b', {}, columns[name].count.toLocaleString()), ` ${text}`))),
@@ -71,13 +71,13 @@ export async function overview({ under, since }) {
   ];
 }
 
-function figures(summary) {
+function metrics(summary) {
   const figure = (name, value, note, tone) => h('div.figure', { 'data-tone': tone },
     h('dt', {}, name), h('dd', {}, h('b', {}, summary ? value(summary) : '…'), h('span', {}, summary ? note(summary) : '\u00a0')));
-  const failures = (found) => found.series.failures[0];
+  const failures = (data) => data.series.failures[0];
   return h('dl.figures', {},
     figure('Done', ({ done }) => done.count.toLocaleString(), ({ usage }) => `${plural(usage.runs, 'attempt')}, ${duration(usage.seconds)}`),
-    figure('Failed', ({ failed }) => failed.count.toLocaleString(), (found) => plural(failures(found), 'failed attempt'), summary?.failed.count > 0 && 'bad'),
+    figure('Failed', ({ failed }) => failed.count.toLocaleString(), (data) => plural(failures(data), 'failed attempt'), summary?.failed.count > 0 && 'bad'),
     figure('Ran twice', ({ duplicated }) => duplicated.count.toLocaleString(), () => 'overlapping attempts'),
     figure('Cost', ({ usage }) => (usage.cost_usd == null ? '–' : money(usage.cost_usd)), ({ usage }) => [
       usage.tokens == null ? 'no tokens reported' : `${compact(usage.tokens)} tokens`,
@@ -92,7 +92,7 @@ const outcome = (title, stage, { count: total, tasks }, none) => panel(title, to
 
 function inbox(questions, reviews, stuck, under) {
   // The message that announces a question would repeat it.
-  const messages = (background('messages', 'inbox', { keep: true }) ?? []).filter((one) => !one.to.includes('people'));
+  const messages = (background('messages', 'inbox', { keep: true }) ?? []).filter((message) => !message.to.includes('people'));
   const forPeople = reviews.filter(({ awaits }) => awaits.includes('person'));
   const workers = healthProblems((check) => check === 'workers');
   const blocked = stuck.tasks.filter(({ stage }) => stage !== 'needs_answer');
@@ -105,18 +105,18 @@ function inbox(questions, reviews, stuck, under) {
     ['Failed or blocked', blocked, stuckItem, blockedCount,
       blocked.filter(hasFailed).length > 1 && button('.ghost', 'retry', 'Retry all failed', { node: under })],
     ['Messages', messages, messageItem, messages.length, button('.ghost', 'markRead', 'Mark all as read')],
-  ].map(([title, found, row, total = found.length, control]) => ({ title, found, row, total, control }));
+  ].map(([title, entries, row, total = entries.length, control]) => ({ title, entries, row, total, control }));
   return {
     total: groups.reduce((sum, group) => sum + group.total, 0),
-    rows: groups.filter((group) => group.total).map(({ title, found, row, total, control }) => [
+    rows: groups.filter((group) => group.total).map(({ title, entries, row, total, control }) => [
       h('li.divider', { 'data-key': title }, h('span', {}, title, ' ', count(total)), control),
-      found.slice(0, SHOWN_MAX).map(row),
+      entries.slice(0, SHOWN_MAX).map(row),
       total > SHOWN_MAX && h('li.none', { 'data-key': `more ${title}` }, `and ${(total - SHOWN_MAX).toLocaleString()} more`),
     ]),
   };
 }
 
-const item = (key, mark, top, controls, ...body) => h('li.item', { 'data-key': key }, mark,
+const item = (key, symbol, top, controls, ...body) => h('li.item', { 'data-key': key }, symbol,
   h('div.body', {}, h('div.line', {}, top), body), controls && h('div.actions', {}, controls));
 
 const questionItem = ({ task, text, by, at }) => item(`question ${task.id} ${at}`, stageIcon('needs_answer'),

@@ -11,7 +11,7 @@ let render;
 let isRequested = false;
 let isBusy = false;
 let isFrozen = false;
-/** Counts the changes that this page has heard of. */
+/** Counts the change notifications that this page has received. */
 let generation = 0;
 
 /** The parts of the address: `view`, and its query parameters. */
@@ -56,7 +56,7 @@ export async function refresh() {
   isBusy = true;
   while (isRequested) {
     isRequested = false;
-    const began = performance.now();
+    const startedAt = performance.now();
     const address = location.hash;
     try {
       const isSignedIn = await render(route());
@@ -70,7 +70,7 @@ export async function refresh() {
       else showError(error);
     }
     // However busy the mesh is, a page takes at most half of the node's time. Navigation need not wait.
-    const pause = Math.max(20, performance.now() - began);
+    const pause = Math.max(20, performance.now() - startedAt);
     await new Promise((resolve) => {
       if (location.hash !== address) resolve();
       addEventListener('hashchange', resolve, { once: true, signal: AbortSignal.timeout(pause) });
@@ -105,10 +105,10 @@ export function background(name, operation, args = {}) {
   if (query.generation === generation || query.isRunning) return query.result;
   clearTimeout(query.timer);
   query.timer = setTimeout(async () => {
-    const began = performance.now();
+    const startedAt = performance.now();
     Object.assign(query, { generation, writes, isRunning: true });
     query.result = await call(operation, args).catch(() => query.result);
-    const pause = Math.min(BACKGROUND_MS_MAX, Math.max(BACKGROUND_MS_MIN, 10 * (performance.now() - began)));
+    const pause = Math.min(BACKGROUND_MS_MAX, Math.max(BACKGROUND_MS_MIN, 10 * (performance.now() - startedAt)));
     Object.assign(query, { nextAt: performance.now() + pause, isRunning: false });
     refresh();
   }, query.writes === writes ? query.nextAt - performance.now() : 0);

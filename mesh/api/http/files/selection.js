@@ -13,7 +13,7 @@ const BULK = {
   Cancel: ['update', { set: [['status', 'cancelled']] }],
 };
 const selected = new Set();
-const rowsIn = (place) => [...place.querySelectorAll('[data-task]')];
+const rowsIn = (container) => [...container.querySelectorAll('[data-task]')];
 
 export const bulkBar = () => h('div.bulk', { 'data-key': 'bulk', role: 'group', 'aria-label': 'Selected tasks', hidden: !selected.size },
   h('b', { role: 'status' }, `${selected.size} selected`),
@@ -21,7 +21,7 @@ export const bulkBar = () => h('div.bulk', { 'data-key': 'bulk', role: 'group', 
   button('.ghost', 'priorityMenu', 'Priority'), button('.ghost', 'labelMenu', 'Label'),
   button('.ghost', 'deselect', '✕', {}, { 'aria-label': 'Clear the selection' }));
 
-/** Show the selection. Tasks that are no longer on the page leave it, so no action hits them unseen. */
+/** Show the selection. Tasks that have left the page are deselected, so that no action affects them unseen. */
 export function sync() {
   const rows = rowsIn(document);
   const present = new Set(rows.map((row) => row.dataset.task));

@@ -15,7 +15,7 @@ import { perform, route, to, toTask } from './router.js';
 import { history, timeline } from './timeline.js';
 
 const sheet = document.getElementById('sheet');
-const inside = document.getElementById('inside');
+const sheetContent = document.getElementById('inside');
 const RELATED_MAX = 50;
 /** A long text continues in further fields. */
 const BODY = /^body(_\d+)?$/;
@@ -23,7 +23,7 @@ const INSTANT = /^\d{4}-\d\d-\d\dT[\d:.]+Z$/;
 /** Fields that have a place of their own, or that only record how the task is being processed. */
 const SHOWN_ELSEWHERE = new Set([...MERGED_FIELDS, 'title', 'status', 'priority', 'comments', 'depends_on', 'waived', 'blocks',
   'labels', 'delivered', 'attested', 'reviewed']);
-let shown;
+let shownId;
 
 export async function showTask({ task: node, tab, attempt }) {
   if (sheet.dataset.form) return;
@@ -49,11 +49,11 @@ export async function showTask({ task: node, tab, attempt }) {
     task.stage === 'review' ? call('review', { node }) : [],
   ]);
   // The user may have closed the sheet or opened something else meanwhile.
-  if (sheet.dataset.form || route().task !== node || (shown && !sheet.open)) return;
-  const isNew = shown !== task.id;
-  if (isNew) inside.replaceChildren();
-  shown = task.id;
-  draw(inside, h('article', {},
+  if (sheet.dataset.form || route().task !== node || (shownId && !sheet.open)) return;
+  const isNew = shownId !== task.id;
+  if (isNew) sheetContent.replaceChildren();
+  shownId = task.id;
+  draw(sheetContent, h('article', {},
     topBar(task),
     h('div.main', {},
       h('h2', { id: 'sheet-title', tabindex: '-1' }, task.title || task.short),
@@ -70,16 +70,16 @@ export async function showTask({ task: node, tab, attempt }) {
 
 export function closeSheet() {
   delete sheet.dataset.form;
-  shown = undefined;
+  shownId = undefined;
   if (sheet.open) sheet.close();
 }
 
 sheet.addEventListener('close', () => {
   // The event is queued, so the sheet may be showing something else by now.
   if (sheet.open) return;
-  const wasShowing = shown;
+  const wasShowing = shownId;
   closeSheet();
-  inside.replaceChildren();
+  sheetContent.replaceChildren();
   if (wasShowing) location.hash = toTask(null);
 });
 sheet.addEventListener('click', ({ target }) => target === sheet && !sheet.dataset.form && sheet.close());
@@ -146,9 +146,9 @@ function activity(task) {
     name === 'body' && body.length > 1 ? markdown(body.join('')) : mergedText(task.id, name, plain(fields[name])));
   return [
     MERGED_FIELDS.filter((name) => fields[name]).map(section),
-    result && [result, ...alternates].map((one, index) => (one.text || one.document) && h('section.callout', { 'data-key': `result ${index}`, 'data-stage': 'done' },
-      h('h3', {}, index ? 'Duplicate result' : 'Result', h('span.meta', {}, `${one.by}, `, time(one.at))),
-      one.text ? markdown(one.text) : longResult(one.document))),
+    result && [result, ...alternates].map((item, index) => (item.text || item.document) && h('section.callout', { 'data-key': `result ${index}`, 'data-stage': 'done' },
+      h('h3', {}, index ? 'Duplicate result' : 'Result', h('span.meta', {}, `${item.by}, `, time(item.at))),
+      item.text ? markdown(item.text) : longResult(item.document))),
     timeline(task),
     composer('comment', task.id, 'Leave a comment', h('button', {}, 'Comment')),
   ];
@@ -207,19 +207,19 @@ function waiver(task, other) {
 
 export const actions = {
   close: () => sheet.close(),
-  edit: async () => openForm({ task: await call('show', { node: shown }) }),
-  addChild: () => openForm({ under: shown }),
-  claim: () => perform('claim', { node: shown, person: true }, 'Claimed'),
+  edit: async () => openForm({ task: await call('show', { node: shownId }) }),
+  addChild: () => openForm({ under: shownId }),
+  claim: () => perform('claim', { node: shownId, person: true }, 'Claimed'),
   setStatus({ dataset: { node, status } }) {
     const set = [['status', status], ...(status === 'pending' ? [['not_before', null]] : [])];
     return perform('update', { node, set }, `Status set to ${status}`);
   },
-  waive: ({ dataset }) => perform('dep_waive', { node: shown, on: dataset.on }, 'Dependency waived'),
+  waive: ({ dataset }) => perform('dep_waive', { node: shownId, on: dataset.on }, 'Dependency waived'),
   async comment({ text }) {
-    if (await perform('comment', { node: shown, text: text.value }, 'Comment added')) text.value = '';
+    if (await perform('comment', { node: shownId, text: text.value }, 'Comment added')) text.value = '';
   },
   async archive() {
-    const node = shown;
+    const node = shownId;
     const { parent: under } = await call('show', { node });
     if (!await perform('archive', { node }, 'Archived')) return;
     sheet.close();
@@ -227,7 +227,7 @@ export const actions = {
   },
   /** Move it to the last place that it was moved to, or else to the root. */
   async restore() {
-    const moves = (await call('history', { node: shown })).filter(({ did, counts }) => did === 'move' && counts);
-    await perform('move', { node: shown, under: moves.at(-1)?.value ?? '/' }, 'Restored');
+    const moves = (await call('history', { node: shownId })).filter(({ did, counts }) => did === 'move' && counts);
+    await perform('move', { node: shownId, under: moves.at(-1)?.value ?? '/' }, 'Restored');
   },
 };

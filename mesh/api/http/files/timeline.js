@@ -26,17 +26,17 @@ const OUTCOMES = {
 export function timeline({ created, attempts = [], fields }) {
   // A rejection is also stored as a comment, for older versions.
   const reasons = new Set(attempts.map(({ reason }) => reason));
-  const comments = [fields.comments ?? []].flat().filter((one) => typeof one?.text === 'string' && !reasons.has(one.text));
+  const comments = [fields.comments ?? []].flat().filter((item) => typeof item?.text === 'string' && !reasons.has(item.text));
   const entries = [
-    ...attempts.map((one) => [one.started, attempt(one)]),
-    ...comments.map((one, index) => [one.at, comment(one, index)]),
+    ...attempts.map((item) => [item.started, attempt(item)]),
+    ...comments.map((item, index) => [item.at, comment(item, index)]),
   ].sort(([a], [b]) => new Date(a) - new Date(b));
   return h('ol.timeline', { 'data-key': 'timeline' },
     created.at && entry('created', stageIcon('ready', { 'aria-hidden': 'true' }), [h('b', {}, 'Created'), ` by ${created.by}`], created.at),
     entries.map(([, element]) => element));
 }
 
-const entry = (key, mark, title, at, ...body) => h('li', { 'data-key': key }, mark,
+const entry = (key, symbol, title, at, ...body) => h('li', { 'data-key': key }, symbol,
   h('div.body', {}, h('p.line', {}, h('span', {}, title), at && time(at)), body));
 
 function attempt({ attempt: number, node_id: machine, by, started, ended, outcome, reason, usage, agent, model }) {

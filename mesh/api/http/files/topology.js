@@ -64,7 +64,7 @@ export function topology(status, regions, agents) {
         svg('text.note', { x: peersX - 2 * PADDING, y: y - 6, 'text-anchor': 'end' }, text));
     }),
     help.map(([from, to, tasks], index) => {
-      const [start, end] = [middle(boxes.get(from)) - 14, middle(boxes.get(to)) + 14 * help.slice(0, index).filter((one) => one[1] === to).length];
+      const [start, end] = [middle(boxes.get(from)) - 14, middle(boxes.get(to)) + 14 * help.slice(0, index).filter((arrow) => arrow[1] === to).length];
       return svg('g.link-line', { 'data-tone': 'accent' },
         svg('path.edge', { d: `M${right} ${start}C${right + 44} ${start} ${right + 44} ${end} ${right} ${end}`, 'marker-end': 'url(#arrow)' }),
         svg('text.note', { x: right + 40, y: end + 4 }, `${plural(tasks, 'task')} taken from ${shorten(from, 14)}`));

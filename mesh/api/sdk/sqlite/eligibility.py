@@ -45,45 +45,43 @@ UNION SELECT other FROM links WHERE node = :id AND name = 'blocks'
 
 
 def _id(text: str) -> WorknodeId:
-    found = id_bytes(text)
-    assert found is not None, "the file stores whole ids"
-    return found
+    parsed = id_bytes(text)
+    assert parsed is not None, "the file stores whole ids"
+    return parsed
 
 
 @frozen
 class _Graph:
-    desk: Desk
+    tx: Desk
 
     def parent(self, node: WorknodeId) -> WorknodeId | None:
-        parent = self.desk.one("SELECT parent FROM worknodes WHERE id = ?", id_text(node))
+        parent = self.tx.scalar("SELECT parent FROM worknodes WHERE id = ?", id_text(node))
         return _id(parent) if parent else None
 
     def needed_by(self, node: WorknodeId) -> list[WorknodeId]:
-        return [
-            _id(row[0]) for row in self.desk.database.execute(_NEEDED_BY, {"id": id_text(node)})
-        ]
+        return [_id(row[0]) for row in self.tx.database.execute(_NEEDED_BY, {"id": id_text(node)})]
 
     def subtree(self, node: WorknodeId) -> Iterator[WorknodeId]:
-        return map(_id, self.desk.below(id_text(node)))
+        return map(_id, self.tx.below(id_text(node)))
 
 
-def obstacle(desk: Desk, task: sqlite3.Row) -> Waits | None:
+def obstacle(tx: Desk, task: sqlite3.Row) -> Waits | None:
     """Return why nobody is offered the task now; None if it is ready."""
-    needs = () if task["status"] in ENDED else desk.ask(_OPEN_NEEDS, task["id"])
+    needs = () if task["status"] in ENDED else tx.query(_OPEN_NEEDS, task["id"])
     if needs:
-        return Waits(WaitReason.DEPENDENCIES, "waits for", tuple(_id(one["id"]) for one in needs))
+        return Waits(WaitReason.DEPENDENCIES, "waits for", tuple(_id(row["id"]) for row in needs))
     own = own_obstacle(
         task["status"],
         is_claimed=task["holder"] is not None,
         expires_ms=task["expires"],
         retry_ms=task["not_before"],
-        now_ms=desk.now_ms,
+        now_ms=tx.now_ms,
     )
-    return own or next(filter(None, _inherited(desk, task)), None)
+    return own or next(filter(None, _inherited(tx, task)), None)
 
 
-def _inherited(desk: Desk, task: sqlite3.Row) -> Iterator[Waits | None]:
-    for ancestor in _ancestors(desk, task):
+def _inherited(tx: Desk, task: sqlite3.Row) -> Iterator[Waits | None]:
+    for ancestor in _ancestors(tx, task):
         ancestor_id, status = _id(ancestor["id"]), ancestor["status"]
         not_before = json.loads(ancestor["fields"]).get("not_before")
         yield inherited_obstacle(
@@ -91,45 +89,45 @@ def _inherited(desk: Desk, task: sqlite3.Row) -> Iterator[Waits | None]:
             status,
             is_paused=status == "paused",
             not_before_ms=parse_nanoseconds(not_before) // 1_000_000 if not_before else 0,
-            now_ms=desk.now_ms,
+            now_ms=tx.now_ms,
         )
         if ancestor["is_open"] or ancestor["urgency"] is None:
-            rows = desk.database.execute(_OPEN_LINKS, {"id": ancestor["id"]})
+            rows = tx.database.execute(_OPEN_LINKS, {"id": ancestor["id"]})
             needs = [_id(row[0]) for row in rows]
-            yield inherited_needs(_Graph(desk), _id(task["id"]), ancestor_id, needs)
+            yield inherited_needs(_Graph(tx), _id(task["id"]), ancestor_id, needs)
 
 
-def _ancestors(desk: Desk, row: sqlite3.Row) -> Iterator[sqlite3.Row]:
+def _ancestors(tx: Desk, row: sqlite3.Row) -> Iterator[sqlite3.Row]:
     while row["parent"]:
-        [row] = desk.ask("SELECT * FROM worknodes WHERE id = ?", row["parent"])
+        [row] = tx.query("SELECT * FROM worknodes WHERE id = ?", row["parent"])
         yield row
 
 
-def stage(desk: Desk, row: sqlite3.Row) -> Stage | None:
+def stage(tx: Desk, row: sqlite3.Row) -> Stage | None:
     """Return the stage of a task; None for any other Worknode."""
     if row["urgency"] is None:
         return None
     if row["holder"] is not None:
         return Stage.RUNNING
-    return END_STAGES.get(row["status"]) or stage_by_obstacle(obstacle(desk, row))
+    return END_STAGES.get(row["status"]) or stage_by_obstacle(obstacle(tx, row))
 
 
-def assigned_to_others(desk: Desk, task: sqlite3.Row) -> list[str]:
+def assigned_to_others(tx: Desk, task: sqlite3.Row) -> list[str]:
     """Return the task's assignees, unless the caller is one of them."""
     assignees: list[str] = json.loads(task["fields"]).get("assignees", [])
-    names = {sessions.label(desk.session)}
+    names = {sessions.label(tx.session)}
     with suppress(OSError, KeyError):
         names.add(getpass.getuser())
     return assignees if {*map(searchable, names)}.isdisjoint(map(searchable, assignees)) else []
 
 
-def is_offered(desk: Desk, task: sqlite3.Row, *, respect_assignees: bool) -> bool:
+def is_offered(tx: Desk, task: sqlite3.Row, *, respect_assignees: bool) -> bool:
     """Return whether the caller is offered the task."""
-    if obstacle(desk, task) is not None:
+    if obstacle(tx, task) is not None:
         return False
-    if not assigned_to_others(desk, task):
+    if not assigned_to_others(tx, task):
         return True
-    lineage = (json.loads(row["fields"]) for row in (task, *_ancestors(desk, task)))
+    lineage = (json.loads(row["fields"]) for row in (task, *_ancestors(tx, task)))
     settings = (fields["respect_assignees"] for fields in lineage if "respect_assignees" in fields)
     return not next(settings, respect_assignees)
 

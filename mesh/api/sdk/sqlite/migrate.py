@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from mesh.api.sdk.sqlite.schema import TaskFile
-from mesh.api.sdk.sqlite.views import Desk, called
+from mesh.api.sdk.sqlite.views import Desk, session_label
 from mesh.core.errors import Precondition
 from mesh.features.imports.items import Item
 from mesh.features.imports.lists.exported import item_of
@@ -33,57 +33,57 @@ def leave(path: Path, *, is_forced: bool, is_dry: bool) -> list[Item]:
     file = TaskFile(path, may_create=False, may_have_moved=True)
     try:
         with file.writing() as database:
-            desk = Desk.of(database, {"session": None}, path.stem)
-            held = desk.ask(
+            tx = Desk.of(database, {"session": None}, path.stem)
+            claims = tx.query(
                 "SELECT w.id, c.session FROM worknodes AS w JOIN claims AS c ON c.number = w.holder"
             )
-            if held and not is_forced and not is_dry:
-                who = ", ".join(sorted({called(row["session"]) for row in held}))
+            if claims and not is_forced and not is_dry:
+                names = ", ".join(sorted({session_label(row["session"]) for row in claims}))
                 raise Precondition(
-                    f"{who:.200} has not finished {len(held)} of the tasks",
+                    f"{names:.200} has not finished {len(claims)} of the tasks",
                     hint="wait for them, or drop the claims with --force",
                 )
             if not is_dry:
-                database.execute("INSERT OR REPLACE INTO notes VALUES ('moved', ?)", (desk.now_ms,))
-            return list(_items(desk))
+                database.execute("INSERT OR REPLACE INTO notes VALUES ('moved', ?)", (tx.now_ms,))
+            return list(_items(tx))
     finally:
         file.close()
 
 
-def _items(desk: Desk) -> Iterator[Item]:
-    needs = _needs(desk)
-    for row in desk.ask("SELECT * FROM worknodes ORDER BY number"):
-        said: dict[str, Any] = json.loads(row["fields"])
-        item = item_of(row["id"], said["title"], row["kind"], row["parent"], said)
-        item.fields |= {"status": _free(row), "created_at": row["created"]}
+def _items(tx: Desk) -> Iterator[Item]:
+    needs = _needs(tx)
+    for row in tx.query("SELECT * FROM worknodes ORDER BY number"):
+        fields: dict[str, Any] = json.loads(row["fields"])
+        item = item_of(row["id"], fields["title"], row["kind"], row["parent"], fields)
+        item.fields |= {"status": _imported_status(row), "created_at": row["created"]}
         item.links += [("blocks", other) for other in sorted(needs.get(row["id"], ()))]
         yield item
-        yield from _results(desk, row)
+        yield from _results(tx, row)
 
 
-def _needs(desk: Desk) -> dict[str, set[str]]:
+def _needs(tx: Desk) -> dict[str, set[str]]:
     """Return each task's unwaived dependencies, whichever end of the link declared them."""
-    links = {(row["name"], row["node"], row["other"]) for row in desk.ask("SELECT * FROM links")}
-    found: dict[str, set[str]] = {}
+    links = {(row["name"], row["node"], row["other"]) for row in tx.query("SELECT * FROM links")}
+    needs: dict[str, set[str]] = {}
     for name, node, other in links:
         if name != "waived":
-            waits, needed = (other, node) if name == "blocks" else (node, other)
-            if ("waived", waits, needed) not in links:
-                found.setdefault(waits, set()).add(needed)
-    return found
+            dependant, needed = (other, node) if name == "blocks" else (node, other)
+            if ("waived", dependant, needed) not in links:
+                needs.setdefault(dependant, set()).add(needed)
+    return needs
 
 
-def _free(row: sqlite3.Row) -> str | None:
+def _imported_status(row: sqlite3.Row) -> str | None:
     """Return the status to import; a claimed task becomes pending."""
     return "pending" if row["holder"] is not None else row["status"]
 
 
-def _results(desk: Desk, row: sqlite3.Row) -> Iterator[Item]:
+def _results(tx: Desk, row: sqlite3.Row) -> Iterator[Item]:
     """Yield a task's results as child documents; the losing ones are marked as superseded."""
-    found = desk.ask(
+    claims = tx.query(
         "SELECT * FROM claims WHERE node = ? AND is_delivered ORDER BY ended", row["id"]
     )
-    for claim in found:
+    for claim in claims:
         if claim["result"]:
             item = Item(f"{row['id']}/{claim['attempt']}", claim["result"].splitlines()[0][:200])
             item.kind, item.parent = "result", row["id"]

@@ -112,16 +112,16 @@ class TaskFile:
 
     def _stored_format(self) -> int | None:
         """Return the format version, or None if empty. Raises Precondition for a foreign file."""
-        ask = self.database.execute
-        application = ask("PRAGMA application_id").fetchone()[0]
+        execute = self.database.execute
+        application = execute("PRAGMA application_id").fetchone()[0]
         if application == APPLICATION:
-            found: int = ask("PRAGMA user_version").fetchone()[0]
-            if found > FORMAT:
+            version: int = execute("PRAGMA user_version").fetchone()[0]
+            if version > FORMAT:
                 raise Precondition(
                     f"{self.path} was written by a later version", hint="upgrade worknode-mesh"
                 )
-            return found
-        if application or ask("SELECT count(*) FROM sqlite_master").fetchone()[0]:
+            return version
+        if application or execute("SELECT count(*) FROM sqlite_master").fetchone()[0]:
             raise Precondition(
                 f"{self.path} is a database of another program",
                 hint="use a new file; `mesh import` reads the databases of other trackers",
@@ -138,14 +138,14 @@ class TaskFile:
     def writing(self) -> Iterator[sqlite3.Connection]:
         """Open an exclusive write transaction, which is durable when the block ends."""
         with self._lock, _translate_errors(self.path), self._transaction("BEGIN IMMEDIATE"):
-            if not self._may_have_moved and self.noted("moved"):
+            if not self._may_have_moved and self.last_run_ms("moved"):
                 raise Precondition(
                     f"the tasks of {self.path} have moved into a mesh",
                     hint="use the mesh: call mesh.connect() without a file",
                 )
             yield self.database
 
-    def noted(self, name: str) -> int:
+    def last_run_ms(self, name: str) -> int:
         """Return when the maintenance step *name* last ran, in ms, or 0 if it never did."""
         row = self.database.execute("SELECT at FROM notes WHERE name = ?", (name,)).fetchone()
         return 0 if row is None else row[0]

@@ -12,11 +12,10 @@ import anyio
 from anyio import to_thread
 
 from crdt.classes import define
-from mesh.api.sdk.session import Caller, Opened
-from mesh.api.sdk.session import Desk as Tasks
+from mesh.api.sdk.session import Caller, ConnectedSession, SessionState
 from mesh.api.sdk.sqlite import work, worknodes
 from mesh.api.sdk.sqlite.schema import TaskFile
-from mesh.api.sdk.sqlite.views import Desk, called
+from mesh.api.sdk.sqlite.views import Desk, session_label
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.operations.arguments import check
 from mesh.operations.specs import OPERATIONS
@@ -26,11 +25,11 @@ if TYPE_CHECKING:
     from anyio.abc import TaskGroup
 
 #: Polling interval for events; one poll costs about 0.1 ms.
-LOOK_S: Final = 0.2
+POLL_S: Final = 0.2
 #: Interval between checks for claims whose process has exited.
-GIVE_BACK_S: Final = 1.0
+REAP_S: Final = 1.0
 #: Events per read.
-_EVENTS_AT_ONCE: Final = 256
+_EVENTS_PER_READ: Final = 256
 
 Handler = Callable[[Desk, dict[str, Any]], Any]
 HANDLERS: Final[Mapping[str, Handler]] = {
@@ -49,7 +48,7 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "backlog": work.backlog,
 }
 #: Arguments that need a mesh, by operation.
-_NOT_HERE: Final = {
+_UNSUPPORTED: Final = {
     "list": (
         "mine",
         "archived",
@@ -72,17 +71,17 @@ _NOT_HERE: Final = {
 }
 
 
-class OnFile(Opened):
+class FileSession(ConnectedSession):
     """An agent's session on a task file."""
 
     def __init__(self, path: Path, session: str, group: TaskGroup) -> None:
         self.caller = Caller.of(session)
-        self.desk = Tasks(self, group)
+        self.state = SessionState(self, group)
         self._path = path
         self._file: TaskFile
-        self._looked_s = -GIVE_BACK_S
+        self._reaped_s = -REAP_S
 
-    async def greet(self) -> None:
+    async def check_available(self) -> None:
         """Open or create the file."""
         self._file = await to_thread.run_sync(TaskFile, self._path)
 
@@ -96,38 +95,38 @@ class OnFile(Opened):
                 f"a task file does not support {operation!r}",
                 hint=f"it needs a mesh: mesh migrate {self._path}",
             )
-        given = check(OPERATIONS[operation].arguments, arguments)
-        for name in _NOT_HERE.get(operation, ()):
-            if given[name]:
+        args = check(OPERATIONS[operation].arguments, arguments)
+        for name in _UNSUPPORTED.get(operation, ()):
+            if args[name]:
                 raise Precondition(
                     f"{operation} on a task file does not support {name!r}",
                     hint=f"it needs a mesh: mesh migrate {self._path}",
                 )
-        if isinstance(given.get("node"), tuple):
+        if isinstance(args.get("node"), tuple):
             raise UsageError("node is a list", hint="pass one at a time")
         # Cancellation waits for the thread, because its write cannot be undone.
-        return await to_thread.run_sync(self._perform, operation, given)
+        return await to_thread.run_sync(self._perform, operation, args)
 
-    def _perform(self, operation: str, given: dict[str, Any]) -> Any:
-        is_read = OPERATIONS[operation].effect == "read" and not given.get("claim")
-        self._free_the_dead(given)
+    def _perform(self, operation: str, args: dict[str, Any]) -> Any:
+        is_read = OPERATIONS[operation].effect == "read" and not args.get("claim")
+        self._release_dead_claims(args)
         with self._file.reading() if is_read else self._file.writing() as database:
-            return HANDLERS[operation](Desk.of(database, given, self._path.stem), given)
+            return HANDLERS[operation](Desk.of(database, args, self._path.stem), args)
 
-    def _free_the_dead(self, given: dict[str, Any]) -> None:
+    def _release_dead_claims(self, args: dict[str, Any]) -> None:
         """Release the claims of exited processes, unless that was checked recently."""
-        if time.monotonic() - self._looked_s < GIVE_BACK_S:
+        if time.monotonic() - self._reaped_s < REAP_S:
             return
-        self._looked_s = time.monotonic()
+        self._reaped_s = time.monotonic()
         with self._file.reading():
-            late_ms = time.time() * 1000 - self._file.noted("looked")
-        if late_ms >= GIVE_BACK_S * 1000:
+            elapsed_ms = time.time() * 1000 - self._file.last_run_ms("looked")
+        if elapsed_ms >= REAP_S * 1000:
             with self._file.writing() as database:
-                work.release_dead_claims(Desk.of(database, given, self._path.stem))
+                work.release_dead_claims(Desk.of(database, args, self._path.stem))
 
-    async def follow(self, arguments: dict[str, Any]) -> Followed:
-        given = check(OPERATIONS["watch"].arguments, arguments)
-        return await to_thread.run_sync(Followed.begin, self._file, self._path.stem, given)
+    async def follow(self, arguments: dict[str, Any]) -> FileEvents:
+        args = check(OPERATIONS["watch"].arguments, arguments)
+        return await to_thread.run_sync(FileEvents.begin, self._file, self._path.stem, args)
 
     async def leave(self) -> None:
         await super().leave()
@@ -135,64 +134,64 @@ class OnFile(Opened):
 
 
 @define(eq=False)
-class Followed:
+class FileEvents:
     """The file's events, from all processes that write it."""
 
     _file: TaskFile
     _name: str
-    _given: dict[str, Any]
+    _args: dict[str, Any]
     _under: str
     _cursor: int
-    _waiting: list[dict[str, Any]]
+    _buffer: list[dict[str, Any]]
 
     @classmethod
-    def begin(cls, file: TaskFile, name: str, given: dict[str, Any]) -> Followed:
-        """Start after the cursor in *given*, or from now on if there is none."""
+    def begin(cls, file: TaskFile, name: str, args: dict[str, Any]) -> FileEvents:
+        """Start after the cursor in *args*, or from now on if there is none."""
         with file.reading() as database:
-            desk = Desk.of(database, given, name)
-            last = desk.one("SELECT coalesce(max(cursor), 0) FROM events")
-            cursor = last if given["cursor"] is None else given["cursor"]
-            return cls(file, name, given, desk.place(given["node"]), cursor, [])
+            tx = Desk.of(database, args, name)
+            last = tx.scalar("SELECT coalesce(max(cursor), 0) FROM events")
+            cursor = last if args["cursor"] is None else args["cursor"]
+            return cls(file, name, args, tx.resolve_subtree(args["node"]), cursor, [])
 
     async def next(self) -> dict[str, Any]:
-        while not self._waiting:
-            self._waiting = await to_thread.run_sync(self._read)
-            if not self._waiting:
-                await anyio.sleep(LOOK_S)
-        return self._waiting.pop(0)
+        while not self._buffer:
+            self._buffer = await to_thread.run_sync(self._read)
+            if not self._buffer:
+                await anyio.sleep(POLL_S)
+        return self._buffer.pop(0)
 
     def _read(self) -> list[dict[str, Any]]:
         with self._file.reading() as database:
-            desk = Desk.of(database, self._given, self._name)
-            rows = desk.ask(
+            tx = Desk.of(database, self._args, self._name)
+            rows = tx.query(
                 "SELECT * FROM events WHERE cursor > ? ORDER BY cursor LIMIT ?",
-                *(self._cursor, _EVENTS_AT_ONCE),
+                *(self._cursor, _EVENTS_PER_READ),
             )
-            below = desk.below(self._under) if rows and self._under else frozenset()
-            types = self._given["types"]
-            found = []
+            below = tx.below(self._under) if rows and self._under else frozenset()
+            types = self._args["types"]
+            events = []
             for row in rows:
                 self._cursor = row["cursor"]
                 if (not types or row["type"] in types) and (
                     not self._under or row["node"] in {*below, self._under}
                 ):
-                    found.append(_event(desk, row))
-            return found
+                    events.append(_event(tx, row))
+            return events
 
     async def aclose(self) -> None:
         """Do nothing; the stream holds no resources."""
 
 
-def _event(desk: Desk, row: Any) -> dict[str, Any]:
-    who = called(row["session"]) if row["session"] else None
-    fields = desk.one("SELECT fields FROM worknodes WHERE id = ?", row["node"])
+def _event(tx: Desk, row: Any) -> dict[str, Any]:
+    author = session_label(row["session"]) if row["session"] else None
+    fields = tx.scalar("SELECT fields FROM worknodes WHERE id = ?", row["node"])
     return {
         "type": row["type"],
         "cursor": row["cursor"],
         "at": iso(row["at"]),
         "hlc": row["at"] << 16,
-        "by": who,
-        "session": who,
+        "by": author,
+        "session": author,
         "node": row["node"],
         "short": row["node"][:8],
         "title": json.loads(fields)["title"],

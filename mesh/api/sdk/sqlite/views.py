@@ -39,21 +39,21 @@ class Desk:
     name: str
 
     @classmethod
-    def of(cls, database: sqlite3.Connection, given: dict[str, Any], name: str) -> Desk:
-        """Create the transaction context for a request with the arguments *given*."""
-        process = given.get("process")
-        return cls(database, given["session"] or "", process, round(time.time() * 1000), name)
+    def of(cls, database: sqlite3.Connection, args: dict[str, Any], name: str) -> Desk:
+        """Create the transaction context for a request with the arguments *args*."""
+        process = args.get("process")
+        return cls(database, args["session"] or "", process, round(time.time() * 1000), name)
 
-    def ask(self, statement: str, *values: object) -> list[sqlite3.Row]:
+    def query(self, statement: str, *values: object) -> list[sqlite3.Row]:
         """Run a statement and return all its rows."""
         return self.database.execute(statement, values).fetchall()
 
-    def one(self, statement: str, *values: object) -> Any:
+    def scalar(self, statement: str, *values: object) -> Any:
         """Run a statement and return its first value, or None if there are no rows."""
         row = self.database.execute(statement, values).fetchone()
         return None if row is None else row[0]
 
-    def tell(self, type_: str, node: str, data: object) -> None:
+    def record_event(self, type_: str, node: str, data: object) -> None:
         """Record an event."""
         self.database.execute(
             "INSERT INTO events (at, type, node, session, data) VALUES (?, ?, ?, ?, ?)",
@@ -70,33 +70,37 @@ class Desk:
             NotFound: None matches.
             UsageError: Several match.
         """
-        word = text.strip().lower()
-        if len(word) < PREFIX_CHARACTERS_MIN or len(word) > ID_CHARACTERS or not word.isalnum():
+        prefix = text.strip().lower()
+        if (
+            len(prefix) < PREFIX_CHARACTERS_MIN
+            or len(prefix) > ID_CHARACTERS
+            or not prefix.isalnum()
+        ):
             raise NotFound(f"no Worknode {text!r:.200}", hint=_HINT)
-        found = self.ask(
-            "SELECT * FROM worknodes WHERE id >= ? AND id < ? LIMIT 2", word, f"{word}~"
+        rows = self.query(
+            "SELECT * FROM worknodes WHERE id >= ? AND id < ? LIMIT 2", prefix, f"{prefix}~"
         )
-        if not found:
+        if not rows:
             raise NotFound(f"no Worknode {text!r:.200}", hint=_HINT)
-        if len(found) > 1:
+        if len(rows) > 1:
             raise UsageError(
                 f"{text!r} is ambiguous: it matches several items", hint="use a longer prefix"
             )
-        return found[0]
+        return rows[0]
 
-    def place(self, text: str | None) -> str:
+    def resolve_subtree(self, text: str | None) -> str:
         """Resolve *text* to the id of a subtree; the root's id is empty."""
         return ROOT if text is None or text.strip() in {"/", "."} else str(self.find(text)["id"])
 
-    def below(self, place: str) -> frozenset[str]:
+    def below(self, subtree: str) -> frozenset[str]:
         """Return the ids of a Worknode's descendants. Cost: O(descendants)."""
-        return frozenset(row["id"] for row in self.ask(_BELOW, place))
+        return frozenset(row["id"] for row in self.query(_BELOW, subtree))
 
     # -- showing --------------------------------------------------------------------------------
 
     def view(self, node: str) -> dict[str, Any]:
         """Return a Worknode in the format of `mesh show`."""
-        row = self.ask("SELECT * FROM worknodes WHERE id = ?", node)[0]
+        row = self.query("SELECT * FROM worknodes WHERE id = ?", node)[0]
         fields = json.loads(row["fields"])
         if row["status"] is not None:
             fields["status"] = row["status"]
@@ -111,42 +115,42 @@ class Desk:
             "status": row["status"],
             "priority": fields.get("priority"),
             "fields": dict(sorted(fields.items())),
-            "created": {"at": iso(row["created"]), "by": _who(row["created_by"])},
-            "updated": {"at": iso(row["updated"]), "by": _who(row["updated_by"])},
-            "children": self.one("SELECT count(*) FROM worknodes WHERE parent = ?", node),
+            "created": {"at": iso(row["created"]), "by": _author(row["created_by"])},
+            "updated": {"at": iso(row["updated"]), "by": _author(row["updated_by"])},
+            "children": self.scalar("SELECT count(*) FROM worknodes WHERE parent = ?", node),
             "stage": stage(self, row),
         }
 
     def _path(self, parent: str, title: str) -> str:
         names = [safe_name(title)]
         while parent:
-            row = self.ask("SELECT parent, fields FROM worknodes WHERE id = ?", parent)[0]
+            row = self.query("SELECT parent, fields FROM worknodes WHERE id = ?", parent)[0]
             names.append(safe_name(json.loads(row["fields"])["title"]))
             parent = row["parent"]
         return "/".join(["", self.name, *reversed(names)])
 
     def task_view(self, node: str) -> dict[str, Any]:
         """Return a task with its claim and results, as the caller sees them."""
-        row = self.ask("SELECT holder, result FROM worknodes WHERE id = ?", node)[0]
-        claims = self.ask("SELECT * FROM claims WHERE node = ? ORDER BY attempt", node)
+        row = self.query("SELECT holder, result FROM worknodes WHERE id = ?", node)[0]
+        claims = self.query("SELECT * FROM claims WHERE node = ? ORDER BY attempt", node)
         by_number = {claim["number"]: claim for claim in claims}
         own = [claim for claim in claims if claim["session"] == self.session]
-        shown = by_number.get(row["holder"]) or (own[-1] if own else None)
+        current = by_number.get(row["holder"]) or (own[-1] if own else None)
         delivered = [self._result(claim) for claim in claims if claim["is_delivered"]]
-        standing = by_number.get(row["result"])
-        result = None if standing is None else self._result(standing)
+        accepted = by_number.get(row["result"])
+        result = None if accepted is None else self._result(accepted)
         return {
             **self.view(node),
-            "claim": None if shown is None else self._claim(shown),
+            "claim": None if current is None else self._claim(current),
             "result": result,
-            "alternates": [one for one in delivered if one != result],
+            "alternates": [other for other in delivered if other != result],
         }
 
     def _claim(self, claim: sqlite3.Row) -> dict[str, Any]:
         holds = claim["fate"] == _HOLDS
         return {
             "agent": None,
-            "name": called(claim["session"]),
+            "name": session_label(claim["session"]),
             "session": claim["session"] or None,
             "node_id": None,
             "attempt": claim["attempt"],
@@ -160,7 +164,7 @@ class Desk:
 
     def _result(self, claim: sqlite3.Row) -> dict[str, Any]:
         return {
-            "by": called(claim["session"]),
+            "by": session_label(claim["session"]),
             "attempt": claim["attempt"],
             "at": iso(claim["ended"]),
             "text": claim["result"],
@@ -168,10 +172,10 @@ class Desk:
         }
 
 
-def _who(session: str | None) -> str | None:
-    return called(session) if session else None
+def _author(session: str | None) -> str | None:
+    return session_label(session) if session else None
 
 
-def called(session: str) -> str:
+def session_label(session: str) -> str:
     """Return the display name of a session."""
     return sessions.label(session) or "somebody"

@@ -10,7 +10,7 @@ from typing import Any, Final
 from capability.ids import NONCE_BYTES, WorknodeId
 from capability.values import TAG_PAIRS
 from mesh.api.sdk.sqlite.eligibility import assigned_to_others, describe, is_offered, obstacle
-from mesh.api.sdk.sqlite.views import ROOT, Desk, called
+from mesh.api.sdk.sqlite.views import ROOT, Desk, session_label
 from mesh.api.sdk.sqlite.worknodes import apply, is_open, refresh_urgency
 from mesh.core import sessions
 from mesh.core.errors import Conflict, Precondition, UsageError
@@ -33,68 +33,68 @@ ORDER BY w.urgency, w.number
 """
 
 
-# -- what is to be done -------------------------------------------------------------------------
+# -- queries ------------------------------------------------------------------------------------
 
 
-def _chosen(
-    desk: Desk, given: dict[str, Any], statement: str, *values: object
+def _matching(
+    tx: Desk, args: dict[str, Any], statement: str, *values: object
 ) -> Iterator[sqlite3.Row]:
     """Yield the tasks below `under` that require no skills beyond `skills`."""
-    place = desk.place(given["under"]) if given["under"] else ROOT
-    below = None if place == ROOT else desk.below(place)
-    known = given["skills"]
-    skills = None if known is None else {word.strip() for word in known.split(",")}
+    subtree = tx.resolve_subtree(args["under"]) if args["under"] else ROOT
+    below = None if subtree == ROOT else tx.below(subtree)
+    listed = args["skills"]
+    skills = None if listed is None else {skill.strip() for skill in listed.split(",")}
     # A task file has no gates, and therefore no checks.
-    for row in () if given["checks"] else desk.database.execute(statement, values):
+    for row in () if args["checks"] else tx.database.execute(statement, values):
         if below is not None and row["id"] not in below:
             continue
         if skills is None or skills.issuperset(json.loads(row["fields"]).get("skills", ())):
             yield row
 
 
-def ready(desk: Desk, given: dict[str, Any]) -> Any:
+def ready(tx: Desk, args: dict[str, Any]) -> Any:
     """List the ready tasks, most urgent first; with `claim`, claim the first."""
     offered = (
         row["id"]
-        for row in _chosen(desk, given, _READY, desk.now_ms, desk.now_ms)
-        if is_offered(desk, row, respect_assignees=given["respect_assignees"])
+        for row in _matching(tx, args, _READY, tx.now_ms, tx.now_ms)
+        if is_offered(tx, row, respect_assignees=args["respect_assignees"])
     )
-    if given["claim"]:
+    if args["claim"]:
         best = next(offered, None)
-        return None if best is None else _take(desk, best)
-    return [desk.view(node) for _, node in zip(range(given["limit"]), offered, strict=False)]
+        return None if best is None else _insert_claim(tx, best)
+    return [tx.view(node) for _, node in zip(range(args["limit"]), offered, strict=False)]
 
 
-def backlog(desk: Desk, given: dict[str, Any]) -> dict[str, int]:
+def backlog(tx: Desk, args: dict[str, Any]) -> dict[str, int]:
     """Count the open tasks by state."""
-    found = dict.fromkeys(("ready", "claimed", "later", "waiting", "stuck"), 0)
+    counts = dict.fromkeys(("ready", "claimed", "later", "waiting", "stuck"), 0)
     statement = "SELECT * FROM worknodes WHERE urgency IS NOT NULL AND is_open"
-    for row in _chosen(desk, given, statement):
-        waits = obstacle(desk, row)
+    for row in _matching(tx, args, statement):
+        waits = obstacle(tx, row)
         if waits is None:
-            is_free = is_offered(desk, row, respect_assignees=given["respect_assignees"])
-            found["ready" if is_free else "waiting"] += 1
+            is_free = is_offered(tx, row, respect_assignees=args["respect_assignees"])
+            counts["ready" if is_free else "waiting"] += 1
         else:
-            found["claimed" if row["holder"] is not None else column_of(waits)] += 1
-    return found
+            counts["claimed" if row["holder"] is not None else column_of(waits)] += 1
+    return counts
 
 
-def show(desk: Desk, given: dict[str, Any]) -> Any:
+def show(tx: Desk, args: dict[str, Any]) -> Any:
     """Return a Worknode; for a task, include its holder and dependencies."""
-    row = desk.find(given["node"])
+    row = tx.find(args["node"])
     if row["kind"] not in CLAIMABLE:
-        return desk.view(row["id"])
-    waits = obstacle(desk, row)
+        return tx.view(row["id"])
+    waits = obstacle(tx, row)
     needed_by = [
-        each["node"] for each in desk.ask("SELECT node FROM waits WHERE other = ?", row["id"])
+        link["node"] for link in tx.query("SELECT node FROM waits WHERE other = ?", row["id"])
     ]
-    took = desk.one(
+    took = tx.scalar(
         "SELECT (ended - since + 500) / 1000 FROM claims WHERE number = ?", row["result"]
     )
     return {
-        **desk.task_view(row["id"]),
+        **tx.task_view(row["id"]),
         "why": describe(waits) if waits else None,
-        "waits_for": [id_text(one) for one in waits.on] if waits else [],
+        "waits_for": [id_text(blocker) for blocker in waits.on] if waits else [],
         "needed_by": [node for node in needed_by if node != row["parent"]],
         "took_s": took,
         "expected_s": None,
@@ -104,23 +104,23 @@ def show(desk: Desk, given: dict[str, Any]) -> Any:
 # -- holding ------------------------------------------------------------------------------------
 
 
-def _own(desk: Desk, node: str) -> sqlite3.Row | None:
+def _own_claim(tx: Desk, node: str) -> sqlite3.Row | None:
     """Return the caller's latest claim on a task."""
-    found = desk.ask(
+    rows = tx.query(
         "SELECT * FROM claims WHERE node = ? AND session = ? ORDER BY attempt DESC LIMIT 1",
-        *(node, desk.session),
+        *(node, tx.session),
     )
-    return found[0] if found else None
+    return rows[0] if rows else None
 
 
-def _held(desk: Desk, row: sqlite3.Row) -> Conflict:
-    who = desk.one("SELECT session FROM claims WHERE number = ?", row["holder"])
-    said = f"held by {called(who)}" if who is not None else row["status"]
-    return Conflict(f"{row['id'][:8]} is {said}", hint="take another: ready()")
+def _already_claimed_error(tx: Desk, row: sqlite3.Row) -> Conflict:
+    session = tx.scalar("SELECT session FROM claims WHERE number = ?", row["holder"])
+    state = f"held by {session_label(session)}" if session is not None else row["status"]
+    return Conflict(f"{row['id'][:8]} is {state}", hint="take another: ready()")
 
 
-def _refuse_lost(desk: Desk, row: sqlite3.Row) -> None:
-    own = _own(desk, row["id"])
+def _require_claim_not_lost(tx: Desk, row: sqlite3.Row) -> None:
+    own = _own_claim(tx, row["id"])
     if own is not None and own["number"] != row["holder"]:
         raise Conflict(
             f"your claim on {row['id'][:8]} is over: {own['fate']}",
@@ -128,69 +128,69 @@ def _refuse_lost(desk: Desk, row: sqlite3.Row) -> None:
         )
 
 
-def _take(desk: Desk, node: str) -> Any:
+def _insert_claim(tx: Desk, node: str) -> Any:
     """Claim an unclaimed task."""
-    last = desk.one("SELECT max(attempt) FROM claims WHERE node = ?", node) or 0
-    made = desk.database.execute(
+    last = tx.scalar("SELECT max(attempt) FROM claims WHERE node = ?", node) or 0
+    cursor = tx.database.execute(
         "INSERT INTO claims (node, session, process, attempt, since, fate)"
         " VALUES (?, ?, ?, ?, ?, 'holds')",
-        (node, desk.session, desk.process, last + 1, desk.now_ms),
+        (node, tx.session, tx.process, last + 1, tx.now_ms),
     )
-    desk.database.execute(
+    tx.database.execute(
         "UPDATE worknodes SET holder = ?, status = 'claimed', is_open = 1 WHERE id = ?",
-        (made.lastrowid, node),
+        (cursor.lastrowid, node),
     )
-    desk.tell("task.claimed", node, last + 1)
-    return desk.task_view(node)
+    tx.record_event("task.claimed", node, last + 1)
+    return tx.task_view(node)
 
 
-def claim(desk: Desk, given: dict[str, Any]) -> Any:
+def claim(tx: Desk, args: dict[str, Any]) -> Any:
     """Claim a task exclusively."""
-    row = desk.find(given["node"])
+    row = tx.find(args["node"])
     if row["kind"] not in CLAIMABLE:
         raise Precondition(f"{row['id'][:8]} is a {row['kind']}, and only tasks are claimed")
-    own = _own(desk, row["id"])
+    own = _own_claim(tx, row["id"])
     if own is not None and own["number"] == row["holder"]:
-        return desk.task_view(row["id"])
+        return tx.task_view(row["id"])
     if row["holder"] is not None:
-        raise _held(desk, row)
-    waits = obstacle(desk, row)
-    if waits is not None and waits.is_marked and (names := assigned_to_others(desk, row)):
+        raise _already_claimed_error(tx, row)
+    waits = obstacle(tx, row)
+    if waits is not None and waits.is_marked and (names := assigned_to_others(tx, row)):
         raise Conflict(f"{row['id'][:8]} {waits.why}, by {', '.join(names)}", hint="release() it")
     if waits is not None and not waits.may_claim:
         raise Precondition(f"{row['id'][:8]} {describe(waits)}", hint="take another: ready()")
-    return _take(desk, row["id"])
+    return _insert_claim(tx, row["id"])
 
 
-def renew(desk: Desk, given: dict[str, Any]) -> Any:
+def renew(tx: Desk, args: dict[str, Any]) -> Any:
     """Check that the caller's claim is still valid."""
-    row = desk.find(given["node"])
-    _refuse_lost(desk, row)
-    return desk.task_view(row["id"])
+    row = tx.find(args["node"])
+    _require_claim_not_lost(tx, row)
+    return tx.task_view(row["id"])
 
 
-def progress(desk: Desk, given: dict[str, Any]) -> Any:
+def progress(tx: Desk, args: dict[str, Any]) -> Any:
     """Record a percentage and a note. Raises Conflict if the caller has lost the claim."""
-    row = desk.find(given["node"])
-    _refuse_lost(desk, row)
+    row = tx.find(args["node"])
+    _require_claim_not_lost(tx, row)
     node = WorknodeId(bytes(NONCE_BYTES))
-    writes: list[Any] = [SetRegister(node, 0, "progress", given["percent"])]
-    apply(desk, row["id"], [*writes, *_note(node, given)])
-    return desk.task_view(row["id"])
+    writes: list[Any] = [SetRegister(node, 0, "progress", args["percent"])]
+    apply(tx, row["id"], [*writes, *_note(node, args)])
+    return tx.task_view(row["id"])
 
 
-def _note(node: WorknodeId, given: dict[str, Any]) -> list[Any]:
+def _note(node: WorknodeId, args: dict[str, Any]) -> list[Any]:
     return (
-        [Append(node, 0, "comments", (TAG_PAIRS, ("text", given["note"])))] if given["note"] else []
+        [Append(node, 0, "comments", (TAG_PAIRS, ("text", args["note"])))] if args["note"] else []
     )
 
 
-def _end(desk: Desk, row: sqlite3.Row, fate: str, status: str, *, not_before: int = 0) -> None:
+def _end(tx: Desk, row: sqlite3.Row, fate: str, status: str, *, not_before: int = 0) -> None:
     """End the task's current claim."""
-    desk.database.execute(
-        "UPDATE claims SET fate = ?, ended = ? WHERE number = ?", (fate, desk.now_ms, row["holder"])
+    tx.database.execute(
+        "UPDATE claims SET fate = ?, ended = ? WHERE number = ?", (fate, tx.now_ms, row["holder"])
     )
-    desk.database.execute(
+    tx.database.execute(
         "UPDATE worknodes SET holder = NULL, status = ?, is_open = ?, not_before = ? WHERE id = ?",
         (status, is_open(row["kind"], status), not_before, row["id"]),
     )
@@ -201,83 +201,83 @@ def _requeued(row: sqlite3.Row) -> str:
     return "blocked" if row["status"] == "blocked" else "pending"
 
 
-def release(desk: Desk, given: dict[str, Any]) -> Any:
+def release(tx: Desk, args: dict[str, Any]) -> Any:
     """Release a claim, so that the task is offered to others."""
-    row, own = desk.find(given["node"]), _own(desk, given["node"])
+    row, own = tx.find(args["node"]), _own_claim(tx, args["node"])
     if row["holder"] is None and row["status"] not in MARKS:
         raise Precondition(f"nobody holds {row['id'][:8]}", hint="agents() lists the claims")
-    own = _own(desk, row["id"])
+    own = _own_claim(tx, row["id"])
     is_own = row["holder"] is None or (own is not None and own["number"] == row["holder"])
-    if not given["force"] and not is_own:
-        raise _held(desk, row)
-    _end(desk, row, "released", _requeued(row))
-    desk.tell("task.released", row["id"], [])
+    if not args["force"] and not is_own:
+        raise _already_claimed_error(tx, row)
+    _end(tx, row, "released", _requeued(row))
+    tx.record_event("task.released", row["id"], [])
     node = WorknodeId(bytes(NONCE_BYTES))
-    writes = _note(node, given)
-    if given["later"]:
-        until_ms = desk.now_ms + 1000 * parse_duration(given["later"])
+    writes = _note(node, args)
+    if args["later"]:
+        until_ms = tx.now_ms + 1000 * parse_duration(args["later"])
         writes.append(SetRegister(node, 0, "not_before", instant_value(until_ms)))
     if writes:
-        apply(desk, row["id"], writes)
-    return desk.task_view(row["id"])
+        apply(tx, row["id"], writes)
+    return tx.task_view(row["id"])
 
 
 # -- ending -------------------------------------------------------------------------------------
 
 
-def done(desk: Desk, given: dict[str, Any]) -> Any:
+def done(tx: Desk, args: dict[str, Any]) -> Any:
     """Deliver the caller's work; an unclaimed task is claimed and finished in one step."""
-    if given["claim_next"]:
+    if args["claim_next"]:
         raise UsageError("a task file does not support claim_next", hint="use ready(claim=True)")
-    row = desk.find(given["node"])
+    row = tx.find(args["node"])
     if row["status"] == "blocked":
         raise Precondition(f"{row['id'][:8]} is blocked", hint="release it, or change its status")
-    own = _own(desk, row["id"])
+    own = _own_claim(tx, row["id"])
     if own is None or own["is_delivered"]:
-        claim(desk, given)
-        row, own = desk.find(row["id"]), _own(desk, row["id"])
+        claim(tx, args)
+        row, own = tx.find(row["id"]), _own_claim(tx, row["id"])
         assert own is not None, "it has just been claimed"
-    desk.database.execute(
+    tx.database.execute(
         "UPDATE claims SET is_delivered = 1, ended = ?, result = ? WHERE number = ?",
-        (desk.now_ms, (given["result"] or "").strip() or None, own["number"]),
+        (tx.now_ms, (args["result"] or "").strip() or None, own["number"]),
     )
     # If a task was done twice, the first result wins.
     if row["result"] is None:
-        _end(desk, row, "completed", "completed")
-        desk.database.execute(
+        _end(tx, row, "completed", "completed")
+        tx.database.execute(
             "UPDATE worknodes SET result = ? WHERE id = ?", (own["number"], row["id"])
         )
-        desk.tell("task.completed", row["id"], own["attempt"])
-    return desk.task_view(row["id"])
+        tx.record_event("task.completed", row["id"], own["attempt"])
+    return tx.task_view(row["id"])
 
 
-def fail(desk: Desk, given: dict[str, Any]) -> Any:
+def fail(tx: Desk, args: dict[str, Any]) -> Any:
     """Record a failed attempt; the task is offered again after a delay."""
-    row = desk.find(given["node"])
-    _refuse_lost(desk, row)
-    own = _own(desk, row["id"])
+    row = tx.find(args["node"])
+    _require_claim_not_lost(tx, row)
+    own = _own_claim(tx, row["id"])
     if own is None:
-        raise _held(desk, row)
+        raise _already_claimed_error(tx, row)
     failures = row["failures"] + 1
-    tries = json.loads(row["fields"]).get("max_retries", RETRIES_DEFAULT)
+    retries = json.loads(row["fields"]).get("max_retries", RETRIES_DEFAULT)
     pause_ms = min(1000 * failures**4, RETRY_MS_MAX)
-    is_over = failures > tries
+    is_over = failures > retries
     _end(
-        desk,
+        tx,
         row,
         "failed",
         "failed" if is_over else _requeued(row),
-        not_before=desk.now_ms + pause_ms,
+        not_before=tx.now_ms + pause_ms,
     )
-    desk.database.execute("UPDATE worknodes SET failures = ? WHERE id = ?", (failures, row["id"]))
-    desk.database.execute(
-        "UPDATE claims SET result = ? WHERE number = ?", (given["reason"], own["number"])
+    tx.database.execute("UPDATE worknodes SET failures = ? WHERE id = ?", (failures, row["id"]))
+    tx.database.execute(
+        "UPDATE claims SET result = ? WHERE number = ?", (args["reason"], own["number"])
     )
-    desk.tell("task.failed", row["id"], own["attempt"])
-    return {**desk.task_view(row["id"]), "known": []}
+    tx.record_event("task.failed", row["id"], own["attempt"])
+    return {**tx.task_view(row["id"]), "known": []}
 
 
-# -- who ----------------------------------------------------------------------------------------
+# -- agents -------------------------------------------------------------------------------------
 
 _HELD: Final = """
 SELECT w.id, c.* FROM worknodes AS w JOIN claims AS c ON c.number = w.holder
@@ -285,39 +285,39 @@ WHERE w.holder IS NOT NULL ORDER BY w.urgency, w.number
 """
 
 
-def agents(desk: Desk, _: dict[str, Any]) -> Any:
+def agents(tx: Desk, _: dict[str, Any]) -> Any:
     """List the agents and the tasks that they are working on."""
-    found = []
-    for claim_ in desk.ask(_HELD):
-        shown = desk.view(claim_["node"])
-        found.append(
+    views = []
+    for claim_ in tx.query(_HELD):
+        view = tx.view(claim_["node"])
+        views.append(
             {
                 "agent": None,
-                "name": called(claim_["session"]),
+                "name": session_label(claim_["session"]),
                 "session": claim_["session"] or None,
-                "node": desk.name,
+                "node": tx.name,
                 "state": "working",
-                "task": {key: shown[key] for key in ("id", "short", "title", "status")},
+                "task": {key: view[key] for key in ("id", "short", "title", "status")},
                 "region": None,
-                "progress": shown["fields"].get("progress"),
+                "progress": view["fields"].get("progress"),
                 "since": iso(claim_["since"]),
                 "lease": "held",
             }
         )
-    return found
+    return views
 
 
-def release_dead_claims(desk: Desk) -> None:
+def release_dead_claims(tx: Desk) -> None:
     """Release the claims of exited processes. Cost: one check per process that has a claim."""
-    refresh_urgency(desk)
-    living: dict[str, bool] = {}
-    desk.database.execute("INSERT OR REPLACE INTO notes VALUES ('looked', ?)", (desk.now_ms,))
-    for claim_ in desk.ask(_HELD):
+    refresh_urgency(tx)
+    alive: dict[str, bool] = {}
+    tx.database.execute("INSERT OR REPLACE INTO notes VALUES ('looked', ?)", (tx.now_ms,))
+    for claim_ in tx.query(_HELD):
         process = sessions.read_process(claim_["process"] or "")
         if process is None:
             continue
-        if living.setdefault(claim_["process"], lives(process)):
+        if alive.setdefault(claim_["process"], lives(process)):
             continue
-        task = desk.find(claim_["node"])
-        _end(desk, task, "released", _requeued(task))
-        desk.tell("task.released", claim_["node"], [])
+        task = tx.find(claim_["node"])
+        _end(tx, task, "released", _requeued(task))
+        tx.record_event("task.released", claim_["node"], [])

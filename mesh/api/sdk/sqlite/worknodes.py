@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from capability.ids import NONCE_BYTES, NodeKey, WorknodeId
 from mesh.api.sdk.errors import log_warning
-from mesh.api.sdk.sqlite.views import ROOT, Desk, called
+from mesh.api.sdk.sqlite.views import ROOT, Desk, session_label
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Append, Create, Increment, RemoveFromSet, SetRegister, Write
 from mesh.operations.local_time import LocalZone
@@ -26,7 +26,7 @@ from mesh.worknode.text import id_bytes, id_text, iso, node_of, parse_nanosecond
 from mesh.worknode.urgency import PRIORITY_DEFAULT, urgency_of
 
 #: Fields that only a running node can enforce.
-_UNKEPT: Final = frozenset(
+_UNSUPPORTED_FIELDS: Final = frozenset(
     {"max_duration", "region", "tasks_max", "agents_max", "depth_max", "capacity"}
 )
 _RANK_MS: Final = 60_000
@@ -34,147 +34,147 @@ _LINKS: Final = ("depends_on", "blocks", "waived")
 _NOBODY: Final = NodeKey(bytes(32))
 _MESH_OF_FILE: Final = WorknodeId(bytes(16))
 
-_WAY: Final = """
+_PATH_EXISTS: Final = """
 WITH RECURSIVE way (id) AS (
     SELECT ? UNION SELECT waits.other FROM waits JOIN way ON waits.node = way.id)
 SELECT 1 FROM way WHERE id = ?
 """
 
 
-def _parse_context(desk: Desk) -> ParseContext:
+def _parse_context(tx: Desk) -> ParseContext:
     def find(text: str) -> WorknodeId:
-        found = id_bytes(desk.find(text)["id"])
-        assert found is not None, "ids are written by this module"
-        return found
+        parsed = id_bytes(tx.find(text)["id"])
+        assert parsed is not None, "ids are written by this module"
+        return parsed
 
-    return ParseContext(KindRegistry(), desk.now_ms, LocalZone(), find, log_warning)
+    return ParseContext(KindRegistry(), tx.now_ms, LocalZone(), find, log_warning)
 
 
-def create(desk: Desk, given: dict[str, Any]) -> Any:
+def create(tx: Desk, args: dict[str, Any]) -> Any:
     """Create a Worknode, or return the parent's existing one with this key."""
-    fields = changes_of(given, called(desk.session), is_create=True).initial()
-    place = desk.place(given["under"])
+    fields = changes_of(args, session_label(tx.session), is_create=True).initial()
+    parent = tx.resolve_subtree(args["under"])
     composed = create_writes(
-        _parse_context(desk),
+        _parse_context(tx),
         author=_NOBODY,
-        parent=id_bytes(place) or _MESH_OF_FILE,
-        kind=given["kind"],
-        title=given["title"],
+        parent=id_bytes(parent) or _MESH_OF_FILE,
+        kind=args["kind"],
+        title=args["title"],
         fields=fields,
-        key=None if given["key"] is None else shared_key(given["key"]),
-        nonce=os.urandom(NONCE_BYTES) if given["key"] is None else None,
-        after=[id_bytes(desk.find(other)["id"]) or WorknodeId(b"") for other in given["after"]],
+        key=None if args["key"] is None else shared_key(args["key"]),
+        nonce=os.urandom(NONCE_BYTES) if args["key"] is None else None,
+        after=[id_bytes(tx.find(other)["id"]) or WorknodeId(b"") for other in args["after"]],
     )
     node = id_text(composed.node)
-    existed = desk.one("SELECT 1 FROM worknodes WHERE id = ?", node) is not None
+    existed = tx.scalar("SELECT 1 FROM worknodes WHERE id = ?", node) is not None
     if not existed:
-        made = composed.writes[0]
-        assert isinstance(made, Create), "a create comes first"
-        status = SHIPPED[made.kind].field("status")
+        creation = composed.writes[0]
+        assert isinstance(creation, Create), "a create comes first"
+        status = SHIPPED[creation.kind].field("status")
         # `apply` computes the urgency; a non-NULL value first marks the row as a task.
-        urgency = desk.now_ms if made.kind in CLAIMABLE else None
-        desk.database.execute(
+        urgency = tx.now_ms if creation.kind in CLAIMABLE else None
+        tx.database.execute(
             "INSERT INTO worknodes (id, parent, kind, status, is_open, urgency, fields, created,"
             " created_by, updated, updated_by) VALUES (?, ?, ?, ?, 0, ?, '{}', ?, ?, ?, ?)",
             (
-                *(node, place, made.kind, status and status.default, urgency),
-                *(desk.now_ms, desk.session or None) * 2,
+                *(node, parent, creation.kind, status and status.default, urgency),
+                *(tx.now_ms, tx.session or None) * 2,
             ),
         )
-        desk.tell("node.created", node, made.kind)
-        apply(desk, node, composed.writes[1:])
-    return {**desk.view(node), "existed": existed}
+        tx.record_event("node.created", node, creation.kind)
+        apply(tx, node, composed.writes[1:])
+    return {**tx.view(node), "existed": existed}
 
 
-def update(desk: Desk, given: dict[str, Any]) -> Any:
+def update(tx: Desk, args: dict[str, Any]) -> Any:
     """Set fields, and add or remove set members."""
-    row = desk.find(given["node"])
-    changes, add, remove = changes_of(given, called(desk.session))
+    row = tx.find(args["node"])
+    changes, add, remove = changes_of(args, session_label(tx.session))
     node, fields = id_bytes(row["id"]) or WorknodeId(b""), json.loads(row["fields"])
-    for name, expected in given["expect"]:
-        stands = row["status"] if name == "status" else fields.get(name)
-        refuse_other(SHIPPED[row["kind"]], name, expected, stands, _parse_context(desk))
+    for name, expected in args["expect"]:
+        current = row["status"] if name == "status" else fields.get(name)
+        refuse_other(SHIPPED[row["kind"]], name, expected, current, _parse_context(tx))
     writes = update_writes(
-        _parse_context(desk), row["kind"], node, set=changes, add=add, remove=remove
+        _parse_context(tx), row["kind"], node, set=changes, add=add, remove=remove
     )
     if not writes and not changes:
         raise UsageError("nothing to update", hint="use --set, --add or --remove")
-    whole = {field.name for field in SHIPPED[row["kind"]].fields if field.type == "set"}
-    apply(desk, row["id"], writes, emptied=whole & changes.keys())
-    return desk.view(row["id"])
+    set_fields = {field.name for field in SHIPPED[row["kind"]].fields if field.type == "set"}
+    apply(tx, row["id"], writes, emptied=set_fields & changes.keys())
+    return tx.view(row["id"])
 
 
-def apply(desk: Desk, node: str, writes: Iterable[Write], *, emptied: Iterable[str] = ()) -> None:
+def apply(tx: Desk, node: str, writes: Iterable[Write], *, emptied: Iterable[str] = ()) -> None:
     """Apply field writes as a mesh would. The *emptied* sets lose their previous members."""
-    row = desk.ask("SELECT * FROM worknodes WHERE id = ?", node)[0]
+    row = tx.query("SELECT * FROM worknodes WHERE id = ?", node)[0]
     fields: dict[str, Any] = json.loads(row["fields"])
     status, names = row["status"], list(emptied)
     for name in names:
         fields.pop(name, None)
-        desk.database.execute("DELETE FROM links WHERE node = ? AND name = ?", (node, name))
+        tx.database.execute("DELETE FROM links WHERE node = ? AND name = ?", (node, name))
     for write in writes:
         assert not isinstance(write, Create), "it is made already"
         name = getattr(write, "name", "")
         names.append(name)
-        if name in _UNKEPT or (name == "expires_after" and row["kind"] == "swarm"):
+        if name in _UNSUPPORTED_FIELDS or (name == "expires_after" and row["kind"] == "swarm"):
             raise Precondition(
                 f"a task file cannot enforce {name!r}", hint="it needs a mesh: mesh migrate"
             )
         if name == "status" and isinstance(write, SetRegister):
-            status = _word(desk, row, str(write.value or "pending"))
+            status = _set_status(tx, row, str(write.value or "pending"))
         else:
-            _change(desk, fields, write)
-            _relate(desk, node, write)
+            _change(tx, fields, write)
+            _update_links(tx, node, write)
     fields = {name: value for name, value in fields.items() if value not in (None, [])}
-    _keep(desk, row, fields, status)
-    desk.tell("node.updated", node, list(dict.fromkeys(names)))
+    _store(tx, row, fields, status)
+    tx.record_event("node.updated", node, list(dict.fromkeys(names)))
 
 
-def _change(desk: Desk, fields: dict[str, Any], write: Write) -> None:
+def _change(tx: Desk, fields: dict[str, Any], write: Write) -> None:
     name, value = getattr(write, "name", ""), to_json(getattr(write, "value", None))
     match write:
         case AddToSet():
             fields[name] = sorted(
-                [*(v for v in fields.get(name, ()) if v != value), value], key=str
+                [*(member for member in fields.get(name, ()) if member != value), value], key=str
             )
         case RemoveFromSet():
-            fields[name] = [each for each in fields.get(name, ()) if each != value]
+            fields[name] = [member for member in fields.get(name, ()) if member != value]
         case Append():
-            said = {"at": iso(desk.now_ms), "author": called(desk.session), **value}
-            fields[name] = [*fields.get(name, ()), said]
+            record = {"at": iso(tx.now_ms), "author": session_label(tx.session), **value}
+            fields[name] = [*fields.get(name, ()), record]
         case Increment():
             fields[name] = fields.get(name, 0) + write.amount
         case _:
             fields[name] = value
 
 
-def _relate(desk: Desk, node: str, write: Write) -> None:
+def _update_links(tx: Desk, node: str, write: Write) -> None:
     """Mirror a link in the link tables, and refuse a dependency cycle."""
     if not isinstance(write, AddToSet | RemoveFromSet) or write.name not in _LINKS:
         return
     other = id_text(node_of(write.value) or WorknodeId(b""))
     if isinstance(write, RemoveFromSet):
-        desk.database.execute(
+        tx.database.execute(
             "DELETE FROM links WHERE node = ? AND name = ? AND other = ?", (node, write.name, other)
         )
         return
-    waits, needed = (other, node) if write.name == "blocks" else (node, other)
-    if write.name != "waived" and desk.one(_WAY, needed, waits):
+    dependant, needed = (other, node) if write.name == "blocks" else (node, other)
+    if write.name != "waived" and tx.scalar(_PATH_EXISTS, needed, dependant):
         raise Precondition(
             "it would wait for itself", hint="remove one of these dependencies first"
         )
-    desk.database.execute("INSERT OR IGNORE INTO links VALUES (?, ?, ?)", (node, write.name, other))
+    tx.database.execute("INSERT OR IGNORE INTO links VALUES (?, ?, ?)", (node, write.name, other))
 
 
-def _word(desk: Desk, row: sqlite3.Row, status: str) -> str:
+def _set_status(tx: Desk, row: sqlite3.Row, status: str) -> str:
     """Handle a manually set status, notifying the task's holder."""
     if row["urgency"] is not None and (status in FREE or status in ENDED):
         fate = "freed" if status in FREE else status
-        desk.database.execute(
+        tx.database.execute(
             "UPDATE claims SET fate = ?, ended = ? WHERE number = ?",
-            (fate, desk.now_ms, row["holder"]),
+            (fate, tx.now_ms, row["holder"]),
         )
-        desk.database.execute(
+        tx.database.execute(
             "UPDATE worknodes SET holder = NULL, failures = 0, not_before = 0, result = CASE"
             " WHEN ? = 'completed' THEN result END WHERE number = ?",
             (status, row["number"]),
@@ -182,13 +182,13 @@ def _word(desk: Desk, row: sqlite3.Row, status: str) -> str:
     return status
 
 
-def _keep(desk: Desk, row: sqlite3.Row, fields: Mapping[str, Any], status: str | None) -> None:
+def _store(tx: Desk, row: sqlite3.Row, fields: Mapping[str, Any], status: str | None) -> None:
     """Store the row, with the columns that are derived from its fields."""
     is_task = row["kind"] in CLAIMABLE
-    born_ms = _instant(fields.get("created_at")) or row["created"]
-    life_s, wait = fields.get("expires_after"), _instant(fields.get("not_before"))
-    urgency = _urgency(desk, row, fields) if is_task else None
-    desk.database.execute(
+    created_ms = _instant(fields.get("created_at")) or row["created"]
+    lifetime_s, wait = fields.get("expires_after"), _instant(fields.get("not_before"))
+    urgency = _urgency(tx, row, fields) if is_task else None
+    tx.database.execute(
         "UPDATE worknodes SET fields = ?, status = ?, is_open = ?, urgency = ?, expires = ?,"
         " not_before = coalesce(?, not_before), updated = ?, updated_by = ? WHERE number = ?",
         (
@@ -196,30 +196,30 @@ def _keep(desk: Desk, row: sqlite3.Row, fields: Mapping[str, Any], status: str |
             status,
             is_open(row["kind"], status),
             urgency,
-            None if life_s is None else born_ms + 1000 * life_s,
+            None if lifetime_s is None else created_ms + 1000 * lifetime_s,
             wait,
-            desk.now_ms,
-            desk.session or None,
+            tx.now_ms,
+            tx.session or None,
             row["number"],
         ),
     )
 
 
-def _urgency(desk: Desk, row: sqlite3.Row, fields: Mapping[str, Any]) -> int:
+def _urgency(tx: Desk, row: sqlite3.Row, fields: Mapping[str, Any]) -> int:
     since_ms = _instant(fields.get("created_at")) or row["created"]
     priority = fields.get("priority", PRIORITY_DEFAULT)
-    return urgency_of(since_ms, priority, _instant(fields.get("due")), desk.now_ms)
+    return urgency_of(since_ms, priority, _instant(fields.get("due")), tx.now_ms)
 
 
-def refresh_urgency(desk: Desk) -> None:
+def refresh_urgency(tx: Desk) -> None:
     """Update the stored order of open tasks, which changes with time, at most once a minute."""
-    if desk.now_ms - (desk.one("SELECT at FROM notes WHERE name = 'ranked'") or 0) < _RANK_MS:
+    if tx.now_ms - (tx.scalar("SELECT at FROM notes WHERE name = 'ranked'") or 0) < _RANK_MS:
         return
-    desk.database.execute("INSERT OR REPLACE INTO notes VALUES ('ranked', ?)", (desk.now_ms,))
-    for row in desk.ask("SELECT * FROM worknodes WHERE urgency IS NOT NULL AND is_open"):
-        if (urgency := _urgency(desk, row, json.loads(row["fields"]))) != row["urgency"]:
+    tx.database.execute("INSERT OR REPLACE INTO notes VALUES ('ranked', ?)", (tx.now_ms,))
+    for row in tx.query("SELECT * FROM worknodes WHERE urgency IS NOT NULL AND is_open"):
+        if (urgency := _urgency(tx, row, json.loads(row["fields"]))) != row["urgency"]:
             update = "UPDATE worknodes SET urgency = ? WHERE number = ?"
-            desk.database.execute(update, (urgency, row["number"]))
+            tx.database.execute(update, (urgency, row["number"]))
 
 
 def is_open(kind: str, status: str | None) -> bool:
@@ -233,30 +233,27 @@ def _instant(text: str | None) -> int | None:
     return None if text is None else parse_nanoseconds(text) // 1_000_000
 
 
-def list_(desk: Desk, given: dict[str, Any]) -> Any:
+def list_(tx: Desk, args: dict[str, Any]) -> Any:
     """List Worknodes in creation order."""
-    kind = given["kind"] and KindRegistry().meant(given["kind"])
-    words, past = unaccented(given["text"] or ""), 0
-    if given["past"]:
-        past = desk.find(given["past"])["number"]
+    kind = args["kind"] and KindRegistry().meant(args["kind"])
+    query, past = unaccented(args["text"] or ""), 0
+    if args["past"]:
+        past = tx.find(args["past"])["number"]
     below = None
-    if given["under"] and (place := desk.place(given["under"])) != ROOT:
-        below = desk.below(place)
-    found: list[dict[str, Any]] = []
-    for row in desk.ask("SELECT * FROM worknodes WHERE number > ? ORDER BY number", past):
-        if len(found) >= given["limit"]:
+    if args["under"] and (parent := tx.resolve_subtree(args["under"])) != ROOT:
+        below = tx.below(parent)
+    views: list[dict[str, Any]] = []
+    for row in tx.query("SELECT * FROM worknodes WHERE number > ? ORDER BY number", past):
+        if len(views) >= args["limit"]:
             break
         if kind is not None and row["kind"] != kind:
             continue
         if below is not None and row["id"] not in below:
             continue
-        if (
-            given["status"] is not None
-            and choice_of(given["status"], [row["status"] or ""]) is None
-        ):
+        if args["status"] is not None and choice_of(args["status"], [row["status"] or ""]) is None:
             continue
-        view = desk.view(row["id"])
-        about = f"{view['title']}\n{view['fields'].get('description', '')}"
-        if words in unaccented(about):
-            found.append(view)
-    return found
+        view = tx.view(row["id"])
+        text = f"{view['title']}\n{view['fields'].get('description', '')}"
+        if query in unaccented(text):
+            views.append(view)
+    return views

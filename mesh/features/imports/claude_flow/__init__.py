@@ -2,6 +2,6 @@
 
 from __future__ import annotations
 
-from mesh.features.imports.claude_flow.reading import Found, read_all
+from mesh.features.imports.claude_flow.reading import StoreContents, read_all
 
-__all__ = ["Found", "read_all"]
+__all__ = ["StoreContents", "read_all"]

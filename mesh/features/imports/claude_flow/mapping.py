@@ -43,10 +43,10 @@ _SWARM_STATES: Final = {"active": "active", "paused": "paused"}
 _AGENT_STATES: Final = {"idle": "idle", "error": "failed"} | dict.fromkeys(
     GONE - {"error"}, "disconnected"
 )
-_NOTHING: Final = frozenset({"", "null", "{}", "[]", '""'})
+_EMPTY_RESULTS: Final = frozenset({"", "null", "{}", "[]", '""'})
 
 
-def first(record: dict[str, Any], *names: str) -> Any:
+def first_value(record: dict[str, Any], *names: str) -> Any:
     """The value of the first of these columns that is not empty."""
     return next((record[name] for name in names if record.get(name) not in (None, "")), None)
 
@@ -54,19 +54,19 @@ def first(record: dict[str, Any], *names: str) -> Any:
 def holders_of(record: dict[str, Any]) -> list[str]:
     """The agents assigned to a task, whether or not they are alive."""
     claimant = fields_of(record.get("claimant"))
-    found = [one for name in _HOLDERS for one in _names(record.get(name))]
-    return [*found, *_names(first(claimant, "agentId", "userId"))]
+    holders = [agent for name in _HOLDERS for agent in _names(record.get(name))]
+    return [*holders, *_names(first_value(claimant, "agentId", "userId"))]
 
 
 @define
 class _Task:
-    """A task whose holder, parent and dependencies are known when all rows are."""
+    """A task whose assignee, parent and dependencies are resolved after all rows are read."""
 
     item: Item
     project: str
     store: str
     swarm: str
-    word: str
+    status: str
     holders: list[str]
     parent: str
     needs: list[str]
@@ -83,7 +83,7 @@ class Mapping:
     #: (project, id) of swarms; (project, id) of agents and their states; (store, id) of tasks.
     _swarms: dict[tuple[str, str], str] = field(factory=dict)
     _agents: dict[tuple[str, str], str] = field(factory=dict)
-    _named: dict[tuple[str, str], list[str]] = field(factory=dict)
+    _task_keys: dict[tuple[str, str], list[str]] = field(factory=dict)
     #: (row, task, swarm, comment), attached once all tasks and swarms are known.
     _comments: list[tuple[Row, str, str, dict[str, Any]]] = field(factory=list)
     _sessions: dict[tuple[str, str], str] = field(factory=dict)
@@ -91,16 +91,16 @@ class Mapping:
 
     def add(self, row: Row, table: str, record: dict[str, Any], ident: str, item: Item) -> Item:
         """Store *item* under its row's key. If that key exists, return the earlier item."""
-        store = _home(row.store)
-        swarm = text(first(record, "swarm_id", "swarmId"))
+        store = _store_group(row.store)
+        swarm = text(first_value(record, "swarm_id", "swarmId"))
         key = "/".join(part for part in (store, table, swarm, ident or _digest(row)) if part)
-        legacy = {"store": row.store, "table": row.table, "row": _plain(row.columns)}
-        known = self.items.get(key)
-        if known is not None:
-            others = known.fields.setdefault("legacy_others", [])
-            if known.fields[LEGACY]["row"] != legacy["row"] and legacy not in others:
+        legacy = {"store": row.store, "table": row.table, "row": _json_columns(row.columns)}
+        existing = self.items.get(key)
+        if existing is not None:
+            others = existing.fields.setdefault("legacy_others", [])
+            if existing.fields[LEGACY]["row"] != legacy["row"] and legacy not in others:
                 others.append(legacy)
-            return known
+            return existing
         item.id, item.fields[LEGACY] = key, legacy
         self.items[key] = item
         self.counts[table] += 1
@@ -109,122 +109,138 @@ class Mapping:
     # -- types of rows --------------------------------------------------------------------------
 
     def swarm(self, row: Row, record: dict[str, Any]) -> None:
-        ident, word = text(first(record, "id", "swarmId")), state(record.get("status"))
-        goal = text(first(record, "objective", "description"))
-        title = text(record.get("name")) or _line(goal) or ident
+        ident, status = text(first_value(record, "id", "swarmId")), state(record.get("status"))
+        goal = text(first_value(record, "objective", "description"))
+        title = text(record.get("name")) or _first_line(goal) or ident
         item = Item("", title, "swarm", fields=_times(record))
-        item.fields |= {"description": goal, "source_status": word}
-        item.fields["status"] = _SWARM_STATES.get(word, "closed" if word else "active")
-        made = self.add(row, "swarms", {}, ident, item)
-        self._swarms.setdefault((_project(row), ident), made.id)
+        item.fields |= {"description": goal, "source_status": status}
+        item.fields["status"] = _SWARM_STATES.get(status, "closed" if status else "active")
+        added = self.add(row, "swarms", {}, ident, item)
+        self._swarms.setdefault((_project(row), ident), added.id)
 
     def agent(self, row: Row, record: dict[str, Any]) -> None:
-        ident, word = text(first(record, "id", "agent_id", "agentId")), state(record.get("status"))
+        ident, status = (
+            text(first_value(record, "id", "agent_id", "agentId")),
+            state(record.get("status")),
+        )
         title = text(record.get("name")) or ident
         item = Item("", title, "agent", fields=_times(record))
-        item.fields |= {"source_status": word, "status": _AGENT_STATES.get(word, "active")}
+        item.fields |= {"source_status": status, "status": _AGENT_STATES.get(status, "active")}
         item.fields |= {
-            "type": text(first(record, "type", "agentType")),
+            "type": text(first_value(record, "type", "agentType")),
             "model": record.get("model"),
         }
         item.fields["role"] = text(record.get("role"))
         item.sets["capabilities"] = texts_of(record.get("capabilities"))
         self.add(row, "agents", record, ident, item)
-        self._agents.setdefault((_project(row), ident), word)
-        self._unplaced.append((item, row, text(first(record, "swarm_id", "swarmId"))))
+        self._agents.setdefault((_project(row), ident), status)
+        self._unplaced.append((item, row, text(first_value(record, "swarm_id", "swarmId"))))
 
     def task(self, row: Row, record: dict[str, Any]) -> None:
-        ident = text(first(record, "id", "task_id", "taskId", "issueId"))
-        swarm = text(first(record, "swarm_id", "swarmId"))
-        about = text(first(record, "description", "task", "objective"))
-        title = text(first(record, "name", "title")) or _line(about) or ident
+        ident = text(first_value(record, "id", "task_id", "taskId", "issueId"))
+        swarm = text(first_value(record, "swarm_id", "swarmId"))
+        description = text(first_value(record, "description", "task", "objective"))
+        title = text(first_value(record, "name", "title")) or _first_line(description) or ident
         item = Item("", title, fields=_times(record))
-        item.fields |= {"description": about, "priority": priority(record.get("priority"))}
+        item.fields |= {"description": description, "priority": priority(record.get("priority"))}
         progress = record.get("progress")
         if isinstance(progress, int | float) and 0 <= progress <= 100:
             item.fields["progress"] = round(progress)
-        more = fields_of(record.get("metadata"))
+        metadata = fields_of(record.get("metadata"))
         item.label(record.get("type"))
         item.label(record.get("strategy"))
         links = []
-        for tag in (*texts_of(record.get("tags")), *texts_of(more.get("tags"))):
+        for tag in (*texts_of(record.get("tags")), *texts_of(metadata.get("tags"))):
             item.label(tag)
             if tag.startswith("retry-of:"):
                 links.append(tag.removeprefix("retry-of:"))
-        made = self.add(row, "tasks", record, ident, item)
-        if made is not item:
+        added = self.add(row, "tasks", record, ident, item)
+        if added is not item:
             return
-        self.tasks[made.id] = _Task(
-            made,
+        self.tasks[added.id] = _Task(
+            added,
             _project(row),
-            _home(row.store),
+            _store_group(row.store),
             swarm,
             state(record.get("status")),
             holders_of(record),
             text(record.get("parent_task_id")),
             texts_of(record.get("dependencies")),
-            first(record, "result", "error", "error_message"),
+            first_value(record, "result", "error", "error_message"),
         )
-        self._named.setdefault((_home(row.store), ident), []).append(made.id)
-        item.links = [("discovered-from", each) for each in links]
+        self._task_keys.setdefault((_store_group(row.store), ident), []).append(added.id)
+        item.links = [("discovered-from", target) for target in links]
 
     def amend(self, row: Row, ident: str, swarm: str, record: dict[str, Any]) -> bool:
         """Update a task from a later row. Returns whether the task exists."""
-        key = self._task(_home(row.store), swarm, ident)
+        key = self._task(_store_group(row.store), swarm, ident)
         if key is None:
             return False
         task = self.tasks[key]
-        task.word = state(record.get("status")) or task.word
+        task.status = state(record.get("status")) or task.status
         task.holders += _names(record.get("workerId"))
-        task.result = first(record, "result", "error") or task.result
-        task.item.fields |= {name: at for name, at in _times(record).items() if name == "closed_at"}
-        legacy = {"store": row.store, "table": row.table, "row": _plain(row.columns)}
+        task.result = first_value(record, "result", "error") or task.result
+        task.item.fields |= {
+            name: instant_ms for name, instant_ms in _times(record).items() if name == "closed_at"
+        }
+        legacy = {"store": row.store, "table": row.table, "row": _json_columns(row.columns)}
         task.item.fields.setdefault("legacy_others", []).append(legacy)
         return True
 
     def decision(self, row: Row, record: dict[str, Any]) -> None:
-        ident = text(first(record, "id", "proposalId"))
+        ident = text(first_value(record, "id", "proposalId"))
         proposal = record.get("proposal")
-        topic = text(first(record, "topic", "type") or fields_of(proposal).get("topic"))
-        choice = text(first(record, "decision", "result", "value", "proposal"))
-        word = state(first(record, "status", "result", "decision"))
-        item = Item("", _line(topic) or ident, "decision", fields=_times(record))
-        item.fields |= {"question": topic, "choice": choice, "source_status": word}
-        if {"approved", "achieved", "completed"} & {word, state(record.get("decision"))}:
+        topic = text(first_value(record, "topic", "type") or fields_of(proposal).get("topic"))
+        choice = text(first_value(record, "decision", "result", "value", "proposal"))
+        status = state(first_value(record, "status", "result", "decision"))
+        item = Item("", _first_line(topic) or ident, "decision", fields=_times(record))
+        item.fields |= {"question": topic, "choice": choice, "source_status": status}
+        if {"approved", "achieved", "completed"} & {status, state(record.get("decision"))}:
             item.fields["status"] = "accepted"
-        elif "rejected" in {word, state(record.get("decision"))}:
+        elif "rejected" in {status, state(record.get("decision"))}:
             item.fields["status"] = "rejected"
         self.add(row, "decisions", record, ident, item)
-        self._unplaced.append((item, row, text(first(record, "swarm_id", "swarmId"))))
+        self._unplaced.append((item, row, text(first_value(record, "swarm_id", "swarmId"))))
 
     def note(self, row: Row, record: dict[str, Any], body: Any, *, swarm: str = "") -> None:
-        """A memory entry. Its namespace is part of its key."""
-        key, space = text(first(record, "key", "title", "id")), text(record.get("namespace"))
-        item = Item("", key or _line(text(body)) or "note", "document", fields=_times(record))
+        """Add a memory entry as a document. Its namespace is part of its key."""
+        key, namespace = (
+            text(first_value(record, "key", "title", "id")),
+            text(record.get("namespace")),
+        )
+        item = Item("", key or _first_line(text(body)) or "note", "document", fields=_times(record))
         item.fields |= {"body": text(unpacked(body) if _is_packed(body) else body)}
-        item.fields["type"] = text(first(record, "type", "category"))
-        item.label(space)
+        item.fields["type"] = text(first_value(record, "type", "category"))
+        item.label(namespace)
         for tag in texts_of(record.get("tags")):
             item.label(tag)
         ident = text(record.get("id")) or key
-        self.add(row, "notes", {"swarm_id": swarm or space}, ident, item)
+        self.add(row, "notes", {"swarm_id": swarm or namespace}, ident, item)
         self._unplaced.append((item, row, swarm))
 
     def comment(self, row: Row, record: dict[str, Any]) -> None:
-        """A log entry, message or event, as a comment on its task or swarm."""
+        """Add a log entry, message or event as a comment on its task or swarm."""
         self.counts["comments"] += 1
-        words = first(record, "message", "content", "event_type", "event_name", "value", "key")
-        made = {"at": _at(record), "text": text(words), LEGACY: _plain(row.columns)}
-        made["author"] = text(first(record, "agent_id", "sender_id", "from_agent_id", "owner_id"))
+        message = first_value(
+            record, "message", "content", "event_type", "event_name", "value", "key"
+        )
+        comment = {
+            "at": _created_ms(record),
+            "text": text(message),
+            LEGACY: _json_columns(row.columns),
+        }
+        comment["author"] = text(
+            first_value(record, "agent_id", "sender_id", "from_agent_id", "owner_id")
+        )
         swarm = text(record.get("swarm_id"))
         swarm = swarm or self._sessions.get((row.store, text(record.get("session_id"))), "")
-        self._comments.append((row, text(record.get("task_id")), swarm, made))
+        self._comments.append((row, text(record.get("task_id")), swarm, comment))
 
     def raw(self, row: Row, *, is_counted: bool = True) -> None:
-        """A row of an unknown type, kept whole."""
+        """Add a row of an unknown type as a document that keeps all its columns."""
         if "swarm_id" in row.columns and row.table == "sessions":
             self._sessions[row.store, text(row.columns.get("id"))] = text(row.columns["swarm_id"])
-        ident = text(first(row.columns, "id", "key", "sessionId"))
+        ident = text(first_value(row.columns, "id", "key", "sessionId"))
         item = Item("", f"{row.table} {ident}".strip(), "document")
         self.add(row, "raw", {"swarm_id": row.table}, ident, item)
         self.counts["raw"] -= not is_counted
@@ -235,60 +251,60 @@ class Mapping:
     def finish(self) -> None:
         """Resolve parents, dependencies and assignees."""
         for task in self.tasks.values():
-            self._place(task)
+            self._resolve_task(task)
         for item, row, swarm in self._unplaced:
             item.parent = self._swarms.get((_project(row), swarm)) or self._store_folder(row)
         for row, ident, swarm, comment in self._comments:
-            home = self._task(_home(row.store), swarm, ident) if ident else None
-            home = home or self._swarms.get((_project(row), swarm)) or self._store_folder(row)
-            self.items[home].comments.append(comment)
+            owner = self._task(_store_group(row.store), swarm, ident) if ident else None
+            owner = owner or self._swarms.get((_project(row), swarm)) or self._store_folder(row)
+            self.items[owner].comments.append(comment)
 
     def _task(self, store: str, swarm: str, ident: str) -> str | None:
-        """The task of that id: in the same swarm, else the first of the store."""
-        found = self._named.get((store, ident), [])
-        same = (key for key in found if self.tasks[key].swarm == swarm)
-        return next(same, found[0] if found else None)
+        """Return the key of the task with this id: in the same swarm, else the store's first."""
+        keys = self._task_keys.get((store, ident), [])
+        same = (key for key in keys if self.tasks[key].swarm == swarm)
+        return next(same, keys[0] if keys else None)
 
-    def _place(self, task: _Task) -> None:
+    def _resolve_task(self, task: _Task) -> None:
         item = task.item
-        above = self._task(task.store, task.swarm, task.parent) if task.parent else None
-        item.parent = above or self._swarms.get((task.project, task.swarm), "")
-        links = [("blocks", each) for each in task.needs]
+        parent = self._task(task.store, task.swarm, task.parent) if task.parent else None
+        item.parent = parent or self._swarms.get((task.project, task.swarm), "")
+        links = [("blocks", target) for target in task.needs]
         item.links = [
-            (type_, self._task(task.store, task.swarm, each) or each)
-            for type_, each in (*links, *item.links)
+            (type_, self._task(task.store, task.swarm, target) or target)
+            for type_, target in (*links, *item.links)
         ]
-        known = STATUSES.get(task.word, "pending")
+        status = STATUSES.get(task.status, "pending")
         live = [
-            one
-            for one in dict.fromkeys(task.holders)
-            if self._agents.get((task.project, one), "dead") not in GONE
+            agent
+            for agent in dict.fromkeys(task.holders)
+            if self._agents.get((task.project, agent), "dead") not in GONE
         ]
-        if known in HELD and not live:
-            known = "pending"
-        if known != STATUSES.get(task.word) or known != task.word:
-            item.label(task.word)
-        item.fields |= {"status": known, "source_status": task.word}
-        item.sets["assignees"] = live if known in HELD else []
+        if status in HELD and not live:
+            status = "pending"
+        if status != STATUSES.get(task.status) or status != task.status:
+            item.label(task.status)
+        item.fields |= {"status": status, "source_status": task.status}
+        item.sets["assignees"] = live if status in HELD else []
         result = text(unpacked(task.result) if _is_packed(task.result) else task.result)
-        if result.strip() not in _NOTHING:
+        if result.strip() not in _EMPTY_RESULTS:
             key = f"{item.id}/result"
-            title = _line(result)[:200]
+            title = _first_line(result)[:200]
             body = {"body": result, "status": "final"}
             self.items[key] = Item(key, title, "result", parent=item.id, fields=body)
 
     def _store_folder(self, row: Row) -> str:
-        """The folder of a store, for what belongs to no swarm."""
+        """Return the key of a store's folder, which holds the rows that belong to no swarm."""
         if row.store not in self.items:
             self.items[row.store] = Item(row.store, row.store, "folder")
         return row.store
 
     def summary(self) -> dict[str, Any]:
-        """What was found, by kind, and of tasks by state."""
+        """Count the imported items by kind, and the tasks by status."""
         states: dict[str, int] = {}
         for task in self.tasks.values():
-            word = task.item.fields["status"]
-            states[word] = states.get(word, 0) + 1
+            status = task.item.fields["status"]
+            states[status] = states.get(status, 0) + 1
         links = (link for task in self.tasks.values() for link in task.item.links)
         return {
             **self.counts,
@@ -298,30 +314,30 @@ class Mapping:
         }
 
 
-def _home(store: str) -> str:
-    """Stores that hold the same rows: those of one folder of `.claude-flow`, and `agents.json`."""
+def _store_group(store: str) -> str:
+    """Return one name for stores that hold the same rows, such as `agents/` and `agents.json`."""
     for name in ("tasks", "agents"):
-        head, found, _ = store.partition(f"/.claude-flow/{name}")
-        if found:
-            return head + found
+        head, marker, _ = store.partition(f"/.claude-flow/{name}")
+        if marker:
+            return head + marker
     return store
 
 
 def _project(row: Row) -> str:
-    """Agents and swarms are those of all stores of a project."""
+    """Return the project of a row's store. All its stores share their agents and swarms."""
     for folder in ("/.hive-mind/", "/.swarm/", "/.claude-flow/", "/memory/", "/data/"):
-        head, found, _ = row.store.partition(folder)
-        if found:
+        head, marker, _ = row.store.partition(folder)
+        if marker:
             return head
     return row.store
 
 
 def _names(value: Any) -> Iterable[str]:
-    found = unpacked(value)
-    return texts_of(found) if isinstance(found, list) else filter(None, [text(found)])
+    parsed = unpacked(value)
+    return texts_of(parsed) if isinstance(parsed, list) else filter(None, [text(parsed)])
 
 
-def _line(body: str) -> str:
+def _first_line(body: str) -> str:
     return next((line.strip() for line in body.splitlines() if line.strip()), "")
 
 
@@ -329,19 +345,19 @@ def _is_packed(value: Any) -> bool:
     return isinstance(value, str) and value.startswith("__compressed__")
 
 
-def _at(record: dict[str, Any]) -> int | None:
+def _created_ms(record: dict[str, Any]) -> int | None:
     names = ("timestamp", "created_at", "createdAt", "claimedAt", "storedAt", "decidedAt")
-    return instant(first(record, *names, "startedAt", "proposedAt"))
+    return instant(first_value(record, *names, "startedAt", "proposedAt"))
 
 
 def _times(record: dict[str, Any]) -> dict[str, Any]:
     return {
-        "created_at": _at(record),
-        "closed_at": instant(first(record, "completed_at", "completedAt", "destroyed_at")),
+        "created_at": _created_ms(record),
+        "closed_at": instant(first_value(record, "completed_at", "completedAt", "destroyed_at")),
     }
 
 
-def _plain(columns: dict[str, Any]) -> dict[str, Any]:
+def _json_columns(columns: dict[str, Any]) -> dict[str, Any]:
     """Columns as JSON values, with bytes marked as such."""
     return {
         name: {"bytes": value.hex()} if isinstance(value, bytes) else value
@@ -350,5 +366,5 @@ def _plain(columns: dict[str, Any]) -> dict[str, Any]:
 
 
 def _digest(row: Row) -> str:
-    encoded = json.dumps(_plain(row.columns), sort_keys=True, default=str)
+    encoded = json.dumps(_json_columns(row.columns), sort_keys=True, default=str)
     return hashlib.blake2b(encoded.encode(errors="replace"), digest_size=8).hexdigest()

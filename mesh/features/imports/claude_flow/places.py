@@ -70,13 +70,13 @@ def stores(path: Path) -> list[Path]:
 
 def _folders(top: Path) -> Iterator[Path]:
     depth = len(top.parts)
-    for name, below, _ in os.walk(top):
+    for name, subfolders, _ in os.walk(top):
         yield Path(name)
         is_deep = len(Path(name).parts) - depth >= DEPTH_MAX
-        below[:] = [
-            each
-            for each in sorted(below)
-            if not is_deep and not each.startswith(".") and each not in _NOT_SEARCHED
+        subfolders[:] = [
+            subfolder
+            for subfolder in sorted(subfolders)
+            if not is_deep and not subfolder.startswith(".") and subfolder not in _NOT_SEARCHED
         ]
 
 
@@ -100,16 +100,16 @@ def names(files: list[Path]) -> dict[Path, str]:
     Projects with the same name are distinguished by their parent folders.
     """
     roots = dict.fromkeys(project_of(file.absolute()) for file in files)
-    named: dict[Path, str] = {}
+    project_names: dict[Path, str] = {}
     for root in roots:
         length = 1
         while length < len(root.parts) and any(
             other != root and other.parts[-length:] == root.parts[-length:] for other in roots
         ):
             length += 1
-        named[root] = "/".join(root.parts[-length:])
+        project_names[root] = "/".join(root.parts[-length:])
     return {
-        file: f"{named[project_of(file.absolute())]}/"
+        file: f"{project_names[project_of(file.absolute())]}/"
         f"{file.absolute().relative_to(project_of(file.absolute())).as_posix()}"
         for file in files
     }

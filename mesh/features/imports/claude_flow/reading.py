@@ -9,8 +9,8 @@ from typing import Any, Final
 from crdt.classes import define, field
 from mesh.core.errors import UsageError
 from mesh.features.imports.claude_flow import places
-from mesh.features.imports.claude_flow.mapping import Mapping, first
-from mesh.features.imports.claude_flow.stores import COPY, REST, Row, is_plain, rows
+from mesh.features.imports.claude_flow.mapping import Mapping, first_value
+from mesh.features.imports.claude_flow.stores import COPY, REST, Row, is_only_metadata, rows
 from mesh.features.imports.claude_flow.values import fields_of, text
 from mesh.features.imports.items import Item
 
@@ -24,7 +24,7 @@ _ROWS_PER_UPDATE: Final = 5_000
 
 
 @define
-class Found:
+class StoreContents:
     """The contents of the stores at a path. `skipped` explains each unreadable store."""
 
     items: list[Item]
@@ -33,7 +33,7 @@ class Found:
     files: list[str] = field(factory=list)
 
 
-def read_all(path: Path, progress: Callable[[int], None] = lambda _: None) -> Found:
+def read_all(path: Path, progress: Callable[[int], None] = lambda _: None) -> StoreContents:
     """
     Read every store at *path*, calling *progress* with the number of rows so far.
 
@@ -41,7 +41,7 @@ def read_all(path: Path, progress: Callable[[int], None] = lambda _: None) -> Fo
         UsageError: Nothing there can be read.
     """
     files = places.stores(path)
-    names, mapping, skipped, done = places.names(files), Mapping(), [], []
+    names, mapping, skipped, read = places.names(files), Mapping(), [], []
     number = 0
     for file in files:
         file_rows = []
@@ -56,15 +56,15 @@ def read_all(path: Path, progress: Callable[[int], None] = lambda _: None) -> Fo
             continue
         # All or nothing: the first rows of a damaged file would be misleading.
         for row in file_rows:
-            take(mapping, row)
-        done.append(names[file])
-    if skipped and not done:
+            _add_row(mapping, row)
+        read.append(names[file])
+    if skipped and not read:
         raise UsageError("; ".join(skipped), hint="nothing was imported")
     mapping.finish()
-    return Found(list(mapping.items.values()), mapping.summary(), skipped, done)
+    return StoreContents(list(mapping.items.values()), mapping.summary(), skipped, read)
 
 
-def take(mapping: Mapping, row: Row) -> None:
+def _add_row(mapping: Mapping, row: Row) -> None:
     """Pass a row to the method of *mapping* for its type."""
     columns, table = row.columns, row.table
     if table == "swarms":
@@ -82,29 +82,31 @@ def take(mapping: Mapping, row: Row) -> None:
     elif table == "memories":
         _hive_memory(mapping, row)
     else:
-        mapping.raw(row, is_counted=table != COPY and not (table == REST and is_plain(columns)))
+        mapping.raw(
+            row, is_counted=table != COPY and not (table == REST and is_only_metadata(columns))
+        )
 
 
 def _memory_row(mapping: Mapping, row: Row) -> None:
     """Classify a row of any memory table by its namespace."""
     columns = row.columns
-    space, body = text(columns.get("namespace")), first(columns, "content", "value")
+    namespace, body = text(columns.get("namespace")), first_value(columns, "content", "value")
     record = fields_of(body)
-    ident = text(first(record, "id", "taskId"))
+    ident = text(first_value(record, "id", "taskId"))
     if columns.get("status") == "deleted" or (
-        space == "system" and columns.get("key") == "active_swarm"
+        namespace == "system" and columns.get("key") == "active_swarm"
     ):
         mapping.raw(row)
-    elif space == "swarms" and ident:
+    elif namespace == "swarms" and ident:
         mapping.swarm(row, record)
-    elif space == "agents" and ident:
+    elif namespace == "agents" and ident:
         mapping.agent(row, record)
-    elif space in {"tasks", "hooks:pre-task"} and ident:
+    elif namespace in {"tasks", "hooks:pre-task"} and ident:
         mapping.task(row, record)
-    elif space == "hooks:post-task" and ident:
+    elif namespace == "hooks:post-task" and ident:
         if not mapping.amend(row, ident, "", record):
             mapping.task(row, record)
-    elif space.startswith("hooks:") or space in _HISTORY:
+    elif namespace.startswith("hooks:") or namespace in _HISTORY:
         mapping.comment(row, columns)
     elif text(columns.get("key")).startswith("decision-") and record:
         mapping.decision(row, record)

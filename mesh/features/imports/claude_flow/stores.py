@@ -89,23 +89,23 @@ def rows(path: Path, store: str) -> Iterator[Row]:
     try:
         document = json.loads(path.read_bytes())
     except (ValueError, RecursionError) as error:
-        what = "empty" if not head else f"neither a SQLite database nor valid JSON: {error}"
-        raise UsageError(what) from None
+        reason = "empty" if not head else f"neither a SQLite database nor valid JSON: {error}"
+        raise UsageError(reason) from None
     return iter([Row(store, table, columns) for table, columns in _of_document(document)])
 
 
 # -- SQLite -------------------------------------------------------------------------------------
 
 
-def _stamp(path: Path) -> tuple[tuple[int, int, int] | None, ...]:
-    stamps: list[tuple[int, int, int] | None] = []
+def _file_versions(path: Path) -> tuple[tuple[int, int, int] | None, ...]:
+    versions: list[tuple[int, int, int] | None] = []
     for file in (path, Path(f"{path}-wal")):
         try:
             stat = file.stat()
-            stamps.append((stat.st_ino, stat.st_size, stat.st_mtime_ns))
+            versions.append((stat.st_ino, stat.st_size, stat.st_mtime_ns))
         except FileNotFoundError:
-            stamps.append(None)
-    return tuple(stamps)
+            versions.append(None)
+    return tuple(versions)
 
 
 def copy_database(path: Path, folder: Path) -> Path:
@@ -117,7 +117,7 @@ def copy_database(path: Path, folder: Path) -> Path:
     """
     copy = folder / "copy.db"
     for _ in range(COPIES_MAX):
-        before = _stamp(path)
+        before = _file_versions(path)
         Path(f"{copy}-wal").unlink(missing_ok=True)
         shutil.copyfile(path, copy)
         if before[1] is not None:
@@ -125,7 +125,7 @@ def copy_database(path: Path, folder: Path) -> Path:
                 shutil.copyfile(f"{path}-wal", f"{copy}-wal")
             except FileNotFoundError:
                 continue
-        if _stamp(path) == before:
+        if _file_versions(path) == before:
             return copy
         time.sleep(_PAUSE_S)
     raise UsageError(
@@ -210,10 +210,10 @@ def _of_lists(document: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
             if not isinstance(row, dict):
                 yield table, {"key": str(key), "value": row}
                 continue
-            made = row if _IDS & row.keys() else {"id": str(key), **row}
+            columns = row if _IDS & row.keys() else {"id": str(key), **row}
             if table == "claims" and isinstance(stealable, dict) and key in stealable:
-                made = {**made, "stealable": stealable[key]}
-            yield table, made
+                columns = {**columns, "stealable": stealable[key]}
+            yield table, columns
     if rest := {name: value for name, value in rest.items() if value}:
         yield REST, rest
 
@@ -234,6 +234,6 @@ def _of_state(document: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
     )
 
 
-def is_plain(columns: dict[str, Any]) -> bool:
+def is_only_metadata(columns: dict[str, Any]) -> bool:
     """Whether a document's other keys are only metadata, such as its version."""
     return columns.keys() <= _METADATA

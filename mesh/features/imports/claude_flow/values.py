@@ -32,11 +32,11 @@ HELD: Final = frozenset({"claimed", "in_progress"})
 GONE: Final = frozenset({"offline", "error", "terminated", "disconnected", "dead"})
 #: The prefix of text over 1 KB, which is stored in base64.
 _PACKED: Final = "__compressed__"
-_WORDS: Final = {"critical": 0, "urgent": 0, "high": 1, "medium": 2, "normal": 2, "low": 3}
+_PRIORITIES: Final = {"critical": 0, "urgent": 0, "high": 1, "medium": 2, "normal": 2, "low": 3}
 #: Numbers from here on are milliseconds: as seconds they are in the year 5138.
-_MS_LEAST: Final = 100_000_000_000
+_MILLISECONDS_MIN: Final = 100_000_000_000
 _NUMBER: Final = re.compile(r"\s*-?\d+(\.\d+)?\s*")
-_UNPACKED_TIMES: Final = 3
+_DECODE_PASSES_MAX: Final = 3
 
 
 def text(value: Any) -> str:
@@ -58,7 +58,7 @@ def text(value: Any) -> str:
 
 def unpacked(value: Any) -> Any:
     """Decode JSON text, even if packed or encoded twice. Other values are returned unchanged."""
-    for _ in range(_UNPACKED_TIMES):
+    for _ in range(_DECODE_PASSES_MAX):
         value = text(value) if isinstance(value, bytes) else value
         if not isinstance(value, str):
             return value
@@ -101,7 +101,7 @@ def instant(value: Any) -> int | None:
         number = float(value)
         if not 0 < number < 1e15:
             return None
-        return round(number if number >= _MS_LEAST else number * 1000)
+        return round(number if number >= _MILLISECONDS_MIN else number * 1000)
     try:
         parsed = datetime.fromisoformat(text(value).strip())
         parsed = parsed if parsed.tzinfo else parsed.replace(tzinfo=UTC)
@@ -113,13 +113,15 @@ def instant(value: Any) -> int | None:
 def priority(value: Any) -> int:
     """Convert a priority, where 10 is the highest, to 0 to 4. The default is medium."""
     word = as_choice(text(value))
-    if word in _WORDS:
-        return _WORDS[word]
+    if word in _PRIORITIES:
+        return _PRIORITIES[word]
     try:
         number = float(word)
     except ValueError:
         return 2
-    return next((mesh for least, mesh in ((9, 0), (7, 1), (5, 2), (3, 3)) if number >= least), 4)
+    return next(
+        (level for minimum, level in ((9, 0), (7, 1), (5, 2), (3, 3)) if number >= minimum), 4
+    )
 
 
 def state(value: Any) -> str:

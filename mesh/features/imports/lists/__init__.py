@@ -18,14 +18,14 @@ from mesh.features.imports.lists.trello import is_trello, read_trello
 _JSON_READERS = {"github": read_github, "trello": read_trello, "task-master": read_task_master}
 
 
-def read_list(data: bytes, name: str, form: str | None = None) -> ParsedList:
+def read_list(data: bytes, name: str, format_: str | None = None) -> ParsedList:
     """
     Read a file of tasks.
 
     Args:
         data: Its bytes, in any common encoding.
         name: Its name, which helps to detect the format.
-        form: `csv`, `markdown`, `github`, `trello` or `task-master`; None to detect it.
+        format_: `csv`, `markdown`, `github`, `trello` or `task-master`; None to detect it.
 
     Raises:
         UsageError: It is not a list of tasks, or a value is ambiguous.
@@ -33,14 +33,14 @@ def read_list(data: bytes, name: str, form: str | None = None) -> ParsedList:
     text = decoded(data)
     if not text.strip():
         raise UsageError(f"{name} is empty")
-    if form is None and is_export(text):
+    if format_ is None and is_export(text):
         return read_export(text)
-    form = form or _detect(text, name.lower().rpartition(".")[2])
-    if form == "csv":
+    format_ = format_ or _detect(text, name.lower().rpartition(".")[2])
+    if format_ == "csv":
         return read_table(text)
-    if form == "markdown":
+    if format_ == "markdown":
         return read_outline(text)
-    return _read_json(text, form)
+    return _read_json(text, format_)
 
 
 def _detect(text: str, extension: str) -> str:
@@ -54,7 +54,7 @@ def _detect(text: str, extension: str) -> str:
     return "csv" if starts_with_header(text) else "markdown"
 
 
-def _read_json(text: str, form: str) -> ParsedList:
+def _read_json(text: str, format_: str) -> ParsedList:
     try:
         document = json.loads(text, strict=False)
     except (ValueError, RecursionError) as error:
@@ -62,11 +62,11 @@ def _read_json(text: str, form: str) -> ParsedList:
             f"the file is not valid JSON: {error}",
             hint="for JSON lines with one issue each, use `mesh import beads`",
         ) from None
-    if form == "json":
-        form = (
+    if format_ == "json":
+        format_ = (
             "trello" if is_trello(document) else "github" if is_github(document) else "task-master"
         )
-    return _JSON_READERS[form](document)
+    return _JSON_READERS[format_](document)
 
 
 __all__ = ["ParsedList", "read_list"]

@@ -104,19 +104,24 @@ def _task(block: _Block) -> Item:
 
 def _link_spec_kit_tasks(items: list[Item]) -> None:
     tasks = [item for item in items if "external_ref" in item.fields]
-    index = {task.fields["external_ref"]: at for at, task in reversed(list(enumerate(tasks)))}
+    index = {
+        task.fields["external_ref"]: positions
+        for positions, task in reversed(list(enumerate(tasks)))
+    }
     for task in tasks:
         clauses = " ".join(_SPEC_KIT_NEEDS.findall(task.title.replace("Depends", "depends")))
         for first, last in _SPEC_KIT_RANGE.findall(clauses):
             ends = [first, last or first]
-            at = sorted(index[end] for end in ends if end in index)
-            needed = [other.id for other in tasks[at[0] : at[-1] + 1]] if at else []
+            position = sorted(index[end] for end in ends if end in index)
+            needed = (
+                [other.id for other in tasks[position[0] : position[-1] + 1]] if position else []
+            )
             missing = [end for end in dict.fromkeys(ends) if end not in index]
             task.links += [("blocks", other) for other in needed + missing]
 
 
 def _distribute_text(lines: list[tuple[str, _Block | None, bool]]) -> str:
-    """Give each line that is not an item's title to its nearest item. Returns what has none."""
+    """Add each non-title line to its enclosing item; return the text that belongs to none."""
     loose: list[str] = []
     for line, block, is_start in lines:
         if is_start and block is not None and block.item is not None:

@@ -1,4 +1,4 @@
-"""The result of reading a list: its items, and an account of everything else in the file."""
+"""The result of reading a task list: its items, and what was skipped or caused a warning."""
 
 from __future__ import annotations
 
@@ -9,7 +9,11 @@ from mesh.features.imports.records import Remark
 
 @define
 class ParsedList:
-    """Every part of a file is in an item or named in `skipped`. Line 0 means no particular line."""
+    """
+    A parsed task list. Every part of the file is in an item or is named in `skipped`.
+
+    Line 0 in a remark means no particular line.
+    """
 
     items: list[Item] = field(factory=list)
     skipped: list[Remark] = field(factory=list)

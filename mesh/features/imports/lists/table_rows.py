@@ -33,7 +33,7 @@ _LINK_TYPES: Final = {"depends_on": "blocks", "blocks": "blocker-of", "related":
 #: Roles that use every column. Of the others, only the first filled column counts.
 _REPEATABLE: Final = frozenset({"labels", "assignees", "comments", *_LINK_TYPES})
 _DATES: Final = frozenset({"due", "created_at", "updated_at", "closed_at", "done", "cancelled"})
-#: What a template has even in its unused rows.
+#: Columns that a spreadsheet template fills in even in its unused rows.
 _PREFILLED: Final = frozenset({"id", "status", "priority", "done", "progress"})
 _FRACTION: Final = re.compile(r"0?[.,]\d+|[01]([.,]0+)?")
 #: An apostrophe that keeps a spreadsheet from reading text as a formula.
@@ -109,18 +109,20 @@ def _columns(table: Table) -> list[_Column]:
     if "description" not in roles and roles.count("comments") == 1 and not is_jira:
         roles[roles.index("comments")] = "description"
 
-    def cells(at: int) -> list[str]:
-        return [row.cells[at] for row in table.rows if at < len(row.cells) and row.cells[at]]
+    def cells(index: int) -> list[str]:
+        return [
+            row.cells[index] for row in table.rows if index < len(row.cells) and row.cells[index]
+        ]
 
-    dates = {at: cells(at) for at, role in enumerate(roles) if role in _DATES}
+    dates = {index: cells(index) for index, role in enumerate(roles) if role in _DATES}
     common_order = date_order(cell for column in dates.values() for cell in column)
     columns = []
-    for at, (heading, role) in enumerate(zip(table.header, roles, strict=True)):
-        progress = cells(at) if role == "progress" else []
+    for index, (heading, role) in enumerate(zip(table.header, roles, strict=True)):
+        progress = cells(index) if role == "progress" else []
         column = _Column(
-            heading or f"column {at + 1}",
+            heading or f"column {index + 1}",
             role,
-            order=date_order(dates.get(at, ())) or common_order,
+            order=date_order(dates.get(index, ())) or common_order,
             unit=unit_of(heading) or ("s" if is_jira else ""),
             is_fraction=all(map(_FRACTION.fullmatch, progress)) and any(c[1:] for c in progress),
             is_single=role == "assignees" and (is_jira or is_linear),
@@ -144,11 +146,13 @@ class _RowReader:
     ids: list[str] = field(factory=list, init=False)
 
     def __attrs_post_init__(self) -> None:
-        for at, raw in enumerate(self.row.cells):
+        for index, raw in enumerate(self.row.cells):
             if not raw:
                 continue
             cell = raw[1:] if raw[:2] in _GUARDED else raw
-            column = self.columns[at] if at < len(self.columns) else _Column(f"column {at + 1}")
+            column = (
+                self.columns[index] if index < len(self.columns) else _Column(f"column {index + 1}")
+            )
             if column.role == "id":
                 self.ids.append(cell)
             if column.role in _REPEATABLE or (column.role and column.role not in self.first):
@@ -159,9 +163,9 @@ class _RowReader:
 
     def is_total(self) -> bool:
         """Whether the row has a label such as "Total", and otherwise only amounts."""
-        words = [cell for cell in self.row.cells if not _AMOUNT.fullmatch(cell[:40])]
-        is_numbered = "id" in self.first and self.first["id"] not in words
-        return len(words) == 1 and not is_numbered and bool(_TOTAL.fullmatch(words[0][:60]))
+        texts = [cell for cell in self.row.cells if not _AMOUNT.fullmatch(cell[:40])]
+        is_numbered = "id" in self.first and self.first["id"] not in texts
+        return len(texts) == 1 and not is_numbered and bool(_TOTAL.fullmatch(texts[0][:60]))
 
     def is_task(self) -> bool:
         has_content = bool(self.first.keys() - _PREFILLED or self.extra)
@@ -177,12 +181,12 @@ class _RowReader:
             # These two only influence the status.
             if not is_valid or column.role in {"status_category", "cancelled"}:
                 self.extra.setdefault(column.heading, []).append(cell)
-        self._settle_status(item)
+        self._resolve_status(item)
         extra = {name: cells if cells[1:] else cells[0] for name, cells in self.extra.items()}
         item.fields["source_extra"] = extra or None
         return item
 
-    def _settle_status(self, item: Item) -> None:
+    def _resolve_status(self, item: Item) -> None:
         """Combine the status with the columns that also say whether the task is closed."""
         first, status = self.first, item.fields.get("status")
         reason = first.get("close_reason", "")
@@ -240,8 +244,8 @@ def _set_field(item: Item, column: _Column, cell: str) -> bool:
 def _comment(item: Item, column: _Column, cell: str) -> dict[str, Any]:
     """A comment. Jira writes `date;author;text`."""
     parts = cell.split(";", 2)
-    at = _date(item, column, parts[0]) if len(parts) == 3 else None
-    return {"text": cell} if at is None else {"at": at, "author": parts[1], "text": parts[2]}
+    index = _date(item, column, parts[0]) if len(parts) == 3 else None
+    return {"text": cell} if index is None else {"at": index, "author": parts[1], "text": parts[2]}
 
 
 def _date(item: Item, column: _Column, cell: str) -> int | None:
@@ -274,14 +278,14 @@ def _resolve_links(items: list[Item], ids: Mapping[str, str]) -> None:
     """Replace the ids and titles that cells name by item ids."""
     for item in items:
         # A title may contain commas, so try the whole cell first.
-        named = [
+        links = [
             (type_, name)
             for type_, cell in item.links
             for name in ([cell] if cell.casefold() in ids else _split(cell))
         ]
-        item.links = [(type_, ids.get(name.casefold(), name)) for type_, name in named]
+        item.links = [(type_, ids.get(name.casefold(), name)) for type_, name in links]
         item.parent = ids.get(item.parent.casefold(), item.parent)
         # The dependency does the blocking, and ends by itself.
-        waits = any(type_ == "blocks" and name.casefold() in ids for type_, name in named)
-        if waits and item.fields.get("status") == "blocked":
+        has_dependency = any(type_ == "blocks" and name.casefold() in ids for type_, name in links)
+        if has_dependency and item.fields.get("status") == "blocked":
             item.fields["status"] = "pending"

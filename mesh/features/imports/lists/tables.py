@@ -91,8 +91,8 @@ def _score(text: str, delimiter: str) -> int:
     rows: list[Row] = []
     with suppress(UsageError):
         rows.extend(islice(_delimited_rows(text, delimiter), ABOVE_MAX + 1))
-    at = _header_index(rows)
-    return 0 if at is None else len(set(map(role_of, rows[at].cells)) - {""})
+    index = _header_index(rows)
+    return 0 if index is None else len(set(map(role_of, rows[index].cells)) - {""})
 
 
 def _delimited_rows(text: str, delimiter: str) -> Iterator[Row]:
@@ -127,21 +127,21 @@ def _markdown_blocks(text: str, parsed: ParsedList) -> list[list[Row]]:
 
 
 def _header_index(rows: list[Row]) -> int | None:
-    candidates, most = [], 0
-    for at, row in enumerate(rows[: ABOVE_MAX + 1]):
+    candidates, best_count = [], 0
+    for index, row in enumerate(rows[: ABOVE_MAX + 1]):
         roles = set(map(role_of, row.cells)) - {""}
         # Below a header that lacks a title, a cell such as "Task" is data.
-        if "title" in roles and len(roles) >= most:
-            candidates.append(at)
-        most = max(most, len(roles) if len(roles) > 2 else 0)
+        if "title" in roles and len(roles) >= best_count:
+            candidates.append(index)
+        best_count = max(best_count, len(roles) if len(roles) > 2 else 0)
     # A lone "To do" above the table is not its header.
-    wide = (at for at in candidates if sum(map(bool, rows[at].cells)) > 1)
+    wide = (index for index in candidates if sum(map(bool, rows[index].cells)) > 1)
     return next(wide, candidates[0] if candidates else None)
 
 
 def _table(rows: list[Row], parsed: ParsedList) -> Table | None:
-    at = _header_index(rows)
-    for row in rows[:at]:
-        reason = "in a table without a title column" if at is None else "above the header"
+    index = _header_index(rows)
+    for row in rows[:index]:
+        reason = "in a table without a title column" if index is None else "above the header"
         parsed.skip(row.line, reason, str(row))
-    return None if at is None else Table(rows[at].cells, rows[at + 1 :])
+    return None if index is None else Table(rows[index].cells, rows[index + 1 :])

@@ -77,16 +77,20 @@ class _Tag:
             if not _is_task(row):
                 self.parsed.skip(0, "a task without id or title", text(row) or "null")
                 continue
-            own = _number(row.get("id"))
-            item = _item(row, f"{self.name} {prefix}{own}" if own else "", prefix + own)
+            own_number = _number(row.get("id"))
+            item = _item(
+                row, f"{self.name} {prefix}{own_number}" if own_number else "", prefix + own_number
+            )
             item.parent = parent
-            number = prefix + own.removeprefix(prefix)
+            number = prefix + own_number.removeprefix(prefix)
             self.ids.setdefault(number, self.parsed.add(item).id)
             needs = row.get("dependencies")
             others = needs if isinstance(needs, list) else _number(needs).replace(",", " ").split()
-            self.dependencies += [(item, prefix, one) for one in map(_number, others) if one]
+            self.dependencies += [
+                (item, prefix, dependency) for dependency in map(_number, others) if dependency
+            ]
             if isinstance(row.get("subtasks"), list):
-                self._read_tasks(row["subtasks"], item.id, f"{prefix}{own or item.id[:40]}.")
+                self._read_tasks(row["subtasks"], item.id, f"{prefix}{own_number or item.id[:40]}.")
 
 
 def _item(row: dict[str, Any], key: str, number: str) -> Item:

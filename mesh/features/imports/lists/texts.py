@@ -33,10 +33,10 @@ def decoded(data: bytes) -> str:
     Raises:
         UsageError: The file has a known binary format.
     """
-    for magic, what in _BINARY_FORMATS.items():
+    for magic, description in _BINARY_FORMATS.items():
         if data.startswith(magic):
-            raise UsageError(f"cannot import the file; this is {what}")
-    encoding = next((name for mark, name in _BYTE_ORDER_MARKS if data.startswith(mark)), "")
+            raise UsageError(f"cannot import the file; this is {description}")
+    encoding = next((name for bom, name in _BYTE_ORDER_MARKS if data.startswith(bom)), "")
     # In UTF-16 every second byte of Latin text is zero.
     if not encoding and data[:200].count(b"\0") > len(data[:200]) // 4:
         encoding = "utf-16-le" if data[1:2] == b"\0" else "utf-16-be"

@@ -115,7 +115,9 @@ class _Board:
         }
         for label in card.names("labels", "name", "color"):
             item.label(label)
-        item.sets["assignees"] = [self.members.get(one, one) for one in card.names("idMembers")]
+        item.sets["assignees"] = [
+            self.members.get(member, member) for member in card.names("idMembers")
+        ]
         item.comments = self.comments.pop(key, [])
         count = name_of(row.get("badges"), "comments")
         if count.isdecimal() and int(count) > len(item.comments):
@@ -146,11 +148,13 @@ class _Board:
             self.parsed.add(item)
 
     def _report_rest(self, board: JsonRecord) -> None:
-        for comment in (one for comments in self.comments.values() for one in comments):
+        for comment in (comment for comments in self.comments.values() for comment in comments):
             self.parsed.skip(0, "a comment on a card that is not in the file", comment["text"])
-        for checklist in (one for checklists in self.checklists.values() for one in checklists):
+        for checklist in (
+            checklist for checklists in self.checklists.values() for checklist in checklists
+        ):
             reason = "a checklist of a card that is not in the file"
             self.parsed.skip(0, reason, name_of(checklist, "name"))
-        for what, keys in (("board settings", board.rest), ("card metadata", self.dropped_keys)):
+        for label, keys in (("board settings", board.rest), ("card metadata", self.dropped_keys)):
             if keys:
-                self.parsed.skip(0, f"{what}: {', '.join(sorted(keys))}")
+                self.parsed.skip(0, f"{label}: {', '.join(sorted(keys))}")

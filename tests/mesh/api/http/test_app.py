@@ -26,8 +26,8 @@ from mesh.operations.spec import Argument, Operation
 from mesh.operations.version import LINES_TYPE, OPERATIONS_PATH, VERSION, VERSION_HEADER
 from mesh.storage.home import Home
 
-Answer = tuple[int, dict[str, str], bytes]
-Ask = Callable[..., Any]
+Response = tuple[int, dict[str, str], bytes]
+Send = Callable[..., Any]
 
 
 class Connection(http.client.HTTPConnection):
@@ -41,21 +41,23 @@ class Connection(http.client.HTTPConnection):
         self.sock.connect(str(self._path))
 
 
-def ask_at(path: Path, url: str, body: bytes, headers: dict[str, str], method: str) -> Answer:
+def send_request(
+    path: Path, url: str, body: bytes, headers: dict[str, str], method: str
+) -> Response:
     connection = Connection(path)
     try:
-        # A door that refuses early does not read to the end.
+        # A server that rejects a request early does not read the rest of it.
         with suppress(BrokenPipeError, ConnectionResetError):
             connection.request(method, url, body, headers)
         with connection.getresponse() as response:
-            found = {key.lower(): value for key, value in response.getheaders()}
-            return response.status, found, response.read()
+            response_headers = {key.lower(): value for key, value in response.getheaders()}
+            return response.status, response_headers, response.read()
     finally:
         connection.close()
 
 
 @asynccontextmanager
-async def served(home: Path) -> AsyncIterator[Ask]:
+async def served(home: Path) -> AsyncIterator[Send]:
     init_mesh(home, "acme", 1_700_000_000_000)
     stop = trio.Event()
     async with open_node(home, listen=(), mdns=False, is_offline=True) as node:
@@ -64,12 +66,12 @@ async def served(home: Path) -> AsyncIterator[Ask]:
                 nursery.start_soon(serve, node, listener, stop)
 
                 async def ask(
-                    name: str, given: Any = None, *, method: str = "POST", **headers: str
-                ) -> Answer:
-                    body = given if isinstance(given, bytes) else json.dumps(given or {}).encode()
+                    name: str, args: Any = None, *, method: str = "POST", **headers: str
+                ) -> Response:
+                    body = args if isinstance(args, bytes) else json.dumps(args or {}).encode()
                     url = name if name.startswith("/") else OPERATIONS_PATH + name
                     return await trio.to_thread.run_sync(
-                        ask_at, node.home.socket_path, url, body, headers, method
+                        send_request, node.home.socket_path, url, body, headers, method
                     )
 
                 yield ask
@@ -89,25 +91,25 @@ async def test_response_uses_the_envelope(tmp_path: Path) -> None:
 async def test_a_server_that_cannot_be_loaded_does_not_end_the_node(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An upgrade has taken its files away, and then put others there."""
-    tried: list[str] = []
+    """An upgrade removes the server's files, and then installs new ones."""
+    imports: list[str] = []
 
     def load(name: str) -> Any:
-        tried.append(name)
-        if len(tried) == 1:
+        imports.append(name)
+        if len(imports) == 1:
             raise ImportError(name)
         return importlib.import_module(name)
 
     monkeypatch.setattr("mesh.api.socket.server.import_module", load)
-    monkeypatch.setattr("mesh.api.background.AGAIN_S", 0.01)
+    monkeypatch.setattr("mesh.api.background.RESTART_DELAY_S", 0.01)
     async with served(tmp_path / "home") as ask:
         assert (await ask("status"))[0] == 200
-    assert len(tried) > 1
+    assert len(imports) > 1
 
 
 async def test_errors_map_to_http_statuses(tmp_path: Path) -> None:
     async with served(tmp_path / "home") as ask:
-        for status, name, given in (
+        for status, name, args in (
             (404, "nonsense", {}),
             (404, "/", {}),
             (404, "/v2/op/status", {}),
@@ -120,29 +122,29 @@ async def test_errors_map_to_http_statuses(tmp_path: Path) -> None:
             (404, "show", {"node": "nonsense"}),
             (412, "archive", {"node": "/"}),
         ):
-            found, _, body = await ask(name, given)
+            actual, _, body = await ask(name, args)
             error = json.loads(body)["error"]
-            assert found == status, (name, body)
+            assert actual == status, (name, body)
             assert error["message"] and set(error) == {"code", "message", "hint", "retryable"}
         assert (await ask("status", method="GET"))[0] == 404
         assert (await ask("status"))[0] == 200
 
 
 @pytest.fixture
-def table(monkeypatch: pytest.MonkeyPatch) -> dict[str, Operation]:
-    """The table, to which a test may add."""
+def registry(monkeypatch: pytest.MonkeyPatch) -> dict[str, Operation]:
+    """A copy of the operation registry, to which a test may add operations."""
     added = dict(dispatch.OPERATIONS)
     monkeypatch.setattr(calls, "OPERATIONS", added)
     return added
 
 
 async def test_internal_error_fails_one_call_and_the_node_continues(
-    tmp_path: Path, table: dict[str, Operation]
+    tmp_path: Path, registry: dict[str, Operation]
 ) -> None:
     async def broken(_: Context, __: dict[str, Any]) -> Any:
         raise KeyError("secret detail")
 
-    table["broken"] = Operation("broken", broken)
+    registry["broken"] = Operation("broken", broken)
     async with served(tmp_path / "home") as ask:
         status, _, body = await ask("broken")
         assert status == 500 and b"KeyError" in body and b"secret" not in body
@@ -151,52 +153,52 @@ async def test_internal_error_fails_one_call_and_the_node_continues(
 
 
 async def test_unknown_outcome_is_not_reported_as_failure(
-    tmp_path: Path, table: dict[str, Operation]
+    tmp_path: Path, registry: dict[str, Operation]
 ) -> None:
     async def silent(_: Context, __: dict[str, Any]) -> Any:
         raise Unknown("nobody knows")
 
-    table["silent"] = Operation("silent", silent)
+    registry["silent"] = Operation("silent", silent)
     async with served(tmp_path / "home") as ask:
         status, _, body = await ask("silent")
     assert status == 504 and json.loads(body)["error"]["retryable"] is True
 
 
 async def test_calls_over_the_limit_are_asked_to_retry(
-    tmp_path: Path, table: dict[str, Operation], monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, registry: dict[str, Operation], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    waits, goes = trio.Event(), trio.Event()
+    started, release = trio.Event(), trio.Event()
 
     async def slow(_: Context, __: dict[str, Any]) -> Any:
-        waits.set()
-        await goes.wait()
+        started.set()
+        await release.wait()
 
-    table["slow"] = Operation("slow", slow)
+    registry["slow"] = Operation("slow", slow)
     monkeypatch.setattr(calls, "OPERATIONS_AT_ONCE_MAX", 1)
     async with served(tmp_path / "home") as ask, trio.open_nursery() as nursery:
         nursery.start_soon(ask, "slow")
-        await waits.wait()
+        await started.wait()
         status, _, body = await ask("status")
         assert status == 503 and json.loads(body)["error"]["code"] == BackPressure.code
-        goes.set()
+        release.set()
 
 
 async def test_streamed_lines_precede_the_response(
-    tmp_path: Path, table: dict[str, Operation]
+    tmp_path: Path, registry: dict[str, Operation]
 ) -> None:
-    async def counting(context: Context, given: dict[str, Any]) -> Any:
-        for number in range(given["to"]):
+    async def counting(context: Context, args: dict[str, Any]) -> Any:
+        for number in range(args["to"]):
             await context.emit(number)
         return "done"
 
-    table["counting"] = Operation("counting", counting, (Argument("to", "int"),))
+    registry["counting"] = Operation("counting", counting, (Argument("to", "int"),))
     async with served(tmp_path / "home") as ask:
         status, headers, body = await ask("counting", {"to": 200}, Accept=LINES_TYPE)
         lines = [json.loads(line) for line in body.splitlines()]
         assert status == 200 and headers["content-type"].startswith(LINES_TYPE)
         assert lines[:-1] == [{"told": number} for number in range(200)]
         assert lines[-1] == {"schema_version": 1, "data": "done"}
-        # The same without lines.
+        # The same call without streaming.
         assert json.loads((await ask("counting", {"to": 2}))[2])["data"] == "done"
         # An error after the status line carries its own status.
         last = json.loads((await ask("counting", {"to": "x"}, Accept=LINES_TYPE))[2])
@@ -204,13 +206,13 @@ async def test_streamed_lines_precede_the_response(
 
 
 async def test_disconnect_ends_a_stream_cleanly(
-    tmp_path: Path, table: dict[str, Operation]
+    tmp_path: Path, registry: dict[str, Operation]
 ) -> None:
-    """Mostly a line is being written then: the rest was left to the garbage collector."""
-    ends: list[trio.Event] = []
+    """The disconnect usually interrupts a write, which once left tasks to the garbage collector."""
+    end_events: list[trio.Event] = []
 
     async def endless(context: Context, _: dict[str, Any]) -> Any:
-        ends.append(ended := trio.Event())
+        end_events.append(ended := trio.Event())
         try:
             while True:
                 await context.emit("x" * 1_000)
@@ -223,40 +225,40 @@ async def test_disconnect_ends_a_stream_cleanly(
         assert connection.sock.recv(100).startswith(b"HTTP/1.1 200")
         connection.close()
 
-    table["endless"] = Operation("endless", endless, is_stream=True)
+    registry["endless"] = Operation("endless", endless, is_stream=True)
     home = tmp_path / "home"
     async with served(home) as ask:
         for _ in range(20):
             await trio.to_thread.run_sync(hang_up, Home(home).socket_path)
         with trio.fail_after(60):
-            for ended in ends:
+            for ended in end_events:
                 await ended.wait()
         assert (await ask("status"))[0] == 200
 
 
 async def test_stalled_reader_does_not_delay_shutdown(
-    tmp_path: Path, table: dict[str, Operation]
+    tmp_path: Path, registry: dict[str, Operation]
 ) -> None:
-    """As a suspended `mesh watch`, or a pager that nobody scrolls."""
-    told: list[float] = []
+    """The reader may be a suspended `mesh watch`, or a pager that is not scrolled."""
+    emitted: list[float] = []
 
     async def endless(context: Context, _: dict[str, Any]) -> Any:
         while True:
             await context.emit("x" * 10_000)
-            told.append(trio.current_time())
+            emitted.append(trio.current_time())
 
-    table["endless"] = Operation("endless", endless, is_stream=True)
+    registry["endless"] = Operation("endless", endless, is_stream=True)
     home = tmp_path / "home"
-    # What would hang for ever is let go after a while, and fails.
+    # If shutdown hangs, the watchdog closes the socket and the test fails.
     async with served(home):
         paused = Connection(Home(home).socket_path)
-        rescue = threading.Timer(30, lambda: paused.sock.shutdown(socket.SHUT_RDWR))
+        watchdog = threading.Timer(30, lambda: paused.sock.shutdown(socket.SHUT_RDWR))
         paused.request("POST", OPERATIONS_PATH + "endless", b"{}", {"Accept": LINES_TYPE})
-        while not told or trio.current_time() < told[-1] + 0.3:  # noqa: ASYNC110
+        while not emitted or trio.current_time() < emitted[-1] + 0.3:  # noqa: ASYNC110
             await trio.sleep(0.05)
-        rescue.start()
-    assert rescue.is_alive()
-    rescue.cancel()
+        watchdog.start()
+    assert watchdog.is_alive()
+    watchdog.cancel()
     paused.close()
 
 

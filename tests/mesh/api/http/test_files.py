@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from mesh.worknode.files import FILE_BYTES_MAX
-from tests.mesh.api.http.test_listener import Site, site
+from tests.mesh.api.http.test_listener import Site, open_site
 from tests.mesh.features.members import until
 
 pytestmark = pytest.mark.integration
@@ -25,13 +25,13 @@ async def upload(at: Site, query: str, content: bytes) -> Any:
 
 async def test_an_upload_is_downloaded_whole_or_from_an_offset(tmp_path: Path) -> None:
     content = os.urandom(3_000_000)
-    async with site(tmp_path) as at:
+    async with open_site(tmp_path) as at:
         file = await upload(at, "node=/&name=na%C3%AFve%22.bin&meta=a=b=c&pin=true", content)
         assert (file["name"], file["meta"], file["pinned"]) == ('naïve".bin', {"a": "b=c"}, True)
-        whole = await at.ask("GET", f"/v1/files/{file['id']}")
-        assert whole.body == content
-        assert whole.headers["etag"] == f'"{file["sha256"]}"'
-        assert whole.headers["content-disposition"].endswith("na%C3%AFve%22.bin")
+        full = await at.ask("GET", f"/v1/files/{file['id']}")
+        assert full.body == content
+        assert full.headers["etag"] == f'"{file["sha256"]}"'
+        assert full.headers["content-disposition"].endswith("na%C3%AFve%22.bin")
         rest = await at.ask("GET", f"/v1/files/{file['sha256']}", Range="bytes=2999990-")
         assert (rest.status, rest.body) == (206, content[-10:])
         small = {"node": "/", "name": "s", "content": base64.b64encode(b"small").decode()}
@@ -42,7 +42,7 @@ async def test_an_upload_is_downloaded_whole_or_from_an_offset(tmp_path: Path) -
 
 
 async def test_no_download_has_a_type_that_a_browser_executes(tmp_path: Path) -> None:
-    async with site(tmp_path) as at:
+    async with open_site(tmp_path) as at:
         for name, content, served in (
             ("a.png", PNG, "image/png"),
             ("b.png", SCRIPT, "application/octet-stream"),
@@ -58,7 +58,7 @@ async def test_no_download_has_a_type_that_a_browser_executes(tmp_path: Path) ->
 
 
 async def test_a_token_reaches_only_the_files_of_its_subtree(tmp_path: Path) -> None:
-    async with site(tmp_path) as at:
+    async with open_site(tmp_path) as at:
         inside, outside = [(await at.do("create", title=title))["id"] for title in ("in", "out")]
         secret = await upload(at, f"node={outside}&name=secret", b"secret")
         confined = at._replace(token=(await at.do("token_create", under=inside))["token"])
@@ -86,7 +86,7 @@ async def test_a_token_reaches_only_the_files_of_its_subtree(tmp_path: Path) -> 
 
 
 async def test_a_bad_or_broken_upload_leaves_nothing(tmp_path: Path) -> None:
-    async with site(tmp_path) as at:
+    async with open_site(tmp_path) as at:
         for query in ("node=/", "node=/&name=a/b", "node=/&name=a&media_type=x", "name=a&pin=2"):
             assert (await at.ask("POST", f"/v1/files?{query}")).status == 400, query
         huge = str(FILE_BYTES_MAX + 1)

@@ -23,7 +23,7 @@ from mesh.transport import tcp
 from tests.mesh.node.test_node import LOOPBACK, founded
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     status: int
     headers: dict[str, str]
     body: bytes
@@ -38,10 +38,10 @@ class Site(NamedTuple):
     port: int
     token: str
 
-    async def ask(self, method: str, path: str, body: Any = None, **headers: str) -> Answer:
+    async def ask(self, method: str, path: str, body: Any = None, **headers: str) -> Response:
         return await trio.to_thread.run_sync(self._ask, method, path, body, headers)
 
-    def _ask(self, method: str, path: str, body: Any, headers: dict[str, str]) -> Answer:
+    def _ask(self, method: str, path: str, body: Any, headers: dict[str, str]) -> Response:
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=20)
         sent = {"Authorization": f"Bearer {self.token}", **headers}
         try:
@@ -50,8 +50,8 @@ class Site(NamedTuple):
                 method, path, data, {k.replace("_", "-"): v for k, v in sent.items()}
             )
             with connection.getresponse() as response:
-                found = {key.lower(): value for key, value in response.getheaders()}
-                return Answer(response.status, found, response.read())
+                response_headers = {key.lower(): value for key, value in response.getheaders()}
+                return Response(response.status, response_headers, response.read())
         finally:
             connection.close()
 
@@ -60,8 +60,8 @@ class Site(NamedTuple):
 
 
 @asynccontextmanager
-async def site(path: Path, **token: Any) -> AsyncIterator[Site]:
-    """A node that lets in programs, and a token for one."""
+async def open_site(path: Path, **token: Any) -> AsyncIterator[Site]:
+    """Start a node with a TCP listener, and create a token for it."""
     stop = trio.Event()
     async with open_node(founded(path / "home"), listen=(), mdns=False, is_offline=True) as node:
         web = await tcp.bind(LOOPBACK)
@@ -77,24 +77,24 @@ async def site(path: Path, **token: Any) -> AsyncIterator[Site]:
 
 
 async def test_token_authenticates_and_its_session_is_the_caller(tmp_path: Path) -> None:
-    async with site(tmp_path, name="builder") as at:
+    async with open_site(tmp_path, name="builder") as at:
         made = (await at.ask("POST", "/v1/op/create", {"title": "x", "session": "boss"})).data
         held = (await at.ask("POST", "/v1/op/claim", {"node": made["id"]})).data
         assert held["claim"]["session"] == "builder"
-        answer = await at.ask("POST", "/v1/op/status")
-        assert "default-src 'self'" in answer.headers["content-security-policy"]
-        assert answer.headers["cache-control"] == "no-store"
+        response = await at.ask("POST", "/v1/op/status")
+        assert "default-src 'self'" in response.headers["content-security-policy"]
+        assert response.headers["cache-control"] == "no-store"
         secret = at.token.encode()
         assert secret not in (tmp_path / "home" / "tokens.json").read_bytes()
         assert (tmp_path / "home" / "tokens.json").stat().st_mode & 0o77 == 0
 
 
 async def test_authentication_failure_gives_the_reason(tmp_path: Path) -> None:
-    async with site(tmp_path, name="x", may=["read"]) as at:
-        here = f"127.0.0.1:{at.port}"
+    async with open_site(tmp_path, name="x", may=["read"]) as at:
+        address = f"127.0.0.1:{at.port}"
         for status, headers in (
             (200, {}),
-            (200, {"Origin": f"http://{here}"}),
+            (200, {"Origin": f"http://{address}"}),
             (200, {"Host": f"127.0.0.1:{at.port}"}),
             (401, {"Authorization": ""}),
             (401, {"Authorization": "Bearer mesh_nonsense"}),
@@ -103,10 +103,10 @@ async def test_authentication_failure_gives_the_reason(tmp_path: Path) -> None:
             (403, {"Origin": "http://evil.example"}),
             (403, {"Origin": "null"}),
         ):
-            answer = await at.ask("POST", "/v1/op/status", {}, **headers)
-            assert answer.status == status, headers
+            response = await at.ask("POST", "/v1/op/status", {}, **headers)
+            assert response.status == status, headers
             if status != 200:
-                error = json.loads(answer.body)["error"]
+                error = json.loads(response.body)["error"]
                 assert error["code"] == "denied" and error["hint"]
         for name in ("create", "redrive", "down", "token_list", "invite"):
             assert (await at.ask("POST", f"/v1/op/{name}", {"title": "x"})).status == 403
@@ -117,33 +117,33 @@ async def test_authentication_failure_gives_the_reason(tmp_path: Path) -> None:
 
 
 async def test_ended_token_is_rejected(tmp_path: Path) -> None:
-    async with site(tmp_path, ttl="1s") as at:
+    async with open_site(tmp_path, ttl="1s") as at:
         assert (await at.ask("POST", "/v1/op/status")).status == 200
         await trio.sleep(1.1)
         assert (await at.ask("POST", "/v1/op/status")).status == 401
 
 
 def read_events(port: int, token: str, path: str, count: int, **headers: str) -> list[list[str]]:
-    """The first events of a stream, each as its lines."""
+    """Return the first *count* events of a stream, each as a list of lines."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=20)
     connection.request("GET", path, headers={"Authorization": f"Bearer {token}", **headers})
     response = connection.getresponse()
     assert response.status == 200, response.read()
-    found: list[list[str]] = [[]]
-    while len(found) <= count:
+    events: list[list[str]] = [[]]
+    while len(events) <= count:
         line = response.readline().decode().rstrip("\n")
         if line:
-            found[-1].append(line)
-        elif found[-1] and any(one.startswith("data:") for one in found[-1]):
-            found.append([])
+            events[-1].append(line)
+        elif events[-1] and any(line.startswith("data:") for line in events[-1]):
+            events.append([])
         else:
-            found[-1] = []
+            events[-1] = []
     connection.close()
-    return found[:-1]
+    return events[:-1]
 
 
 async def test_events_are_streamed_and_resumed(tmp_path: Path) -> None:
-    async with site(tmp_path) as at:
+    async with open_site(tmp_path) as at:
         project = await at.do("create", title="project", kind="project")
         part = await at.do("create", title="part\r\ndata: x", under=project["id"])
         await at.do("create", title="elsewhere")
@@ -155,12 +155,12 @@ async def test_events_are_streamed_and_resumed(tmp_path: Path) -> None:
 
         under = f"/v1/events?after=0&under={project['id']}&type=node.created"
         first, second = await read(under, 2)
-        told = json.loads(second[-1].removeprefix("data: "))
-        assert told["node"] == part["id"] and told["title"] == part["title"]
+        event = json.loads(second[-1].removeprefix("data: "))
+        assert event["node"] == part["id"] and event["title"] == part["title"]
         assert second[1] == "event: node.created" and len(second) == 3
         again = await read(under, 1, **{"Last-Event-ID": first[0].removeprefix("id: ")})
         assert again == [second]
-        # Numbers that this home has not given: the reader has missed what it cannot know.
+        # A cursor that this home never issued resets the stream, since events may have been missed.
         ((_, kind, _),) = await read("/v1/events?after=999999", 1)
         assert kind == "event: reset"
         assert (await at.ask("GET", "/v1/events?under=nonsense")).status == 404
@@ -168,73 +168,75 @@ async def test_events_are_streamed_and_resumed(tmp_path: Path) -> None:
 
 
 async def test_hundred_stalled_readers_do_not_affect_others(tmp_path: Path) -> None:
-    async with site(tmp_path) as at:
+    async with open_site(tmp_path) as at:
 
         def open_all() -> list[tuple[socket.socket, bytes]]:
-            """Readers that take the first lines, and nothing after them."""
-            found = []
+            """Open readers that receive the response headers and then stop reading."""
+            readers = []
             for _ in range(100):
-                one = socket.create_connection(("127.0.0.1", at.port), timeout=20)
-                one.sendall(
+                reader = socket.create_connection(("127.0.0.1", at.port), timeout=20)
+                reader.sendall(
                     f"GET /v1/events HTTP/1.1\r\nHost: 127.0.0.1:{at.port}\r\n"
                     f"Authorization: Bearer {at.token}\r\n\r\n".encode()
                 )
-                found.append((one, one.recv(1_000)))
-            return found
+                readers.append((reader, reader.recv(1_000)))
+            return readers
 
         readers = await trio.to_thread.run_sync(open_all)
-        heads = [head.split(b"\r\n")[0] for _, head in readers]
-        assert heads.count(b"HTTP/1.1 200 ") == STREAMS_AT_ONCE_MAX
-        assert heads.count(b"HTTP/1.1 503 ") == 100 - STREAMS_AT_ONCE_MAX
+        status_lines = [head.split(b"\r\n")[0] for _, head in readers]
+        assert status_lines.count(b"HTTP/1.1 200 ") == STREAMS_AT_ONCE_MAX
+        assert status_lines.count(b"HTTP/1.1 503 ") == 100 - STREAMS_AT_ONCE_MAX
         assert all(b"retry-after" in head for _, head in readers if b" 503 " in head)
         for n in range(40):
             await at.do("create", title=f"{n}" * 300)
         assert (await at.ask("POST", "/v1/op/status")).status == 200
-        began = trio.current_time()
-    # Nor do they hold up a stop.
-    assert trio.current_time() - began < 8
-    for one, _ in readers:
-        one.close()
+        started = trio.current_time()
+    # Stalled readers do not delay shutdown either.
+    assert trio.current_time() - started < 8
+    for reader, _ in readers:
+        reader.close()
 
 
 async def test_connections_over_the_limit_are_closed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(entrance, "CONNECTIONS_MAX", 2)
-    async with site(tmp_path) as at:
+    async with open_site(tmp_path) as at:
 
         def count() -> int:
-            """How many of three connections stay."""
-            kept = [socket.create_connection(("127.0.0.1", at.port), timeout=20) for _ in range(3)]
-            assert kept[2].recv(1) == b""
-            for one in kept:
-                one.close()
-            return len(kept) - 1
+            """Open three connections, and return how many of them stay open."""
+            sockets = [
+                socket.create_connection(("127.0.0.1", at.port), timeout=20) for _ in range(3)
+            ]
+            assert sockets[2].recv(1) == b""
+            for connection in sockets:
+                connection.close()
+            return len(sockets) - 1
 
         assert await trio.to_thread.run_sync(count) == 2
 
 
 async def test_huge_body_is_refused_and_the_node_continues(tmp_path: Path) -> None:
-    async with site(tmp_path) as at:
+    async with open_site(tmp_path) as at:
 
         def flood() -> bytes:
-            with socket.create_connection(("127.0.0.1", at.port), timeout=20) as one:
+            with socket.create_connection(("127.0.0.1", at.port), timeout=20) as connection:
                 size = 100 * 1024 * 1024
-                one.sendall(
+                connection.sendall(
                     f"POST /v1/op/create HTTP/1.1\r\nHost: 127.0.0.1:{at.port}\r\n"
                     f"Authorization: Bearer {at.token}\r\nContent-Length: {size}\r\n\r\n".encode()
                 )
                 sent = 0
                 try:
                     while sent < size:
-                        sent += one.send(b"x" * 65_536)
+                        sent += connection.send(b"x" * 65_536)
                 except OSError:
                     pass
                 try:
-                    return one.recv(100)
+                    return connection.recv(100)
                 except OSError:
                     return b""
 
-        answer = await trio.to_thread.run_sync(flood)
-        assert answer.startswith(b"HTTP/1.1 400") or not answer
+        response = await trio.to_thread.run_sync(flood)
+        assert response.startswith(b"HTTP/1.1 400") or not response
         assert (await at.ask("POST", "/v1/op/status")).status == 200

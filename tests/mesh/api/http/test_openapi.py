@@ -12,9 +12,9 @@ import pytest
 import trio
 
 from mesh.operations.specs import OPERATIONS
-from tests.mesh.api.http.test_listener import site
+from tests.mesh.api.http.test_listener import open_site
 
-#: Uses a client that a public generator has made; a process of its own, for its own packages.
+#: Uses a client made by a third-party generator. It runs in a subprocess, for its own packages.
 PROGRAM = """
 import sys
 from worknode_mesh_client import AuthenticatedClient
@@ -33,10 +33,10 @@ with AuthenticatedClient(base_url=sys.argv[1], token=sys.argv[2]) as client:
 
 
 async def test_generated_client_works(tmp_path: Path) -> None:
-    public = pytest.importorskip("openapi_spec_validator")
-    async with site(tmp_path) as at:
+    validator = pytest.importorskip("openapi_spec_validator")
+    async with open_site(tmp_path) as at:
         document = await at.ask("GET", "/v1/openapi.json", Authorization="")
-        assert not list(public.OpenAPIV31SpecValidator(json.loads(document.body)).iter_errors())
+        assert not list(validator.OpenAPIV31SpecValidator(json.loads(document.body)).iter_errors())
         paths = json.loads(document.body)["paths"]
         streams = {"/v1/events", "/v1/files", "/v1/files/{file}"}
         assert {f"/v1/op/{name}" for name in OPERATIONS} | streams == set(paths)
@@ -45,17 +45,17 @@ async def test_generated_client_works(tmp_path: Path) -> None:
         file.write_bytes(document.body)
         settings.write_text('{"post_hooks": []}')
 
-        async def run(*words: str) -> None:
+        async def run(*args: str) -> None:
             environment = {**os.environ, "PYTHONPATH": str(tmp_path / "made")}
-            done = await trio.run_process(
-                [sys.executable, *words],
+            process = await trio.run_process(
+                [sys.executable, *args],
                 env=environment,
                 check=False,
                 capture_stdout=True,
                 stderr=subprocess.STDOUT,
             )
-            assert done.returncode == 0, done.stdout.decode()
+            assert process.returncode == 0, process.stdout.decode()
 
-        made = ("--output-path", str(tmp_path / "made"), "--config", str(settings))
-        await run("-m", "openapi_python_client", "generate", "--path", str(file), *made)
+        output_options = ("--output-path", str(tmp_path / "made"), "--config", str(settings))
+        await run("-m", "openapi_python_client", "generate", "--path", str(file), *output_options)
         await run("-c", PROGRAM, f"http://127.0.0.1:{at.port}", at.token)

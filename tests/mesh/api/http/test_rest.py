@@ -9,23 +9,23 @@ from typing import Any
 import pytest
 
 from mesh.api.mcp.protocol import TOOLS
-from tests.mesh.api.http.test_listener import Site, site
+from tests.mesh.api.http.test_listener import Site, open_site
 
 
 async def ask(at: Site, method: str, path: str, body: Any = None, status: int = 200) -> Any:
-    """The bare answer."""
-    answer = await at.ask(method, f"/api{path}", body)
-    assert answer.status == status, answer.body
-    return json.loads(answer.body)
+    """Call a REST route, check the status, and return the parsed body."""
+    response = await at.ask(method, f"/api{path}", body)
+    assert response.status == status, response.body
+    return json.loads(response.body)
 
 
 async def test_task_lifecycle_through_rest_paths(tmp_path: Path) -> None:
-    async with site(tmp_path, name="builder") as at:
+    async with open_site(tmp_path, name="builder") as at:
         made = await ask(
             at, "POST", "/tasks", {"name": "Build", "priority": 1, "assigned_to": ["ada"]}, 201
         )
         assert (made["name"], made["title"], made["priority"]) == ("Build", "Build", 1)
-        here = f"/tasks/{made['id']}"
+        url = f"/tasks/{made['id']}"
         other = await ask(at, "POST", "/tasks", {"name": "Test", "parent_id": made["id"]}, 201)
         assert other["parent_id"] == made["id"]
         await ask(at, "POST", "/tasks", {"description": "nameless"}, 400)
@@ -35,8 +35,8 @@ async def test_task_lifecycle_through_rest_paths(tmp_path: Path) -> None:
         assert len(await ask(at, "GET", "/tasks?limit=1")) == 1
         await ask(at, "GET", "/tasks?limit=x", status=400)
 
-        # Whoever sends back what came changes only what is new in it.
-        changed = await ask(at, "PUT", here, {**made, "name": "Build it", "description": "soon"})
+        # A client that sends back the whole object changes only the values that differ.
+        changed = await ask(at, "PUT", url, {**made, "name": "Build it", "description": "soon"})
         assert (changed["name"], changed["description"]) == ("Build it", "soon")
         assert changed["assigned_to"] == ["ada"]
         done = await ask(at, "PUT", f"/tasks/{other['id']}", {"status": "COMPLETE"})
@@ -47,18 +47,18 @@ async def test_task_lifecycle_through_rest_paths(tmp_path: Path) -> None:
         assert [one["id"] for one in await ask(at, "GET", "/agents/builder/tasks")] == [made["id"]]
         assert len(await ask(at, "POST", "/agents/ada/query", {"priority": 1})) == 1
         assert await ask(at, "POST", "/agents/ada/query", {"priority": 3}) == []
-        whole = await ask(at, "POST", f"{here}/complete", {"result": {"passed": 3}})
-        assert whole["result"]["text"] == '{"passed": 3}'
+        completed = await ask(at, "POST", f"{url}/complete", {"result": {"passed": 3}})
+        assert completed["result"]["text"] == '{"passed": 3}'
 
         progress = await ask(at, "GET", "/analytics/progress")
         assert (progress["total"], progress["completed"], progress["percent"]) == (2, 2, 100.0)
-        assert (await ask(at, "DELETE", here))["archived"]
+        assert (await ask(at, "DELETE", url))["archived"]
         assert await ask(at, "GET", "/tasks") == []
         await ask(at, "GET", "/tasks/nothing", status=404)
 
 
 async def test_same_key_creates_one_task(tmp_path: Path) -> None:
-    async with site(tmp_path) as at:
+    async with open_site(tmp_path) as at:
         sent = {"Idempotency-Key": "order-17"}
         one = json.loads((await at.ask("POST", "/api/tasks", {"name": "x"}, **sent)).body)
         other = (await at.ask("POST", "/v1/op/create", {"title": "x"}, **sent)).data
@@ -66,14 +66,14 @@ async def test_same_key_creates_one_task(tmp_path: Path) -> None:
 
 
 async def test_events_are_published_and_queried_by_time(tmp_path: Path) -> None:
-    async with site(tmp_path) as at:
+    async with open_site(tmp_path) as at:
         first = await ask(at, "POST", "/tasks", {"name": "first"}, 201)
         event = (await ask(at, "GET", "/events"))[-1]
         assert event["node"] == first["id"]
         sent = {"type": "review.done", "data": {"passed": 12}, "source_id": first["id"]}
-        told = await ask(at, "POST", "/events", sent, 201)
-        assert json.loads(told["fields"]["body"]) == {"passed": 12}
-        assert told["fields"]["related"] == [first["id"]]
+        emitted = await ask(at, "POST", "/events", sent, 201)
+        assert json.loads(emitted["fields"]["body"]) == {"passed": 12}
+        assert emitted["fields"]["related"] == [first["id"]]
         for since in (event["cursor"], event["hlc"]):
             found = await ask(at, "GET", f"/events?since={since}")
             assert "review.done" in [one["title"] for one in found]
@@ -81,7 +81,7 @@ async def test_events_are_published_and_queried_by_time(tmp_path: Path) -> None:
 
 
 async def test_deals_add_up_by_stage(tmp_path: Path) -> None:
-    async with site(tmp_path) as at:
+    async with open_site(tmp_path) as at:
         for amount in ("12.50", "7.50"):
             fields = [["amount", amount], ["currency", "EUR"], ["status", "proposal"]]
             await at.do("create", title="x", kind="deal", set=fields)
@@ -91,17 +91,19 @@ async def test_deals_add_up_by_stage(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("mode", ["legacy", "auto"])
 async def test_official_mcp_client_calls_tools(tmp_path: Path, mode: str) -> None:
-    # Nothing else here needs them, and they take longer to load than all the rest.
+    # Imported here because only this test needs them, and they are slow to load.
     import httpx2
     from mcp.client.client import Client
     from mcp.client.streamable_http import streamable_http_client
 
-    async with site(tmp_path, name="fixer") as at:
+    async with open_site(tmp_path, name="fixer") as at:
         await at.do("create", title="Draw the logo")
         headers = {"Authorization": f"Bearer {at.token}"}
-        async with httpx2.AsyncClient(headers=headers) as carrier:
-            door = streamable_http_client(f"http://127.0.0.1:{at.port}/mcp", http_client=carrier)
-            async with Client(door, mode=mode) as client:
+        async with httpx2.AsyncClient(headers=headers) as http_client:
+            transport = streamable_http_client(
+                f"http://127.0.0.1:{at.port}/mcp", http_client=http_client
+            )
+            async with Client(transport, mode=mode) as client:
                 assert [tool.name for tool in (await client.list_tools()).tools] == list(TOOLS)
                 found = await client.call_tool("ready", {"claim": True})
                 assert "Draw the logo" in found.content[0].text
@@ -110,7 +112,7 @@ async def test_official_mcp_client_calls_tools(tmp_path: Path, mode: str) -> Non
 
 
 async def test_mismatched_headers_are_refused(tmp_path: Path) -> None:
-    async with site(tmp_path) as at:
+    async with open_site(tmp_path) as at:
         message = {"jsonrpc": "2.0", "id": 1, "method": "tools/list", "params": {}}
         for status, headers in (
             (200, {"MCP-Protocol-Version": "2026-07-28", "Mcp-Method": "tools/list"}),
@@ -141,7 +143,7 @@ async def test_mcp_errors_have_the_status_of_their_revision(
 ) -> None:
     meta = {"io.modelcontextprotocol/protocolVersion": body}
     message = {"jsonrpc": "2.0", "id": 1, "method": method, "params": {"_meta": meta}}
-    async with site(tmp_path) as at:
+    async with open_site(tmp_path) as at:
         reply = await at.ask(
             "POST", "/mcp", message, MCP_Protocol_Version=header, Mcp_Method=method
         )
@@ -154,7 +156,7 @@ async def test_mcp_errors_have_the_status_of_their_revision(
 async def test_mcp_batches_are_answered_in_the_revision_that_has_them(tmp_path: Path) -> None:
     notification = {"jsonrpc": "2.0", "method": "notifications/initialized"}
     batch = [{"id": 1, "method": "ping"}, notification, {"id": 2, "method": "tools/list"}]
-    async with site(tmp_path) as at:
+    async with open_site(tmp_path) as at:
         replies = json.loads((await at.ask("POST", "/mcp", batch)).body)
         assert [(one["id"], "result" in one) for one in replies] == [(1, True), (2, True)]
         assert (await at.ask("POST", "/mcp", [notification])).status == 202

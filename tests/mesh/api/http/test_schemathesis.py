@@ -35,7 +35,7 @@ EXAMPLES = int(os.environ.get("MESH_SCHEMATHESIS_EXAMPLES", "50"))
 #: After these the node is replaced, so they get few examples.
 ENDS_NODE = {"down", "leave"}
 _PATH_NAMES = {"folder", "file", "files", "path", "paths", "save", "export", "passphrase_file"}
-_WORKNODE_WORDS = {"NODE", "WORKNODE", "TASK", "ITEM", "TRIGGER", "ON"}
+_ITEM_METAVARS = {"NODE", "WORKNODE", "TASK", "ITEM", "TRIGGER", "ON"}
 _WAITS = {"timeout", "seconds", "wait"}
 _ODD_TEXTS = [
     "",
@@ -107,14 +107,18 @@ class Target:
         trigger = self.call("trigger_add", type="idle", when="9d", create="x", under=project)
         return ["/", project, *tasks, trigger["id"]]
 
-    def tamed(self, argument: Argument, value: Any, item: str | None) -> Any:
+    def sanitized(self, argument: Argument, value: Any, item: str | None) -> Any:
         """Return a generated value that is safe to send, and often names an existing *item*."""
-        words = {argument.place, argument.value}
+        metavars = {argument.place, argument.value}
         if isinstance(value, list) and argument.type != "pairs":
-            return [self.tamed(argument, one, item) for one in value]
+            return [self.sanitized(argument, member, item) for member in value]
         if isinstance(value, str) and (argument.name in _PATH_NAMES or argument.is_path):
             return f"{self.folder}/files/{value.replace('..', '')}"
-        if isinstance(value, str) and item and (argument.name == "node" or words & _WORKNODE_WORDS):
+        if (
+            isinstance(value, str)
+            and item
+            and (argument.name == "node" or metavars & _ITEM_METAVARS)
+        ):
             return item
         if argument.name == "pid" and type(value) in {int, float}:
             return self.pid
@@ -163,7 +167,7 @@ def test_no_request_gets_status_500(target: Target, schema: Any, path: str, meth
             for argument in operation.arguments:
                 if argument.name in case.body:
                     value = case.body[argument.name]
-                    case.body[argument.name] = target.tamed(argument, value, data.draw(items))
+                    case.body[argument.name] = target.sanitized(argument, value, data.draw(items))
             if operation.is_stream:
                 case.body["limit"] = 0
         elif operation is not None and operation.is_stream:
@@ -186,14 +190,14 @@ def test_one_odd_argument_does_not_get_status_500(target: Target, name: str) -> 
     operation, errors = OPERATIONS[name], {}
     for argument in operation.arguments:
         _, project, free, claimed, *_ = target.new_items()
-        places = {TARGET: claimed, PARENT: project, ELSEWHERE: free}
-        plain = next(calls_of_operation(operation)).aimed_at(places).args
+        ids = {TARGET: claimed, PARENT: project, ELSEWHERE: free}
+        base = next(calls_of_operation(operation)).with_ids(ids).args
         for value in _ODD[argument.type]:
-            args = plain | {argument.name: value}
+            args = base | {argument.name: value}
             body = {
-                each.name: target.tamed(each, args[each.name], None)
-                for each in operation.arguments
-                if each.name in args
+                spec.name: target.sanitized(spec, args[spec.name], None)
+                for spec in operation.arguments
+                if spec.name in args
             }
             response = target.http.post(f"{target.url}/v1/op/{name}", json.dumps(body), timeout=60)
             if response.status_code == 500:

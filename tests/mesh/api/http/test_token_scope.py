@@ -10,11 +10,11 @@ import pytest
 
 from mesh.core.errors import Conflict, Denied
 from mesh.operations.specs import OPERATIONS
-from tests.mesh.api.http.test_listener import Site, site
+from tests.mesh.api.http.test_listener import Site, open_site
 
 
-async def parts(at: Site) -> tuple[str, str, Site]:
-    """Two projects, and the door for an agent that is to work on the first."""
+async def scoped_setup(at: Site) -> tuple[str, str, Site]:
+    """Create two projects, and a client whose token is confined to the first."""
     mine, other = [(await at.do("create", title=title))["id"] for title in ("mine", "other")]
     made = await at.do("token_create", name="builder", under=mine)
     assert made["under"] == mine
@@ -22,15 +22,15 @@ async def parts(at: Site) -> tuple[str, str, Site]:
 
 
 async def test_token_works_inside_its_subtree(tmp_path: Path) -> None:
-    async with site(tmp_path, name="boss") as at:
-        _, _, agent = await parts(at)
+    async with open_site(tmp_path, name="boss") as at:
+        _, _, agent = await scoped_setup(at)
         made = (await agent.ask("POST", "/v1/op/create", {"title": "task"})).data
         held = (await agent.ask("POST", "/v1/op/ready", {"claim": True})).data
         assert held["id"] == made["id"] and held["claim"]["won"]
         done = (await agent.ask("POST", "/v1/op/done", {"node": made["id"]})).data
         assert done["status"] == "completed"
-        shown = (await agent.ask("POST", "/v1/op/list", {})).data
-        assert {row["title"] for row in shown} == {"task"}
+        rows = (await agent.ask("POST", "/v1/op/list", {})).data
+        assert {row["title"] for row in rows} == {"task"}
         assert b"other" not in (await agent.ask("POST", "/v1/op/tree", {})).body
 
 
@@ -59,41 +59,45 @@ async def test_token_works_inside_its_subtree(tmp_path: Path) -> None:
 async def test_no_interface_escapes_the_subtree(
     tmp_path: Path, name: str, given: dict[str, Any]
 ) -> None:
-    async with site(tmp_path, name="boss") as at:
-        mine, other, agent = await parts(at)
-        words = json.dumps(given).replace("OTHER", other).replace("MINE", mine)
-        answer = await agent.ask("POST", f"/v1/op/{name}", json.loads(words))
-        assert answer.status == 403, answer
+    async with open_site(tmp_path, name="boss") as at:
+        mine, other, agent = await scoped_setup(at)
+        body = json.dumps(given).replace("OTHER", other).replace("MINE", mine)
+        response = await agent.ask("POST", f"/v1/op/{name}", json.loads(body))
+        assert response.status == 403, response
         events = await agent.ask("GET", f"/v1/events?under={other}")
         assert events.status == 403
         assert {row["title"] for row in await at.do("list")} == {"mine", "other"}
 
 
 async def test_rest_paths_are_confined_too(tmp_path: Path) -> None:
-    async with site(tmp_path, name="boss") as at:
-        _, other, agent = await parts(at)
+    async with open_site(tmp_path, name="boss") as at:
+        _, other, agent = await scoped_setup(at)
         await agent.ask("POST", "/v1/op/create", {"title": "task"})
         for path in ("/api/tasks", "/api/events?since=0"):
-            answer = await agent.ask("GET", path)
-            assert answer.status == 200 and b"task" in answer.body and b"other" not in answer.body
+            response = await agent.ask("GET", path)
+            assert (
+                response.status == 200
+                and b"task" in response.body
+                and b"other" not in response.body
+            )
         assert (await agent.ask("GET", f"/api/tasks/{other}")).status == 403
         assert (await agent.ask("PATCH", f"/api/tasks/{other}", {"title": "x"})).status == 403
 
 
 async def test_scope_is_enforced_when_an_interface_omits_its_check(tmp_path: Path) -> None:
-    """Its session has a grant for that part alone, so what it wrote elsewhere counts nowhere."""
-    async with site(tmp_path, name="boss") as at:
-        mine, other, _ = await parts(at)
-        as_it: dict[str, Any] = {"session": "builder", "set": [["title", "by it"]]}
-        assert (await at.do("update", node=mine, **as_it))["title"] == "by it"
+    """The token's session has a grant for its subtree only, so its writes elsewhere are invalid."""
+    async with open_site(tmp_path, name="boss") as at:
+        mine, other, _ = await scoped_setup(at)
+        as_builder: dict[str, Any] = {"session": "builder", "set": [["title", "by it"]]}
+        assert (await at.do("update", node=mine, **as_builder))["title"] == "by it"
         with pytest.raises(Denied, match="outside the grant's scope"):
-            await at.do("update", node=other, **as_it)
+            await at.do("update", node=other, **as_builder)
         with pytest.raises(Denied):
             await at.do("role", session="builder", name="worker", allow="read")
 
 
 async def test_session_that_was_unrestricted_is_not_confined_afterwards(tmp_path: Path) -> None:
-    async with site(tmp_path, name="boss") as at:
+    async with open_site(tmp_path, name="boss") as at:
         mine = (await at.do("create", title="mine", session="coder"))["id"]
         with pytest.raises(Conflict, match="mesh-wide permissions"):
             await at.do("token_create", under=mine, **{"as": "coder"})
@@ -108,8 +112,8 @@ async def tool(at: Site, name: str, **arguments: Any) -> tuple[str, bool]:
 
 
 async def test_scope_follows_current_positions(tmp_path: Path) -> None:
-    async with site(tmp_path, name="boss") as at:
-        _, other, agent = await parts(at)
+    async with open_site(tmp_path, name="boss") as at:
+        _, other, agent = await scoped_setup(at)
         gone = (await agent.ask("POST", "/v1/op/create", {"title": "gone", "key": "k"})).data["id"]
         await at.do("move", node=gone, under=other)
         await at.do("update", node=gone, set={"title": "HIDDEN"})
@@ -133,8 +137,8 @@ async def test_comments_prime_and_mcp_work_without_leaking_other_subtrees(
     tmp_path: Path,
 ) -> None:
     error = "connection refused to database"
-    async with site(tmp_path, name="boss") as at:
-        _, other, agent = await parts(at)
+    async with open_site(tmp_path, name="boss") as at:
+        _, other, agent = await scoped_setup(at)
         await at.do("error_add", text=error, fix="HIDDEN")
         await at.do("decide", question="Which database?", choice="HIDDEN", under=other)
         await at.do("tell", to="all", text="HIDDEN")
@@ -161,7 +165,7 @@ async def test_comments_prime_and_mcp_work_without_leaking_other_subtrees(
 
 
 async def test_a_read_token_gets_only_the_reading_tools(tmp_path: Path) -> None:
-    async with site(tmp_path, may=["read"]) as at:
+    async with open_site(tmp_path, may=["read"]) as at:
         await at.do("create", title="task")
         assert not (await tool(at, "ready"))[1]
         assert (await tool(at, "ready", claim=True))[1]
@@ -178,8 +182,8 @@ def test_subtree_declarations_name_real_arguments() -> None:
 
 
 async def test_it_is_not_offered_a_task_that_its_grant_does_not_cover(tmp_path: Path) -> None:
-    async with site(tmp_path, name="boss") as at:
-        mine, other, agent = await parts(at)
+    async with open_site(tmp_path, name="boss") as at:
+        mine, other, agent = await scoped_setup(at)
         moved = await at.do("create", title="moved in", under=other, priority="0")
         await at.do("move", node=moved["id"], under=mine)
         await at.do("create", title="own", under=mine)

@@ -9,24 +9,24 @@ import pytest
 
 from mesh.api.http import token_handlers
 from mesh.api.http.ui import FILES
-from tests.mesh.api.http.test_listener import Site, site
+from tests.mesh.api.http.test_listener import Site, open_site
 
 
-async def enter(at: Site) -> str:
-    """The token that a page gets for its code."""
-    with_code = {"Authorization": f"Bearer {await code_of(at)}"}
+async def sign_in(at: Site) -> str:
+    """Exchange a sign-in code for a browser token."""
+    with_code = {"Authorization": f"Bearer {await sign_in_code(at)}"}
     return str((await at.ask("POST", "/v1/page", **with_code)).data["token"])
 
 
-async def code_of(at: Site) -> str:
-    """What `mesh ui` puts behind the address."""
+async def sign_in_code(at: Site) -> str:
+    """Return the sign-in code that `mesh ui` puts in the URL's fragment."""
     url = (await at.ask("POST", "/v1/op/ui")).data["url"]
     return str(url.partition("#")[2])
 
 
 async def test_login_code_is_single_use_and_valid_only_for_login(tmp_path: Path) -> None:
-    async with site(tmp_path, may=["ui"]) as at:
-        with_code = {"Authorization": f"Bearer {await code_of(at)}"}
+    async with open_site(tmp_path, may=["ui"]) as at:
+        with_code = {"Authorization": f"Bearer {await sign_in_code(at)}"}
         assert (await at.ask("POST", "/v1/op/list", **with_code)).status == 403
         token = (await at.ask("POST", "/v1/page", **with_code)).data["token"]
         assert (await at.ask("POST", "/v1/page", **with_code)).status == 401
@@ -40,28 +40,28 @@ async def test_oldest_browser_session_is_evicted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(token_handlers, "PAGES_MAX", 2)
-    async with site(tmp_path, may=["ui"]) as at:
-        tokens = [await enter(at) for _ in range(3)]
-        found = [
+    async with open_site(tmp_path, may=["ui"]) as at:
+        tokens = [await sign_in(at) for _ in range(3)]
+        statuses = [
             (await at.ask("POST", "/v1/op/board", Authorization=f"Bearer {token}")).status
             for token in tokens
         ]
-        assert found == [401, 200, 200]
+        assert statuses == [401, 200, 200]
 
 
 async def test_assets_are_local_and_make_no_external_requests(tmp_path: Path) -> None:
-    async with site(tmp_path) as at:
+    async with open_site(tmp_path) as at:
         home = await at.ask("GET", "/", Authorization="")
         assert home.status == 200 and home.headers["content-type"].startswith("text/html")
         assert (await at.ask("GET", "/page/nonsense.js", Authorization="")).status == 404
         for path in (*FILES.glob("vendor/*.js"), *FILES.glob("vendor/*.css")):
-            answer = await at.ask("GET", f"/page/vendor/{path.name}", Authorization="")
-            assert answer.body == path.read_bytes()
+            response = await at.ask("GET", f"/page/vendor/{path.name}", Authorization="")
+            assert response.body == path.read_bytes()
             assert path.with_suffix(".LICENSE").exists()
         for path in FILES.glob("*.*"):
-            answer = await at.ask("GET", f"/page/{path.name}", Authorization="")
-            assert answer.body == path.read_bytes()
-            text = answer.body.decode().replace("http://www.w3.org/2000/svg", "")
+            response = await at.ask("GET", f"/page/{path.name}", Authorization="")
+            assert response.body == path.read_bytes()
+            text = response.body.decode().replace("http://www.w3.org/2000/svg", "")
             assert not re.search(r"(?:https?:)?//\w+\.\w", text), path.name
             # The content security policy would refuse these, or they could turn data into markup.
             assert not re.search(r"<script>|\son\w+=|\sstyle=|innerHTML|eval\(", text), path.name

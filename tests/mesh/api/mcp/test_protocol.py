@@ -10,9 +10,9 @@ import pytest
 
 from mesh.api.mcp.protocol import HANDSHAKES, MODERN, TOOLS, read
 from mesh.features.coding_agents.briefing import tokens
-from tests.mesh.features.tasks.test_lifecycle import Desk, desk
+from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 
-#: What all tools together may cost an agent.
+#: The token budget for all tool definitions together.
 TOOLS_TOKENS_MAX = 4_000
 
 
@@ -22,18 +22,18 @@ def request(method: str, revision: str = "", **params: Any) -> dict[str, Any]:
 
 
 def result(message: object) -> dict[str, Any]:
-    found = read(message)
-    assert isinstance(found, dict) and found["id"] == 7
-    answer: dict[str, Any] = found["result"]
+    response = read(message)
+    assert isinstance(response, dict) and response["id"] == 7
+    answer: dict[str, Any] = response["result"]
     return answer
 
 
 @pytest.mark.parametrize("version", [*HANDSHAKES, "1999-01-01", None])
 def test_older_clients_use_the_handshake(version: str | None) -> None:
-    found = result(request("initialize", protocolVersion=version))
-    assert found["protocolVersion"] == (version if version in HANDSHAKES else HANDSHAKES[-1])
-    assert found["serverInfo"]["name"] == "worknode-mesh"
-    assert result(request("ping")) == {}, "they refuse an answer with more in it"
+    response = result(request("initialize", protocolVersion=version))
+    assert response["protocolVersion"] == (version if version in HANDSHAKES else HANDSHAKES[-1])
+    assert response["serverInfo"]["name"] == "worknode-mesh"
+    assert result(request("ping")) == {}, "older clients reject additional keys"
     assert set(result(request("tools/list"))) == {"tools"}
 
 
@@ -69,12 +69,12 @@ def test_eight_tool_definitions_stay_small() -> None:
     ],
 )
 def test_invalid_request_gets_an_error(message: object, code: int | None) -> None:
-    found = read(message)
-    assert (found["error"]["code"] if isinstance(found, dict) else None) == code
+    response = read(message)
+    assert (response["error"]["code"] if isinstance(response, dict) else None) == code
 
 
-async def call(mesh: Desk, tool: str, session: str = "a", **arguments: Any) -> str:
-    """What the model reads; an error begins with `!`."""
+async def call(mesh: SingleNode, tool: str, session: str = "a", **arguments: Any) -> str:
+    """Call a tool and return the text that the model reads, prefixed with `!` for an error."""
     message = json.dumps(request("tools/call", name=tool, arguments=arguments))
     reply = (await mesh.do("mcp", session, message=message))["reply"]["result"]
     (content,) = reply["content"]
@@ -83,17 +83,17 @@ async def call(mesh: Desk, tool: str, session: str = "a", **arguments: Any) -> s
 
 
 async def test_find_take_report_and_finish_take_four_calls(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.new("Draw the logo", set=[["description", "in blue"]])
         short = (await call(mesh, "ready")).split()[0]
         assert "description: in blue" in await call(mesh, "ready", claim=True)
         await call(mesh, "update", id=short, progress=50, note="half")
-        said = await call(mesh, "finish", id=short, outcome="done", text="logo.svg", next=True)
-        assert said == f"Done: {short} Draw the logo [completed]\nNext: Nothing is ready."
+        text = await call(mesh, "finish", id=short, outcome="done", text="logo.svg", next=True)
+        assert text == f"Done: {short} Draw the logo [completed]\nNext: Nothing is ready."
 
 
 async def test_a_question_and_its_answer_reach_the_next_claim(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task = await mesh.new("Draw the logo")
         await call(mesh, "ready", claim=True)
         assert "[blocked]" in await call(mesh, "finish", id=task, outcome="asked", text="Colour?")
@@ -103,12 +103,12 @@ async def test_a_question_and_its_answer_reach_the_next_claim(tmp_path: Path) ->
 
 
 async def test_an_error_names_the_next_step(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task = await mesh.new("x")
         await mesh.do("claim", "ada", node=task)
-        said = await call(mesh, "ready", id=task)
-        assert said.startswith(f"!{task[:8]} is held by ada at ")
-        assert said.endswith("; `ready` finds other work")
+        text = await call(mesh, "ready", id=task)
+        assert text.startswith(f"!{task[:8]} is held by ada at ")
+        assert text.endswith("; `ready` finds other work")
         assert "it takes id, " in await call(mesh, "update", nonsense=1)
         assert await call(mesh, "finish") == "!id is missing; finish needs it"
         assert (await call(mesh, "show", id="zzzz")).startswith("!no Worknode 'zzzz'")
@@ -116,7 +116,7 @@ async def test_an_error_names_the_next_step(tmp_path: Path) -> None:
 
 
 async def test_long_lists_are_paginated(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         ids = [await mesh.new(f"t{n}") for n in range(5)]
         first = await call(mesh, "ready", limit=2)
         assert first.splitlines()[-1] == f"More results: after={ids[1][:8]}"
@@ -125,7 +125,7 @@ async def test_long_lists_are_paginated(tmp_path: Path) -> None:
 
 
 async def test_stored_memory_is_recalled(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await call(mesh, "remember", text="Which colour?", choice="blue", why="calm")
         await call(mesh, "remember", text="error[E7]: no ink /a.c:7", fix="buy ink")
         await call(mesh, "remember", text="The printer is loud")
@@ -136,16 +136,18 @@ async def test_stored_memory_is_recalled(tmp_path: Path) -> None:
 
 
 async def test_every_tool_does_its_job(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
-        one = (await call(mesh, "create", title="one", priority=0)).split()[1]
-        other = (await call(mesh, "create", title="other", after=[one], description="d")).split()[1]
+    async with single_node(tmp_path) as mesh:
+        first = (await call(mesh, "create", title="one", priority=0)).split()[1]
+        other = (await call(mesh, "create", title="other", after=[first], description="d")).split()[
+            1
+        ]
         assert "waits for" in await call(mesh, "show", id=other)
         assert await call(mesh, "show", id=other, detail="short") == f"{other} other [pending]"
         await call(mesh, "update", id=other, fields={"priority": 3}, note="n")
         shown = await call(mesh, "show", id=other)
         assert "P3" in shown and ": n" in shown
         for outcome, status in (("released", "pending"), ("postponed", "pending")):
-            await call(mesh, "ready", id=one)
-            said = await call(mesh, "finish", id=one, outcome=outcome, text="later")
-            assert f"[{status}]" in said
+            await call(mesh, "ready", id=first)
+            text = await call(mesh, "finish", id=first, outcome=outcome, text="later")
+            assert f"[{status}]" in text
         assert await call(mesh, "ready") == "Nothing is ready."

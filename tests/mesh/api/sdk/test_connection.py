@@ -20,7 +20,7 @@ from tests.mesh.node.test_node import founded
 
 @asynccontextmanager
 async def served(home: Path) -> AsyncIterator[Path]:
-    """A node at the socket of *home*, which is made if need be."""
+    """Serve a node on the socket of *home*, creating the home if necessary."""
     if not home.exists():  # noqa: ASYNC240 - a test may wait for its disk
         founded(home)
     stop = trio.Event()
@@ -34,8 +34,8 @@ async def served(home: Path) -> AsyncIterator[Path]:
                     stop.set()
 
 
-async def work_through(mesh: Session) -> dict[str, str | None]:
-    """What became of four tasks."""
+async def run_four_tasks(mesh: Session) -> dict[str, str | None]:
+    """Complete, fail, defer and lose one task each; return the statuses by title."""
     for title in ("good", "bad", "later"):
         await mesh.create(title, set={"max_retries": "0"})
     seen = 0
@@ -65,13 +65,13 @@ EXPECTED = {"good": "completed", "bad": "failed", "later": "pending", "lost": "p
 
 async def test_on_trio(tmp_path: Path) -> None:
     async with served(tmp_path / "a") as home, connect(home=home) as mesh:
-        assert await work_through(mesh) == EXPECTED
+        assert await run_four_tasks(mesh) == EXPECTED
 
 
 async def test_on_asyncio(tmp_path: Path) -> None:
     async def main(home: Path) -> dict[str, str | None]:
         async with connect("fixer", home=home) as mesh:
-            return await work_through(mesh)
+            return await run_four_tasks(mesh)
 
     async with served(tmp_path / "a") as home:
         assert await trio.to_thread.run_sync(asyncio.run, main(home)) == EXPECTED
@@ -113,21 +113,21 @@ async def test_anonymous_claims_end_with_the_connection(tmp_path: Path) -> None:
 
 
 async def test_client_waits_for_a_node_restart(tmp_path: Path) -> None:
-    home, seen, known, after = tmp_path / "a", [], trio.Event(), trio.Event()
+    home, seen, subscribed, after = tmp_path / "a", [], trio.Event(), trio.Event()
 
     async def follow(mesh: Session) -> None:
         async for event in mesh.events(types=["node.created"]):
             seen.append(event.title)
-            known.set()
+            subscribed.set()
             if event.title == "after":
                 after.set()
 
     with trio.fail_after(30):
         async with trio.open_nursery() as nursery:
             async with served(home):
-                mesh = await nursery.start(_hold, home)
+                mesh = await nursery.start(_hold_connection, home)
                 nursery.start_soon(follow, mesh)
-                while not known.is_set():
+                while not subscribed.is_set():
                     await mesh.create("before")
                     await trio.sleep(0.05)
             nursery.start_soon(mesh.create, "after")
@@ -138,7 +138,7 @@ async def test_client_waits_for_a_node_restart(tmp_path: Path) -> None:
                 nursery.cancel_scope.cancel()
 
 
-async def _hold(home: Path, task_status: trio.TaskStatus[Session]) -> None:
+async def _hold_connection(home: Path, task_status: trio.TaskStatus[Session]) -> None:
     async with connect(home=home) as mesh:
         task_status.started(mesh)
         await trio.sleep_forever()

@@ -45,7 +45,7 @@ async def test_worknodes_are_created_queried_and_updated(tmp_path: Path) -> None
         assert [one.title for one in await node.list(archived=True)] == ["last"]
         assert (await node.history(part))[0]["did"] == "create"
         assert json.loads(json.dumps(part)) == part
-        assert node.status()["running"], "what was published before goes on working"
+        assert node.status()["running"], "the released API still works"
 
 
 async def test_leaving_the_block_completes_and_an_exception_fails(
@@ -71,16 +71,16 @@ async def test_leaving_the_block_completes_and_an_exception_fails(
                         task.result = "as planned"
             if len(seen) == 4:
                 break
-        found = {one.title: await node.show(one) for one in await node.list(kind="task")}
-        assert {title: one.status for title, one in found.items()} == {
+        by_title = {one.title: await node.show(one) for one in await node.list(kind="task")}
+        assert {title: one.status for title, one in by_title.items()} == {
             "good": "completed",
             "bad": "failed",
             "later": "pending",
             "data": "completed",
         }
-        assert found["good"]["result"]["text"] == "as planned"
-        assert found["data"]["result"]["text"] == '{"lines": 3}'
-        assert "is deferred" in found["later"]["why"]
+        assert by_title["good"]["result"]["text"] == "as planned"
+        assert by_title["data"]["result"]["text"] == '{"lines": 3}'
+        assert "is deferred" in by_title["later"]["why"]
         assert "no such file" in caplog.text
         assert (await node.backlog())["later"] == 1
 
@@ -115,7 +115,9 @@ async def test_cancelled_block_releases_its_task(tmp_path: Path) -> None:
         assert [one.id for one in await node.ready()] == [made.id]
         await node.claim(made)
     async with running(tmp_path) as node:
-        assert [one.id for one in await node.ready()] == [made.id], "it was left without a block"
+        assert [one.id for one in await node.ready()] == [made.id], (
+            "an unfinished claim ends with the node"
+        )
 
 
 async def test_agents_of_one_program_share_the_work(tmp_path: Path) -> None:
@@ -188,7 +190,7 @@ async def test_errors_are_the_documented_ones(tmp_path: Path) -> None:
         assert not issubclass(Denied, Unavailable)
     with pytest.raises(Conflict):
         async with running(tmp_path):
-            raise Conflict("a block's own error comes out as it is")
+            raise Conflict("the block's own error propagates unchanged")
 
 
 def test_package_exports_the_public_names() -> None:

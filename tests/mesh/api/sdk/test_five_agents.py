@@ -19,16 +19,16 @@ async def test_each_task_starts_after_its_dependencies(
 ) -> None:
     code = re.search(r"^```python\n(.*?)^```", PAGE.read_text(), re.MULTILINE | re.DOTALL)
     assert code is not None
-    story: dict[str, Any] = {"__name__": "five_agents"}
-    exec(compile(code[1], str(PAGE), "exec", dont_inherit=True), story)
+    namespace: dict[str, Any] = {"__name__": "five_agents"}
+    exec(compile(code[1], str(PAGE), "exec", dont_inherit=True), namespace)
     async with served(tmp_path / "a") as home:
         monkeypatch.setenv("MESH_HOME", str(home))
-        await story["main"]()
-        async with connect() as m:
-            tasks = await m.list(kind="task")
-            results = [(await m.show(task))["result"] for task in tasks]
-    said = {one["by"].partition(" at ")[0]: one["text"] for one in results}
-    assert said == {
+        await namespace["main"]()
+        async with connect() as session:
+            tasks = await session.list(kind="task")
+            results = [(await session.show(task))["result"] for task in tasks]
+    texts = {one["by"].partition(" at ")[0]: one["text"] for one in results}
+    assert texts == {
         "architect": "architect has read: nothing",
         "back-end": "back-end has read: architect.md",
         "front-end": "front-end has read: architect.md",

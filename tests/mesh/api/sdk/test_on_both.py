@@ -16,29 +16,29 @@ import trio
 from mesh import Snooze, connect
 from mesh.api.sdk.session import Session
 from mesh.core.errors import Conflict, MeshError, NotFound, Precondition, UsageError
-from tests.mesh.api.sdk.test_connection import EXPECTED, served, work_through
+from tests.mesh.api.sdk.test_connection import EXPECTED, run_four_tasks, served
 
-Join = Callable[..., AbstractAsyncContextManager[Session]]
+Connect = Callable[..., AbstractAsyncContextManager[Session]]
 
 
 @asynccontextmanager
-async def on_a_node(path: Path) -> AsyncIterator[Join]:
+async def node_backend(path: Path) -> AsyncIterator[Connect]:
     async with served(path / "a") as home:
         yield lambda session="": connect(session=session, home=home)
 
 
 @asynccontextmanager
-async def on_a_file(path: Path) -> AsyncIterator[Join]:
+async def file_backend(path: Path) -> AsyncIterator[Connect]:
     yield lambda session="": connect(f"sqlite:{path / 'tasks.db'}", session=session)
 
 
-@pytest.fixture(params=[on_a_node, on_a_file], ids=["node", "file"])
-def both(request: pytest.FixtureRequest, tmp_path: Path) -> AbstractAsyncContextManager[Join]:
-    made: AbstractAsyncContextManager[Join] = request.param(tmp_path)
+@pytest.fixture(params=[node_backend, file_backend], ids=["node", "file"])
+def backend(request: pytest.FixtureRequest, tmp_path: Path) -> AbstractAsyncContextManager[Connect]:
+    made: AbstractAsyncContextManager[Connect] = request.param(tmp_path)
     return made
 
 
-async def refused(mesh: Session, operation: str, **given: Any) -> str:
+async def error_name(mesh: Session, operation: str, **given: Any) -> str:
     with pytest.raises(MeshError) as caught:
         await mesh.ask(operation, **given)
     assert caught.value.message and not caught.value.retryable
@@ -46,15 +46,17 @@ async def refused(mesh: Session, operation: str, **given: Any) -> str:
     return type(caught.value).__name__
 
 
-async def test_leaving_a_block_finishes_its_task(both: AbstractAsyncContextManager[Join]) -> None:
-    async with both as join, join() as mesh:
-        assert await work_through(mesh) == EXPECTED
+async def test_leaving_a_block_finishes_its_task(
+    backend: AbstractAsyncContextManager[Connect],
+) -> None:
+    async with backend as join, join() as mesh:
+        assert await run_four_tasks(mesh) == EXPECTED
 
 
 async def test_worknodes_are_created_queried_and_updated(
-    both: AbstractAsyncContextManager[Join],
+    backend: AbstractAsyncContextManager[Connect],
 ) -> None:
-    async with both as join, join("ana") as mesh:
+    async with backend as join, join("ana") as mesh:
         plan = await mesh.create("Ship 2.0", kind="project", key="ship", set={"labels": ["a", "b"]})
         assert plan["existed"] is False
         assert (await mesh.create("again", kind="project", key="ship")).id == plan.id
@@ -78,15 +80,15 @@ async def test_worknodes_are_created_queried_and_updated(
         )
         assert changed.fields["labels"] == ["b", "c", "d"]
         assert (await mesh.update(plan, set={"labels": ["z"]})).fields["labels"] == ["z"]
-        given = await mesh.update(plan, set={"due": datetime(2026, 12, 24, 18, tzinfo=UTC)})
-        assert given.fields["due"] == "2026-12-24T18:00:00.000Z"
+        updated = await mesh.update(plan, set={"due": datetime(2026, 12, 24, 18, tzinfo=UTC)})
+        assert updated.fields["due"] == "2026-12-24T18:00:00.000Z"
         assert "description" not in (await mesh.update(plan, set={"description": None})).fields
         assert json.loads(json.dumps(part)) == part
         assert part.keys() == plan.keys() and {"created", "children", "archived"} <= part.keys()
 
 
 async def test_conditional_update_of_a_file_applies_to_all_fields(tmp_path: Path) -> None:
-    async with on_a_file(tmp_path) as join, join() as mesh:
+    async with file_backend(tmp_path) as join, join() as mesh:
         shop = await mesh.create("shop", kind="project")
         take = {"set": {"on_call": "ana"}, "expect": {"on_call": None}}
         assert (await mesh.update(shop, **take)).fields["on_call"] == "ana"
@@ -95,35 +97,35 @@ async def test_conditional_update_of_a_file_applies_to_all_fields(tmp_path: Path
 
 
 async def test_task_has_one_holder_and_completes_once(
-    both: AbstractAsyncContextManager[Join],
+    backend: AbstractAsyncContextManager[Connect],
 ) -> None:
-    async with both as join, join("ana") as ana, join("ben") as ben:
+    async with backend as join, join("ana") as ana, join("ben") as ben:
         task = await ana.create("build")
         held = await ana.ask("claim", node=task.id)
         assert held["status"] == "claimed"
         assert held["claim"] | {"won": True, "lease": "held", "attempt": 1} == held["claim"]
         assert (await ana.ask("claim", node=task.id))["claim"]["attempt"] == 1
-        assert await refused(ben, "claim", node=task.id) == "Conflict"
-        assert await refused(ben, "done", node=task.id) == "Conflict"
-        assert await refused(ben, "release", node=task.id) == "Conflict"
+        assert await error_name(ben, "claim", node=task.id) == "Conflict"
+        assert await error_name(ben, "done", node=task.id) == "Conflict"
+        assert await error_name(ben, "release", node=task.id) == "Conflict"
         assert not (await ben.show(task))["claim"]["won"]
         assert [one["session"] for one in await ben.agents()] == ["ana"]
         assert (await ana.progress(task, 40, "reading")).fields["progress"] == 40
         assert (await ana.show(task)).fields["comments"][0]["text"] == "reading"
         done = await ana.done(task, result="as planned")
         assert (done.status, done["result"]["text"]) == ("completed", "as planned")
-        assert await refused(ben, "claim", node=task.id) == "Precondition"
+        assert await error_name(ben, "claim", node=task.id) == "Precondition"
         assert await ben.ready() == []
-        assert await refused(ben, "release", node=task.id) == "Precondition"
+        assert await error_name(ben, "release", node=task.id) == "Precondition"
 
 
 async def test_manually_started_task_can_be_completed(
-    both: AbstractAsyncContextManager[Join],
+    backend: AbstractAsyncContextManager[Connect],
 ) -> None:
-    async with both as join, join("ana") as mesh:
+    async with backend as join, join("ana") as mesh:
         for typed in ("In Progress", "claimed"):
             task = await mesh.create("x", set={"status": typed})
-            assert await mesh.ready() == [], "somebody is at it"
+            assert await mesh.ready() == [], "it is marked as started"
             assert (await mesh.done(task)).status == "completed"
         task = await mesh.create("mine", set={"status": "doing"})
         assert (await mesh.ask("claim", node=task.id))["claim"]["won"]
@@ -132,8 +134,8 @@ async def test_manually_started_task_can_be_completed(
         assert [one.title for one in await mesh.ready()] == ["given up"]
 
 
-async def test_urgent_task_comes_first(both: AbstractAsyncContextManager[Join]) -> None:
-    async with both as join, join("ana") as mesh:
+async def test_urgent_task_comes_first(backend: AbstractAsyncContextManager[Connect]) -> None:
+    async with backend as join, join("ana") as mesh:
         for title, priority in (("ordinary", None), ("urgent", 1), ("later", "backlog")):
             await mesh.create(title, priority=priority)
         await mesh.create("hard", priority=0, set={"skills": ["c"]})
@@ -143,8 +145,8 @@ async def test_urgent_task_comes_first(both: AbstractAsyncContextManager[Join]) 
         assert (best["title"], best["claim"]["won"]) == ("urgent", True)
 
 
-async def test_task_due_soon_comes_first(both: AbstractAsyncContextManager[Join]) -> None:
-    async with both as join, join("ana") as mesh:
+async def test_task_due_soon_comes_first(backend: AbstractAsyncContextManager[Connect]) -> None:
+    async with backend as join, join("ana") as mesh:
         await mesh.create("critical", priority=0)
         for title, priority, due in (
             ("urgent", 1, None),
@@ -165,9 +167,9 @@ async def test_task_due_soon_comes_first(both: AbstractAsyncContextManager[Join]
 
 
 async def test_failed_task_backs_off_until_retries_run_out(
-    both: AbstractAsyncContextManager[Join],
+    backend: AbstractAsyncContextManager[Connect],
 ) -> None:
-    async with both as join, join("ana") as mesh:
+    async with backend as join, join("ana") as mesh:
         task = await mesh.create("flaky", set={"max_retries": 1})
         await mesh.ask("claim", node=task.id)
         assert (await mesh.fail(task, reason="no network")).status == "pending"
@@ -177,27 +179,29 @@ async def test_failed_task_backs_off_until_retries_run_out(
         await mesh.ask("claim", node=task.id)
         assert (await mesh.fail(task)).status == "failed"
         assert (await mesh.backlog())["stuck"] == 1
-        assert await refused(mesh, "claim", node=task.id) == "Precondition"
+        assert await error_name(mesh, "claim", node=task.id) == "Precondition"
         await mesh.update(task, set={"status": "pending"})
         assert [one.id for one in await mesh.ready()] == [task.id]
 
 
-async def test_holder_is_notified_of_a_lost_claim(both: AbstractAsyncContextManager[Join]) -> None:
-    async with both as join, join("ana") as ana, join("ben") as ben:
+async def test_holder_is_notified_of_a_lost_claim(
+    backend: AbstractAsyncContextManager[Connect],
+) -> None:
+    async with backend as join, join("ana") as ana, join("ben") as ben:
         task = await ana.create("x")
         await ana.ask("claim", node=task.id)
         await ben.update(task, set={"status": "pending"})
-        assert await refused(ana, "renew", node=task.id) == "Conflict"
-        assert await refused(ana, "progress", node=task.id, percent=1) == "Conflict"
+        assert await error_name(ana, "renew", node=task.id) == "Conflict"
+        assert await error_name(ana, "progress", node=task.id, percent=1) == "Conflict"
         await ben.ask("claim", node=task.id)
-        # What is finished can be delivered; it stands if it is the first.
+        # A finished result may still be submitted, and wins if it is the first.
         assert (await ana.done(task, result="first")).status == "completed"
         late = await ben.done(task, result="second")
         assert (late["result"]["text"], late["alternates"][0]["text"]) == ("first", "second")
 
 
-async def test_dependency_cycle_is_refused(both: AbstractAsyncContextManager[Join]) -> None:
-    async with both as join, join() as mesh:
+async def test_dependency_cycle_is_refused(backend: AbstractAsyncContextManager[Connect]) -> None:
+    async with backend as join, join() as mesh:
         first = await mesh.create("first")
         second = await mesh.create("second", after=[first])
         with pytest.raises(Precondition, match="wait for itself"):
@@ -206,8 +210,10 @@ async def test_dependency_cycle_is_refused(both: AbstractAsyncContextManager[Joi
             await mesh.create("below", under=first, after=[first])
 
 
-async def test_errors_are_the_documented_ones(both: AbstractAsyncContextManager[Join]) -> None:
-    async with both as join, join() as mesh:
+async def test_errors_are_the_documented_ones(
+    backend: AbstractAsyncContextManager[Connect],
+) -> None:
+    async with backend as join, join() as mesh:
         made = await mesh.create("x")
         for expected, name, given in (
             (NotFound, "show", {"node": "nonsense"}),
@@ -219,15 +225,15 @@ async def test_errors_are_the_documented_ones(both: AbstractAsyncContextManager[
             (UsageError, "update", {"node": made.id}),
             (UsageError, "progress", {"node": made.id, "percent": 101}),
         ):
-            assert await refused(mesh, name, **given) == expected.__name__, (name, given)
+            assert await error_name(mesh, name, **given) == expected.__name__, (name, given)
         assert [one.id for one in await mesh.list()] == [made.id]
 
 
 async def test_events_resume_from_the_cursor(
-    both: AbstractAsyncContextManager[Join], tmp_path: Path
+    backend: AbstractAsyncContextManager[Connect], tmp_path: Path
 ) -> None:
     cursor = tmp_path / "lead.cursor"
-    async with both as join, join("ana") as mesh, join("ben") as ben:
+    async with backend as join, join("ana") as mesh, join("ben") as ben:
         first = await mesh.create("first")
         with trio.fail_after(10):
             cursor.write_text("0\n")
@@ -239,13 +245,13 @@ async def test_events_resume_from_the_cursor(
                     if event.type == "task.completed":
                         break
             assert (event.node, event.title, event.data) == (first.id, "first", 1)
-            # The one on which it was working comes again.
+            # The event that was being handled is delivered again.
             again = await anext(mesh.events(cursor=cursor))
             assert again.type in {"task.completed", "node.updated"}
 
 
-async def test_agents_share_the_work(both: AbstractAsyncContextManager[Join]) -> None:
-    async with both as join, join() as mesh:
+async def test_agents_share_the_work(backend: AbstractAsyncContextManager[Connect]) -> None:
+    async with backend as join, join() as mesh:
         titles = {(await mesh.create(f"{n}")).title for n in range(12)}
         done: list[str] = []
 
@@ -263,9 +269,9 @@ async def test_agents_share_the_work(both: AbstractAsyncContextManager[Join]) ->
 
 
 async def test_anonymous_claims_end_with_the_connection(
-    both: AbstractAsyncContextManager[Join],
+    backend: AbstractAsyncContextManager[Connect],
 ) -> None:
-    async with both as join:
+    async with backend as join:
         async with join() as mesh:
             made = await mesh.create("x")
             await mesh.claim(made)
@@ -277,7 +283,7 @@ async def test_anonymous_claims_end_with_the_connection(
                 await mesh.claim(made)
 
 
-# -- what only a file has -----------------------------------------------------------------------
+# -- task files only ---------------------------------------------------------------------------
 
 
 def test_a_file_works_without_an_event_loop(tmp_path: Path) -> None:
@@ -297,7 +303,7 @@ def test_a_file_works_without_an_event_loop(tmp_path: Path) -> None:
 async def test_task_of_a_dead_process_is_offered_again(tmp_path: Path) -> None:
     async with connect(f"sqlite:{tmp_path / 'tasks.db'}", session="ana") as mesh:
         task = await mesh.create("x")
-        # No process has begun then.
+        # No process has this start time.
         await mesh.ask("claim", node=task.id, process="1:1")
         with trio.fail_after(10):
             async for again in mesh.work():
@@ -326,21 +332,21 @@ async def test_unsupported_operations_are_refused_with_a_hint(tmp_path: Path) ->
     with pytest.raises(Precondition, match="another program"):
         async with connect(f"sqlite:{other}"):
             pass
-    for words in ("sqlite:", "sqlite:x"):
+    for target in ("sqlite:", "sqlite:x"):
         with pytest.raises(UsageError):
-            connect(words, home=None if words == "sqlite:" else tmp_path)
+            connect(target, home=None if target == "sqlite:" else tmp_path)
 
 
-async def test_task_marked_as_started_by_another_assignee_is_refused(both):
-    async with both as join, join("anna") as anna, join("bob") as bob:
+async def test_task_marked_as_started_by_another_assignee_is_refused(backend):
+    async with backend as join, join("anna") as anna, join("bob") as bob:
         task = await anna.create("x", set={"status": "in_progress", "assignees": ["anna"]})
         with pytest.raises(Conflict):
             await bob.claim(task)
         assert (await anna.claim(task)).stage == "running"
 
 
-async def test_ancestors_hold_back_their_subtasks(both):
-    async with both as join, join("anna") as anna:
+async def test_ancestors_hold_back_their_subtasks(backend):
+    async with backend as join, join("anna") as anna:
 
         async def ready():
             return [task.title for task in await anna.ready()]
@@ -361,9 +367,9 @@ async def test_ancestors_hold_back_their_subtasks(both):
         assert await ready() == ["step"]
 
 
-async def test_priority_comes_before_age(both):
+async def test_priority_comes_before_age(backend):
     old = {"created_at": "2020-01-01T00:00:00Z"}
-    async with both as join, join("anna") as anna:
+    async with backend as join, join("anna") as anna:
         for title, priority, fields in [
             ("new 2", 2, {}),
             ("new 1", 1, {}),
@@ -377,8 +383,8 @@ async def test_priority_comes_before_age(both):
         assert [task.title for task in await anna.ready()] == order
 
 
-async def test_task_that_its_holder_blocked_stays_blocked(both):
-    async with both as join, join("anna") as anna:
+async def test_task_that_its_holder_blocked_stays_blocked(backend):
+    async with backend as join, join("anna") as anna:
         task = await anna.claim(await anna.create("x"))
         await anna.update(task, set={"status": "blocked"})
         with pytest.raises(Precondition):
@@ -386,8 +392,8 @@ async def test_task_that_its_holder_blocked_stays_blocked(both):
         assert (await anna.release(task)).status == "blocked"
 
 
-async def test_subtree_can_respect_assignees(both):
-    async with both as join, join("anna") as anna, join("bob") as bob:
+async def test_subtree_can_respect_assignees(backend):
+    async with backend as join, join("anna") as anna, join("bob") as bob:
         project = await anna.create("p", kind="project")
         task = await anna.create("x", under=project, set={"assignees": ["anna"]})
         assert len(await bob.ready()) == 1
@@ -396,8 +402,8 @@ async def test_subtree_can_respect_assignees(both):
         assert (await bob.claim(task)).stage == "running"
 
 
-async def test_best_effort_reports_are_thinned_and_do_not_raise(both):
-    async with both as join, join("ana") as ana, join("ben") as ben:
+async def test_best_effort_reports_are_thinned_and_do_not_raise(backend):
+    async with backend as join, join("ana") as ana, join("ben") as ben:
         task = await ana.claim(await ana.create("build"))
         await task.report(10)
         task.reported_s += 3_600

@@ -23,11 +23,11 @@ async def test_aliases_behave_like_the_primary_methods(tmp_path: Path) -> None:
         assert (await mesh.set_status(task, "COMPLETE")).status == "completed"
 
         events = mesh.events(types=["node.created"], cursor=0)
-        told = await mesh.emit_event("review.done", data={"passed": 12}, about=task)
+        emitted = await mesh.emit_event("review.done", data={"passed": 12}, about=task)
         async with events:
             while (event := await anext(events)).title != "review.done":
                 continue
-        assert event.node == told.id
+        assert event.node == emitted.id
         async with connect(session="reviewer", home=home) as reviewer:
             other = await reviewer.create("Mine")
             async with await reviewer.claim(other) as held:

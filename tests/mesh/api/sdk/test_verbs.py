@@ -25,11 +25,13 @@ def test_methods_are_named_after_their_operations() -> None:
 
 @pytest.mark.parametrize("name", METHODS)
 def test_method_arguments_match_the_operation(name: str) -> None:
-    known = {argument.name: argument for argument in OPERATIONS[name].arguments}
-    taken = dict(list(inspect.signature(METHODS[name]).parameters.items())[1:])
-    assert set(taken) <= set(known)
-    required = {key for key, one in taken.items() if one.default is inspect.Parameter.empty}
-    assert required == {key for key, argument in known.items() if argument.required}
+    arguments = {argument.name: argument for argument in OPERATIONS[name].arguments}
+    parameters = dict(list(inspect.signature(METHODS[name]).parameters.items())[1:])
+    assert set(parameters) <= set(arguments)
+    required = {
+        key for key, parameter in parameters.items() if parameter.default is inspect.Parameter.empty
+    }
+    assert required == {key for key, argument in arguments.items() if argument.required}
 
 
 def test_synchronous_client_is_up_to_date() -> None:

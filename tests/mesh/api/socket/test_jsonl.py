@@ -29,15 +29,15 @@ class Caller:
         self.stream = stream
         self._read = b""
 
-    async def ask(self, request: Any, *, is_whole: bool = True) -> Any:
+    async def ask(self, request: Any, *, is_complete: bool = True) -> Any:
         data = request if isinstance(request, bytes) else json.dumps(request).encode()
-        # Who refuses early does not read to the end; the answer is there all the same.
+        # A server that rejects a request early stops reading, but has still responded.
         with suppress(trio.BrokenResourceError):
-            await self.stream.send_all(data + b"\n" * is_whole)
+            await self.stream.send_all(data + b"\n" * is_complete)
         return await self.answer()
 
     async def answer(self) -> Any:
-        """The next line; None if the node has hung up."""
+        """Return the next line, or None if the node has closed the connection."""
         with trio.fail_after(20):
             while b"\n" not in self._read:
                 if not (data := await self.stream.receive_some()):
@@ -65,7 +65,7 @@ async def served(home: Path) -> AsyncIterator[Any]:
 
 
 @pytest.fixture
-def table(monkeypatch: pytest.MonkeyPatch) -> dict[str, Operation]:
+def registry(monkeypatch: pytest.MonkeyPatch) -> dict[str, Operation]:
     added = dict(dispatch.OPERATIONS)
     monkeypatch.setattr(calls, "OPERATIONS", added)
     return added
@@ -76,9 +76,9 @@ async def test_connection_serves_consecutive_requests(tmp_path: Path) -> None:
         caller = await connect()
         made = await caller.ask({"op": "create", "arguments": {"title": "x"}})
         assert (made["schema_version"], made["version"]) == (1, VERSION)
-        # Both in one packet, with an empty line between; the second in two.
+        # Two requests in one packet, separated by an empty line; the second is split in two.
         ask = json.dumps({"op": "show", "arguments": {"node": made["data"]["id"]}}).encode()
-        shown = await caller.ask(ask + b"\n\n" + ask[:9], is_whole=False)
+        shown = await caller.ask(ask + b"\n\n" + ask[:9], is_complete=False)
         await trio.testing.wait_all_tasks_blocked(0.01)
         assert shown["data"]["title"] == (await caller.ask(ask[9:]))["data"]["title"] == "x"
 
@@ -103,9 +103,9 @@ async def test_errors_have_a_status_and_the_next_request_is_served(tmp_path: Pat
             (404, {"op": "show", "arguments": {"node": "nonsense"}}),
             (412, {"op": "archive", "arguments": {"node": "/"}}),
         ):
-            answer = await caller.ask(request)
-            assert answer["status"] == status, answer
-            assert set(answer["error"]) == {"code", "message", "hint", "retryable"}
+            response = await caller.ask(request)
+            assert response["status"] == status, response
+            assert set(response["error"]) == {"code", "message", "hint", "retryable"}
         assert (await caller.ask({"op": "status"}))["data"]["running"] is True
 
 
@@ -115,33 +115,33 @@ async def test_long_lines_are_accepted_only_for_operations_that_need_them(tmp_pa
         for first, hint in (("op", "base64"), ("arguments", "restart")):
             request = {"op": "import_beads", "arguments": {"content": text + "!"}}
             caller = await connect()
-            answer = await caller.ask({first: request[first], **request})
-            assert hint in json.dumps(answer["error"]), answer["error"]
+            response = await caller.ask({first: request[first], **request})
+            assert hint in json.dumps(response["error"]), response["error"]
         caller = await connect()
-        answer = await caller.ask({"op": "create", "arguments": {"title": text * 9}})
-        assert "more than" in answer["error"]["message"]
+        response = await caller.ask({"op": "create", "arguments": {"title": text * 9}})
+        assert "more than" in response["error"]["message"]
 
 
 async def test_streamed_lines_precede_the_response(
-    tmp_path: Path, table: dict[str, Operation]
+    tmp_path: Path, registry: dict[str, Operation]
 ) -> None:
     async def counting(context: Context, given: dict[str, Any]) -> Any:
         for number in range(given["to"]):
             await context.emit(number)
         return "done"
 
-    table["counting"] = Operation("counting", counting, (Argument("to", "int"),))
+    registry["counting"] = Operation("counting", counting, (Argument("to", "int"),))
     async with served(tmp_path / "home") as connect:
         caller = await connect()
         request = {"op": "counting", "arguments": {"to": 200}, "tell": True}
         for _ in range(2):
-            told = [await caller.ask(request), *[await caller.answer() for _ in range(199)]]
-            assert told == [{"told": number} for number in range(200)]
+            lines = [await caller.ask(request), *[await caller.answer() for _ in range(199)]]
+            assert lines == [{"told": number} for number in range(200)]
             assert (await caller.answer())["data"] == "done"
 
 
 async def test_disconnect_ends_one_stream_and_shutdown_ends_all(
-    tmp_path: Path, table: dict[str, Operation]
+    tmp_path: Path, registry: dict[str, Operation]
 ) -> None:
     ended = trio.Event()
 
@@ -152,7 +152,7 @@ async def test_disconnect_ends_one_stream_and_shutdown_ends_all(
         finally:
             ended.set()
 
-    table["endless"] = Operation("endless", endless, is_stream=True)
+    registry["endless"] = Operation("endless", endless, is_stream=True)
     request = {"op": "endless", "tell": True}
     async with served(tmp_path / "home") as connect:
         caller = await connect()
@@ -163,8 +163,8 @@ async def test_disconnect_ends_one_stream_and_shutdown_ends_all(
         idle, busy = await connect(), await connect()
         await busy.ask(request)
         await idle.ask({"op": "status"})
-        begun_s = trio.current_time()
+        started_s = trio.current_time()
         assert (await idle.ask({"op": "down"}))["data"]["was_running"] is True
         assert await idle.answer() is None and await busy.answer() is None
-        # Neither is on its way to an end, so none is waited for.
-        assert trio.current_time() - begun_s < calls.GRACE_S
+        # Neither connection will end by itself, so shutdown waits for neither.
+        assert trio.current_time() - started_s < calls.GRACE_S

@@ -31,8 +31,8 @@ verifier = importlib.util.module_from_spec(spec)
 spec.loader.exec_module(verifier)
 
 
-async def eventful(mesh: Members) -> tuple[str, str]:
-    """Carl writes within his scope and is put out as of before his last work; some comes back."""
+async def revoke_and_adopt(mesh: Members) -> tuple[str, str]:
+    """Revoke Carl retroactively after two writes, then adopt one of them; return both items."""
     plan, other = await mesh.anna.new("plan"), await mesh.anna.new("other")
     carl = await mesh.join("carl")
     await carl.do("update", node=plan, set=[["notes", "honest"]])
@@ -46,7 +46,7 @@ async def eventful(mesh: Members) -> tuple[str, str]:
 
 async def test_audit_lists_actors_actions_chains_and_refusals(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
-        plan, other = await eventful(mesh)
+        plan, other = await revoke_and_adopt(mesh)
         latest = await mesh.anna.do("audit", limit=3)
         assert (latest["what"], len(latest["entries"])) == ("mesh", 3)
         assert latest["entries"] == sorted(latest["entries"], key=lambda entry: entry["at"])
@@ -85,7 +85,7 @@ async def test_refused_operation_has_a_reason(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         plan = await mesh.anna.new("plan")
         carl = await mesh.join("carl", role="observer")
-        # By other software than this, which would not have let him.
+        # Sign the entry directly, because the node itself would refuse this write.
         replica = carl.node.replica
         (leaf, _), *_ = replica.held.ledger.grants_to(replica.author)
         op = next(
@@ -123,12 +123,12 @@ def _ops(entry: Any) -> list[Any]:
     from capability.notary import data_of
 
     data = data_of(entry)
-    return [] if data is None else [parse_op(data, at) for at in range(len(data.ops))]
+    return [] if data is None else [parse_op(data, index) for index in range(len(data.ops))]
 
 
 async def test_export_is_independently_verifiable(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
-        await eventful(mesh)
+        await revoke_and_adopt(mesh)
         target = tmp_path / "carl.json"
         found = await mesh.anna.do("audit", what="carl", export=str(target))
         assert found["file"] == str(target)
@@ -139,80 +139,85 @@ async def test_export_is_independently_verifiable(tmp_path: Path) -> None:
         text = target.read_text()
         assert verifier.verify(json.loads(text)) == []
         assert any(not each["counts"] for each in json.loads(text)["entries"])
-        for name, change in LIES.items():
-            lie = json.loads(text)
-            change(lie)
-            assert said(lie), name
+        for name, change in FORGERIES.items():
+            forged = json.loads(text)
+            change(forged)
+            assert verification_errors(forged), name
 
 
-def said(found: dict[str, Any]) -> list[str]:
-    """What the program finds wrong, however it finds it."""
+def verification_errors(export: dict[str, Any]) -> list[str]:
+    """Return the verifier's findings, whether it reports or raises them."""
     try:
-        return list(verifier.verify(found))
+        return list(verifier.verify(export))
     except (verifier.Refused, KeyError, ValueError) as error:
         return [str(error)]
 
 
-def _all_count(found: dict[str, Any]) -> None:
-    for each in found["entries"]:
+def _mark_all_valid(export: dict[str, Any]) -> None:
+    for each in export["entries"]:
         each |= {"counts": True, "operations": [True] * len(each["operations"])}
 
 
-def _flip(found: dict[str, Any]) -> None:
-    entry = bytearray.fromhex(found["entries"][0]["entry"])
+def _flip(export: dict[str, Any]) -> None:
+    entry = bytearray.fromhex(export["entries"][0]["entry"])
     entry[-3] ^= 1
-    found["entries"][0]["entry"] = entry.hex()
+    export["entries"][0]["entry"] = entry.hex()
 
 
-def _no_grants(found: dict[str, Any]) -> None:
-    found["authority"] = found["authority"][:1]
+def _no_grants(export: dict[str, Any]) -> None:
+    export["authority"] = export["authority"][:1]
 
 
-def _forged(found: dict[str, Any]) -> None:
-    """Somebody lets himself in, and writes by that."""
-    mesh, eve = bytes.fromhex(found["mesh"]), SeedSigner(bytes(32))
+def _forged(export: dict[str, Any]) -> None:
+    """Add a grant that Eve issued to herself, and an entry written under it."""
+    mesh, eve = bytes.fromhex(export["mesh"]), SeedSigner(bytes(32))
     root = (Scope(0, (), root_worknode(mesh)),)
     grant = Grant(eve.public, MEMBER, root, permissions.ALL, 8, 0, NEVER_MS, (), "eve")
-    at: dict[str, Any] = {"mesh_id": mesh, "seq": 1, "prev": mesh, "hlc": 1 << 60}
-    let_in = make_entry(
-        eve, lane=LANE_AUTHORITY, kind=KIND_GRANT, leaf=b"", body=grant.encode(), **at
+    header: dict[str, Any] = {"mesh_id": mesh, "seq": 1, "prev": mesh, "hlc": 1 << 60}
+    self_grant = make_entry(
+        eve, lane=LANE_AUTHORITY, kind=KIND_GRANT, leaf=b"", body=grant.encode(), **header
     )
     body = encode_data(build_data([]))
-    written = make_entry(eve, lane=LANE_DATA, kind=KIND_DATA, leaf=let_in.id, body=body, **at)
-    found["authority"].append(let_in.encode().hex())
-    found["entries"].append(
+    written = make_entry(
+        eve, lane=LANE_DATA, kind=KIND_DATA, leaf=self_grant.id, body=body, **header
+    )
+    export["authority"].append(self_grant.encode().hex())
+    export["entries"].append(
         {"entry": written.encode().hex(), "counts": True, "reason": None, "operations": []}
     )
 
 
-LIES: dict[str, Callable[[dict[str, Any]], None]] = {
-    "what was revoked counts": _all_count,
+FORGERIES: dict[str, Callable[[dict[str, Any]], None]] = {
+    "revoked entries are marked as valid": _mark_all_valid,
     "a body was changed": _flip,
     "grants are left out": _no_grants,
-    "a right that nobody gave": _forged,
+    "a self-issued grant": _forged,
 }
 
 
 @pytest.mark.parametrize("number", range(12))
 def test_standalone_verifier_agrees_with_the_ledger(number: int) -> None:
-    told = history(number)
-    node = observer(told.mesh)
-    deliver(node, told.entries, told.proofs, Random(number))
+    generated = history(number)
+    node = observer(generated.mesh)
+    deliver(node, generated.entries, generated.proofs, Random(number))
     replica, table = node.replica, node.replica.table
-    held = [replica.held.read(n) for n in range(1, table.last + 1)]
+    entries = [replica.held.read(n) for n in range(1, table.last + 1)]
     proofs = [replica.port.fork_proof(*key) or () for key in replica.forked()]
-    headers = [entry.signed_header for entry in held if entry.header.lane]
-    found = {
+    headers = [entry.signed_header for entry in entries if entry.header.lane]
+    export = {
         "mesh": replica.mesh_id.hex(),
-        "authority": [entry.encode().hex() for entry in held if not entry.header.lane],
-        "headers": [[h.header_bytes.hex(), h.signature.hex()] for h in headers],
-        "proofs": [[[h.header_bytes.hex(), h.signature.hex()] for h in proof] for proof in proofs],
+        "authority": [entry.encode().hex() for entry in entries if not entry.header.lane],
+        "headers": [[header.header_bytes.hex(), header.signature.hex()] for header in headers],
+        "proofs": [
+            [[header.header_bytes.hex(), header.signature.hex()] for header in proof]
+            for proof in proofs
+        ],
         "births": [],
     }
-    mesh = verifier.Mesh(found)
-    for n, entry in enumerate(held, 1):
+    mesh = verifier.Mesh(export)
+    for n, entry in enumerate(entries, 1):
         read = mesh.entries[entry.id]
         counts = mesh.why_not(read) is None or (read.lane and mesh.adopter(read) is not None)
-        # Of a forked log it takes any pin for the one that stands.
+        # For a forked log, the verifier accepts any pin as the winning one.
         if (read.author, read.lane) not in mesh.forks:
             assert bool(counts) == (table.verdicts[n] == Verdict.COUNTS), mesh.why_not(read)

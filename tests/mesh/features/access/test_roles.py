@@ -27,17 +27,17 @@ async def test_role_admits_with_its_permissions(tmp_path: Path) -> None:
         task = await mesh.anna.new("task")
         seen = {}
         for role in ("observer", "validator", "worker", "coordinator"):
-            one = await mesh.join(role, role=role)
-            assert "task" in await one.titles()
+            member = await mesh.join(role, role=role)
+            assert "task" in await member.titles()
             seen[role] = [
-                await may(one, "update", node=task, add=[["comments", "hm"]]),
-                await may(one, "update", node=task, add=[["labels", role]]),
-                await may(one, "claim", node=task, person=True)
-                and bool(await one.do("release", node=task)),
-                await may(one, "invite"),
-                await may(one, "role", name="worker", allow="read"),
+                await may(member, "update", node=task, add=[["comments", "hm"]]),
+                await may(member, "update", node=task, add=[["labels", role]]),
+                await may(member, "claim", node=task, person=True)
+                and bool(await member.do("release", node=task)),
+                await may(member, "invite"),
+                await may(member, "role", name="worker", allow="read"),
             ]
-            await mesh.agree(mesh.anna, one)
+            await mesh.agree(mesh.anna, member)
         assert seen == {
             "observer": [False] * 5,
             "validator": [True, False, False, False, False],
@@ -51,12 +51,12 @@ async def test_task_grant_allows_read_and_write_for_an_hour(tmp_path: Path) -> N
         task, other = await mesh.anna.new("task"), await mesh.anna.new("other")
         carl = await mesh.join("carl", role="observer")
         assert not await may(carl, "update", node=task, set=[["title", "mine"]])
-        made = await mesh.anna.do("grant", who="carl", on=task)
-        assert (made["allows"], made["role"]) == (["read", "write"], None)
-        body = mesh.anna.node.replica.held.ledger.grant(bytes.fromhex(made["grant"]))
+        grant = await mesh.anna.do("grant", who="carl", on=task)
+        assert (grant["allows"], grant["role"]) == (["read", "write"], None)
+        body = mesh.anna.node.replica.held.ledger.grant(bytes.fromhex(grant["grant"]))
         assert body is not None
-        left_ms = body.exp_ms - mesh.anna.node.now().wall_ms
-        assert HOUR_MS - 60_000 < left_ms <= HOUR_MS
+        remaining_ms = body.exp_ms - mesh.anna.node.now().wall_ms
+        assert HOUR_MS - 60_000 < remaining_ms <= HOUR_MS
         assert not body.perms & permissions.DELEGATE
         await mesh.agree(mesh.anna, carl)
         assert await may(carl, "update", node=task, set=[["title", "mine"]])
@@ -72,19 +72,19 @@ async def test_roles_are_read_and_changed_for_the_whole_mesh(tmp_path: Path) -> 
         await mesh.anna.do("role", name="Reviewer", allow="read, comment", about="reads plans")
         await mesh.anna.do("role", name="worker", allow="read,write")
         await mesh.agree(mesh.anna, bob)
-        found = {each["name"]: each for each in await bob.do("roles")}
-        assert found["reviewer"] == {
+        roles = {each["name"]: each for each in await bob.do("roles")}
+        assert roles["reviewer"] == {
             "name": "reviewer",
             "help": "reads plans",
             "allows": ["read", "comment"],
             "shipped": False,
             "model": None,
         }
-        assert found["worker"]["help"] == SHIPPED["worker"].help
+        assert roles["worker"]["help"] == SHIPPED["worker"].help
         assert (await mesh.anna.do("invite", role="reviewer"))["role"] == "reviewer"
         await mesh.anna.do("role", name="reviewer", model="opus")
         assert (await mesh.anna.do("role", name="reviewer"))["allows"] == ["read", "comment"]
-        assert found["validation"]["allows"] == [
+        assert roles["validation"]["allows"] == [
             "read",
             "comment",
             "create",
@@ -101,7 +101,7 @@ async def test_roles_are_read_and_changed_for_the_whole_mesh(tmp_path: Path) -> 
         with pytest.raises(UsageError, match="no role 'workr'") as refused:
             await mesh.anna.do("invite", role="workr")
         assert "worker" in refused.value.hint
-        assert not await may(bob, "invite", role="steward"), "he would give more than he has"
+        assert not await may(bob, "invite", role="steward"), "the role exceeds his own permissions"
 
 
 async def test_revoked_members_and_founders_cannot_receive_grants(tmp_path: Path) -> None:
@@ -124,5 +124,5 @@ def test_unreadable_definition_changes_no_role(value: object) -> None:
 
 def test_role_definition_round_trips() -> None:
     for role in SHIPPED.values():
-        found = Role.from_value(role.name, role.to_value())
-        assert found is not None and (found.perms, found.help) == (role.perms, role.help)
+        parsed = Role.from_value(role.name, role.to_value())
+        assert parsed is not None and (parsed.perms, parsed.help) == (role.perms, role.help)

@@ -10,20 +10,24 @@ import pytest
 from mesh.core.errors import Precondition, UsageError
 from mesh.features.automation.runner import Runner
 from tests.mesh.features.automation.test_triggers import HOUR_S, Clock, clock, fail, look, titles
-from tests.mesh.features.tasks.test_lifecycle import Desk, desk
+from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 
 __all__ = ["clock"]
 
 
-async def called(mesh: Desk) -> list[str]:
-    """Who was called, in their order."""
-    return [who for one in (await mesh.do("escalation_show"))["open"] for who in one["called"]]
+async def notified(mesh: SingleNode) -> list[str]:
+    """Return the recipients that have been notified, in order."""
+    return [
+        recipient
+        for one in (await mesh.do("escalation_show"))["open"]
+        for recipient in one["called"]
+    ]
 
 
 async def test_each_step_is_notified_once_ending_with_a_person(
     tmp_path: Path, clock: Clock
 ) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("escalation_set", whom=["all", "@Anna", "@board"], every="2h")
         runner, task = Runner(mesh.context.node), await mesh.new("launch")
         await mesh.do("escalate", node=task, reason="Which colour?")
@@ -31,13 +35,13 @@ async def test_each_step_is_notified_once_ending_with_a_person(
             clock.ahead_s = hours * HOUR_S + 60
             await look(runner)
             await look(Runner(mesh.context.node))
-            assert await called(mesh) == ["all", "@Anna", "@board"][:whom]
-        (told,) = (one for one in await mesh.do("inbox", "anna") if "@anna" in one["to"])
-        assert told["text"].startswith("Which colour?\nmesh show ")
+            assert await notified(mesh) == ["all", "@Anna", "@board"][:whom]
+        (message,) = (one for one in await mesh.do("inbox", "anna") if "@anna" in one["to"])
+        assert message["text"].startswith("Which colour?\nmesh show ")
 
 
 async def test_escalation_ends_with_its_cause_or_manually(tmp_path: Path, clock: Clock) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("escalation_set", whom=["all", "@anna"])
         runner = Runner(mesh.context.node)
         await mesh.do("trigger_add", template="stuck")
@@ -57,21 +61,21 @@ async def test_escalation_ends_with_its_cause_or_manually(tmp_path: Path, clock:
         clock.ahead_s = 3 * HOUR_S
         await look(runner)
         await look(runner)
-        assert await called(mesh) == []
+        assert await notified(mesh) == []
         messages = await mesh.do("list", kind="message")
         assert {one["fields"]["recipients"][0] for one in messages} == {"all"}
 
 
 async def test_nearest_path_applies_and_ends_with_a_person(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
-        place = await mesh.new("web", kind="project")
-        task = await mesh.new("x", under=place)
+    async with single_node(tmp_path) as mesh:
+        project = await mesh.new("web", kind="project")
+        task = await mesh.new("x", under=project)
         with pytest.raises(Precondition, match="no escalation path"):
             await mesh.do("escalate", node=task)
         with pytest.raises(UsageError, match="must be a person"):
             await mesh.do("escalation_set", whom=["@anna", "all"])
         await mesh.do("escalation_set", whom=["@anna"])
-        await mesh.do("escalation_set", whom=["@bob"], on=place)
+        await mesh.do("escalation_set", whom=["@bob"], on=project)
         shown = await mesh.do("escalation_show", node=task)
         assert [one["whom"] for one in shown["path"]] == ["@bob"]
         assert (await mesh.do("escalation_show"))["path"][0]["whom"] == "@anna"
@@ -81,13 +85,13 @@ async def test_nearest_path_applies_and_ends_with_a_person(tmp_path: Path) -> No
     "name", ["review", "debugger", "deadlines", "stuck", "late", "audit", "report"]
 )
 async def test_every_template_is_usable(tmp_path: Path, name: str) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         made: Any = await mesh.do("trigger_add", template=name)
         assert len(made) == len(await mesh.do("trigger_list")) > 0
 
 
 async def test_explicit_options_override_the_template(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         (made,) = await mesh.do("trigger_add", template="review", when="0 7 * * *", zone="UTC")
         assert made["when"] == "0 7 * * *"
         with pytest.raises(UsageError, match="makes 3 triggers"):
@@ -99,7 +103,7 @@ async def test_explicit_options_override_the_template(tmp_path: Path) -> None:
 async def test_approaching_date_notifies_then_escalates_then_creates_work(
     tmp_path: Path, clock: Clock
 ) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("escalation_set", whom=["@lead"])
         await mesh.do("trigger_add", template="deadlines")
         runner = Runner(mesh.context.node)
@@ -114,7 +118,7 @@ async def test_approaching_date_notifies_then_escalates_then_creates_work(
 
 
 async def test_escalation_stops_when_work_resumes(tmp_path: Path, clock: Clock) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("escalation_set", whom=["all", "@anna"], every="9h")
         await mesh.do("trigger_add", type="idle", when="4h", escalate=True, text="asleep?")
         runner, task = Runner(mesh.context.node), await mesh.new("x")
@@ -122,9 +126,9 @@ async def test_escalation_stops_when_work_resumes(tmp_path: Path, clock: Clock) 
             clock.ahead_s = hours * HOUR_S
             await look(runner)
             await look(runner)
-            assert await called(mesh) == whom
+            assert await notified(mesh) == whom
         (alert,) = (await mesh.do("escalation_show"))["open"]
-        # What is written now is stamped by the clock of the log, which the test does not set.
+        # Writes are stamped by the log's clock, which the test does not control.
         clock.ahead_s = 0
         await mesh.do("progress", node=task, percent=10)
         await mesh.context.node.seal()

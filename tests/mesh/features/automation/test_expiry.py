@@ -96,7 +96,7 @@ async def test_revoking_a_token_ends_its_streams_and_waits(tmp_path: Path, name:
 
         async def call() -> None:
             calls = Calls(anna.node, trio.Event())
-            ends.append(await calls.tell(OPERATIONS[name], args, ignore, token))
+            ends.append(await calls.stream(OPERATIONS[name], args, ignore, token))
 
         before = anna.node.status()["subscribers"]
         nursery.start_soon(call)

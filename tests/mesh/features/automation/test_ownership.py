@@ -25,20 +25,20 @@ __all__ = ["clock"]
 
 @pytest.fixture
 def started(monkeypatch: pytest.MonkeyPatch) -> set[str]:
-    """The last argument of each program that a trigger would have started."""
-    words: set[str] = set()
-    monkeypatch.setattr(runner, "_start", lambda _, program: words.add(program.command[-1]))
-    return words
+    """Collect the last argument of each program that a trigger would have started."""
+    arguments: set[str] = set()
+    monkeypatch.setattr(runner, "_start", lambda _, program: arguments.add(program.command[-1]))
+    return arguments
 
 
-def raw(text: str) -> WorknodeId:
+def raw_id(text: str) -> WorknodeId:
     worknode_id = id_bytes(text)
     assert worknode_id is not None
     return worknode_id
 
 
 async def add_spawn_trigger(owner: Member, **more: Any) -> str:
-    """Add one as on a stopped node, where no supervisor checks the program."""
+    """Add a spawn trigger as on a stopped node, where no supervisor checks the program."""
     offline = Member(evolve(owner.context, is_running=False))
     args = {"type": "event", "when": "priority = 0", "spawn": "/bin/echo {title}", **more}
     return str((await offline.do("trigger_add", **args))["id"])
@@ -55,7 +55,9 @@ async def test_tokens_and_other_members_cannot_create_or_change_one(tmp_path: Pa
         anna = members.anna
         web = await anna.new("web", kind="project")
         trigger = await add_spawn_trigger(anna, under=web)
-        tokens = [await anna.with_token(**how) for how in ({}, {"may": ["all"]}, {"under": web})]
+        tokens = [
+            await anna.with_token(**options) for options in ({}, {"may": ["all"]}, {"under": web})
+        ]
         program = {"command": ["/bin/true"]}
         for caller in (*tokens, await members.join("bob", role="root")):
             for change in ({"program": program}, {"condition": ""}, {"status": "disabled"}):
@@ -82,7 +84,7 @@ async def test_writes_from_a_node_without_the_rule_are_ignored(
 
         async def bob_writes(ns: int, name: str, value: str) -> None:
             await members.agree(anna, bob)
-            await bob.node.submit([SetRegister(raw(trigger), ns, name, value)])
+            await bob.node.submit([SetRegister(raw_id(trigger), ns, name, value)])
             await members.agree(anna, bob)
 
         await bob_writes(NS_PLAIN, "condition", "priority = 4")
@@ -97,7 +99,7 @@ async def test_writes_from_a_node_without_the_rule_are_ignored(
         assert started == {"anna's choice"}
 
         # A trigger of an earlier release has no approved copy.
-        await anna.node.submit([SetRegister(raw(trigger), NS_SELF, APPROVED, None)])
+        await anna.node.submit([SetRegister(raw_id(trigger), NS_SELF, APPROVED, None)])
         await fire(anna, clock, "unapproved", priority="4")
         assert started == {"anna's choice"}
         assert "another member" in (await anna.do("trigger_list"))[0]["problem"]
@@ -110,7 +112,7 @@ async def test_restoring_it_from_the_trash_does_not_restart_it(
         anna = members.anna
         web = await anna.new("web", kind="project")
         trigger = await add_spawn_trigger(anna, under=web)
-        await anna.node.submit([Move(raw(web), TRASH)])
+        await anna.node.submit([Move(raw_id(web), TRASH)])
         await (await anna.with_token()).do("move", node=web, under="/")
         await fire(anna, clock, "restored", under=web)
         assert not started

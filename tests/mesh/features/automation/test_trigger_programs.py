@@ -21,18 +21,18 @@ __all__ = ["clock"]
 SHELL = "/bin/sh"
 
 
-async def keep(nursery: trio.Nursery, member: Member) -> None:
+async def start_supervisor(nursery: trio.Nursery, member: Member) -> None:
     nursery.start_soon(supervise, member.node, lambda: [SHELL])
     await trio.testing.wait_all_tasks_blocked()
 
-    def is_kept() -> bool:
+    def is_supervised() -> bool:
         try:
             supervisor_of(member.node)
         except Precondition:
             return False
         return True
 
-    await until(is_kept)
+    await until(is_supervised)
 
 
 async def test_program_starts_once_and_only_on_the_creating_machine(
@@ -41,11 +41,11 @@ async def test_program_starts_once_and_only_on_the_creating_machine(
     async with mesh_of(tmp_path) as members, trio.open_nursery() as nursery:
         anna, bob = members.anna, await members.join("bob")
         for member in (anna, bob):
-            await keep(nursery, member)
+            await start_supervisor(nursery, member)
         with pytest.raises(Precondition, match="not on the list"):
             await anna.do("trigger_add", type="cron", when="@hourly", spawn="/bin/rm x")
-        said = tmp_path / "said"
-        command = f"{SHELL} -c 'echo \"$0\" >> {said}' {{title}}"
+        output = tmp_path / "said"
+        command = f"{SHELL} -c 'echo \"$0\" >> {output}' {{title}}"
         added = await anna.do(
             "trigger_add", type="event", when="priority = critical", spawn=command, time="1m"
         )
@@ -54,17 +54,19 @@ async def test_program_starts_once_and_only_on_the_creating_machine(
         await members.agree(anna, bob)
         for member in (bob, anna, bob, anna):
             await look(Runner(member.node))
-        await until(said.exists)
-        (kept,) = supervisor_of(anna.node).kept.values()
-        await kept.over.wait()
+        await until(output.exists)
+        (process,) = supervisor_of(anna.node).processes.values()
+        await process.over.wait()
         await look(Runner(anna.node))
-        assert said.read_text() == "a fire; rm -rf x\n", "its title is one word, and no command"
-        assert supervisor_of(bob.node).kept == {}
+        assert output.read_text() == "a fire; rm -rf x\n", (
+            "the title is one argument, not a command"
+        )
+        assert supervisor_of(bob.node).processes == {}
 
-        # Others cannot say what is to be started there.
+        # Other members cannot choose the program that this node starts.
         trigger = id_bytes(added["id"])
         assert trigger is not None
-        evil = from_json({"command": [SHELL, "-c", "true"]})
+        forged = from_json({"command": [SHELL, "-c", "true"]})
         with pytest.raises(Denied):
-            await bob.node.submit([SetRegister(trigger, NS_SELF, "program", evil)])
+            await bob.node.submit([SetRegister(trigger, NS_SELF, "program", forged)])
         nursery.cancel_scope.cancel()

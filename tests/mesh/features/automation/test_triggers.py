@@ -21,7 +21,7 @@ from mesh.node.clock import system_now
 from mesh.triggers import triggers
 from mesh.worknode.text import from_json, id_bytes
 from tests.mesh.features.members import until
-from tests.mesh.features.tasks.test_lifecycle import Desk, desk
+from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 
 HOUR_S = 3_600
 DAY_S = 24 * HOUR_S
@@ -29,7 +29,7 @@ DAY_S = 24 * HOUR_S
 
 @define
 class Clock:
-    """How far it is ahead of the machine's."""
+    """A clock that runs `ahead_s` seconds ahead of the system's."""
 
     ahead_s: int = 0
 
@@ -40,18 +40,18 @@ class Clock:
 
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[Clock]:
-    found = Clock()
-    monkeypatch.setattr(nodes, "system_now", found.now)
+    fake = Clock()
+    monkeypatch.setattr(nodes, "system_now", fake.now)
     monkeypatch.setattr(triggers, "SETTLE_MS", 0)
-    return found
+    return fake
 
 
-async def titles(mesh: Desk, kind: str = "task") -> list[str]:
+async def titles(mesh: SingleNode, kind: str = "task") -> list[str]:
     return sorted(one["title"] for one in await mesh.do("list", kind=kind))
 
 
 async def look(runner: Runner) -> None:
-    """Until nothing is left to look at."""
+    """Step the runner until no work remains."""
     while await runner.step():
         pass
     await runner.node.settled()
@@ -60,8 +60,8 @@ async def look(runner: Runner) -> None:
 async def test_schedule_fires_on_time_and_catches_up_the_last_missed_firing(
     tmp_path: Path, clock: Clock
 ) -> None:
-    async with desk(tmp_path) as mesh:
-        place = await mesh.new("reviews", kind="project")
+    async with single_node(tmp_path) as mesh:
+        project = await mesh.new("reviews", kind="project")
         added = await mesh.do(
             "trigger_add",
             type="cron",
@@ -69,7 +69,7 @@ async def test_schedule_fires_on_time_and_catches_up_the_last_missed_firing(
             zone="UTC",
             create="Review",
             set=[["due", "2h"], ["labels", "a,b"]],
-            under=place,
+            under=project,
         )
         assert added["next"].endswith(":00:00.000Z")
         runner = Runner(mesh.context.node)
@@ -82,14 +82,14 @@ async def test_schedule_fires_on_time_and_catches_up_the_last_missed_firing(
         assert task["title"] == "Review"
         assert task["fields"]["labels"] == ["a", "b"]
         assert task["fields"]["trigger"] == added["id"]
-        assert task["parent"] == place
+        assert task["parent"] == project
         clock.ahead_s = 5 * HOUR_S
         await look(Runner(mesh.context.node))
-        assert await titles(mesh) == ["Review"] * 2, "nobody was there for the others"
+        assert await titles(mesh) == ["Review"] * 2, "only the last missed firing is made up"
 
 
 async def test_paused_trigger_does_not_catch_up(tmp_path: Path, clock: Clock) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         added = await mesh.do("trigger_add", type="cron", when="@hourly", create="x")
         runner = Runner(mesh.context.node)
         assert (await mesh.do("trigger_pause", node=added["id"]))["next"] is None
@@ -108,7 +108,7 @@ async def test_paused_trigger_does_not_catch_up(tmp_path: Path, clock: Clock) ->
             await mesh.do("trigger_resume", node=added["id"])
 
 
-async def fail(mesh: Desk, task: str, times: int) -> None:
+async def fail(mesh: SingleNode, task: str, times: int) -> None:
     for _ in range(times):
         await mesh.do("claim", node=task)
         await mesh.do("fail", node=task)
@@ -117,7 +117,7 @@ async def fail(mesh: Desk, task: str, times: int) -> None:
 async def test_an_event_fires_once_for_each_worknode_and_again_when_it_was_redriven(
     tmp_path: Path, clock: Clock
 ) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         old = await mesh.new("old")
         await fail(mesh, old, 2)
         clock.ahead_s = 1
@@ -135,11 +135,11 @@ async def test_an_event_fires_once_for_each_worknode_and_again_when_it_was_redri
         assert await titles(mesh) == ["Mend flaky", "Mend flaky", "flaky", "old"]
         await fail(mesh, next(one["id"] for one in await mesh.do("ready")), 2)
         await look(runner)
-        assert len(await titles(mesh)) == 4, "it does not fire because of what it has made"
+        assert len(await titles(mesh)) == 4, "its own tasks do not fire it"
 
 
 async def test_event_trigger_can_require_a_duration(tmp_path: Path, clock: Clock) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         asked: dict[str, Any] = {"type": "event", "when": "status = blocked", "for": "4h"}
         await mesh.do("trigger_add", **asked, notify=["@Anna"], text="{title} is stuck")
         runner = Runner(mesh.context.node)
@@ -156,7 +156,7 @@ async def test_event_trigger_can_require_a_duration(tmp_path: Path, clock: Clock
 
 
 async def test_assignee_is_notified_of_an_approaching_date(tmp_path: Path, clock: Clock) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         runner = Runner(mesh.context.node)
         await mesh.do("trigger_add", type="deadline", when="24h", notify=["assignees"])
         for title in ("late", "done", "other"):
@@ -167,8 +167,8 @@ async def test_assignee_is_notified_of_an_approaching_date(tmp_path: Path, clock
         assert await titles(mesh, "message") == []
         clock.ahead_s = DAY_S + 60
         await look(runner)
-        (told,) = await mesh.do("inbox", "ada")
-        assert told["from"] == "trigger tell assignees"
+        (message,) = await mesh.do("inbox", "ada")
+        assert message["from"] == "trigger tell assignees"
         await mesh.do("update", node="late", set=[["due", "2d"]])
         clock.ahead_s = 3 * DAY_S
         await look(runner)
@@ -176,7 +176,7 @@ async def test_assignee_is_notified_of_an_approaching_date(tmp_path: Path, clock
 
 
 async def test_stalled_work_is_reported_once(tmp_path: Path, clock: Clock) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         runner = Runner(mesh.context.node)
         await mesh.do("trigger_add", type="idle", when="4h", notify=["all"], text="asleep?")
         clock.ahead_s = 5 * HOUR_S
@@ -184,14 +184,14 @@ async def test_stalled_work_is_reported_once(tmp_path: Path, clock: Clock) -> No
         assert await titles(mesh, "message") == [], "there is nothing to do"
         clock.ahead_s = 0
         await mesh.new("x")
-        for hours, told in ((3, 0), (5, 1), (8, 1), (50, 1)):
+        for hours, expected in ((3, 0), (5, 1), (8, 1), (50, 1)):
             clock.ahead_s = hours * HOUR_S
             await look(runner)
-            assert len(await titles(mesh, "message")) == told
+            assert len(await titles(mesh, "message")) == expected
 
 
 async def test_two_triggers_do_not_loop_forever(tmp_path: Path, clock: Clock) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         for name in "ab":
             asked = {"type": "event", "when": "status = pending", "create": f"{name} of {{title}}"}
             await mesh.do("trigger_add", **asked)
@@ -206,7 +206,7 @@ async def test_two_triggers_do_not_loop_forever(tmp_path: Path, clock: Clock) ->
 
 
 async def test_trigger_actions_can_be_previewed(tmp_path: Path, clock: Clock) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.new("flaky", priority="0")
         added = await mesh.do(
             "trigger_add", type="event", when="priority = critical", create="Look at {title}"
@@ -217,7 +217,7 @@ async def test_trigger_actions_can_be_previewed(tmp_path: Path, clock: Clock) ->
 
 
 @pytest.mark.parametrize(
-    ("asked", "says"),
+    ("asked", "message"),
     [
         ({}, "needs a schedule"),
         ({"type": "cron", "when": "9 o'clock", "create": "x"}, "is not a valid schedule"),
@@ -233,17 +233,17 @@ async def test_trigger_actions_can_be_previewed(tmp_path: Path, clock: Clock) ->
     ],
 )
 async def test_invalid_trigger_is_refused_when_added(
-    tmp_path: Path, asked: dict[str, Any], says: str
+    tmp_path: Path, asked: dict[str, Any], message: str
 ) -> None:
-    async with desk(tmp_path) as mesh:
-        with pytest.raises(MeshError, match=says) as error:
+    async with single_node(tmp_path) as mesh:
+        with pytest.raises(MeshError, match=message) as error:
             await mesh.do("trigger_add", **asked)
         assert isinstance(error.value, LocalError) and error.value.hint
         assert await mesh.do("trigger_list") == []
 
 
 async def test_estimate_overrun_is_reported_once_per_attempt(tmp_path: Path, clock: Clock) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("trigger_add", type="deadline", when="15%", notify=["all"], text="{title}")
         runner = Runner(mesh.context.node)
         for title in ("long", "quick", "free"):
@@ -251,25 +251,25 @@ async def test_estimate_overrun_is_reported_once_per_attempt(tmp_path: Path, clo
         for title in ("long", "quick"):
             await mesh.do("claim", node=title)
         await mesh.do("done", node="quick")
-        for hours, told in ((11, []), (12, ["long"]), (13, ["long"])):
+        for hours, expected in ((11, []), (12, ["long"]), (13, ["long"])):
             clock.ahead_s = hours * HOUR_S
             await look(runner)
-            assert await titles(mesh, "message") == told
+            assert await titles(mesh, "message") == expected
 
 
 async def test_trigger_fires_on_a_published_event(tmp_path: Path, clock: Clock) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         condition = "kind = report and title = build.failed"
         await mesh.do("trigger_add", type="event", when=condition, create="Look at {title}")
         clock.ahead_s = 1
         runner = Runner(mesh.context.node)
-        for told in ("build.failed", "build.done", "build.failed"):
-            await mesh.do("emit", type=told)
+        for event_type in ("build.failed", "build.done", "build.failed"):
+            await mesh.do("emit", type=event_type)
         await look(runner)
         assert await titles(mesh) == ["Look at build.failed"] * 2
 
 
-JUNK: list[dict[str, Any]] = [
+MALFORMED: list[dict[str, Any]] = [
     {"type": "deadline", "schedule": "x%", "action": {"notify": {"to": 7}}},
     {"type": "deadline", "schedule": "9" * 5_000 + "%"},
     {"type": "cron", "schedule": "0 0 30 2 *"},
@@ -283,23 +283,24 @@ JUNK: list[dict[str, Any]] = [
 ]
 
 
-@pytest.mark.parametrize("fields", JUNK)
+@pytest.mark.parametrize("fields", MALFORMED)
 async def test_malformed_trigger_from_a_member_crashes_no_node(
     tmp_path: Path, clock: Clock, fields: dict[str, Any]
 ) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         node = mesh.context.node
         trigger = await mesh.new("junk", kind="trigger")
         alert = await mesh.new("junk", kind="alert")
         await mesh.do("trigger_add", type="cron", when="@hourly", create="good")
-        junk = id_bytes(trigger), id_bytes(alert), node.replica.store.root
-        assert junk[0] is not None and junk[1] is not None
+        targets = id_bytes(trigger), id_bytes(alert), node.replica.store.root
+        assert targets[0] is not None and targets[1] is not None
         writes = [
-            SetRegister(junk[0], NS_PLAIN, name, from_json(value)) for name, value in fields.items()
+            SetRegister(targets[0], NS_PLAIN, name, from_json(value))
+            for name, value in fields.items()
         ]
         path = from_json([{"to": 1}, "x", {"to": "a", "called": "a", "after_s": 10**18}])
-        writes.append(SetRegister(junk[1], NS_PLAIN, "_escalates", True))
-        writes.append(SetRegister(junk[2], NS_PLAIN, "escalation", path))
+        writes.append(SetRegister(targets[1], NS_PLAIN, "_escalates", True))
+        writes.append(SetRegister(targets[2], NS_PLAIN, "escalation", path))
         await node.submit(writes)
         runner = Runner(node)
         await mesh.new("x", set=[["due", "2h"], ["estimate", "1h"]])
@@ -315,7 +316,7 @@ async def test_malformed_trigger_from_a_member_crashes_no_node(
 async def test_dry_run_lists_next_firings_and_catch_up_after_a_pause(
     tmp_path: Path, clock: Clock
 ) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         added = await mesh.do(
             "trigger_add", type="cron", when="0 9 * * *", zone="UTC", create="At {date} {time}"
         )
@@ -332,17 +333,17 @@ async def test_dry_run_lists_next_firings_and_catch_up_after_a_pause(
 async def test_internal_error_does_not_stop_the_node(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with desk(tmp_path) as mesh:
-        looks = []
+    async with single_node(tmp_path) as mesh:
+        calls = []
 
         def fail(*_: object) -> None:
-            looks.append(1)
+            calls.append(1)
             raise ZeroDivisionError("a mistake")
 
         monkeypatch.setattr(controlling, "controllers_of", fail)
         monkeypatch.setattr(controlling, "LOOK_S", 0.0)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(controlling.control, mesh.context.node)
-            await until(lambda: len(looks) > 2)
+            await until(lambda: len(calls) > 2)
             nursery.cancel_scope.cancel()
         assert mesh.context.node.home.log_path.read_text().count("a mistake") == 1

@@ -16,12 +16,12 @@ async def test_snapshots_bound_the_log_tail_and_are_rate_limited(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pause: int, saved: int
 ) -> None:
     monkeypatch.setattr(snapshots, "TAIL_ENTRIES_MAX", 300)
-    monkeypatch.setattr(snapshots, "PAUSE_TIMES", pause)
+    monkeypatch.setattr(snapshots, "PAUSE_FACTOR", pause)
     async with open_node(founded(tmp_path / "a"), listen=(), mdns=False) as node:
-        saver = snapshots.Saver(node)
+        scheduler = snapshots.SnapshotScheduler(node)
         for number in range(2, 601):
             await create(node, str(number))
-            await saver.look()
+            await scheduler.save_if_due()
             if number < 600:
                 assert node.replica.snapshot_n == (0 if number < 300 else 300)
         assert node.replica.snapshot_n == saved

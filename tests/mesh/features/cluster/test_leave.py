@@ -36,11 +36,11 @@ async def test_leaving_node_releases_its_tasks_and_is_no_longer_dialled(tmp_path
         task = await mesh.anna.new("task")
         bob = await mesh.join("bob")
         await bob.do("claim", "coder", node=task)
-        shown = await bob.do("leave")
-        assert (shown["members"], shown["done"], shown["mesh"]) == (1, False, "acme")
+        preview = await bob.do("leave")
+        assert (preview["members"], preview["done"], preview["mesh"]) == (1, False, "acme")
         assert (await bob.do("leave", yes=True))["done"]
-        held = await mesh.anna.do("show", node=task)
-        assert held["status"] == "pending"
+        view = await mesh.anna.do("show", node=task)
+        assert view["status"] == "pending"
         assert (await mesh.anna.do("status"))["members"] == 1
 
 

@@ -6,7 +6,7 @@ import pytest
 from attrs import evolve
 
 from mesh.engine.hello import FEATURES, PROTO_MAX
-from mesh.features.cluster.upgrade import differences
+from mesh.features.cluster.upgrade import incompatibilities
 from mesh.gossip.messages import Hello
 from mesh.replica.replica import RULES_VERSION
 
@@ -27,11 +27,11 @@ SAME = Hello(
 
 
 def test_equal_versions_work_together() -> None:
-    assert differences(SAME) == []
+    assert incompatibilities(SAME) == []
 
 
 @pytest.mark.parametrize(
-    ("other", "said"),
+    ("other", "message"),
     [
         (evolve(SAME, features=FEATURES & ~1), "ignores claims and revocations"),
         (evolve(SAME, features=FEATURES & ~2), "no bulk transfer"),
@@ -41,6 +41,6 @@ def test_equal_versions_work_together() -> None:
         (evolve(SAME, proto_min=PROTO_MAX + 1, proto_max=PROTO_MAX + 1), "cannot connect"),
     ],
 )
-def test_each_incompatibility_is_reported(other: Hello, said: str) -> None:
-    with pytest.raises(AssertionError, match=said):
-        raise AssertionError("; ".join(differences(other)))
+def test_each_incompatibility_is_reported(other: Hello, message: str) -> None:
+    with pytest.raises(AssertionError, match=message):
+        raise AssertionError("; ".join(incompatibilities(other)))

@@ -8,11 +8,11 @@ import pytest
 
 from mesh.features.coding_agents.briefing import COMMANDS, TOKENS_MAX, text_of, tokens
 from tests.mesh.features.documented import CHARACTERS_MAX
-from tests.mesh.features.tasks.test_lifecycle import desk
+from tests.mesh.features.tasks.test_lifecycle import single_node
 
 
 async def test_resuming_agent_gets_the_previous_state(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         shop = await mesh.new("shop", kind="project")
         task = await mesh.new("Fix the login", under=shop)
         waiting = await mesh.new("Release", under=shop, after=[task])
@@ -20,9 +20,9 @@ async def test_resuming_agent_gets_the_previous_state(tmp_path: Path) -> None:
         await mesh.do("progress", node=task, percent=40, note="tests are left")
         await mesh.do("decide", question="Which hash?", choice="argon2", why="it is slow")
         await mesh.do("error_add", text="error: no salt at 0x1f", fix="set SALT")
-        mine = await mesh.do("prime")
-        assert [one["short"] for one in mine["claims"]] == [task[:8]]
-        assert mine["agent"].startswith("a at ")
+        briefing = await mesh.do("prime")
+        assert [one["short"] for one in briefing["claims"]] == [task[:8]]
+        assert briefing["agent"].startswith("a at ")
         await mesh.do("fail", node=task, reason="the server was down")
         await mesh.do("done", "b", node=await mesh.new("other"), result="as planned")
 
@@ -41,7 +41,7 @@ async def test_resuming_agent_gets_the_previous_state(tmp_path: Path) -> None:
 
 
 async def test_notes_on_the_work_come_first(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task = await mesh.new("x", under=await mesh.new("shop", kind="project"))
         await mesh.do("claim", node=task)
         await mesh.do("decide", question="Near?", choice="yes")
@@ -53,7 +53,7 @@ async def test_notes_on_the_work_come_first(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("letter", ["word ", "abcdef ", "ä", "漢", "🎉", "0x3f ", "\n# x\u202e "])
 async def test_output_length_is_bounded(tmp_path: Path, letter: str) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         long = letter * 200
         for number in range(12):
             task = await mesh.new(f"{number} {letter * 40}".replace("\n", " "))
@@ -67,4 +67,4 @@ async def test_output_length_is_bounded(tmp_path: Path, letter: str) -> None:
         assert tokens(text) <= TOKENS_MAX and len(text) <= CHARACTERS_MAX
         assert text.endswith(COMMANDS)
         assert "Claimed by you:" in text
-        assert "\n#" not in text and "\u202e" not in text, "it is data, and no heading of ours"
+        assert "\n#" not in text and "\u202e" not in text, "user text cannot become a heading"

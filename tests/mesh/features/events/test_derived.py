@@ -52,6 +52,6 @@ async def test_each_derived_type_reaches_its_subscriber(tmp_path):
         async def violate():
             await anna.do("plan_add", phase=["design: docs/**"])
             with pytest.raises(PlanViolation):
-                await plans.refuse(anna.context, ["src/main.py"])
+                await plans.check_paths(anna.context, ["src/main.py"])
 
         await expect("security.violation", violate())

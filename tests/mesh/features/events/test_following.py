@@ -18,37 +18,39 @@ from tests.mesh.node.test_node import LOOPBACK, founded
 from tests.mesh.replica.hand import create, put
 from tests.mesh.replica.stage import Stage
 
-#: Long enough for the few events of a test, which are there already.
+#: Long enough to read a test's few events, which are already stored.
 LISTEN_S = 0.5
 
 
 async def do(context: Context, name: str, **given: Any) -> dict[str, Any]:
-    done: dict[str, Any] = await perform(context, OPERATIONS[name], given)
-    return done
+    result: dict[str, Any] = await perform(context, OPERATIONS[name], given)
+    return result
 
 
-async def followed(context: Context, node: str, *, key: str = "title") -> list[tuple[str, Any]]:
-    """(type, title or another *key*) of all that followers of *node* are told from the start."""
-    told: list[tuple[str, Any]] = []
+async def watched_events(
+    context: Context, node: str, *, key: str = "title"
+) -> list[tuple[str, Any]]:
+    """Return (type, title or another *key*) of each event that subscribers of *node* receive."""
+    events: list[tuple[str, Any]] = []
 
-    async def tell(event: dict[str, Any]) -> None:
-        told.append((event["type"], event[key]))
+    async def collect(event: dict[str, Any]) -> None:
+        events.append((event["type"], event[key]))
 
     with trio.move_on_after(LISTEN_S):
-        await do(evolve(context, emit=tell), "watch", node=node, cursor=0)
-    return told
+        await do(evolve(context, emit=collect), "watch", node=node, cursor=0)
+    return events
 
 
 def test_events_of_items_without_a_location_reach_all_subscribers() -> None:
-    """A fork may undo even that a Worknode was born, and with it where it stood."""
+    """A fork can undo a Worknode's creation, and with it its position in the tree."""
     stage = Stage()
     twin = stage.bob.twin()
-    born = create(stage.task, own=(stage.bob.author, 2))
-    stage.node.receive([stage.bob.data(born)])
+    creation = create(stage.task, own=(stage.bob.author, 2))
+    stage.node.receive([stage.bob.data(creation)])
     stage.node.receive([twin.data(put(stage.task, "f", 2))])
     store = stage.node.replica.store
-    assert not store.exists(born.node)
-    event = Event(1, 1, "node.updated", born.node, b"", b"", ())
+    assert not store.exists(creation.node)
+    event = Event(1, 1, "node.updated", creation.node, b"", b"", ())
     assert concerns(store, event, stage.task)
     assert concerns(store, event._replace(node=stage.task), stage.top)
     assert not concerns(store, event._replace(node=stage.top), stage.task)
@@ -61,9 +63,9 @@ async def test_events_describe_changes_in_the_terms_of_other_commands(tmp_path: 
         task = (await do(context, "create", title="task"))["id"]
         await do(context, "move", node=task, under=there)
         await do(context, "archive", node=task)
-        told = await followed(context, task, key="data")
-        assert told[0] == ("node.created", "task")
-        assert told[-2:] == [("node.moved", there), ("node.archived", TRASH_NAME)]
+        events = await watched_events(context, task, key="data")
+        assert events[0] == ("node.created", "task")
+        assert events[-2:] == [("node.moved", there), ("node.archived", TRASH_NAME)]
 
 
 async def test_subscriber_sees_items_leave_its_subtree(tmp_path: Path) -> None:
@@ -75,11 +77,11 @@ async def test_subscriber_sees_items_leave_its_subtree(tmp_path: Path) -> None:
         gone = (await do(context, "create", title="gone", under=here))["id"]
         await do(context, "archive", node=old)
         await do(context, "move", node=gone, under=there)
-        left = [told for told in await followed(context, here) if told[1] != "here"]
+        left = [event for event in await watched_events(context, here) if event[1] != "here"]
         assert {("node.archived", "old"), ("node.moved", "gone")} <= set(left)
-        assert ("node.moved", "gone") in await followed(context, there)
-        # Where it has gone later is told where it was last, and not where it was long ago.
+        assert ("node.moved", "gone") in await watched_events(context, there)
+        # Later events reach the subscribers of its last parent, not those of earlier ones.
         await do(context, "update", node=gone, set=[["title", "away"]])
         await do(context, "archive", node=gone)
-        assert ("node.archived", "away") in await followed(context, there)
-        assert ("node.archived", "away") not in await followed(context, here)
+        assert ("node.archived", "away") in await watched_events(context, there)
+        assert ("node.archived", "away") not in await watched_events(context, here)

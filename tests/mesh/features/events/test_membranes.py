@@ -10,78 +10,78 @@ import pytest
 from mesh.core.errors import Denied, NotFound, Precondition, UsageError
 from mesh.features.events.watch import EventStream
 from tests.mesh.features.members import mesh_of
-from tests.mesh.features.tasks.test_lifecycle import Desk, desk
+from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 
 
-async def heard(mesh: Desk, cursor: int, node: str | None = None) -> list[str]:
-    """Types of all events since *cursor*, as they are told to who follows at *node*."""
+async def event_types(mesh: SingleNode, cursor: int, node: str | None = None) -> list[str]:
+    """Return the types of all events since *cursor*, as a subscriber at *node* receives them."""
     await mesh.new("the last", under=node or "/")
     asked = {"node": node, "cursor": cursor, "types": (), "marks": False, "outside": True}
-    found: list[str] = []
-    with closing(EventStream.begin(mesh.context, asked)) as following:
-        while (told := await following.next())["title"] != "the last":
-            found.append(told["type"])
-    return found
+    types: list[str] = []
+    with closing(EventStream.begin(mesh.context, asked)) as stream:
+        while (event := await stream.next())["title"] != "the last":
+            types.append(event["type"])
+    return types
 
 
-def cursor_of(mesh: Desk) -> int:
+def cursor_of(mesh: SingleNode) -> int:
     with closing(mesh.context.node.subscribe()) as events:
         return events.cursor
 
 
 async def test_swarm_exposes_its_task_outcomes(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         swarm = await mesh.new("web", kind="swarm")
-        begun = cursor_of(mesh)
+        cursor = cursor_of(mesh)
         task = await mesh.new("x", under=swarm)
         await mesh.do("claim", node=task)
         await mesh.do("done", node=task)
-        outside = [one for one in await heard(mesh, begun) if one.startswith("task.")]
+        outside = [one for one in await event_types(mesh, cursor) if one.startswith("task.")]
         assert outside == ["task.completed"]
-        within = await heard(mesh, begun, node=swarm)
+        within = await event_types(mesh, cursor, node=swarm)
         assert "node.created" in within and "task.claimed" in within
 
 
 async def test_events_are_filtered_and_renamed(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
-        place = await mesh.new("web", kind="project")
-        high, low = [await mesh.new(p, under=place, priority=p) for p in ("0", "3")]
-        made = await mesh.do(
+    async with single_node(tmp_path) as mesh:
+        project = await mesh.new("web", kind="project")
+        high, low = [await mesh.new(p, under=project, priority=p) for p in ("0", "3")]
+        membrane = await mesh.do(
             "membrane_set",
-            node=place,
+            node=project,
             rename=[["build.done", "release.ready"]],
             drop=["host"],
             where="priority <= high",
             accept=["build.done: host, version"],
             **{"pass": ["build.*"]},
         )
-        assert made["version"] == 1
-        begun, data = cursor_of(mesh), '{"host": "a", "version": 7}'
+        assert membrane["version"] == 1
+        cursor, data = cursor_of(mesh), '{"host": "a", "version": 7}'
         for about in (low, high):
             await mesh.do("emit", type="build.done", about=about, data=data)
-        asked = {"node": None, "cursor": begun, "types": (), "marks": False, "outside": True}
-        with closing(EventStream.begin(mesh.context, asked)) as following:
-            told = await following.next()
-            while told["type"] != "release.ready":
-                told = await following.next()
-        assert (told["node"], told["data"]) == (high, {"version": 7})
+        asked = {"node": None, "cursor": cursor, "types": (), "marks": False, "outside": True}
+        with closing(EventStream.begin(mesh.context, asked)) as stream:
+            event = await stream.next()
+            while event["type"] != "release.ready":
+                event = await stream.next()
+        assert (event["node"], event["data"]) == (high, {"version": 7})
         with pytest.raises(Precondition, match="web does not accept the event 'x'"):
             await mesh.do("emit", type="x", about=high)
         with pytest.raises(Precondition, match="with host, version"):
             await mesh.do("emit", type="build.done", about=high, data='{"host": "a"}')
         await mesh.do("emit", type="x")
         assert [one["version"] for one in await mesh.do("membrane_show", node=high)] == [1]
-        await mesh.do("membrane_remove", node=place)
+        await mesh.do("membrane_remove", node=project)
         await mesh.do("emit", type="x", about=high)
 
 
 async def test_errors_and_permissions(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as members:
-        place = await members.anna.new("web", kind="project")
+        project = await members.anna.new("web", kind="project")
         with pytest.raises(UsageError, match="root cannot have a membrane"):
             await members.anna.do("membrane_set", node="/")
         with pytest.raises(NotFound):
-            await members.anna.do("membrane_remove", node=place)
+            await members.anna.do("membrane_remove", node=project)
         bob = await members.join("bob")
         with pytest.raises(Denied):
-            await bob.do("membrane_set", node=place)
+            await bob.do("membrane_set", node=project)

@@ -167,8 +167,8 @@ async def test_artifacts_saves_the_files_of_a_task_and_its_dependencies(tmp_path
 async def test_a_backup_restores_files(tmp_path: Path, no_files: bool) -> None:
     async with mesh_of(tmp_path) as mesh:
         file = await attach(mesh.anna, "/", b"precious")
-        made = await mesh.anna.do("backup", file=str(tmp_path / "backup"), no_files=no_files)
-        assert made["files"] == (not no_files)
+        backup = await mesh.anna.do("backup", file=str(tmp_path / "backup"), no_files=no_files)
+        assert backup["files"] == (not no_files)
         await mesh.close("anna")
         restore_home(tmp_path / "backup", tmp_path / "restored", wall_ms())
         restored = await mesh.open("restored")

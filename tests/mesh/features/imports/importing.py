@@ -31,6 +31,6 @@ async def import_text(member: Member, text: str, name: str) -> Any:
 
 
 async def exported(member: Member, node: str | None = None) -> list[dict[str, Any]]:
-    """The views of a subtree without its root, in the order of the tree."""
+    """Export a subtree, and return the views of its descendants in tree order."""
     text = (await member.do("export", node=node))["text"]
     return [json.loads(line) for line in text.split("\n")[1:-1]]

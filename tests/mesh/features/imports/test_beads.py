@@ -13,14 +13,14 @@ from mesh.worknode.text import id_text
 from mesh.worknode.view import walk, worknode_view
 from tests.mesh.features.tracker import (
     a_node,
-    bring_in,
     child,
     fields,
+    import_counts,
+    import_lines,
     issue,
     lines,
     link,
-    numbers,
-    place,
+    path_of,
 )
 
 MEDIUM = Path(__file__).parents[5] / "shared" / "data" / "tracker" / "medium.jsonl"
@@ -28,7 +28,7 @@ MEDIUM = Path(__file__).parents[5] / "shared" / "data" / "tracker" / "medium.jso
 
 def test_issue_is_imported_with_all_its_fields() -> None:
     node = a_node()
-    plan = bring_in(
+    plan = import_lines(
         node,
         lines(
             issue(
@@ -48,7 +48,7 @@ def test_issue_is_imported_with_all_its_fields() -> None:
             )
         ),
     )
-    assert numbers(plan) == (1, 0, 0)
+    assert import_counts(plan) == (1, 0, 0)
     view = worknode_view(node.replica, plan.node("bd-1"))
     assert (view["kind"], view["title"], view["status"]) == ("task", "Fix it", "pending")
     assert view["path"] == "/acme/beads import/Fix it"
@@ -75,7 +75,7 @@ def test_issue_is_imported_with_all_its_fields() -> None:
 
 
 @pytest.mark.parametrize(
-    ("said", "status"),
+    ("source_status", "status"),
     [
         ("open", "pending"),
         ("in_progress", "pending"),
@@ -84,16 +84,16 @@ def test_issue_is_imported_with_all_its_fields() -> None:
         ("frozen", "pending"),
     ],
 )
-def test_states_are_mapped_and_kept(said: str, status: str) -> None:
+def test_states_are_mapped_and_kept(source_status: str, status: str) -> None:
     node = a_node()
-    plan = bring_in(node, lines(issue("a", status=said)))
+    plan = import_lines(node, lines(issue("a", status=source_status)))
     assert fields(node, plan, "a")["status"] == status
-    assert fields(node, plan, "a")["source_status"] == said
+    assert fields(node, plan, "a")["source_status"] == source_status
 
 
 def test_latest_line_wins_regardless_of_time_zone() -> None:
     node = a_node()
-    plan = bring_in(
+    plan = import_lines(
         node,
         lines(
             issue("a", title="late", updated_at="2025-01-02T00:00:00.000000002-08:00"),
@@ -102,20 +102,20 @@ def test_latest_line_wins_regardless_of_time_zone() -> None:
         ),
     )
     assert fields(node, plan, "a")["title"] == "late"
-    assert numbers(plan) == (1, 0, 0) and plan.report.superseded == 2
+    assert import_counts(plan) == (1, 0, 0) and plan.report.superseded == 2
 
 
 def test_children_attach_to_parents_that_appear_later() -> None:
     node = a_node()
-    plan = bring_in(node, lines(child("c", "b"), child("b", "a"), issue("a")))
-    assert place(node, plan, "c") == "/acme/beads import/Title of a/Title of b/Title of c"
+    plan = import_lines(node, lines(child("c", "b"), child("b", "a"), issue("a")))
+    assert path_of(node, plan, "c") == "/acme/beads import/Title of a/Title of b/Title of c"
 
 
 def test_first_parent_wins_and_the_others_become_links() -> None:
     node = a_node()
     both = issue("c", dependencies=[link("c", "b"), link("c", "a")])
-    plan = bring_in(node, lines(issue("a"), issue("b"), both))
-    assert place(node, plan, "c").endswith("/Title of b/Title of c")
+    plan = import_lines(node, lines(issue("a"), issue("b"), both))
+    assert path_of(node, plan, "c").endswith("/Title of b/Title of c")
     assert fields(node, plan, "c")["also_child_of"] == [id_text(plan.node("a"))]
     assert "second parent a" in plan.report.warnings[0].reason
 
@@ -133,22 +133,24 @@ def test_links_point_at_worknodes_and_dangling_ones_are_kept_as_text() -> None:
             link("x", "x", "blocks"),
         ],
     )
-    plan = bring_in(node, lines(linked, issue("a")))
+    plan = import_lines(node, lines(linked, issue("a")))
     target = [id_text(plan.node("a"))]
-    found = fields(node, plan, "x")
-    assert found["depends_on"] == found["discovered_from"] == found["related"] == target
-    assert found["external_links"] == ["blocks gone", "smells-like a"]
+    imported = fields(node, plan, "x")
+    assert imported["depends_on"] == imported["discovered_from"] == imported["related"] == target
+    assert imported["external_links"] == ["blocks gone", "smells-like a"]
     assert len(plan.report.warnings) == 3
     assert plan.report.skipped == []
 
 
 def test_a_cycle_of_parents_is_cut_at_the_edge_that_closes_it() -> None:
     node = a_node()
-    plan = bring_in(node, lines(child("a", "b"), child("b", "c"), child("c", "a")))
-    assert place(node, plan, "a").endswith("/Title of c/Title of b/Title of a")
+    plan = import_lines(node, lines(child("a", "b"), child("b", "c"), child("c", "a")))
+    assert path_of(node, plan, "a").endswith("/Title of c/Title of b/Title of a")
     assert fields(node, plan, "c")["also_child_of"] == [id_text(plan.node("a"))]
     assert "cycle" in plan.report.warnings[0].reason
-    assert numbers(bring_in(node, lines(child("a", "b"), child("b", "c"), child("c", "a")))) == (
+    assert import_counts(
+        import_lines(node, lines(child("a", "b"), child("b", "c"), child("c", "a")))
+    ) == (
         0,
         0,
         3,
@@ -158,21 +160,21 @@ def test_a_cycle_of_parents_is_cut_at_the_edge_that_closes_it() -> None:
 def test_each_of_several_cycles_is_cut_once() -> None:
     node = a_node()
     rows = [child("a", "b"), child("b", "a"), child("t", "a"), child("x", "y"), child("y", "x")]
-    plan = bring_in(node, lines(*rows))
+    plan = import_lines(node, lines(*rows))
     assert [remark.line for remark in plan.report.warnings] == [2, 5]
-    assert place(node, plan, "t").endswith("/Title of b/Title of a/Title of t")
-    assert place(node, plan, "x").endswith("import/Title of y/Title of x")
+    assert path_of(node, plan, "t").endswith("/Title of b/Title of a/Title of t")
+    assert path_of(node, plan, "x").endswith("import/Title of y/Title of x")
 
 
 @pytest.mark.parametrize("step", [1, -1])
 def test_overlong_chain_is_split(step: int) -> None:
     node = a_node()
     rows = [child(f"{n}", f"{n + 1}") for n in range(300)][::step]
-    plan = bring_in(node, lines(*rows))
+    plan = import_lines(node, lines(*rows))
     store = node.replica.store
     depths = [depth for depth, _ in walk(store, store.root)]
     assert len(depths) == 301 and max(depths) <= DEPTH_MAX + 2
-    assert numbers(bring_in(node, lines(*rows))) == (0, 0, 300)
+    assert import_counts(import_lines(node, lines(*rows))) == (0, 0, 300)
     assert any("levels deep" in remark.reason for remark in plan.report.warnings)
 
 
@@ -180,13 +182,13 @@ def test_long_ids_texts_and_many_comments_fit_the_limits() -> None:
     node = a_node()
     comments = [{"text": f"{n}" * 100} for n in range(1_200)]
     long = issue("i" * 500, description="ü" * 60_000, notes="n" * 60_000, comments=comments)
-    plan = bring_in(node, lines(long))
-    found = fields(node, plan, "i" * 500)
-    assert len(found["comments"]) == 1_200
-    assert len(found["description"].encode()) == records.KEPT_BYTES_MAX
-    assert found["description"] + found["description_2"] == "ü" * 60_000
+    plan = import_lines(node, lines(long))
+    imported = fields(node, plan, "i" * 500)
+    assert len(imported["comments"]) == 1_200
+    assert len(imported["description"].encode()) == records.KEPT_BYTES_MAX
+    assert imported["description"] + imported["description_2"] == "ü" * 60_000
     assert "description_2" in plan.report.warnings[0].reason
-    assert numbers(bring_in(node, lines(long))) == (0, 0, 1)
+    assert import_counts(import_lines(node, lines(long))) == (0, 0, 1)
 
 
 def test_real_export_is_imported_completely() -> None:
@@ -194,35 +196,35 @@ def test_real_export_is_imported_completely() -> None:
         pytest.skip(f"{MEDIUM} is not here")
     node = a_node()
     data = MEDIUM.read_bytes()
-    plan = bring_in(node, data)
-    assert numbers(plan) == (898, 0, 0)
+    plan = import_lines(node, data)
+    assert import_counts(plan) == (898, 0, 0)
     assert plan.report.skipped == [] and plan.report.superseded == 12
     assert node.replica.counts()["worknodes"] == 899
-    said = {}
+    by_id = {}
     for row in map(json.loads, data.splitlines()):
-        kept = said.get(row["id"])
-        times = [records.parse_nanoseconds(r["updated_at"]) for r in (row, kept) if r]
-        if kept is None or times[0] >= times[1]:
-            said[row["id"]] = row
+        latest = by_id.get(row["id"])
+        times = [records.parse_nanoseconds(r["updated_at"]) for r in (row, latest) if r]
+        if latest is None or times[0] >= times[1]:
+            by_id[row["id"]] = row
     store, parents = node.replica.store, 0
-    for source_id, row in said.items():
+    for source_id, row in by_id.items():
         targets: dict[str, list[str]] = {}
         for dep in row.get("dependencies", ()):
             targets.setdefault(dep["type"], []).append(dep["depends_on_id"])
-        up = targets.get("parent-child", [])
-        parents += len(up)
-        above, dot, _ = source_id.rpartition(".")
-        up = up or ([above] if dot and above in said else [])
-        expected = plan.node(up[0]) if up else plan.report.root
+        parent_ids = targets.get("parent-child", [])
+        parents += len(parent_ids)
+        prefix, dot, _ = source_id.rpartition(".")
+        parent_ids = parent_ids or ([prefix] if dot and prefix in by_id else [])
+        expected = plan.node(parent_ids[0]) if parent_ids else plan.report.root
         assert store.parent(plan.node(source_id)) == expected
-        found = fields(node, plan, source_id)
+        imported = fields(node, plan, source_id)
         for kind, name in (("blocks", "depends_on"), ("discovered-from", "discovered_from")):
             ids = sorted(id_text(plan.node(t)) for t in targets.get(kind, ()))
-            assert sorted(found.get(name, [])) == ids
-        assert found["source_status"] == row["status"]
-        assert found.get("priority") == row.get("priority", 0)
+            assert sorted(imported.get(name, [])) == ids
+        assert imported["source_status"] == row["status"]
+        assert imported.get("priority") == row.get("priority", 0)
     assert parents == 142
     before = node.replica.state_hash()
-    assert list(bring_in(node, data).batches()) == []
+    assert list(import_lines(node, data).batches()) == []
     assert node.replica.state_hash() == before
     assert len(list(walk(node.replica.store, node.replica.store.root))) == 899

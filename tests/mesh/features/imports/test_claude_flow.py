@@ -12,12 +12,12 @@ from typing import Any
 import pytest
 
 from mesh.core.errors import UsageError
-from mesh.features.imports.claude_flow import Found, read_all
+from mesh.features.imports.claude_flow import StoreContents, read_all
 from mesh.features.imports.items import Item, pack, unpack
 from mesh.features.imports.plan import ImportPlan, Source, plan_import
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.view import worknode_view
-from tests.mesh.features.tracker import a_node, numbers
+from tests.mesh.features.tracker import a_node, import_counts
 from tests.mesh.replica.world import Node
 
 #: Real files and samples of each version, with the counts that they should import to.
@@ -41,7 +41,7 @@ COLUMNS = [
 ]
 
 
-def bring_items(node: Node, items: Iterable[Item]) -> ImportPlan:
+def import_items(node: Node, items: Iterable[Item]) -> ImportPlan:
     replica, issues = node.replica, unpack(pack(items))
     source = Source(b"flow", "flow import")
     plan = plan_import(replica, KindRegistry(), issues, under=replica.store.root, source=source)
@@ -51,19 +51,21 @@ def bring_items(node: Node, items: Iterable[Item]) -> ImportPlan:
     return plan
 
 
-def counted(found: Found) -> dict[str, int]:
-    every = {**found.counts, **found.counts["statuses"]}
-    return {name: every[name] for name in COLUMNS if every.get(name)}
+def counts_of(contents: StoreContents) -> dict[str, int]:
+    counts = {**contents.counts, **contents.counts["statuses"]}
+    return {name: counts[name] for name in COLUMNS if counts.get(name)}
 
 
 def expected() -> dict[str, dict[str, int]]:
-    """The rows of the samples' table, by file."""
+    """Return the expected counts by file, from the table in the samples' README."""
     wanted: dict[str, dict[str, int]] = {}
     for line in (STORES / "samples/README.md").read_text().splitlines():
         name, *cells = (cell.strip() for cell in line.strip("| ").split("|"))
         if len(cells) == len(COLUMNS) and cells[0] != "swarms" and "/" in name:
-            said = zip(COLUMNS, cells, strict=True)
-            wanted[f"samples/{name}"] = {column: int(cell) for column, cell in said if cell != "·"}
+            cells_by_column = zip(COLUMNS, cells, strict=True)
+            wanted[f"samples/{name}"] = {
+                column: int(cell) for column, cell in cells_by_column if cell != "·"
+            }
     return wanted
 
 
@@ -82,18 +84,18 @@ def test_every_sample_imports_its_expected_counts_idempotently() -> None:
     assert len(wanted) == 18 + 5
     node = a_node()
     for name, counts in wanted.items():
-        found = read_all(STORES / name)
-        assert (name, counted(found)) == (name, counts)
-        first = bring_items(node, found.items)
-        assert numbers(first) == (len(found.items), 0, 0), name
-        assert not list(bring_items(node, read_all(STORES / name).items).batches()), name
+        contents = read_all(STORES / name)
+        assert (name, counts_of(contents)) == (name, counts)
+        first = import_items(node, contents.items)
+        assert import_counts(first) == (len(contents.items), 0, 0), name
+        assert not list(import_items(node, read_all(STORES / name).items).batches()), name
     for name in ("encrypted.db", "header-only.db", "truncated-store.json"):
         with pytest.raises(UsageError, match=r"encrypted|damaged or truncated|valid JSON"):
             read_all(STORES / "samples/json/broken" / name)
 
 
 def hive(project: Path) -> sqlite3.Connection:
-    """A project's `hive.db` in use: what was written last is only in its `-wal`."""
+    """Create a project's `hive.db` that is in use: its latest writes are only in its `-wal`."""
     (project / ".hive-mind").mkdir(parents=True)
     database = sqlite3.connect(project / ".hive-mind/hive.db", isolation_level=None)
     database.executescript("""
@@ -116,9 +118,9 @@ def hive(project: Path) -> sqlite3.Connection:
     return database
 
 
-def write_json(path: Path, said: Any) -> None:
+def write_json(path: Path, document: Any) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text(json.dumps(said))
+    path.write_text(json.dumps(document))
 
 
 def test_live_project_is_imported_completely_and_unmodified(tmp_path: Path) -> None:
@@ -131,17 +133,17 @@ def test_live_project_is_imported_completely_and_unmodified(tmp_path: Path) -> N
     node = a_node()
     with closing(hive(project)) as database:
         before = {file: file.read_bytes() for file in sorted(project.rglob("*")) if file.is_file()}
-        found = read_all(tmp_path / "home")
+        contents = read_all(tmp_path / "home")
         after = {file: file.read_bytes() for file in sorted(project.rglob("*")) if file.is_file()}
         assert after == before
-        assert counted(found) == {
+        assert counts_of(contents) == {
             "swarms": 1, "tasks": 4, "pending": 2, "in_progress": 1, "completed": 1,
             "results": 1, "agents": 1, "comments": 2, "raw": 2,
         }  # fmt: skip
-        assert [reason.partition(": ")[2] for reason in found.skipped] == [
+        assert [reason.partition(": ")[2] for reason in contents.skipped] == [
             "encrypted (RFE1): decrypt it with Claude Flow first"
         ]
-        plan = bring_items(node, found.items)
+        plan = import_items(node, contents.items)
         task = "lamp/.hive-mind/hive.db/tasks/s1/t1"
         shown = worknode_view(node.replica, plan.node(task))
         assert shown["path"].endswith("/Light/Draw")
@@ -156,15 +158,15 @@ def test_live_project_is_imported_completely_and_unmodified(tmp_path: Path) -> N
         assert (lost["status"], lost["priority"]) == ("pending", 3)
         assert lost["fields"]["labels"] == ["in_progress"]
         logs = worknode_view(node.replica, plan.node("lamp/.hive-mind/hive.db"))
-        assert [said["legacy"]["id"] for said in logs["fields"]["comments"]] == [1, 2]
-        # The one file is the same source as the whole project, and only what changed is written.
+        assert [comment["legacy"]["id"] for comment in logs["fields"]["comments"]] == [1, 2]
+        # The single file is the same source as the whole project, so only changes are written.
         database.execute("UPDATE tasks SET status = 'completed', result = 'red' WHERE id = 't2'")
-        again = bring_items(node, read_all(project / ".hive-mind/hive.db").items)
-        assert numbers(again) == (1, 1, len(again.hierarchy.issues) - 2)
+        again = import_items(node, read_all(project / ".hive-mind/hive.db").items)
+        assert import_counts(again) == (1, 1, len(again.hierarchy.issues) - 2)
 
 
 @pytest.mark.parametrize(
-    ("said", "reason"),
+    ("content", "reason"),
     [
         (b"", "empty"),
         (b'{"tasks": {"t1": {"taskId"', "neither a SQLite database nor valid JSON"),
@@ -173,9 +175,9 @@ def test_live_project_is_imported_completely_and_unmodified(tmp_path: Path) -> N
     ],
 )
 def test_file_that_is_not_a_store_is_refused_with_the_reason(
-    tmp_path: Path, said: bytes, reason: str
+    tmp_path: Path, content: bytes, reason: str
 ) -> None:
     path = tmp_path / "some.db"
-    path.write_bytes(said)
+    path.write_bytes(content)
     with pytest.raises(UsageError, match=reason):
         read_all(path)

@@ -20,13 +20,13 @@ from mesh.features.imports.sample import sample_tracker
 from mesh.node.node import open_node
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
-from tests.mesh.features.tracker import a_node, bring_in
+from tests.mesh.features.tracker import a_node, import_lines
 from tests.mesh.node.test_node import founded
 
 
 @frozen
 class Plan:
-    """One that writes nothing, and does something at each step."""
+    """A fake import plan that writes nothing, and calls `at_step` at each step."""
 
     at_step: Callable[[int], None]
 
@@ -41,41 +41,41 @@ class Plan:
 
 
 @asynccontextmanager
-async def alone(path: Path) -> AsyncIterator[Context]:
+async def offline_context(path: Path) -> AsyncIterator[Context]:
     async with open_node(founded(path), listen=(), mdns=False, is_offline=True) as node:
         yield Context(node, is_running=False)
 
 
-async def bring(context: Context, data: bytes) -> Any:
+async def import_beads(context: Context, data: bytes) -> Any:
     given = {"content": base64.b64encode(data).decode()}
     return await perform(context, OPERATIONS["import_beads"], given)
 
 
 def test_plan_without_changes_still_yields() -> None:
-    """10,000 issues that are as they were took a second, in which no heart beat."""
+    """Without checkpoints, 10,000 unchanged issues would block heartbeats for a second."""
     node, data = a_node(), sample_tracker(issues=200)
-    bring_in(node, data)
-    again = bring_in(node, data)
-    assert again.visited == 2 * 200, "so it can be told how far it is"
+    import_lines(node, data)
+    again = import_lines(node, data)
+    assert again.visited == 2 * 200, "progress can be reported"
     assert list(again.steps()).count(()) >= 2 * (200 // 50)
 
 
 async def test_other_calls_run_during_an_import_without_changes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    turns, seen = 0, []
+    ticks, seen = 0, []
 
     async def tick() -> None:
-        nonlocal turns
+        nonlocal ticks
         while True:
             await trio.lowlevel.checkpoint()
-            turns += 1
+            ticks += 1
 
-    plan = Plan(lambda _: seen.append(turns))
+    plan = Plan(lambda _: seen.append(ticks))
     monkeypatch.setattr(importing, "plan_import", lambda *_, **__: plan)
-    async with alone(tmp_path / "a") as context, trio.open_nursery() as nursery:
+    async with offline_context(tmp_path / "a") as context, trio.open_nursery() as nursery:
         nursery.start_soon(tick)
-        await bring(context, b"")
+        await import_beads(context, b"")
         nursery.cancel_scope.cancel()
     assert len(seen) == 10
     assert seen[-1] - seen[0] >= 8
@@ -84,8 +84,8 @@ async def test_other_calls_run_during_an_import_without_changes(
 async def test_import_stops_when_the_state_is_reloaded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What it goes by may show what a failed commit has taken back."""
-    async with alone(tmp_path / "a") as context:
+    """The replica that the plan reads may show writes that a failed commit has rolled back."""
+    async with offline_context(tmp_path / "a") as context:
         driver = context.node._parts.driver
 
         def at_step(number: int) -> None:
@@ -95,4 +95,4 @@ async def test_import_stops_when_the_state_is_reloaded(
 
         monkeypatch.setattr(importing, "plan_import", lambda *_, **__: Plan(at_step))
         with pytest.raises(Unavailable, match="reloaded its state"):
-            await bring(context, b"")
+            await import_beads(context, b"")

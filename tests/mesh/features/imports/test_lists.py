@@ -10,8 +10,8 @@ import pytest
 from mesh.core.errors import UsageError
 from mesh.features.imports.items import Item
 from mesh.features.imports.lists import read_list
-from tests.mesh.features.imports.test_claude_flow import bring_items
-from tests.mesh.features.tracker import a_node, numbers
+from tests.mesh.features.imports.test_claude_flow import import_items
+from tests.mesh.features.tracker import a_node, import_counts
 
 TABLE = """Title,Status,Priority,Due,Owner,Labels,Blocked by,Room
 Draw the plan,done,high,2026-12-24 18:00,ana,"a, b",,
@@ -23,10 +23,10 @@ def items_of(data: bytes, name: str) -> list[Item]:
     return read_list(data, name).items
 
 
-def said(item: Item) -> dict[str, Any]:
-    """What an item says, without what is empty."""
-    found = {**item.fields, **{name: value for name, value in item.sets.items() if value}}
-    return {name: value for name, value in found.items() if value is not None}
+def values_of(item: Item) -> dict[str, Any]:
+    """Return an item's fields and sets, without the empty ones."""
+    values = {**item.fields, **{name: value for name, value in item.sets.items() if value}}
+    return {name: value for name, value in values.items() if value is not None}
 
 
 def titles(text: str, name: str = "x.csv") -> list[str]:
@@ -36,8 +36,12 @@ def titles(text: str, name: str = "x.csv") -> list[str]:
 def test_a_table_becomes_tasks() -> None:
     first, second = items_of(TABLE.encode(), "plan.csv")
     assert (first.title, second.title) == ("Draw the plan", "Build it, all")
-    assert said(first) | {"status": "completed", "priority": 1, "labels": ["a", "b"]} == said(first)
-    assert said(second)["assignees"] == ["ben", "chloe"]
+    assert values_of(first) | {
+        "status": "completed",
+        "priority": 1,
+        "labels": ["a", "b"],
+    } == values_of(first)
+    assert values_of(second)["assignees"] == ["ben", "chloe"]
     assert second.links == [("blocks", first.id)]
     assert (first.parent, second.parent) == ("", "")
     assert second.fields["source_extra"] == {"Room": "4"}
@@ -56,9 +60,11 @@ def test_a_table_becomes_tasks() -> None:
     ],
 )
 def test_result_is_independent_of_how_the_file_was_saved(saved: bytes) -> None:
-    wanted = [(item.id, said(item), item.links) for item in items_of(TABLE.encode(), "plan.csv")]
-    found = [(item.id, said(item), item.links) for item in items_of(saved, "plan.csv")]
-    assert found == wanted
+    expected = [
+        (item.id, values_of(item), item.links) for item in items_of(TABLE.encode(), "plan.csv")
+    ]
+    items = [(item.id, values_of(item), item.links) for item in items_of(saved, "plan.csv")]
+    assert items == expected
 
 
 @pytest.mark.parametrize("delimiter", [";", "\t", "|"])
@@ -81,7 +87,11 @@ def test_a_german_table_is_understood() -> None:
         "completed",
         1,
     )
-    assert said(first) | {"progress": 50, "estimate": 5400, "assignees": ["Jörg"]} == said(first)
+    assert values_of(first) | {
+        "progress": 50,
+        "estimate": 5400,
+        "assignees": ["Jörg"],
+    } == values_of(first)
     (other,) = items_of(b"title,due\nx,2026-12-24\n", "x.csv")
     assert first.fields["due"] == other.fields["due"]
     assert [item.fields["status"] for item in others] == ["pending", "cancelled"]
@@ -97,19 +107,19 @@ def test_ambiguous_date_is_resolved_by_its_column_or_refused() -> None:
 
 
 def test_spreadsheet_serial_numbers_become_dates() -> None:
-    found = items_of(b"task,due\na,46380\nb,2026-12-24\n", "x.csv")
-    assert found[0].fields["due"] == found[1].fields["due"]
+    items = items_of(b"task,due\na,46380\nb,2026-12-24\n", "x.csv")
+    assert items[0].fields["due"] == items[1].fields["due"]
 
 
 def test_fractional_progress_becomes_percent() -> None:
-    found = items_of(b"task;progress\na;0,5\nb;1\n", "x.csv")
-    assert [item.fields["progress"] for item in found] == [50, 100]
+    items = items_of(b"task;progress\na;0,5\nb;1\n", "x.csv")
+    assert [item.fields["progress"] for item in items] == [50, 100]
 
 
 def test_blocked_row_is_ready_after_its_dependency() -> None:
     text = "title,status,blocked by\na,open,\nb,Blocked,a\nc,Blocked,\nd,Blocked,the weather\n"
-    found = items_of(text.encode(), "x.csv")
-    assert [one.fields["status"] for one in found] == ["pending", "pending", "blocked", "blocked"]
+    items = items_of(text.encode(), "x.csv")
+    assert [one.fields["status"] for one in items] == ["pending", "pending", "blocked", "blocked"]
 
 
 def test_rows_that_only_have_a_number_are_left_out() -> None:
@@ -126,8 +136,8 @@ def test_rows_that_only_have_a_number_are_left_out() -> None:
 def test_bracketed_unit_in_a_heading_applies_to_its_numbers(
     heading: str, cell: str, seconds: int
 ) -> None:
-    (found,) = items_of(f"Task;{heading};Prio (1-4)\na;{cell};1\n".encode(), "x.csv")
-    assert (found.fields["estimate"], found.fields["priority"]) == (seconds, 1)
+    (items,) = items_of(f"Task;{heading};Prio (1-4)\na;{cell};1\n".encode(), "x.csv")
+    assert (items.fields["estimate"], items.fields["priority"]) == (seconds, 1)
 
 
 def test_unparsable_value_is_kept_and_reported() -> None:
@@ -155,15 +165,15 @@ Some words on it.
 
 
 def test_outline_keeps_its_hierarchy() -> None:
-    found = {item.title: item for item in items_of(OUTLINE.encode(), "plan.md")}
-    assert list(found) == [
+    items = {item.title: item for item in items_of(OUTLINE.encode(), "plan.md")}
+    assert list(items) == [
         *("House", "Kitchen", "Draw it", "Build it", "Buy wood", "Paint it", "Sell it"),
     ]
-    assert found["House"].kind == found["Kitchen"].kind == "folder"
-    assert found["Buy wood"].parent == found["Build it"].id
-    assert found["Draw it"].parent == found["Kitchen"].id
-    assert found["Draw it"].fields["description"] == "with a pencil"
-    states = {title: item.fields.get("status") for title, item in found.items()}
+    assert items["House"].kind == items["Kitchen"].kind == "folder"
+    assert items["Buy wood"].parent == items["Build it"].id
+    assert items["Draw it"].parent == items["Kitchen"].id
+    assert items["Draw it"].fields["description"] == "with a pencil"
+    states = {title: item.fields.get("status") for title, item in items.items()}
     assert (
         states | {"Draw it": "completed", "Paint it": "cancelled", "Sell it": "cancelled"} == states
     )
@@ -171,8 +181,8 @@ def test_outline_keeps_its_hierarchy() -> None:
 
 def test_markdown_table_is_read_as_a_table() -> None:
     text = '# Plan\n\n| Task | Done |\n| --- | :-: |\n| a \\| b | x |\n| "c | |\n'
-    found = items_of(text.encode(), "plan.md")
-    assert [(item.title, item.fields.get("status")) for item in found] == [
+    items = items_of(text.encode(), "plan.md")
+    assert [(item.title, item.fields.get("status")) for item in items] == [
         ("a | b", "completed"),
         ('"c', None),
     ]
@@ -200,13 +210,13 @@ TASK_MASTER = {
 
 
 def test_task_master_keeps_its_subtasks_and_tags() -> None:
-    found = {item.title: item for item in items_of(json.dumps(TASK_MASTER).encode(), "tasks.json")}
-    assert list(found) == ["Design", "Sketch", "Show", "Build", "later", "Dream"]
-    assert found["Sketch"].parent == found["Design"].id
-    assert found["Dream"].parent == found["later"].id
-    assert ("blocks", found["Sketch"].id) in found["Show"].links
-    assert found["Build"].links == [("blocks", found["Design"].id)]
-    assert [found[title].fields["status"] for title in ("Design", "Sketch", "Build")] == [
+    items = {item.title: item for item in items_of(json.dumps(TASK_MASTER).encode(), "tasks.json")}
+    assert list(items) == ["Design", "Sketch", "Show", "Build", "later", "Dream"]
+    assert items["Sketch"].parent == items["Design"].id
+    assert items["Dream"].parent == items["later"].id
+    assert ("blocks", items["Sketch"].id) in items["Show"].links
+    assert items["Build"].links == [("blocks", items["Design"].id)]
+    assert [items[title].fields["status"] for title in ("Design", "Sketch", "Build")] == [
         *("completed", "pending", "blocked"),
     ]
 
@@ -233,6 +243,6 @@ def test_file_that_is_not_a_list_is_refused_with_the_reason(data: bytes, reason:
 def test_a_second_run_changes_nothing() -> None:
     node = a_node()
     for data, name in ((TABLE.encode(), "a.csv"), (OUTLINE.encode(), "b.md")):
-        found = items_of(data, name)
-        assert numbers(bring_items(node, found)) == (len(found), 0, 0)
-        assert not list(bring_items(node, items_of(data, name)).batches())
+        items = items_of(data, name)
+        assert import_counts(import_items(node, items)) == (len(items), 0, 0)
+        assert not list(import_items(node, items_of(data, name)).batches())

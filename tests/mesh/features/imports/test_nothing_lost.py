@@ -163,25 +163,25 @@ async def build(member: Member, items: list[Any], links: list[tuple[str, int, in
             # Equal comments differ only in their millisecond.
             await trio.sleep(0.002)
     for change, first, second in links:
-        one, other = ids[first % len(ids)], ids[second % len(ids)]
+        source, other = ids[first % len(ids)], ids[second % len(ids)]
         kind = items[first % len(ids)][0]
         # Cycles and the like are refused.
         with suppress(Conflict, Precondition, UsageError):
             if change == "done":
-                await member.do("done", node=one)
-            elif one == other or (change == "supersedes") != (kind == "decision"):
+                await member.do("done", node=source)
+            elif source == other or (change == "supersedes") != (kind == "decision"):
                 continue
             elif change == "waived":
-                await member.do("dep_add", node=one, on=other)
-                await member.do("dep_waive", node=one, on=other)
+                await member.do("dep_add", node=source, on=other)
+                await member.do("dep_waive", node=source, on=other)
             else:
                 value = other if change == "supersedes" else [other]
-                await member.do("update", node=one, set=[[change, value]])
+                await member.do("update", node=source, set=[[change, value]])
     return ids
 
 
 def comparable(views: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """The views with positions in place of ids, and without what only describes the import."""
+    """Normalize views: positions replace ids, and fields about the import itself are dropped."""
     positions = dict(zip((view["id"] for view in views), count()))
 
     def canonical(value: Any) -> Any:

@@ -72,9 +72,9 @@ def test_field_of_an_unexpected_type_is_kept_verbatim(key: str, value: Any) -> N
     assert to_json(issues[0].registers["source_extra"]) == {key: value}
 
 
-@pytest.mark.parametrize("said", [1, 1.0, "1", "1.0", "P1", "p1", "high", "High"])
-def test_common_priority_spellings_are_parsed(said: Any) -> None:
-    assert read_lines(lines(issue("a", priority=said)))[0][0].registers["priority"] == 1
+@pytest.mark.parametrize("spelling", [1, 1.0, "1", "1.0", "P1", "p1", "high", "High"])
+def test_common_priority_spellings_are_parsed(spelling: Any) -> None:
+    assert read_lines(lines(issue("a", priority=spelling)))[0][0].registers["priority"] == 1
 
 
 def test_unrepresentable_value_is_omitted_and_reported() -> None:
@@ -86,7 +86,7 @@ def test_unrepresentable_value_is_omitted_and_reported() -> None:
 
 
 ROWS = [issue("a", title="Überschrift\tmit Tab"), issue("b", labels=["ä"])]
-WORDS = json.dumps(ROWS, ensure_ascii=False)
+ARRAY = json.dumps(ROWS, ensure_ascii=False)
 LINES = "".join(json.dumps(row, ensure_ascii=False) + "\n" for row in ROWS)
 
 
@@ -102,7 +102,7 @@ LINES = "".join(json.dumps(row, ensure_ascii=False) + "\n" for row in ROWS)
         LINES.replace("\n", "\r").encode(),
         LINES.replace("\\t", "\t").encode(),
         ("\n\n" + LINES + "\n").encode(),
-        WORDS.encode(),
+        ARRAY.encode(),
         json.dumps(ROWS, indent=2).encode("utf-16"),
         "\n".join(json.dumps(row, indent=4) for row in ROWS).encode(),
         json.dumps({"issues": ROWS}).encode(),
@@ -154,8 +154,8 @@ def test_a_file_of_another_kind_is_named(data: bytes, remedy: str) -> None:
 @settings(max_examples=100, deadline=None)
 def test_result_is_independent_of_chunk_boundaries(rows: list[bytes], size: int) -> None:
     data = b"\n".join([*rows, b'{"id":"a"}'])
-    pieces = [data[at : at + size] for at in range(0, len(data), size)]
-    assert read_lines(pieces) == read_lines(data)
+    chunks = [data[start : start + size] for start in range(0, len(data), size)]
+    assert read_lines(chunks) == read_lines(data)
 
 
 scalars = st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=8)

@@ -14,7 +14,7 @@ from tests.mesh.features.imports.importing import SAMPLES, exported, import_text
 
 
 async def import_sample(home: Path, name: str) -> dict[str, dict[str, Any]]:
-    """The fields of each item by title, with titles in place of ids."""
+    """Import a sample and return each item's fields by title, with titles in place of ids."""
     text = (SAMPLES / name).read_text(encoding="utf-8")
     async with offline_member(home / "a") as member:
         report = await import_text(member, text, name)

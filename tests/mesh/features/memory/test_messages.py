@@ -9,18 +9,18 @@ import pytest
 
 from mesh.core.errors import NotFound
 from mesh.features.coding_agents.briefing import text_of
-from tests.mesh.features.tasks.test_lifecycle import Desk, desk
+from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 
 
-async def texts(mesh: Desk, session: str, **given: Any) -> list[str]:
+async def texts(mesh: SingleNode, session: str, **given: Any) -> list[str]:
     return [one["text"] for one in await mesh.do("inbox", session, **given)]
 
 
 async def test_message_is_read_once_and_the_sender_sees_the_receipt(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("claim", "ada", node=await mesh.new("x"))
-        told = await mesh.do("tell", "bob", to="ada", text="Look at\nthis")
-        assert told["to"] == [f"ada at {mesh.context.node.name}"]
+        message = await mesh.do("tell", "bob", to="ada", text="Look at\nthis")
+        assert message["to"] == [f"ada at {mesh.context.node.name}"]
         assert await texts(mesh, "bob") == await texts(mesh, "eve") == []
         assert "told" not in text_of(await mesh.do("prime"))
         assert f'- bob at {mesh.context.node.name}: "Look at this"' in text_of(
@@ -34,25 +34,25 @@ async def test_message_is_read_once_and_the_sender_sees_the_receipt(tmp_path: Pa
 
 
 async def test_single_message_can_be_acknowledged(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         first, _ = [await mesh.do("tell", "boss", to="all", text=text) for text in ("one", "two")]
         assert await texts(mesh, "ada", node=first["id"]) == ["one"]
         assert await texts(mesh, "ada") == ["two"]
 
 
 async def test_sender_can_be_replied_to(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("tell", "boss", to="all", text="Who is here?")
-        (asked,) = await mesh.do("inbox", "ada")
-        for to in (asked["from"], "boss"):
-            told = await mesh.do("tell", "ada", to=to, text=f"I am, {to}")
-            assert told["to"] == [asked["from"]], "though it has never claimed a task"
+        (question,) = await mesh.do("inbox", "ada")
+        for to in (question["from"], "boss"):
+            message = await mesh.do("tell", "ada", to=to, text=f"I am, {to}")
+            assert message["to"] == [question["from"]], "though it has never claimed a task"
         assert await texts(mesh, "bob") == ["Who is here?"]
-        assert await texts(mesh, "boss") == ["I am, boss", f"I am, {asked['from']}"]
+        assert await texts(mesh, "boss") == ["I am, boss", f"I am, {question['from']}"]
 
 
 async def test_names_that_differ_only_in_case_are_distinct(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         for name in ("ada", "Ada"):
             await mesh.do("claim", name, node=await mesh.new("x"))
         await mesh.do("tell", "boss", to="Ada", text="hello")
@@ -62,17 +62,17 @@ async def test_names_that_differ_only_in_case_are_distinct(tmp_path: Path) -> No
 
 
 async def test_task_message_goes_to_the_current_holder(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task = await mesh.new("x")
-        told = await mesh.do("tell", "boss", to=task[:8], text="in blue")
-        assert told["to"] == ["the holder of x"]
+        message = await mesh.do("tell", "boss", to=task[:8], text="in blue")
+        assert message["to"] == ["the holder of x"]
         assert await texts(mesh, "a") == []
         await mesh.do("claim", node=task)
         assert await texts(mesh, "a") == ["in blue"]
 
 
 async def test_broadcast_is_read_by_each_recipient(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         for to in ("all", mesh.context.node.name, "All", mesh.context.node.name.upper()):
             await mesh.do("tell", "boss", to=to, text="hello")
             for session in ("a", "b"):
@@ -81,6 +81,6 @@ async def test_broadcast_is_read_by_each_recipient(tmp_path: Path) -> None:
 
 
 async def test_missing_recipient_is_an_error(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         with pytest.raises(NotFound, match="no recipient is named 'nobody'"):
             await mesh.do("tell", to="nobody", text="x")

@@ -23,7 +23,7 @@ from mesh.features.monitoring.checks import CHECKS, Check
 from mesh.features.monitoring.problem import Problem
 
 PROBLEM = Problem("", "the disk takes nothing", "free space")
-TOLD = {
+PAYLOAD = {
     "at": "2026-12-01T00:00:00Z",
     "mesh": "acme",
     "node": "laptop",
@@ -35,38 +35,38 @@ TOLD = {
 }
 
 
-def _told(alerts: Alerts, check: Check, found: list[Problem], now_s: float) -> list[bool]:
-    return [alert.is_over for alert in alerts.take(check, found, now_s)]
+def _alerts_over(alerts: Alerts, check: Check, problems: list[Problem], now_s: float) -> list[bool]:
+    return [alert.is_over for alert in alerts.update(check, problems, now_s)]
 
 
 @pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.name)
 def test_alert_fires_once_and_again_on_later_recurrence(check: Check) -> None:
     alerts, after = Alerts(), check.after_s
     times = (0, after, after + 9, after + 99)
-    told = [is_over for now_s in times for is_over in _told(alerts, check, [PROBLEM], now_s)]
-    assert told == [False]
-    assert _told(alerts, check, [], after + 100) == [True]
-    # It comes and goes: nobody is told again before it has been quiet, or there, for long enough.
-    assert _told(alerts, check, [], after + 101) == []
+    sent = [is_over for now_s in times for is_over in _alerts_over(alerts, check, [PROBLEM], now_s)]
+    assert sent == [False]
+    assert _alerts_over(alerts, check, [], after + 100) == [True]
+    # A flapping problem raises no further alert until the cool-down has passed.
+    assert _alerts_over(alerts, check, [], after + 101) == []
     later = after + check.cool_down_s + 200
-    assert _told(alerts, check, [PROBLEM], later) == ([] if after else [False])
+    assert _alerts_over(alerts, check, [PROBLEM], later) == ([] if after else [False])
 
 
 def test_flapping_alert_is_suppressed() -> None:
     alerts, check = Alerts(), CHECKS[1]
-    found = []
+    sent = []
     for second in range(1, 60):
-        found += _told(alerts, check, [PROBLEM] * (second % 2), second)
-    assert found == [False, True]
-    # What is there after that time is told.
-    assert _told(alerts, check, [PROBLEM], 1 + check.cool_down_s) == [False]
+        sent += _alerts_over(alerts, check, [PROBLEM] * (second % 2), second)
+    assert sent == [False, True]
+    # A problem that is present after the cool-down raises an alert.
+    assert _alerts_over(alerts, check, [PROBLEM], 1 + check.cool_down_s) == [False]
 
 
 def test_causes_of_one_check_are_distinguished() -> None:
     alerts, check = Alerts(), CHECKS[6]
     both = [Problem(name, f"{name} has failed", "") for name in "ab"]
-    assert [alert.problem.subject for alert in alerts.take(check, both, 0)] == ["a", "b"]
-    assert [alert.problem.subject for alert in alerts.take(check, both[:1], 1)] == ["b"]
+    assert [alert.problem.subject for alert in alerts.update(check, both, 0)] == ["a", "b"]
+    assert [alert.problem.subject for alert in alerts.update(check, both[:1], 1)] == ["b"]
 
 
 @contextmanager
@@ -82,11 +82,11 @@ def _serving(server: socketserver.BaseServer) -> Iterator[int]:
 
 
 def test_file_and_webhook_get_the_same_alert(tmp_path: Path) -> None:
-    taken: list[Any] = []
+    received: list[Any] = []
 
     class Hook(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
-            taken.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+            received.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
             assert self.headers["User-Agent"].startswith("worknode-mesh/")
             self.send_response(204 if self.path == "/good" else 500)
             self.end_headers()
@@ -95,17 +95,17 @@ def test_file_and_webhook_get_the_same_alert(tmp_path: Path) -> None:
             pass
 
     with _serving(HTTPServer(("127.0.0.1", 0), Hook)) as port:
-        deliver(f"http://127.0.0.1:{port}/good", TOLD, "")
+        deliver(f"http://127.0.0.1:{port}/good", PAYLOAD, "")
         with pytest.raises(OSError, match="500"):
-            deliver(f"http://127.0.0.1:{port}/bad", TOLD, "")
-        deliver(f"http://127.0.0.1:{port}/good", TOLD | {"found": "<!channel> " * 300}, "")
-    deliver(f"file:{tmp_path}/alerts", TOLD, "")
-    deliver(f"file:{tmp_path}/alerts", TOLD, "")
+            deliver(f"http://127.0.0.1:{port}/bad", PAYLOAD, "")
+        deliver(f"http://127.0.0.1:{port}/good", PAYLOAD | {"found": "<!channel> " * 300}, "")
+    deliver(f"file:{tmp_path}/alerts", PAYLOAD, "")
+    deliver(f"file:{tmp_path}/alerts", PAYLOAD, "")
     lines = (tmp_path / "alerts").read_text().splitlines()
-    assert [json.loads(line) for line in lines] == [TOLD, TOLD]
-    plain, _, hostile = taken
-    assert plain.items() >= TOLD.items()
-    assert plain["text"] == plain["content"] and TOLD["found"] in plain["text"]
+    assert [json.loads(line) for line in lines] == [PAYLOAD, PAYLOAD]
+    plain, _, hostile = received
+    assert plain.items() >= PAYLOAD.items()
+    assert plain["text"] == plain["content"] and PAYLOAD["found"] in plain["text"]
     assert "<" not in hostile["text"]
     assert len(hostile["content"]) == 2_000 and hostile["allowed_mentions"] == {"parse": []}
 
@@ -130,7 +130,7 @@ def test_email_includes_the_remedy() -> None:
                 self.wfile.write(b"354 go on\r\n" if is_text else b"250 yes\r\n")
 
     with _serving(socketserver.TCPServer(("127.0.0.1", 0), Mailbox)) as port:
-        deliver("mailto:ops@example.com", TOLD, f"smtp://127.0.0.1:{port}")
+        deliver("mailto:ops@example.com", PAYLOAD, f"smtp://127.0.0.1:{port}")
     assert "rcpt TO:<ops@example.com>" in lines
     assert "Subject: [acme] the disk takes nothing" in lines
     assert any("free space" in line for line in lines)
@@ -166,10 +166,10 @@ def test_password_is_sent_only_to_a_trusted_mail_server(
     with _serving(socketserver.TCPServer(("127.0.0.1", 0), Mailbox)) as port:
         server = f"smtp://ada%40example.com:a%2Fb@127.0.0.1:{port}"
         with pytest.raises(OSError, match="certificate verify failed"):
-            deliver("mailto:ops@example.com", TOLD, server)
+            deliver("mailto:ops@example.com", PAYLOAD, server)
         monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "certificate"))
         with pytest.raises(OSError, match="that is all"):
-            deliver("mailto:ops@example.com", TOLD, server)
+            deliver("mailto:ops@example.com", PAYLOAD, server)
     assert logins == [b"\0ada@example.com\0a/b"]
 
 

@@ -15,7 +15,7 @@ from mesh.core.records import PutMeta
 from mesh.features.monitoring import checks
 from mesh.features.monitoring.alerts import Alerts
 from mesh.features.monitoring.checks import CHECKS
-from mesh.features.monitoring.monitor import look
+from mesh.features.monitoring.monitor import run_check
 from mesh.node.node import Node
 from mesh.replica.repair.recovery import META_BLOCKED
 from mesh.storage import Home, SqliteStore
@@ -33,54 +33,54 @@ async def disk_is_full(node: Node) -> AsyncIterator[None]:
 
 
 async def raised(node: Node, name: str, folder: str = "") -> tuple[str, str]:
-    """The one alert of a check that looks again and again: what was found, and what to do."""
+    """Run a check repeatedly, and return the message and remedy of its single alert."""
     (check,) = (check for check in CHECKS if check.name == name)
-    alerts, told = Alerts(), []
+    alerts, raised_alerts = Alerts(), []
     for number in range(3):
-        problems = await look(node, check, folder)
-        told += alerts.take(check, problems, number * max(check.after_s, check.every_s))
-    ((severity, problem),) = [(alert.severity, alert.problem) for alert in told]
+        problems = await run_check(node, check, folder)
+        raised_alerts += alerts.update(check, problems, number * max(check.after_s, check.every_s))
+    ((severity, problem),) = [(alert.severity, alert.problem) for alert in raised_alerts]
     assert severity == check.severity and problem.remedy
     return problem.found, problem.remedy
 
 
 async def test_unwritable_disk_raises_an_alert(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as node, disk_is_full(node):
-        what, remedy = await raised(node, "storage")
-        assert "cannot write to the disk" in what and "free up space" in remedy
+        message, remedy = await raised(node, "storage")
+        assert "cannot write to the disk" in message and "free up space" in remedy
 
 
 async def test_unresponsive_node_raises_an_alert(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as node:
-        driver, goes_on = node._parts.driver, trio.Event()
+        driver, resume = node._parts.driver, trio.Event()
         in_thread = driver._in_thread
 
         async def hang(*call: Any) -> Any:
-            await goes_on.wait()
+            await resume.wait()
             return await in_thread(*call)
 
         driver._in_thread = hang
         async with trio.open_nursery() as nursery:
             nursery.start_soon(write, node, "late")
             await trio.sleep(0.1)
-            what, _ = await raised(node, "node")
-            goes_on.set()
-        assert "no response within 1 s" in what
+            message, _ = await raised(node, "node")
+            resume.set()
+        assert "no response within 1 s" in message
 
 
 @pytest.mark.parametrize(
-    ("name", "bound", "said"),
+    ("name", "limit", "expected"),
     [
         ("space", ("SPACE_BYTES_MIN", 1 << 62), "free up space"),
         ("memory", ("MEMORY_BYTES_MAX", 1), "mesh down, mesh up"),
     ],
 )
 async def test_low_machine_resources_raise_an_alert(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, bound: Any, said: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, limit: Any, expected: str
 ) -> None:
-    monkeypatch.setattr(checks, *bound)
+    monkeypatch.setattr(checks, *limit)
     async with up(found(tmp_path / "a")) as node:
-        assert said in (await raised(node, name))[1]
+        assert expected in (await raised(node, name))[1]
 
 
 async def test_node_that_may_not_write_raises_an_alert(tmp_path: Path) -> None:
@@ -96,5 +96,5 @@ async def test_node_that_may_not_write_raises_an_alert(tmp_path: Path) -> None:
 
 async def test_missing_backup_folder_raises_an_alert(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as node:
-        what, remedy = await raised(node, "backups", str(tmp_path / "gone"))
-        assert "cannot make a backup" in what and "mount" in remedy
+        message, remedy = await raised(node, "backups", str(tmp_path / "gone"))
+        assert "cannot make a backup" in message and "mount" in remedy

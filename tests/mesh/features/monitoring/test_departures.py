@@ -16,9 +16,13 @@ pytestmark = pytest.mark.integration
 
 
 @pytest.fixture(autouse=True)
-def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+def _short_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     """A disconnected peer counts as down at once, and a stop looks like a crash."""
-    for name, value in (("DOWN_S", 30.0), ("TURN_S", 0.0), ("_STOPS", "never said")):
+    for name, value in (
+        ("DOWN_S", 30.0),
+        ("RANK_DELAY_S", 0.0),
+        ("_SHUTDOWN_REASON", "never sent"),
+    ):
         monkeypatch.setattr(peer_down, name, value)
     monkeypatch.setattr(departures, "PRUNE_S", 0.05)
     monkeypatch.setattr(monitor, "CHECKS", ())
@@ -31,15 +35,15 @@ def age(beats: Beats, key: bytes) -> None:
 
 async def kill(mesh: Members, victim: Member, *others: Member) -> None:
     key = victim.node.node_key
-    await until(lambda: all(key in one.node.hellos() for one in others))
+    await until(lambda: all(key in other.node.hellos() for other in others))
     await mesh.close(victim.node.name)
-    await until(lambda: all(key in one.node.peers_gone() for one in others))
-    for one in others:
-        age(one.node.beats, key)
+    await until(lambda: all(key in other.node.peers_gone() for other in others))
+    for other in others:
+        age(other.node.beats, key)
 
 
 def down(member: Member) -> set[str]:
-    return {problem.subject for problem in peer_down.down(member.node)}
+    return {problem.subject for problem in peer_down.down_peers(member.node)}
 
 
 async def names(member: Member) -> set[str]:
@@ -56,7 +60,7 @@ async def test_an_ephemeral_machine_vanishes_quietly_and_may_return(tmp_path: Pa
         assert down(anna) == down(bert) == set()
         for member in (anna, bert):
             mesh.nursery.start_soon(monitor.watch_over, member.node, dict)
-        await until(lambda: all(key not in one.node.peer_names() for one in (anna, bert)))
+        await until(lambda: all(key not in member.node.peer_names() for member in (anna, bert)))
         assert (await bert.do("status"))["members"] == 2
 
         runner = await mesh.open("runner")
@@ -82,7 +86,7 @@ async def test_an_administrator_makes_all_nodes_forget_a_member(tmp_path: Path) 
         await until(lambda: key not in bert.node.peer_names())
         assert (down(bert), (await bert.do("status"))["members"]) == (set(), 2)
 
-        # Once it is back, the mark no longer applies.
+        # Once it has reconnected, it is no longer treated as forgotten.
         await mesh.open("carl")
         await until(lambda: key in bert.node.hellos())
         await mesh.close("carl")

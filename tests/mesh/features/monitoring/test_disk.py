@@ -17,8 +17,8 @@ HOUR_MS = 3_600_000
 NOW_MS = 1_000_000 * HOUR_MS
 
 
-def node(*ago_h: float) -> Any:
-    """One that has an entry of each of these hours ago."""
+def fake_node(*ago_h: float) -> Any:
+    """Return a fake node with one entry from each of these numbers of hours ago."""
     stamps = (pack(NOW_MS - round(hours * HOUR_MS), 0) for hours in ago_h)
     table = EntryTable()
     for seq, hlc in enumerate(stamps, 1):
@@ -28,14 +28,14 @@ def node(*ago_h: float) -> Any:
     return SimpleNamespace(replica=SimpleNamespace(table=table), now=lambda: now)
 
 
-@pytest.mark.parametrize("at_once", [2, 4_096])
-def test_growth_is_based_on_recent_days(at_once: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(paged_index, "PAGE_ENTRIES", at_once)
-    assert _daily_growth(node(48, 40, 24, 1), 100.0) == 200
-    # Of a week the days before it are no part.
-    assert _daily_growth(node(*([2_000] * 50), *([24] * 14)), 100.0) == 200
+@pytest.mark.parametrize("page_entries", [2, 4_096])
+def test_growth_is_based_on_recent_days(page_entries: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(paged_index, "PAGE_ENTRIES", page_entries)
+    assert _daily_growth(fake_node(48, 40, 24, 1), 100.0) == 200
+    # Entries older than a week are ignored.
+    assert _daily_growth(fake_node(*([2_000] * 50), *([24] * 14)), 100.0) == 200
 
 
 def test_one_hour_of_data_gives_no_daily_estimate() -> None:
-    assert _daily_growth(node(0.5, 0.1), 100.0) is None
-    assert _daily_growth(node(), 0.0) is None
+    assert _daily_growth(fake_node(0.5, 0.1), 100.0) is None
+    assert _daily_growth(fake_node(), 0.0) is None

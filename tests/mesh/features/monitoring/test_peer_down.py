@@ -23,19 +23,19 @@ from tests.mesh.node.test_node import LOOPBACK, founded, ticket_from, wall_ms
 
 
 @pytest.fixture
-def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What takes a minute takes a second, and a stop is as good as a crash."""
+def _short_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shorten the one-minute timeouts to a second, and treat a clean stop as a crash."""
     monkeypatch.setattr(peer_down, "DOWN_S", 1.0)
-    monkeypatch.setattr(peer_down, "TURN_S", 1.5)
-    monkeypatch.setattr(peer_down, "_STOPS", "never said")
+    monkeypatch.setattr(peer_down, "RANK_DELAY_S", 1.5)
+    monkeypatch.setattr(peer_down, "_SHUTDOWN_REASON", "never sent")
     monkeypatch.setattr(monitor, "CHECKS", (evolve(CHECKS[-1], every_s=0.1),))
 
 
-def _told(node: Node, event: str) -> int:
+def _count_logged(node: Node, event: str) -> int:
     return node.home.log_path.read_text().count(f'"{event}"')
 
 
-@pytest.mark.usefixtures("_quick")
+@pytest.mark.usefixtures("_short_timeouts")
 async def test_one_peer_reports_the_outage_and_the_recovery(tmp_path: Path) -> None:
     options: dict[str, Any] = {"listen": LOOPBACK, "mdns": False, "beat_s": 0.2}
     async with AsyncExitStack() as stack:
@@ -47,7 +47,7 @@ async def test_one_peer_reports_the_outage_and_the_recovery(tmp_path: Path) -> N
 
         async def until(event: str) -> None:
             with trio.fail_after(60):
-                while not any(_told(node, event) for node in others):  # noqa: ASYNC110
+                while not any(_count_logged(node, event) for node in others):  # noqa: ASYNC110
                     await trio.sleep(0.05)
 
         async with trio.open_nursery() as nursery:
@@ -59,10 +59,10 @@ async def test_one_peer_reports_the_outage_and_the_recovery(tmp_path: Path) -> N
                     while not all(node.beats.last_beat(key) for node in others):  # noqa: ASYNC110
                         await trio.sleep(0.05)
             await until("alert.raised")
-            # Long enough for the other one's turn.
+            # Long enough for the second peer's delay to pass.
             await trio.sleep(2.5)
-            assert sum(_told(node, "alert.raised") for node in others) == 1
-            assert _told(first, "alert.over") + _told(second, "alert.over") == 0
+            assert sum(_count_logged(node, "alert.raised") for node in others) == 1
+            assert _count_logged(first, "alert.over") + _count_logged(second, "alert.over") == 0
             async with open_node(tmp_path / "c", **options):
                 await until("alert.over")
             nursery.cancel_scope.cancel()
@@ -74,8 +74,10 @@ async def test_alert_clears_after_the_reporting_node_restarts(tmp_path: Path) ->
         prepare_join(tmp_path / "b", (await ticket_from(first)).encode(), "b", wall_ms())
         async with open_node(tmp_path / "b", **options) as second:
             problem = Problem(second.node_key.hex(), "b is down", "look at it")
-            found = peer_down.writes(first.replica, problem, severity="high", nonce=os.urandom(16))
-            await first.submit(found)
+            writes = peer_down.alert_writes(
+                first.replica, problem, severity="high", nonce=os.urandom(16)
+            )
+            await first.submit(writes)
             (alert,) = peer_down._alerts(first.replica, problem.subject)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(monitor.watch_over, first, dict)
@@ -87,11 +89,13 @@ async def test_alert_clears_after_the_reporting_node_restarts(tmp_path: Path) ->
 
 async def test_alert_about_an_unknown_member_clears(tmp_path: Path) -> None:
     async with open_node(founded(tmp_path / "a"), listen=LOOPBACK, mdns=False) as node:
-        # Itself is a member that is no peer of its.
+        # The node itself is a member that is not among its peers.
         problem = Problem(node.node_key.hex(), "it is down", "look at it")
-        await node.submit(peer_down.writes(node.replica, problem, severity="high", nonce=b"x" * 16))
-        await node.submit(found := peer_down.outlived(node))
-        assert len(found) == 1 and peer_down.outlived(node) == []
+        await node.submit(
+            peer_down.alert_writes(node.replica, problem, severity="high", nonce=b"x" * 16)
+        )
+        await node.submit(writes := peer_down.stale_alert_writes(node))
+        assert len(writes) == 1 and peer_down.stale_alert_writes(node) == []
 
 
 def test_a_machine_that_answers_with_a_new_key_is_not_down() -> None:

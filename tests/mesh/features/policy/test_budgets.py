@@ -32,7 +32,10 @@ async def test_attempts_and_their_usage_are_summed_in_show_and_report(tmp_path: 
         await run(anna, other, cost=1, seconds=1)
 
         shown = await anna.do("show", node=task)
-        assert [(a["outcome"], a["reason"], a["agent_session"]) for a in shown["attempts"]] == [
+        assert [
+            (attempt["outcome"], attempt["reason"], attempt["agent_session"])
+            for attempt in shown["attempts"]
+        ] == [
             ("failed", "no libfoo", "s1"),
             ("released", None, None),
             ("done", None, None),
@@ -82,7 +85,9 @@ async def test_concurrent_attempts_keep_their_own_usage(tmp_path: Path):
         await ben.node.find_all(anna.node.listen_addresses, "ticket")
         await mesh.agree(anna, ben)
         shown = await anna.do("show", node=task)
-        assert [(a["outcome"], a["usage"]["cost_usd"]) for a in shown["attempts"]] == [
+        assert [
+            (attempt["outcome"], attempt["usage"]["cost_usd"]) for attempt in shown["attempts"]
+        ] == [
             ("done", 1),
             ("duplicate", 2),
         ]
@@ -100,7 +105,7 @@ async def test_a_budget_warns_at_80_percent_and_frees_up_after_its_period(
             await run(anna, await anna.new("Task", under=project), cost=cost)
             (budget,) = await anna.do("budget_show")
             assert budget["state"] == state
-            assert bool(await check.look(anna.node, "")) == (state != "ok")
+            assert bool(await check.probe(anna.node, "")) == (state != "ok")
         assert (budget["percent"], budget["used"]["cost_usd"]) == (100, 1)
 
         later = evolve(anna.node.now(), wall_ms=anna.node.now().wall_ms + 8 * 3_600_000 + 60_000)

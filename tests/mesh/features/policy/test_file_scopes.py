@@ -10,7 +10,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesh.core.errors import UsageError
-from mesh.features.policy.file_scopes import checked, committed, in_repository, is_within
+from mesh.features.policy.file_scopes import (
+    committed_files,
+    in_repository,
+    is_within,
+    parse_patterns,
+)
 
 
 @pytest.mark.parametrize(
@@ -38,7 +43,7 @@ def test_no_pattern_takes_long(pattern: str, path: str) -> None:
 @pytest.mark.parametrize("text", ["", " , ", "/etc/passwd", "a/../../b", "x" * 300])
 def test_invalid_scope_is_refused(text: str) -> None:
     with pytest.raises(UsageError):
-        checked(text)
+        parse_patterns(text)
 
 
 def test_symlinks_are_resolved(tmp_path: Path) -> None:
@@ -55,23 +60,27 @@ def test_symlinks_are_resolved(tmp_path: Path) -> None:
 
 
 async def test_files_committed_since_a_revision_are_listed(tmp_path: Path) -> None:
-    def git(*words: str, date: str = "2026-06-01T00:00:00Z") -> None:
-        names = {"GIT_AUTHOR_DATE": date, "GIT_COMMITTER_DATE": date, "PATH": "/usr/bin:/bin"}
-        who = ("-c", "user.name=a", "-c", "user.email=a@b")
+    def git(*args: str, date: str = "2026-06-01T00:00:00Z") -> None:
+        environment = {"GIT_AUTHOR_DATE": date, "GIT_COMMITTER_DATE": date, "PATH": "/usr/bin:/bin"}
+        identity = ("-c", "user.name=a", "-c", "user.email=a@b")
         subprocess.run(
-            ["git", *who, *words], cwd=tmp_path, check=True, capture_output=True, env=names
+            ["git", *identity, *args],
+            cwd=tmp_path,
+            check=True,
+            capture_output=True,
+            env=environment,
         )
 
-    assert await committed(str(tmp_path), None, 0) == []
+    assert await committed_files(str(tmp_path), None, 0) == []
     git("init", "-b", "main")
     for name, date in (("old.py", "2026-01-01T00:00:00Z"), ("neu ö.py", "2026-06-01T00:00:00Z")):
         (tmp_path / name).write_text("x")
         git("add", "-A")
         git("commit", "-m", name, date=date)
-    assert await committed(str(tmp_path), "--output=/x", 1_770_000_000) == ["neu ö.py"]
+    assert await committed_files(str(tmp_path), "--output=/x", 1_770_000_000) == ["neu ö.py"]
     git("checkout", "-b", "other")
     (tmp_path / "branch.py").write_text("x")
     git("add", "-A")
     git("commit", "-m", "b")
-    assert await committed(str(tmp_path), "main", 1_770_000_000) == ["neu ö.py"]
-    assert await committed(str(tmp_path), None, 1_770_000_000) == ["branch.py", "neu ö.py"]
+    assert await committed_files(str(tmp_path), "main", 1_770_000_000) == ["neu ö.py"]
+    assert await committed_files(str(tmp_path), None, 1_770_000_000) == ["branch.py", "neu ö.py"]

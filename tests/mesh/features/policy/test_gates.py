@@ -12,14 +12,14 @@ from mesh.core.writes import SetRegister
 from mesh.features.tasks.review import CHECKS
 from mesh.worknode.text import id_bytes, node_value
 from tests.mesh.features.members import Member, mesh_of
-from tests.mesh.features.tasks.test_lifecycle import desk
+from tests.mesh.features.tasks.test_lifecycle import single_node
 
 
-async def checked(worker: Member, validator: Member, task: str) -> str:
-    """Deliver *task*, and have the validator take what checks it."""
+async def submit_for_check(worker: Member, validator: Member, task: str) -> str:
+    """Submit *task* for review, and return its check task once the validator has received it."""
     await worker.do("claim", "ada", node=task)
-    made = await worker.do("done", "ada", node=task, result="made")
-    check = str(made["checked_by"]["id"])
+    submitted = await worker.do("done", "ada", node=task, result="made")
+    check = str(submitted["checked_by"]["id"])
     while check not in {one["id"] for one in await validator.do("list")}:
         await validator.node.settled()
     return check
@@ -32,7 +32,7 @@ async def test_worker_cannot_attest_its_own_work(tmp_path: Path) -> None:
         bob, val = await members.join("bob"), await members.join("val", role="validation")
         task = await anna.new("Build")
         await members.agree(anna, bob, val)
-        check = await checked(bob, bob, task)
+        check = await submit_for_check(bob, bob, task)
         for operation, given in (
             ("gate_verdict", {"node": check}),
             ("gate_remove", {"name": "tests"}),
@@ -52,21 +52,21 @@ async def test_worker_cannot_attest_its_own_work(tmp_path: Path) -> None:
 
 
 async def test_gate_bypass_is_reported(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task = await mesh.new("x")
         await mesh.do("claim", node=task)
         await mesh.do("done", node=task)
         await mesh.do("gate_add", name="tests", run="make test", where="kind = task")
-        found = await mesh.do("gate_list")
-        assert [one["id"] for one in found["unattested"]] == [task]
-        assert [one["name"] for one in found["gates"]] == ["tests"]
+        listed = await mesh.do("gate_list")
+        assert [one["id"] for one in listed["unattested"]] == [task]
+        assert [one["name"] for one in listed["gates"]] == ["tests"]
         await mesh.do("gate_add", name="read", run="true", on=task)
-        found = await mesh.do("gate_list")
-        assert [one["name"] for one in found["gates"]] == ["tests", "read"]
+        listed = await mesh.do("gate_list")
+        assert [one["name"] for one in listed["gates"]] == ["tests", "read"]
 
 
 async def test_findings_send_a_task_back_each_time(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("gate_add", name="tests", run="make test")
         task, checks = await mesh.new("x"), set()
         for number in (1, 2):
@@ -83,7 +83,7 @@ async def test_findings_send_a_task_back_each_time(tmp_path: Path) -> None:
 
 
 async def test_invalid_gates_are_reported(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         for given in ({}, {"where": "due"}, {"coverage": 95}, {"run": "x", "where": "sttus = x"}):
             with pytest.raises(UsageError):
                 await mesh.do("gate_add", name="tests", **given)
@@ -94,7 +94,7 @@ async def test_invalid_gates_are_reported(tmp_path: Path) -> None:
 
 
 async def test_field_write_does_not_pass_a_gate(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("gate_add", name="tests", run="make test")
         task = await mesh.new("x")
         node = id_bytes(task)
@@ -105,7 +105,7 @@ async def test_field_write_does_not_pass_a_gate(tmp_path: Path) -> None:
 
 
 async def test_check_completes_only_when_something_was_checked(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("gate_add", name="tests", run="make test")
         task = await mesh.new("x")
         await mesh.do("claim", node=task)

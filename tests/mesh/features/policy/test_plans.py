@@ -8,9 +8,9 @@ import pytest
 
 from mesh.core.errors import Denied, NotFound, PlanViolation, UsageError
 from mesh.features.coding_agents.briefing import text_of
-from mesh.features.monitoring.peer_down import outlived
+from mesh.features.monitoring.peer_down import stale_alert_writes
 from tests.mesh.features.members import mesh_of
-from tests.mesh.features.tasks.test_lifecycle import Desk, desk
+from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 
 PHASES = ["design: docs/**", "build: src/**, tests/**"]
 
@@ -20,8 +20,8 @@ def repository(path: Path) -> Path:
     return path / "project"
 
 
-async def refusal(mesh: Desk, folder: Path, path: str, session: str = "a") -> str:
-    """Why an edit is refused; empty if it is not."""
+async def refusal(mesh: SingleNode, folder: Path, path: str, session: str = "a") -> str:
+    """Return why an edit is refused; empty if it is allowed."""
     try:
         await mesh.do("plan_check", session, paths=[path], folder=str(folder))
     except PlanViolation as error:
@@ -30,7 +30,7 @@ async def refusal(mesh: Desk, folder: Path, path: str, session: str = "a") -> st
 
 
 async def test_phase_restricts_which_files_may_change(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         top = repository(tmp_path)
         assert await refusal(mesh, top, "src/a.py") == ""
         await mesh.do("plan_add", phase=PHASES)
@@ -47,12 +47,12 @@ async def test_phase_restricts_which_files_may_change(tmp_path: Path) -> None:
 
 
 async def test_each_agent_keeps_to_its_own_files_and_the_plans_of_its_tasks(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         top = repository(tmp_path)
         web, other = [await mesh.new(title, kind="project") for title in ("web", "other")]
         await mesh.do("plan_add", on=web, agent=["Ada*: src/ui/**"], phase=["all: src/**"])
-        for session, place in (("ada", web), ("bob", web), ("eve", other)):
-            await mesh.do("claim", session, node=await mesh.new(session, under=place))
+        for session, project in (("ada", web), ("bob", web), ("eve", other)):
+            await mesh.do("claim", session, node=await mesh.new(session, under=project))
         assert "what ada* may change (src/ui/**)" in await refusal(mesh, top, "src/a.py", "ada")
         assert await refusal(mesh, top, "src/ui/a.py", "ada") == ""
         assert await refusal(mesh, top, "src/a.py", "bob") == ""
@@ -63,17 +63,17 @@ async def test_each_agent_keeps_to_its_own_files_and_the_plans_of_its_tasks(tmp_
 
 
 async def test_hook_refuses_each_time_and_the_planner_is_notified_once(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         top = repository(tmp_path)
         await mesh.do("plan_add", phase=PHASES)
         asked = {"event": "PreToolUse", "tool": "claude", "folder": str(top)}
         for _ in range(2):
-            said = await mesh.do("hook", "ada", **asked, paths=["src/a.py"])
-            assert said["halts"]
-            assert said["text"].startswith("plan_violation: src/a.py is outside of the phase")
+            response = await mesh.do("hook", "ada", **asked, paths=["src/a.py"])
+            assert response["halts"]
+            assert response["text"].startswith("plan_violation: src/a.py is outside of the phase")
         assert not (await mesh.do("hook", "ada", **asked, paths=["docs/a.md"]))["halts"]
-        (told,) = (await mesh.do("prime", "boss"))["broken"]
-        assert told.startswith("ada at") and "src/a.py" in told
+        (violation,) = (await mesh.do("prime", "boss"))["broken"]
+        assert violation.startswith("ada at") and "src/a.py" in violation
         assert "Violations of plans" in text_of(await mesh.do("prime", "boss"))
         (alert,) = await mesh.do("list", kind="alert")
         await mesh.do("update", node=alert["id"], set=[["status", "over"]])
@@ -96,12 +96,12 @@ async def test_non_planner_cannot_change_or_remove_a_plan(tmp_path: Path) -> Non
             await bob.do("plan_check", paths=["src/a.py"], folder=str(top))
         assert (await bob.do("prime"))["broken"] == []
         await members.agree(members.anna, bob)
-        (told,) = (await members.anna.do("prime"))["broken"]
-        assert "bob: src/a.py is outside" in told
+        (violation,) = (await members.anna.do("prime"))["broken"]
+        assert "bob: src/a.py is outside" in violation
 
 
 async def test_invalid_plans_are_reported(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         with pytest.raises(NotFound, match="no plan"):
             await mesh.do("plan_phase", phase="x")
         for given in ({}, {"phase": ["src/**"]}, {"phase": ["end: src/**"]}, {"phase": ["x: "]}):
@@ -114,7 +114,7 @@ async def test_invalid_plans_are_reported(tmp_path: Path) -> None:
 
 
 async def test_plan_alert_is_not_a_machine_alert(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("plan_add", phase=PHASES)
         assert await refusal(mesh, repository(tmp_path), "src/a.py")
-        assert outlived(mesh.context.node) == []
+        assert stale_alert_writes(mesh.context.node) == []

@@ -21,19 +21,19 @@ SLEEP = ("/bin/sleep", "600")
 
 @asynccontextmanager
 async def started(folder: Path, plan: Plan, state: State) -> AsyncIterator[Member]:
-    """A member whose last run has noted this."""
+    """Start a member's supervisor with a process that its previous run has saved."""
     async with mesh_of(folder) as members, trio.open_nursery() as nursery:
         node = members.anna.node
         (node.home.path / FOLDER).mkdir(exist_ok=True)
         write(node.home.path / FOLDER, plan, state)
-        asked = trio.Event()
+        is_started = trio.Event()
 
         async def run() -> None:
-            asked.set()
+            is_started.set()
             await supervise(node, lambda: plan.command[:1])
 
         nursery.start_soon(run)
-        await asked.wait()
+        await is_started.wait()
         yield members.anna
         nursery.cancel_scope.cancel()
 
@@ -49,8 +49,8 @@ async def test_first_listing_shows_restarted_processes_with_their_pid(
 
     monkeypatch.setattr(launch, "start", slowly)
     async with started(tmp_path, Plan("one", "agent", SLEEP), State("stopped")) as anna:
-        (one,) = await anna.do("ps")
-        assert one["status"] == "running" and one["pid"] is not None
+        (process,) = await anna.do("ps")
+        assert process["status"] == "running" and process["pid"] is not None
 
 
 async def test_listing_does_not_wait_for_retry_backoff(
@@ -59,9 +59,9 @@ async def test_listing_does_not_wait_for_retry_backoff(
     monkeypatch.setattr(supervisor, "RESTART_S", 3_600)
     plan = Plan("one", "agent", SLEEP, folder=str(tmp_path / "missing"))
     async with started(tmp_path, plan, State(restarts=1)) as anna:
-        await until(supervisor_of(anna.node).find("one").begun.is_set)
-        (one,) = await anna.do("ps")
-        assert one["status"] == "starting" and "could not be started" in one["reason"]
+        await until(supervisor_of(anna.node).find("one").started.is_set)
+        (process,) = await anna.do("ps")
+        assert process["status"] == "starting" and "could not be started" in process["reason"]
 
 
 async def test_hung_start_does_not_block_listing_forever(
@@ -70,11 +70,11 @@ async def test_hung_start_does_not_block_listing_forever(
     async def never(*_: object) -> None:
         await trio.sleep_forever()
 
-    monkeypatch.setattr(supervisor, "BEGIN_S_MAX", 0.05)
+    monkeypatch.setattr(supervisor, "START_WAIT_S_MAX", 0.05)
     monkeypatch.setattr(launch, "start", never)
     async with started(tmp_path, Plan("one", "agent", SLEEP), State()) as anna:
-        (one,) = await anna.do("ps")
-        assert (one["status"], one["pid"]) == ("starting", None)
+        (process,) = await anna.do("ps")
+        assert (process["status"], process["pid"]) == ("starting", None)
 
 
 async def test_interrupted_stop_is_finished(tmp_path: Path) -> None:
@@ -82,7 +82,7 @@ async def test_interrupted_stop_is_finished(tmp_path: Path) -> None:
     state = State("stopping", identity(child.pid), is_wanted=False)
     try:
         async with started(tmp_path, Plan("one", "agent", SLEEP), state) as anna:
-            await until(supervisor_of(anna.node).find("one").over.is_set)
+            await until(supervisor_of(anna.node).find("one").finished.is_set)
             assert child.poll() is not None and await anna.do("ps") == []
     finally:
         child.kill()
@@ -95,4 +95,4 @@ async def test_entry_without_a_current_or_future_process_is_not_listed(
 ) -> None:
     async with started(tmp_path, Plan("one", "agent", SLEEP, restart="never"), state) as anna:
         assert await anna.do("ps") == []
-        assert [one["status"] for one in await anna.do("ps", all=True)] == ["stopped"]
+        assert [process["status"] for process in await anna.do("ps", all=True)] == ["stopped"]

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.mesh.features.tasks.test_lifecycle import desk
+from tests.mesh.features.tasks.test_lifecycle import single_node
 
 
 async def test_each_task_has_the_right_column_and_reason(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         project = await mesh.new("shop", kind="project")
         first = await mesh.new("first", under=project, priority="0")
         second = await mesh.new("second", under=project, after=[first])
@@ -23,8 +23,10 @@ async def test_each_task_has_the_right_column_and_reason(tmp_path: Path) -> None
         marked = await mesh.new("marked", set=[["status", "in progress"]])
 
         board = (await mesh.do("board"))["columns"]
-        cards = {name: {one["id"]: one for one in at["tasks"]} for name, at in board.items()}
-        assert {name: set(found) for name, found in cards.items()} == {
+        cards = {
+            name: {one["id"]: one for one in column["tasks"]} for name, column in board.items()
+        }
+        assert {name: set(column_cards) for name, column_cards in cards.items()} == {
             "stuck": {failed},
             "waiting": {second, later},
             "ready": {first},
@@ -55,7 +57,7 @@ async def test_each_task_has_the_right_column_and_reason(tmp_path: Path) -> None
 
 
 async def test_counts_match_the_backlog(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         tasks = [await mesh.new(str(number)) for number in range(8)]
         await mesh.do("update", node=tasks[0], set=[["status", "blocked"]])
         await mesh.do("update", node=tasks[1], set=[["status", "blocked"]])

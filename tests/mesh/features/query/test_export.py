@@ -12,21 +12,21 @@ from typing import Any
 import pytest
 
 from mesh.core.errors import UsageError
-from mesh.features.query import export as outlets
+from mesh.features.query import export as export_module
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
-from tests.mesh.features.tasks.test_lifecycle import Desk, desk
+from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 
 MARKUP = "<img src=x onerror=alert(1)> [a](javascript:b) *c* & `d`"
 FORMULAS = ("=1+1", "+1", "-1", "@SUM(A1)", "\uff1d1+1")
 
 
-async def export(mesh: Desk, **given: Any) -> str:
+async def export(mesh: SingleNode, **given: Any) -> str:
     return str((await mesh.do("export", **given))["text"])
 
 
 async def test_title_is_escaped_in_every_format(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         project = await mesh.new("shop", kind="project")
         for title in (MARKUP, *FORMULAS):
             await mesh.new(title, under=project)
@@ -55,7 +55,7 @@ async def test_title_is_escaped_in_every_format(tmp_path: Path) -> None:
 
 async def test_title_cannot_inject_outline_structure(tmp_path: Path) -> None:
     titles = ("# Plan", "- [x] done", "+ more", "---", "1. first", "2) second", "=1+1", "3 ways")
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         for title in titles:
             await mesh.new(title, kind="folder")
         lines = (await export(mesh, format="md")).splitlines()[1:]
@@ -66,18 +66,18 @@ async def test_title_cannot_inject_outline_structure(tmp_path: Path) -> None:
 async def test_large_export_is_paginated_or_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(outlets, "WORKNODES_MAX", 60)
-    async with desk(tmp_path) as mesh:
+    monkeypatch.setattr(export_module, "WORKNODES_MAX", 60)
+    async with single_node(tmp_path) as mesh:
         for number in range(70):
             await mesh.new(str(number))
         with pytest.raises(UsageError, match="71 items are too many"):
             await export(mesh)
         parts: list[str] = []
 
-        async def tell(part: dict[str, str]) -> None:
+        async def collect(part: dict[str, str]) -> None:
             parts.append(part["text"])
 
-        heard = Context(mesh.context.node, is_running=True, emit=tell, has_listener=True)
-        found = await perform(heard, OPERATIONS["export"], {"format": "csv"})
+        listening = Context(mesh.context.node, is_running=True, emit=collect, has_listener=True)
+        found = await perform(listening, OPERATIONS["export"], {"format": "csv"})
         assert found == {"count": 71, "text": None}
         assert len(parts) == 2 and len("".join(parts).splitlines()) == 72

@@ -10,13 +10,13 @@ import pytest
 
 from mesh.core.errors import Conflict, Unavailable, UsageError
 from mesh.features.query.reports import begin_of
-from tests.mesh.features.tasks.test_lifecycle import Desk, desk
+from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 
 NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)"
 
 
-async def planted(mesh: Desk) -> str:
-    """A project with three tasks, of which an agent has finished one and a person another."""
+async def create_project(mesh: SingleNode) -> str:
+    """Create a project with three tasks; an agent has finished one, and a person another."""
     project = await mesh.new("shop", kind="project")
     for title, priority in (("=1+1", 0), ("pay", 3), ("ship", 1)):
         fields = [["priority", priority], ["labels", f"{title},web"], ["estimate", 60]]
@@ -28,8 +28,8 @@ async def planted(mesh: Desk) -> str:
 
 
 async def test_list_filters_and_sorts(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
-        await planted(mesh)
+    async with single_node(tmp_path) as mesh:
+        await create_project(mesh)
 
         async def titles(**given: object) -> list[str]:
             return [one["title"] for one in await mesh.do("list", under="/shop", **given)]
@@ -45,8 +45,8 @@ async def test_list_filters_and_sorts(tmp_path: Path) -> None:
 
 
 async def test_a_report_agrees_with_sql(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
-        project = await planted(mesh)
+    async with single_node(tmp_path) as mesh:
+        project = await create_project(mesh)
         found = await mesh.do("report", node=project, since="this week")
         assert (found["tasks"], found["finished"], found["percent"]) == (3, 2, 67)
         assert found["sums"] == {"amount": 12.5}
@@ -54,15 +54,15 @@ async def test_a_report_agrees_with_sql(tmp_path: Path) -> None:
             (False, 1),
             (True, 1),
         ]
-        asked = "SELECT status, count(*) FROM tasks GROUP BY status"
-        assert dict((await mesh.do("sql", query=asked))["rows"]) == found["by_status"]
+        query = "SELECT status, count(*) FROM tasks GROUP BY status"
+        assert dict((await mesh.do("sql", query=query))["rows"]) == found["by_status"]
 
 
 async def test_sql_is_read_only_and_terminates(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with desk(tmp_path) as mesh:
-        await planted(mesh)
+    async with single_node(tmp_path) as mesh:
+        await create_project(mesh)
         for query in ("DELETE FROM worknodes", "ATTACH 'x' AS y", "SELECT 1; SELECT 2", "PRAGMA x"):
             with pytest.raises(UsageError, match="SQLite rejected"):
                 await mesh.do("sql", query=query)
@@ -85,15 +85,15 @@ async def test_sql_is_read_only_and_terminates(
     ids=["value", "result", "sort"],
 )
 async def test_sql_has_a_memory_limit(tmp_path: Path, query: str) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         with pytest.raises(UsageError, match="MiB of memory"):
             await mesh.do("sql", query=query)
         assert (await mesh.do("sql", query="SELECT 1e999, x'00ff'"))["rows"] == [["inf", "00ff"]]
 
 
 async def test_tables_are_saved_for_other_tools(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
-        await planted(mesh)
+    async with single_node(tmp_path) as mesh:
+        await create_project(mesh)
         path = tmp_path / "tree.db"
         assert (await mesh.do("sql", save=str(path)))["file"] == str(path)
         with closing(sqlite3.connect(path)) as database:

@@ -95,10 +95,10 @@ async def test_the_graph_ranks_blockers_and_drops_finished_work(tmp_path: Path) 
         assert blocks == {"base": 3, "left": 1, "right": 1, "other": 1, "top": 0}
         assert found["blockers"] == [base, other]
 
-        cut = await anna.do("dependency_graph", limit=3)
-        shown = {task["id"] for task in cut["tasks"]}
-        assert cut["count"] == 5 and len(shown) == 3 and base in shown
-        assert all(set(task["needs"]) <= shown for task in cut["tasks"])
+        limited = await anna.do("dependency_graph", limit=3)
+        shown = {task["id"] for task in limited["tasks"]}
+        assert limited["count"] == 5 and len(shown) == 3 and base in shown
+        assert all(set(task["needs"]) <= shown for task in limited["tasks"])
 
         for task in (base, left, right):
             await anna.do("done", node=task)
@@ -119,15 +119,18 @@ async def test_a_member_is_still_listed_after_its_link_has_closed(tmp_path: Path
 
 @given(st.dictionaries(st.integers(0, 7), st.frozensets(st.integers(0, 7), max_size=3)))
 def test_blocked_counts_match_a_search(waits: dict[Any, frozenset[Any]]) -> None:
-    def behind(task: int) -> set[int]:
-        found: set[int] = set()
-        while more := {one for one, needs in waits.items() if needs & {task, *found}} - found:
-            found |= more
-        return found
+    def dependants_of(task: int) -> set[int]:
+        dependants: set[int] = set()
+        while (
+            more := {other for other, needs in waits.items() if needs & {task, *dependants}}
+            - dependants
+        ):
+            dependants |= more
+        return dependants
 
-    has_cycle = any(task in behind(task) for task in waits)
+    has_cycle = any(task in dependants_of(task) for task in waits)
     counts = count_blocked(waits)
     assert set(counts) == set().union(*waits.values())
     for task, count in counts.items():
-        exact = len(behind(task) - {task})
+        exact = len(dependants_of(task) - {task})
         assert count <= exact if has_cycle else count == exact

@@ -17,7 +17,7 @@ from mesh.observe.processes import identity, look
 from mesh.storage import spool
 from mesh.storage.worker_registry import Registration, registrations
 from tests.mesh.features.members import mesh_of, until
-from tests.mesh.features.tasks.test_lifecycle import desk
+from tests.mesh.features.tasks.test_lifecycle import single_node
 
 DEAD = Process(1, "never")
 JOB = job_session(1, DEAD)
@@ -26,7 +26,7 @@ JOB = job_session(1, DEAD)
 async def test_agents_whose_process_ended_long_ago_leave_the_tree(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         node, here = mesh.context.node, look(os.getpid())
         assert here is not None
         for name, process in (("gone", "1:1"), ("here", here.process.text()), ("own", "")):

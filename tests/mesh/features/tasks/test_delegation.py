@@ -23,7 +23,7 @@ pytestmark = pytest.mark.integration
 
 @frozen
 class Regions:
-    """Anna's swarm has two tasks; the helper may work only in its own, empty swarm."""
+    """Anna's swarm has two tasks; the helper node may work only in its own, empty swarm."""
 
     mesh: Members
     helper: Member
@@ -66,62 +66,62 @@ async def regions(folder: Path) -> AsyncIterator[Regions]:
 
 
 @pytest.fixture(autouse=True)
-def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
+def _short_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(delegation, "STEP_S", 0.05)
 
 
 async def test_a_worker_waits_for_its_grant_and_finishes_after_an_opt_out(tmp_path: Path) -> None:
-    async with regions(tmp_path) as at:
-        anna, helper = at.mesh.anna, at.helper
-        await at.allow()
+    async with regions(tmp_path) as setup:
+        anna, helper = setup.mesh.anna, setup.helper
+        await setup.allow()
         task = await helper.do("ready", claim=True, waits=True)
         assert task["claim"]["won"]
-        (grant,) = at.rights().on(helper.node.node_key, id_bytes(at.swarm), CLAIM)
+        (grant,) = setup.rights().on(helper.node.node_key, id_bytes(setup.swarm), CLAIM)
         assert not grant.perms & DELEGATE
         assert grant.exp_ms <= anna.node.now().wall_ms + GRANT_MS
-        await at.mesh.agree(anna, helper)
+        await setup.mesh.agree(anna, helper)
 
-        await anna.do("steal", deny=at.swarm)
-        await at.mesh.agree(anna, helper)
+        await anna.do("steal", deny=setup.swarm)
+        await setup.mesh.agree(anna, helper)
         assert await helper.do("ready") == []
         await helper.do("done", node=task["id"], result="long " * 1_000)
-        await until(lambda: not at.can_claim())
-        await at.mesh.agree(anna, helper)
+        await until(lambda: not setup.can_claim())
+        await setup.mesh.agree(anna, helper)
         assert (await anna.do("show", node=task["id"]))["status"] == "completed"
         # The helper is still a member, and can be invited back.
-        await at.allow()
-        assert await at.steal() != task["id"]
+        await setup.allow()
+        assert await setup.steal() != task["id"]
 
 
 async def test_only_a_delegator_can_opt_in_and_only_workers_are_granted(tmp_path: Path) -> None:
-    async with regions(tmp_path) as at:
-        anna = at.mesh.anna
-        worker = await at.mesh.join("walt", role="worker")
-        observer = await at.mesh.join("olga", role="observer")
-        assert not at.is_offered(at.helper)
+    async with regions(tmp_path) as setup:
+        anna = setup.mesh.anna
+        worker = await setup.mesh.join("walt", role="worker")
+        observer = await setup.mesh.join("olga", role="observer")
+        assert not setup.is_offered(setup.helper)
         with pytest.raises(Denied, match="DELEGATE"):
-            await worker.do("steal", allow=at.swarm)
-        await worker.node.submit([SetRegister(id_bytes(at.swarm), 0, OPT_IN, value=True)])
-        await at.mesh.agree(anna, worker)
-        assert not at.is_offered(at.helper)
+            await worker.do("steal", allow=setup.swarm)
+        await worker.node.submit([SetRegister(id_bytes(setup.swarm), 0, OPT_IN, value=True)])
+        await setup.mesh.agree(anna, worker)
+        assert not setup.is_offered(setup.helper)
         with pytest.raises(UsageError):
-            await anna.do("steal", allow=at.swarm, deny=at.swarm)
+            await anna.do("steal", allow=setup.swarm, deny=setup.swarm)
 
-        await at.allow()
-        assert at.is_offered(at.helper)
-        assert not at.is_offered(observer)
-        assert not at.is_offered(worker), "it has the right already"
+        await setup.allow()
+        assert setup.is_offered(setup.helper)
+        assert not setup.is_offered(observer)
+        assert not setup.is_offered(worker), "it has the right already"
 
 
 async def test_a_grant_is_renewed_unless_a_person_has_revoked_it(tmp_path: Path) -> None:
-    async with regions(tmp_path) as at:
-        await at.allow()
-        await at.steal()
-        assert not at.is_offered(at.helper)
-        later = evolve(at.rights(), wall_ms=at.rights().wall_ms + GRANT_MS * 3 // 4)
-        assert at.is_offered(at.helper, later)
+    async with regions(tmp_path) as setup:
+        await setup.allow()
+        await setup.steal()
+        assert not setup.is_offered(setup.helper)
+        later = evolve(setup.rights(), wall_ms=setup.rights().wall_ms + GRANT_MS * 3 // 4)
+        assert setup.is_offered(setup.helper, later)
 
-        await at.mesh.anna.do("revoke", who="eve", on=at.swarm, yes=True)
-        assert not at.is_offered(at.helper)
-        await at.allow()
-        await until(at.can_claim)
+        await setup.mesh.anna.do("revoke", who="eve", on=setup.swarm, yes=True)
+        assert not setup.is_offered(setup.helper)
+        await setup.allow()
+        await until(setup.can_claim)

@@ -10,25 +10,25 @@ import pytest
 from mesh.core.errors import Conflict, Precondition
 from mesh.worknode.kinds import TASK_STATUSES
 from mesh.worknode.stage import Stage
-from tests.mesh.features.tasks.test_lifecycle import Desk, desk
+from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 
 PAGE = (Path(__file__).parents[4] / "docs/guides/tasks.md").read_text()
 STEPS = re.findall(r"^\| (\w+) \| `([^`]+)` \| (\w+) \|$", PAGE, re.MULTILINE)
-#: How a new task gets there; the last failure is the one too many.
-WAYS = {
+#: The commands that bring a new task to each status. For `failed`, no retry is left.
+SETUP_COMMANDS = {
     "pending": [],
     "claimed": ["claim"],
     "failed": ["claim", "fail"],
     "cancelled": ["update --set status=cancelled"],
     "completed": ["done"],
 }
-GIVEN = {"progress": {"percent": 50}, "handoff": {"to": "a"}}
+EXTRA_ARGUMENTS = {"progress": {"percent": 50}, "handoff": {"to": "a"}}
 
 
-async def do(mesh: Desk, task: str, typed: str) -> str:
-    """The status after one command on *task*, or that it was refused."""
-    name, *options = typed.split()
-    given = {"node": task, **GIVEN.get(name, {})}
+async def do(mesh: SingleNode, task: str, command: str) -> str:
+    """Run one command on *task*, and return its new status or "refused"."""
+    name, *options = command.split()
+    given = {"node": task, **EXTRA_ARGUMENTS.get(name, {})}
     if "--set" in options:
         given["set"] = [options[-1].split("=")]
     if "--force" in options:
@@ -43,17 +43,17 @@ async def do(mesh: Desk, task: str, typed: str) -> str:
 def test_every_stage_and_status_is_documented() -> None:
     section = PAGE.partition("## Stages")[2].partition("\n## ")[0]
     assert {*Stage, *TASK_STATUSES} <= set(re.findall(r"`(\w+)`", section))
-    assert {before for before, _, _ in STEPS} == set(WAYS)
+    assert {before for before, _, _ in STEPS} == set(SETUP_COMMANDS)
 
 
-@pytest.mark.parametrize(("before", "typed", "after"), STEPS)
+@pytest.mark.parametrize(("before", "command", "after"), STEPS)
 async def test_transition_reaches_the_documented_stage(
-    before: str, typed: str, after: str, tmp_path: Path
+    before: str, command: str, after: str, tmp_path: Path
 ) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         retries = 0 if before == "failed" else 3
         task = await mesh.new("x", set=[["max_retries", retries]])
-        for way in WAYS[before]:
-            await do(mesh, task, way)
+        for setup in SETUP_COMMANDS[before]:
+            await do(mesh, task, setup)
         assert (await mesh.do("show", node=task))["status"] == before
-        assert await do(mesh, task, typed) == after
+        assert await do(mesh, task, command) == after

@@ -8,7 +8,7 @@ from mesh.core.errors import Denied
 from mesh.worknode.text import id_bytes
 from mesh.worknode.urgency import DAY_MS
 from tests.mesh.features.members import mesh_of
-from tests.mesh.features.tasks.test_lifecycle import desk
+from tests.mesh.features.tasks.test_lifecycle import single_node
 
 
 async def titles(member, session="", **options):
@@ -54,7 +54,7 @@ async def test_checks_go_only_to_other_validators(tmp_path):
     "change", [("status", "cancelled"), ("not_before", "in 3 days")], ids=lambda pair: pair[0]
 )
 async def test_ancestor_holds_back_offers_but_not_explicit_claims(tmp_path, change):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         epic = await mesh.new("epic")
         step = await mesh.new("step", under=await mesh.new("part", under=epic))
         await mesh.do("update", node=epic, set=[list(change)])
@@ -63,7 +63,7 @@ async def test_ancestor_holds_back_offers_but_not_explicit_claims(tmp_path, chan
 
 
 async def test_parents_that_wait_for_each_others_children_do_not_deadlock(tmp_path):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         a, b = await mesh.new("a"), await mesh.new("b")
         a1, b1 = await mesh.new("a1", under=a), await mesh.new("b1", under=b)
         await mesh.new("a2", under=a)
@@ -74,7 +74,7 @@ async def test_parents_that_wait_for_each_others_children_do_not_deadlock(tmp_pa
 
 @pytest.mark.parametrize("kind", ["swarm", "task", "root"])
 async def test_pause_stops_offers_and_resume_restores_settings(tmp_path, kind):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         top = "/" if kind == "root" else await mesh.new("top", kind=kind)
         if kind == "swarm":
             await mesh.do("update", node=top, set=[["agents_max", 5]])
@@ -92,7 +92,7 @@ async def test_pause_stops_offers_and_resume_restores_settings(tmp_path, kind):
 
 
 async def test_pause_can_be_ended_by_setting_the_status(tmp_path):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         swarm = await mesh.new("swarm", kind="swarm")
         await mesh.new("x", under=swarm)
         await mesh.do("pause", node=swarm)
@@ -101,7 +101,7 @@ async def test_pause_can_be_ended_by_setting_the_status(tmp_path):
 
 
 async def test_order_follows_the_clock(tmp_path):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         ids = {
             "due": await mesh.new("due", priority="4", due="in 7 days"),
             "low": await mesh.new("low", priority="3"),
@@ -119,7 +119,7 @@ async def test_order_follows_the_clock(tmp_path):
 
 
 async def test_subtasks_keep_their_order_of_creation(tmp_path):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         epic = await mesh.new("epic")
         names = [f"step {number}" for number in range(12)]
         for name in names:
@@ -129,7 +129,7 @@ async def test_subtasks_keep_their_order_of_creation(tmp_path):
 
 async def test_not_before_a_day_means_its_start(tmp_path):
     day = datetime.now().astimezone().date() + timedelta(days=2)
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task = await mesh.do("create", title="x", set=[["not_before", day.isoformat()]])
     start = datetime.fromisoformat(task["fields"]["not_before"])
     assert start == datetime.combine(day, time()).astimezone()

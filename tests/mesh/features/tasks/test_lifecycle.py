@@ -20,8 +20,8 @@ from mesh.worknode.text import id_bytes, node_value
 from tests.mesh.node.test_node import LOOPBACK, founded
 
 
-class Desk:
-    """One node, and what its agents ask of it."""
+class SingleNode:
+    """One node, with helpers that perform operations as its agents."""
 
     def __init__(self, context: Context) -> None:
         self.context = context
@@ -37,13 +37,13 @@ class Desk:
 
 
 @asynccontextmanager
-async def desk(path: Path) -> AsyncIterator[Desk]:
+async def single_node(path: Path) -> AsyncIterator[SingleNode]:
     async with open_node(founded(path / "a"), listen=LOOPBACK, mdns=False) as node:
-        yield Desk(Context(node, is_running=True))
+        yield SingleNode(Context(node, is_running=True))
 
 
 async def test_task_has_one_holder_and_completes_once(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task = await mesh.new("build")
         held = await mesh.do("claim", node=task)
         assert held["status"] == "claimed"
@@ -63,11 +63,11 @@ async def test_task_has_one_holder_and_completes_once(tmp_path: Path) -> None:
 
 
 async def test_ready_waits_for_dependencies(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         first = await mesh.new("first")
         second = await mesh.new("second", after=[first])
-        whole = await mesh.new("whole")
-        await mesh.new("part", under=whole)
+        parent = await mesh.new("whole")
+        await mesh.new("part", under=parent)
         assert await mesh.ready() == ["first", "part"]
         with pytest.raises(Precondition, match="waits for") as caught:
             await mesh.do("claim", node=second)
@@ -85,7 +85,7 @@ async def test_ready_waits_for_dependencies(tmp_path: Path) -> None:
 
 
 async def test_urgent_task_and_its_dependencies_come_first(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.new("ordinary")
         await mesh.new("urgent", priority="1")
         base = await mesh.new("base", priority="4")
@@ -95,7 +95,7 @@ async def test_urgent_task_and_its_dependencies_come_first(tmp_path: Path) -> No
 
 
 async def test_claiming_the_next_task_picks_an_unclaimed_one(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         for title in "abc":
             await mesh.new(title, set=[["skills", "c"]] if title == "c" else [])
         taken = [await mesh.do("ready", f"agent {n}", claim=True, skills="py") for n in range(3)]
@@ -106,7 +106,7 @@ async def test_claiming_the_next_task_picks_an_unclaimed_one(tmp_path: Path) -> 
 
 
 async def test_failed_task_backs_off_until_retries_run_out(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task = await mesh.new("flaky", set=[["max_retries", "1"]])
         await mesh.do("claim", node=task)
         failed = await mesh.do("fail", node=task, reason="no network")
@@ -122,7 +122,7 @@ async def test_failed_task_backs_off_until_retries_run_out(tmp_path: Path) -> No
 
 
 async def test_task_started_by_others_is_not_offered(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task = await mesh.new("x", set=[["status", "doing"], ["assignees", "zoe"]])
         with pytest.raises(Conflict, match="is in_progress, by zoe") as caught:
             await mesh.do("claim", node=task)
@@ -131,18 +131,18 @@ async def test_task_started_by_others_is_not_offered(tmp_path: Path) -> None:
 
 
 async def test_people_comment_on_tasks_of_others(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task = await mesh.new("x")
-        said = await mesh.do("comment", node=task, text="It was\nthe cookie")
-        said = await mesh.do("comment", "@ana", node=task, text="Or the cake")
-        comments = [(one["author"], one["text"]) for one in said["fields"]["comments"]]
+        view = await mesh.do("comment", node=task, text="It was\nthe cookie")
+        view = await mesh.do("comment", "@ana", node=task, text="Or the cake")
+        comments = [(one["author"], one["text"]) for one in view["fields"]["comments"]]
         assert comments == [("a at alpha", "It was\nthe cookie"), ("ana at alpha", "Or the cake")]
         with pytest.raises(UsageError, match="comment is empty"):
             await mesh.do("comment", node=task, text=" ")
 
 
 async def test_released_task_is_offered_immediately(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task = await mesh.new("x")
         with pytest.raises(Precondition, match="nobody holds"):
             await mesh.do("release", node=task)
@@ -154,13 +154,13 @@ async def test_released_task_is_offered_immediately(tmp_path: Path) -> None:
 
 
 async def test_force_released_holder_is_notified_and_may_still_deliver(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task = await mesh.new("x")
         await mesh.do("claim", node=task)
         await mesh.do("update", "boss", node=task, set=[["status", "pending"]])
-        for verb, more in (("renew", {}), ("progress", {"percent": 5}), ("fail", {})):
+        for operation, more in (("renew", {}), ("progress", {"percent": 5}), ("fail", {})):
             with pytest.raises(Conflict, match="freed"):
-                await mesh.do(verb, node=task, **more)
+                await mesh.do(operation, node=task, **more)
         await mesh.do("claim", "b", node=task)
         assert (await mesh.do("done", node=task))["status"] == "completed"
         late = await mesh.do("done", "b", node=task, result="mine, too")
@@ -168,7 +168,7 @@ async def test_force_released_holder_is_notified_and_may_still_deliver(tmp_path:
 
 
 async def test_a_long_result_is_a_document_and_a_huge_one_is_refused(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task = await mesh.new("x")
         with pytest.raises(UsageError, match="6000000 bytes"):
             await mesh.do("done", node=task, result="ä" * 3_000_000)
@@ -181,15 +181,15 @@ async def test_a_long_result_is_a_document_and_a_huge_one_is_refused(tmp_path: P
 
 
 async def test_done_claims_the_next_task(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
-        one, other = await mesh.new("one"), await mesh.new("other")
-        done = await mesh.do("done", node=one, claim_next=True)
+    async with single_node(tmp_path) as mesh:
+        first, other = await mesh.new("one"), await mesh.new("other")
+        done = await mesh.do("done", node=first, claim_next=True)
         assert done["next"]["id"] == other and done["next"]["claim"]["won"]
         assert (await mesh.do("done", node=other, claim_next=True))["next"] is None
 
 
 async def test_dependency_cycle_is_refused(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         first = await mesh.new("first")
         second = await mesh.new("second", after=[first])
         third = await mesh.new("third", after=[second])
@@ -204,27 +204,27 @@ async def test_dependency_cycle_is_refused(tmp_path: Path) -> None:
 
 
 async def test_cycle_created_during_a_partition_is_reported(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
-        one = await mesh.new("one")
-        other = await mesh.new("other", after=[one])
-        # As the entry of a machine that had not heard of the other dependency.
-        late = AddToSet(id_bytes(one) or b"", 0, "depends_on", node_value(id_bytes(other) or b""))
+    async with single_node(tmp_path) as mesh:
+        first = await mesh.new("one")
+        other = await mesh.new("other", after=[first])
+        # Write it directly, like a node that has not yet received the other dependency.
+        late = AddToSet(id_bytes(first) or b"", 0, "depends_on", node_value(id_bytes(other) or b""))
         await mesh.context.node.submit([late])
         assert await mesh.ready() == []
-        assert "waits for itself" in (await mesh.do("show", node=one))["why"]
+        assert "waits for itself" in (await mesh.do("show", node=first))["why"]
 
 
 async def test_only_tasks_are_claimed(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         folder = await mesh.new("x", kind="folder")
         with pytest.raises(Precondition, match="only tasks"):
             await mesh.do("claim", node=folder)
 
 
-async def _stir(mesh: Desk, rng: random.Random, tasks: list[str]) -> None:
-    """Something that changes what is ready."""
-    one, other = rng.choice(tasks), rng.choice(tasks)
-    acts: list[tuple[str, dict[str, Any]]] = [
+async def _random_operation(mesh: SingleNode, rng: random.Random, tasks: list[str]) -> None:
+    """Perform a random operation that may change which tasks are ready."""
+    task, other = rng.choice(tasks), rng.choice(tasks)
+    operations: list[tuple[str, dict[str, Any]]] = [
         ("update", {"add": [["depends_on", other]]}),
         ("update", {"remove": [["depends_on", other]]}),
         ("update", {"add": [["blocks", other]]}),
@@ -237,20 +237,20 @@ async def _stir(mesh: Desk, rng: random.Random, tasks: list[str]) -> None:
         ("move", {"under": "/"}),
         ("archive", {}),
     ]
-    name, given = rng.choice(acts)
-    with suppress(MeshError):  # Not every one of them is possible.
-        await mesh.do(name, node=one, **given)
+    name, given = rng.choice(operations)
+    with suppress(MeshError):  # Not every operation is valid in every state.
+        await mesh.do(name, node=task, **given)
 
 
 @pytest.mark.parametrize("seed", range(6))
 async def test_incremental_state_equals_a_fresh_computation(tmp_path: Path, seed: int) -> None:
-    """The backlog follows the store; one that is made now reads everything."""
+    """The incrementally updated backlog equals one that is built from scratch."""
     rng = random.Random(seed)
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         tasks = [await mesh.new(f"{n}") for n in range(8)]
         followed, now_ms = mesh.context.node.tasks, 1 << 45
         for _ in range(60):
-            await _stir(mesh, rng, tasks)
+            await _random_operation(mesh, rng, tasks)
             if rng.random() < 0.5:
                 fresh = Backlog(mesh.context.node.replica.store)
                 assert set(followed.ready(now_ms)) == set(fresh.ready(now_ms))

@@ -9,11 +9,11 @@ import trio
 
 from mesh.core.errors import BackPressure, Conflict, Precondition, UsageError
 from mesh.features.tasks.claim_reaper import release_dead_claims
-from tests.mesh.features.tasks.test_lifecycle import desk
+from tests.mesh.features.tasks.test_lifecycle import single_node
 
 
 async def test_dependency_applies_until_it_is_waived(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         build, ship = await mesh.new("build", set=[["max_retries", 0]]), await mesh.new("ship")
         assert (await mesh.do("dep_add", node=ship, on=build))["waits_for"] == [build]
         await mesh.do("claim", node=build)
@@ -32,7 +32,7 @@ async def test_dependency_applies_until_it_is_waived(tmp_path: Path) -> None:
 
 
 async def test_dependency_declared_by_the_other_task_is_removed_too(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         second = await mesh.new("second")
         first = await mesh.new("first", set=[["blocks", [second]]])
         assert (await mesh.do("show", node=second))["waits_for"] == [first]
@@ -40,7 +40,7 @@ async def test_dependency_declared_by_the_other_task_is_removed_too(tmp_path: Pa
 
 
 async def test_dependants_get_the_results_of_their_dependencies(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         design = await mesh.new("design")
         build = await mesh.new("build", after=[design])
         text = "use SQLite\n" + "because " * 5_000
@@ -55,7 +55,7 @@ async def test_dependants_get_the_results_of_their_dependencies(tmp_path: Path) 
 
 
 async def test_assigning_to_me_uses_the_callers_name(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task = await mesh.new("milk")
         found = await mesh.do("assign", "@ana", node=task, who="me")
         assert found["fields"]["assignees"] == ["ana"]
@@ -64,7 +64,7 @@ async def test_assigning_to_me_uses_the_callers_name(tmp_path: Path) -> None:
 
 
 async def test_permanently_failed_task_can_be_requeued(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         project = await mesh.new("project", kind="project")
         task = await mesh.new("flaky", under=project, set=[["max_retries", 0]])
         await mesh.new("late", under=project, set=[["expires_after", 0]])
@@ -80,7 +80,7 @@ async def test_permanently_failed_task_can_be_requeued(tmp_path: Path) -> None:
 
 
 async def test_handover_notifies_the_recipient(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task, other = await mesh.new("draft"), await mesh.new("other")
         await mesh.do("claim", "b", node=other)
         await mesh.do("claim", node=task)
@@ -88,15 +88,15 @@ async def test_handover_notifies_the_recipient(tmp_path: Path) -> None:
             await mesh.do("handoff", "b", node=task, to="a")
         await mesh.do("handoff", node=task, to="b", note="see the branch")
         assert await mesh.ready() == [], "b has it first"
-        (told,) = await mesh.do("inbox", "b")
-        assert "see the branch" in told["text"]
+        (message,) = await mesh.do("inbox", "b")
+        assert "see the branch" in message["text"]
         assert (await mesh.do("claim", "b", node=task))["claim"]["won"]
         mine = await mesh.do("list", "b", mine=True)
         assert {one["title"] for one in mine} == {"draft", "other"}
 
 
 async def test_a_coordinator_takes_a_task_from_its_holder(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task = await mesh.new("stuck")
         await mesh.do("claim", "b", node=task)
         with pytest.raises(Conflict):
@@ -107,7 +107,7 @@ async def test_a_coordinator_takes_a_task_from_its_holder(tmp_path: Path) -> Non
 
 
 async def test_swarm_capacity_is_enforced(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         limits = [["tasks_max", 2], ["agents_max", 1], ["depth_max", 1]]
         swarm = await mesh.new("swarm", kind="swarm", set=limits)
         first, second = await mesh.new("1", under=swarm), await mesh.new("2", under=swarm)
@@ -125,7 +125,7 @@ async def test_swarm_capacity_is_enforced(tmp_path: Path) -> None:
 
 
 async def test_hung_agent_loses_its_task(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task = await mesh.new("endless", set=[["max_duration", 0]])
         await mesh.do("claim", node=task)
         await trio.sleep(0.002)
@@ -135,7 +135,7 @@ async def test_hung_agent_loses_its_task(tmp_path: Path) -> None:
 
 
 async def test_waiting_caller_gets_an_immediate_answer_or_reason(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         first = await mesh.new("first")
         second = await mesh.new("second", after=[first])
         assert not (await mesh.do("wait", node=first))["reached"]
@@ -150,7 +150,7 @@ async def test_waiting_caller_gets_an_immediate_answer_or_reason(tmp_path: Path)
 
 
 async def test_task_duration_is_estimated_from_siblings(tmp_path: Path) -> None:
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         project = await mesh.new("project", kind="project")
         for number in range(3):
             task = await mesh.new(str(number), under=project, set=[["estimate", 60]])

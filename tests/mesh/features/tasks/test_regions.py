@@ -15,7 +15,7 @@ from mesh.core.errors import Precondition, UsageError
 from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
 from mesh.operations.context import Context
-from tests.mesh.features.tasks.test_lifecycle import Desk
+from tests.mesh.features.tasks.test_lifecycle import SingleNode
 from tests.mesh.node.test_node import LOOPBACK, founded, ticket_from, wall_ms
 
 AGENTS = 100
@@ -24,7 +24,7 @@ AGENTS = 100
 async def test_the_tasks_of_the_own_region_come_first(tmp_path: Path) -> None:
     home = founded(tmp_path / "a")
     async with open_node(home, listen=LOOPBACK, mdns=False, region="EU") as node:
-        mesh = Desk(Context(node, is_running=True))
+        mesh = SingleNode(Context(node, is_running=True))
         east = await mesh.new("east", kind="swarm", set=[["region", "US-East"]])
         inner = await mesh.new("inner", kind="project", under=east)
         await mesh.new("far", under=inner, priority="0")
@@ -60,9 +60,9 @@ async def test_a_region_is_named_in_one_line(tmp_path: Path) -> None:
 async def test_idle_agent_helps_a_region_with_surplus_work(tmp_path: Path) -> None:
     home = founded(tmp_path / "a")
     async with open_node(home, listen=LOOPBACK, mdns=False, region="eu") as node:
-        mesh = Desk(Context(node, is_running=True))
+        mesh = SingleNode(Context(node, is_running=True))
         assert await mesh.do("ready", "idle", claim=True, waits=True) is None
-        await node.seal()  # Which it is told after that.
+        await node.seal()  # The idle count is updated after that.
         assert node.beats.idle == 1
         east = await mesh.new("east", kind="swarm", set=[["region", "us-east"]])
         for title in ("first", "second"):
@@ -77,18 +77,18 @@ async def test_idle_agent_helps_a_region_with_surplus_work(tmp_path: Path) -> No
         assert (rows["eu"]["running"], rows["eu"]["idle"]) == (1, 1)
     async with open_node(home, listen=LOOPBACK, mdns=False) as node:
         with pytest.raises(Precondition, match="in no region"):
-            await Desk(Context(node, is_running=True)).do("steal")
+            await SingleNode(Context(node, is_running=True)).do("steal")
 
 
-async def in_step(nodes: Sequence[Node]) -> None:
-    """Wait until all hold the same."""
+async def wait_until_converged(nodes: Sequence[Node]) -> None:
+    """Wait until all nodes have the same state hash."""
     with trio.fail_after(120):
         while len({node.replica.state_hash() for node in nodes}) > 1:  # noqa: ASYNC110
             await trio.sleep(0.05)
 
 
 async def test_eu_helps_us_east_and_nobody_coordinates(tmp_path: Path) -> None:
-    """The first users' own case: 100 agents in each region, and 50 tasks wait in one of them."""
+    """Each region has 100 agents, and 50 extra tasks wait in one of them."""
     home = founded(tmp_path / "us-east")
     options: dict[str, Any] = {"listen": LOOPBACK, "mdns": False}
     async with AsyncExitStack() as stack:
@@ -100,22 +100,22 @@ async def test_eu_helps_us_east_and_nobody_coordinates(tmp_path: Path) -> None:
             nodes[region] = await stack.enter_async_context(
                 open_node(tmp_path / region, region=region, **options)
             )
-        desks = {name: Desk(Context(node, is_running=True)) for name, node in nodes.items()}
+        callers = {name: SingleNode(Context(node, is_running=True)) for name, node in nodes.items()}
         for region, count in (("us-east", AGENTS + 50), ("us-west", AGENTS)):
-            swarm = await desks["us-east"].new(region, kind="swarm", set=[["region", region]])
+            swarm = await callers["us-east"].new(region, kind="swarm", set=[["region", region]])
             for number in range(count):
-                await desks["us-east"].new(f"{region} {number}", under=swarm)
-        await in_step([*nodes.values()])
-        for desk_ in desks.values():
+                await callers["us-east"].new(f"{region} {number}", under=swarm)
+        await wait_until_converged([*nodes.values()])
+        for caller in callers.values():
             async with trio.open_nursery() as nursery:
                 for number in range(AGENTS):
-                    ask = partial(desk_.do, "ready", f"agent {number}", claim=True, waits=True)
+                    ask = partial(caller.do, "ready", f"agent {number}", claim=True, waits=True)
                     nursery.start_soon(ask)
-            await in_step([*nodes.values()])
-        for desk_ in desks.values():
-            rows = {one["region"]: one for one in await desk_.do("regions")}
+            await wait_until_converged([*nodes.values()])
+        for caller in callers.values():
+            rows = {one["region"]: one for one in await caller.do("regions")}
             running = {name: rows[name]["running"] for name in nodes}
             assert running == {"us-east": AGENTS, "us-west": AGENTS, "eu": 50}
             assert sum(one["ready"] for one in rows.values()) == 0
-            assert len(await desk_.do("agents")) == 2 * AGENTS + 50, "each task is held by one"
+            assert len(await caller.do("agents")) == 2 * AGENTS + 50, "each task is held by one"
         assert nodes["eu"].beats.idle == AGENTS - 50

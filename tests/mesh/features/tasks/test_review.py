@@ -1,4 +1,4 @@
-"""Deliveries, verdicts, and the ways around them."""
+"""Submitted results, review verdicts, and attempts to bypass them."""
 
 import pytest
 
@@ -11,7 +11,7 @@ from mesh.worknode.delivery import LAND
 from mesh.worknode.store import STATUS
 from mesh.worknode.text import from_json, id_bytes
 from tests.mesh.features.members import mesh_of
-from tests.mesh.features.tasks.test_lifecycle import desk
+from tests.mesh.features.tasks.test_lifecycle import single_node
 
 COMPLETE = [["status", "completed"]]
 
@@ -32,7 +32,7 @@ async def bypass(member, task):
 
 
 async def test_person_rejects_then_approves_a_commit(tmp_path):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("gate_add", name="read", human=True)
         task = await mesh.new("x")
         await mesh.new("next", after=[task])
@@ -58,7 +58,7 @@ async def test_person_rejects_then_approves_a_commit(tmp_path):
 
 @pytest.mark.parametrize("session", ["ada", "@worker-1:12:34", "@claude-code=1f0c"])
 async def test_agents_neither_approve_nor_override(tmp_path, session):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("gate_add", name="read", human=True)
         task = await mesh.new("x")
         await deliver(mesh, task)
@@ -70,15 +70,15 @@ async def test_agents_neither_approve_nor_override(tmp_path, session):
 
 @pytest.mark.parametrize("order", [("validator", "person"), ("person", "validator")])
 async def test_both_verdicts_are_needed(tmp_path, order):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("gate_add", name="both", human=True, run="true")
         task = await mesh.new("x")
         check = (await deliver(mesh, task))["checked_by"]["id"]
         with pytest.raises(Denied):
             await mesh.do("gate_verdict", "ada", node=check)
         stages = []
-        for judge in order:
-            if judge == "person":
+        for reviewer in order:
+            if reviewer == "person":
                 await mesh.do("review", "eve", node=task, approve=True)
             else:
                 await mesh.do("gate_verdict", "val", node=check)
@@ -88,7 +88,7 @@ async def test_both_verdicts_are_needed(tmp_path, order):
 
 
 async def test_rejection_by_a_person_closes_the_pending_check(tmp_path):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("gate_add", name="tests", run="true")
         task = await mesh.new("x")
         check = (await deliver(mesh, task))["checked_by"]["id"]
@@ -98,7 +98,7 @@ async def test_rejection_by_a_person_closes_the_pending_check(tmp_path):
 
 
 async def test_rejections_use_up_the_retries(tmp_path):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("gate_add", name="tests", run="false")
         task = await mesh.new("x", set=[["max_retries", 1]])
         stages = []
@@ -111,7 +111,7 @@ async def test_rejections_use_up_the_retries(tmp_path):
 
 
 async def test_delivery_with_a_target_completes_only_when_landed(tmp_path):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task, context = await mesh.new("x"), mesh.context
         task_id = id_bytes(task)
         await context.submit([SetRegister(task_id, NS_PLAIN, LAND, from_json({"branch": "main"}))])
@@ -162,7 +162,7 @@ async def test_member_cannot_write_its_way_past_a_gate(tmp_path):
 
 
 async def test_label_and_status_in_one_update_do_not_pass_a_gate(tmp_path):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("gate_add", name="tests", run="false", where="labels = code")
         task = await mesh.new("x")
         with pytest.raises(Precondition):
@@ -170,7 +170,7 @@ async def test_label_and_status_in_one_update_do_not_pass_a_gate(tmp_path):
 
 
 async def test_overrides_and_exemptions_are_audited(tmp_path):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         web = await mesh.new("web", kind="project")
         await mesh.do("gate_add", name="tests", run="false", on=web)
         forced, moved = await mesh.new("forced", under=web), await mesh.new("moved", under=web)
@@ -184,7 +184,7 @@ async def test_overrides_and_exemptions_are_audited(tmp_path):
 
 
 async def test_status_cannot_complete_a_task_under_a_plan(tmp_path):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("plan_add", phase=["build: src/**"])
         task = await mesh.new("x")
         with pytest.raises(Precondition):
@@ -218,7 +218,7 @@ async def test_bypassed_result_stays_in_review_on_every_replica(tmp_path, by_sta
 
 
 async def test_record_marked_as_finished_still_blocks_while_in_review(tmp_path, monkeypatch):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("gate_add", name="tests", run="false")
         task = await mesh.new("x")
         await mesh.new("next", after=[task])
@@ -231,7 +231,7 @@ async def test_record_marked_as_finished_still_blocks_while_in_review(tmp_path, 
 
 
 async def test_later_move_label_or_gate_reopens_nothing(tmp_path):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         web = await mesh.new("web", kind="project")
         await mesh.do("gate_add", name="tests", run="false", on=web, where="labels != docs")
         moved = await mesh.new("moved")

@@ -7,17 +7,17 @@ import pytest
 
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.features.tree.batch import parse_plan
-from tests.mesh.features.tasks.test_lifecycle import desk
+from tests.mesh.features.tasks.test_lifecycle import single_node
 
 
 def warnings(mesh):
-    found = " ".join(mesh.context.warnings)
+    text = " ".join(mesh.context.warnings)
     mesh.context.warnings.clear()
-    return found
+    return text
 
 
 async def test_options_work_alike_on_create_update_and_list(tmp_path):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         epic, source = await mesh.new("epic", kind="project"), await mesh.new("source")
         options = {"description": "Steps", "type": "bug", "priority": "1", "under": epic}
         sets = {"label": ["web,ui"], "assignee": ["me"], "discovered_from": [source]}
@@ -43,7 +43,7 @@ async def test_options_work_alike_on_create_update_and_list(tmp_path):
     ],
 )
 async def test_close_cancel_and_reopen_use_the_statuses_of_the_kind(tmp_path, kind, statuses):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         item = await mesh.new("x", kind=kind)
         steps = ("close", "reopen", "cancel", "reopen")
         assert [
@@ -54,7 +54,7 @@ async def test_close_cancel_and_reopen_use_the_statuses_of_the_kind(tmp_path, ki
 
 
 async def test_close_does_not_pass_a_gate(tmp_path):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("gate_add", name="read", human=True)
         task = await mesh.new("x")
         with pytest.raises(Precondition):
@@ -64,7 +64,7 @@ async def test_close_does_not_pass_a_gate(tmp_path):
 
 
 async def test_dependants_of_a_duplicate_wait_for_the_original(tmp_path):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         original, copy = await mesh.new("original"), await mesh.new("copy")
         last = await mesh.new("last", after=[await mesh.new("next", after=[copy])])
         assert (await mesh.do("close", node=copy, duplicate_of=original))["stage"] == "cancelled"
@@ -74,7 +74,7 @@ async def test_dependants_of_a_duplicate_wait_for_the_original(tmp_path):
 
 
 async def test_defer_releases_the_callers_claim_and_can_be_undone(tmp_path):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task = await mesh.new("x")
         await mesh.do("claim", node=task)
         assert (await mesh.do("defer", node=task, until="in 3 days"))["stage"] == "waiting"
@@ -82,7 +82,7 @@ async def test_defer_releases_the_callers_claim_and_can_be_undone(tmp_path):
 
 
 async def test_unarchive_restores_the_last_parent(tmp_path):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         project, task = await mesh.new("p", kind="project"), await mesh.new("x")
         await mesh.do("move", node=task, under=project)
         await mesh.do("delete", node=[task, project])
@@ -93,7 +93,7 @@ async def test_unarchive_restores_the_last_parent(tmp_path):
 
 
 async def test_writes_without_their_evident_effect_warn(tmp_path):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         project, task = await mesh.new("p", kind="project"), await mesh.new("x")
         assert warnings(mesh) == ""
         await mesh.do("update", node=task, set=[["parent", project]])
@@ -110,7 +110,7 @@ async def test_writes_without_their_evident_effect_warn(tmp_path):
 
 
 async def test_log_lists_recent_changes_newest_first(tmp_path):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         task, other = await mesh.new("x"), await mesh.new("other")
         await mesh.do("update", node=task, priority="1")
         await mesh.do("comment", node=task, text="hello")
@@ -125,7 +125,7 @@ async def test_log_lists_recent_changes_newest_first(tmp_path):
 
 async def test_batch_creates_a_plan_and_brief_counts_the_rest(tmp_path):
     steps = [f"step {number}" for number in range(25)]
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         plan = [
             {"title": "API", "after": ["s"], "priority": 1, "labels": ["web"], "subtasks": steps},
             {"title": "Schema", "ref": "s"},
@@ -151,7 +151,7 @@ async def test_batch_creates_a_plan_and_brief_counts_the_rest(tmp_path):
     ],
 )
 async def test_invalid_plan_creates_nothing(tmp_path, plan, error):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         with pytest.raises(error):
             await mesh.do("batch", plan=json.dumps(plan))
         assert await mesh.do("list", kind="task") == []
@@ -180,7 +180,7 @@ def test_any_json_is_a_plan_with_parents_first_or_a_clear_error():
 
 @pytest.mark.parametrize("word", ["cafe", "istanbul", "登录", "移行"])
 async def test_search_and_recall_ignore_accents_and_find_unspaced_words(tmp_path, word):
-    async with desk(tmp_path) as mesh:
+    async with single_node(tmp_path) as mesh:
         await mesh.do("remember", text="Café in İstanbul 修复登录页面 データベースの移行は夜")
         await mesh.do("remember", text="录取 unrelated")
         assert len(await mesh.do("search", text=word)) == 1

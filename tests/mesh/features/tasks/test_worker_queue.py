@@ -25,20 +25,20 @@ async def title_claimed(member: Member, session: str, **arguments: Any) -> str |
     return None if task is None else str(task["title"])
 
 
-async def test_one_idle_worker_looks_per_event_and_one_wakes_per_task(
+async def test_one_idle_worker_searches_per_event_and_one_wakes_per_task(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    looks, results = [], []
+    searches, results = [], []
 
     async def counted(*arguments: Any, **options: Any) -> Any:
-        looks.append(arguments[0].session)
+        searches.append(arguments[0].session)
         return await claims.claim_best(*arguments, **options)
 
     async def wait(number: int) -> None:
         results.append(await title_claimed(streamed, f"w{number}", seconds=60, process="1:1"))
 
     monkeypatch.setattr(worker_queue, "claim_best", counted)
-    monkeypatch.setattr(worker_queue, "_FOLLOWER_LOOK_S", 60)
+    monkeypatch.setattr(worker_queue, "_FOLLOWER_POLL_S", 60)
     async with mesh_of(tmp_path) as mesh, trio.open_nursery() as nursery:
         anna = mesh.anna
         streamed = Member(evolve(anna.context, has_listener=True))
@@ -46,20 +46,20 @@ async def test_one_idle_worker_looks_per_event_and_one_wakes_per_task(
         await anna.do("claim", "other", node=held)
         for number in range(20):
             nursery.start_soon(wait, number)
-        await until(lambda: len(looks) > 20)
-        looks.clear()
+        await until(lambda: len(searches) > 20)
+        searches.clear()
         for number in range(5):
             await anna.do("update", node=held, set=[["title", f"held {number}"]])
-        await until(lambda: bool(looks))
-        assert len(set(looks)) == 1
+        await until(lambda: bool(searches))
+        assert len(set(searches)) == 1
         await anna.new("new")
         await until(lambda: bool(results))
-        assert results == ["new"] and len(set(looks)) <= 2
+        assert results == ["new"] and len(set(searches)) <= 2
         assert await anna.do("worker_recall", process="1:1") == {"recalled": 19}
     assert results == ["new", *[None] * 19]
 
 
-async def test_lost_answer_is_repeated_and_skipped_tasks_are_passed_over(tmp_path: Path) -> None:
+async def test_lost_response_is_repeated_and_skipped_tasks_are_passed_over(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         anna = mesh.anna
         first = await anna.new("first", priority="0")
@@ -97,7 +97,9 @@ async def test_task_is_withheld_until_its_command_has_ended(tmp_path: Path) -> N
         assert not anna.node.services.get(WorkerQueue).waiters
 
 
-async def test_status_tells_the_command_s_own_reports_from_a_lost_claim(tmp_path: Path) -> None:
+async def test_status_distinguishes_the_command_s_own_reports_from_a_lost_claim(
+    tmp_path: Path,
+) -> None:
     cases: list[tuple[str, str, dict[str, Any], str]] = [
         ("renew", "a", {}, "held"),
         ("done", "a", {}, "completed"),

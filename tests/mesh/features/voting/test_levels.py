@@ -22,18 +22,18 @@ from mesh.worknode.contention import TALLY_PREFIX, Tally
 from mesh.worknode.levels import DECISIONS, level_of, signed
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import Member, mesh_of
-from tests.mesh.features.voting.test_voters import voting
+from tests.mesh.features.voting.test_voters import three_voters
 
 
-async def changed(member: Member, node: str, value: str, **more: object) -> bool:
-    """Whether *member* has put *value* there. A busy machine may take longer than a second."""
+async def try_update(member: Member, node: str, value: str, **more: object) -> bool:
+    """Set the field `live` and return whether that won; retry while the voters are slow."""
     with trio.fail_after(60):
         while True:
             try:
                 await member.do("update", node=node, set=[["live", value]], **more)
-            except Conflict as late:
-                # It may have been made when nobody had answered yet.
-                return f"live is {value!r}" in late.message
+            except Conflict as conflict:
+                # An earlier attempt may have succeeded without a response.
+                return f"live is {value!r}" in conflict.message
             except (Unavailable, Unknown):
                 await trio.lowlevel.checkpoint()
             else:
@@ -46,24 +46,24 @@ async def live(member: Member, node: str) -> str:
 
 async def test_one_of_two_concurrent_writers_gets_a_conflict(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
-        three = await voting(mesh)
-        anna = three[0]
+        voters = await three_voters(mesh)
+        anna = voters[0]
         await anna.do("levels_set", field="live", level="consensus")
         release = await anna.new("shop", kind="project", set=[["live", "1.0"]])
-        await mesh.agree(*three)
+        await mesh.agree(*voters)
         won: list[str] = []
 
         async def change(member: Member) -> None:
-            if await changed(member, release, member.node.name, expect=[["live", "1.0"]]):
+            if await try_update(member, release, member.node.name, expect=[["live", "1.0"]]):
                 won.append(member.node.name)
 
         async with trio.open_nursery() as nursery:
-            for member in three:
+            for member in voters:
                 nursery.start_soon(change, member)
         assert len(won) == 1
-        await mesh.agree(*three)
-        assert [await live(one, release) for one in three] == won * 3
-        # Two of three are gone: nothing is decided, and all other fields go on.
+        await mesh.agree(*voters)
+        assert [await live(one, release) for one in voters] == won * 3
+        # With two of three voters gone, this field cannot change, but other fields can.
         await mesh.close("bert")
         await mesh.close("carl")
         with pytest.raises((Unavailable, Unknown)) as refused:
@@ -76,15 +76,15 @@ async def test_one_of_two_concurrent_writers_gets_a_conflict(tmp_path: Path) -> 
 
 
 @asynccontextmanager
-async def desk(folder: Path) -> AsyncIterator[Member]:
-    """One node, which is a majority of one."""
+async def single_voter(folder: Path) -> AsyncIterator[Member]:
+    """Yield one node that is its own only voter, and so a majority."""
     async with mesh_of(folder) as mesh:
         await mesh.anna.do("voters_add", who=mesh.anna.node.node_key.hex())
         yield mesh.anna
 
 
 async def test_a_lock_is_taken_only_while_it_is_free(tmp_path: Path) -> None:
-    async with desk(tmp_path) as anna:
+    async with single_voter(tmp_path) as anna:
         await anna.do("levels_set", field="project.on_call", level="consensus")
         shop = await anna.new("shop", kind="project")
         take = {"node": shop, "set": [["on_call", "one"]], "expect": [["on_call", ""]]}
@@ -93,42 +93,42 @@ async def test_a_lock_is_taken_only_while_it_is_free(tmp_path: Path) -> None:
             await anna.do("update", **take)
         await anna.do("update", node=shop, set=[["on_call", ""]])
         assert (await anna.do("update", **take))["fields"]["on_call"] == "one", "it is free again"
-        assert await changed(anna, shop, "x"), "another field is written as ever"
+        assert await try_update(anna, shop, "x"), "other fields need no vote"
         with pytest.raises(UsageError, match="exactly one field"):
             await anna.do("update", node=shop, set=[["live", "y"]], expect=[["live", "x"]])
         with pytest.raises(UsageError, match="has 303 bytes"):
             await anna.do("update", node=shop, set=[["on_call", "x" * 300]])
-        did = [(row["did"], row["value"]) for row in await anna.do("history", node=shop)]
-        assert ("decide", "one") in did
+        history = [(row["did"], row["value"]) for row in await anna.do("history", node=shop)]
+        assert ("decide", "one") in history
 
 
 async def test_decision_is_logged_even_if_its_requester_is_gone(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with desk(tmp_path) as anna:
+    async with single_voter(tmp_path) as anna:
         await anna.do("levels_set", field="live", level="consensus")
-        shop, ask = await anna.new("shop", kind="project"), field_writes._ask
+        shop, ask = await anna.new("shop", kind="project"), field_writes._request_decision
         with trio.CancelScope() as caller:
 
-            async def and_go(*given: Any) -> Stands:
+            async def decide_then_cancel(*given: Any) -> Stands:
                 found = await ask(*given)
                 caller.cancel()
                 return found
 
-            monkeypatch.setattr(field_writes, "_ask", and_go)
+            monkeypatch.setattr(field_writes, "_request_decision", decide_then_cancel)
             await anna.do("update", node=shop, set=[["live", "2"]])
         assert await live(anna, shop) == "2"
 
 
 async def test_write_without_a_quorum_certificate_changes_nothing(tmp_path: Path) -> None:
-    async with desk(tmp_path) as anna:
+    async with single_voter(tmp_path) as anna:
         await anna.do("levels_set", field="live", level="consensus")
         shop = await anna.new("shop", kind="project", set=[["live", "1"]])
         await anna.do("update", node=shop, set=[["live", "2"]])
         replica, node = anna.node.replica, id_bytes(shop)
         level = level_of(replica.store, node, "live")
         assert level is not None and level.voters is not None
-        # A program that goes around the door: it writes, and signs for itself.
+        # A program that bypasses the operation: it writes the field and signs its own decision.
         signer = SeedSigner(b"s" * 32)
         register = register_id(level.voters.lot, node, NS_PLAIN, "live")
         signature = signer.sign(statement(register, 9, encode("3")))
@@ -136,7 +136,7 @@ async def test_write_without_a_quorum_certificate_changes_nothing(tmp_path: Path
         await anna.node.submit([SetRegister(node, NS_PLAIN, "live", "3")])
         await anna.node.submit([AddToSet(node, *DECISIONS[:2], forged)])
         assert await live(anna, shop) == "2"
-        # Other voters follow on what these have decided.
+        # Without the voters' level, the plain write takes effect; it stays when the level returns.
         assert await anna.do("levels_set", field="live", level="eventual") == []
         assert await live(anna, shop) == "3"
         await anna.do("levels_set", field="live", level="consensus")
@@ -144,16 +144,20 @@ async def test_write_without_a_quorum_certificate_changes_nothing(tmp_path: Path
 
 
 async def test_new_voters_decide_after_the_level_is_set_again(tmp_path: Path) -> None:
-    async with desk(tmp_path) as anna:
-        (said,) = await anna.do("levels_set", field="live", level="consensus")
-        assert (said["decided_by"], said["can_decide"], said["as_named"]) == (["anna"], True, True)
+    async with single_voter(tmp_path) as anna:
+        (level,) = await anna.do("levels_set", field="live", level="consensus")
+        assert (level["decided_by"], level["can_decide"], level["as_named"]) == (
+            ["anna"],
+            True,
+            True,
+        )
         await anna.do("voters_remove", who=anna.node.node_key.hex())
-        (said,) = await anna.do("levels_list")
-        assert (said["decided_by"], said["as_named"]) == (["anna"], False)
+        (level,) = await anna.do("levels_list")
+        assert (level["decided_by"], level["as_named"]) == (["anna"], False)
 
 
 async def test_field_uses_voters_while_its_writers_contend(tmp_path: Path) -> None:
-    async with desk(tmp_path) as anna:
+    async with single_voter(tmp_path) as anna:
         await anna.do("levels_set", field="live", level="auto")
         shop = await anna.new("shop", kind="project", set=[["live", "1"]])
         await anna.do("update", node=shop, set=[["live", "2"]])
@@ -162,8 +166,10 @@ async def test_field_uses_voters_while_its_writers_contend(tmp_path: Path) -> No
             "eventual",
             "0 of the last 1 changes were concurrent with another",
         )
-        met = SetMulti(id_bytes(shop), NS_PLAIN, TALLY_PREFIX + "live", Tally(20, 3).to_value())
-        await anna.node.submit([met])
+        contended = SetMulti(
+            id_bytes(shop), NS_PLAIN, TALLY_PREFIX + "live", Tally(20, 3).to_value()
+        )
+        await anna.node.submit([contended])
         busy = (await anna.do("show", node=shop))["levels"]["live"]
         assert (busy["now"], busy["why"]) == (
             "consensus",
@@ -174,7 +180,7 @@ async def test_field_uses_voters_while_its_writers_contend(tmp_path: Path) -> No
 
 
 async def test_local_writes_are_buffered_and_replicated_together(tmp_path: Path) -> None:
-    async with desk(tmp_path) as anna:
+    async with single_voter(tmp_path) as anna:
         await anna.do("levels_set", field="task.progress", level="local")
         task = await anna.new("count")
         before = list(anna.node.replica.table.hlcs)[-1]

@@ -38,19 +38,21 @@ async def test_sessions_of_one_node_do_not_steal_each_others_claim(
         task = await anna.new("deploy", exclusive=True)
         request, permits = Node.request, []
 
-        async def slowly(node: Node, make: Callable[[int], Input], **more: float) -> object:
-            found = await request(node, make, **more)
+        async def request_then_compete(
+            node: Node, make: Callable[[int], Input], **more: float
+        ) -> object:
+            response = await request(node, make, **more)
             if isinstance(make(0), Decide) and not permits:
-                permits.append(found)
-                # The first has its permit, and has not claimed yet.
+                permits.append(response)
+                # The first session has its quorum certificate, but has not written its claim yet.
                 await other(anna)
-            return found
+            return response
 
         async def other(member: Member) -> None:
             with trio.fail_after(60), pytest.raises(Conflict):
                 await member.do("claim", "second", node=task)
 
-        monkeypatch.setattr(Node, "request", slowly)
+        monkeypatch.setattr(Node, "request", request_then_compete)
         assert (await anna.do("claim", "first", node=task))["claim"]["won"]
         await anna.do("release", "first", node=task)
         await mesh.agree(anna, bert)
@@ -58,7 +60,7 @@ async def test_sessions_of_one_node_do_not_steal_each_others_claim(
 
 
 async def two_tasks(anna: Member) -> tuple[str, str, bytes]:
-    """Exclusive ones, about which she decides alone; and the lot of the first."""
+    """Create two exclusive tasks with anna as sole voter; also return the first one's vote id."""
     await anna.do("voters_add", who=anna.node.node_key.hex())
     task, other = [await anna.new(title, exclusive=True) for title in ("pay", "ship")]
     record = anna.node.replica.store.worknodes.get(id_bytes(task))
@@ -84,7 +86,7 @@ async def test_voters_refuse_anonymous_and_impersonated_claims(tmp_path: Path) -
 
 
 async def test_claim_under_another_identity_is_refused(tmp_path: Path) -> None:
-    """Who may claim one of the two would keep everybody from the other."""
+    """Otherwise a member that may claim one of the two tasks could block the other."""
     async with mesh_of(tmp_path) as mesh:
         anna, key = mesh.anna, mesh.anna.node.node_key
         task, other, lot = await two_tasks(anna)
@@ -102,17 +104,17 @@ async def test_disconnect_during_voting_blocks_nobody(
         task = await anna.new("deploy", exclusive=True)
         request, scope = Node.request, trio.CancelScope()
 
-        async def until_he_hangs_up(
+        async def request_then_cancel(
             node: Node, make: Callable[[int], Input], **more: float
         ) -> object:
-            found = await request(node, make, **more)
+            response = await request(node, make, **more)
             if isinstance(make(0), Decide):
                 scope.cancel()
                 await trio.lowlevel.checkpoint()
-            return found
+            return response
 
         with monkeypatch.context() as patch, scope:
-            patch.setattr(Node, "request", until_he_hangs_up)
+            patch.setattr(Node, "request", request_then_cancel)
             await anna.do("claim", node=task)
         if (await anna.do("show", node=task))["status"] == "claimed":
             await anna.do("release", node=task)

@@ -20,7 +20,7 @@ from mesh.node.restore import restore_home
 from mesh.storage import Home
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import WAIT_S_MAX, Member, Members, mesh_of, until
-from tests.mesh.features.voting.test_voters import claimed, voting
+from tests.mesh.features.voting.test_voters import claimed, three_voters
 
 pytestmark = pytest.mark.integration
 
@@ -94,7 +94,7 @@ async def test_several_voters_are_added_together_or_not_at_all(tmp_path: Path) -
 
 async def test_the_claim_of_a_lost_holder_is_released(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
-        anna, bert, carl = await voting(mesh)
+        anna, bert, carl = await three_voters(mesh)
         task = await anna.new("pay", exclusive=True)
         with pytest.raises(Precondition, match="not stuck"):
             await recovered(anna, task)
@@ -141,7 +141,7 @@ async def test_a_permit_without_a_claim_is_recovered(tmp_path: Path) -> None:
 
 async def test_without_a_majority_a_successor_inherits_the_dependants(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
-        anna, bert, carl = await voting(mesh)
+        anna, bert, carl = await three_voters(mesh)
         task = await anna.new("pay", exclusive=True, priority="1", set=[["labels", "money"]])
         other = await anna.new("ship", exclusive=True)
         subtask = await anna.new("count", under=task)

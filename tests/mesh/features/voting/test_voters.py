@@ -12,28 +12,28 @@ from capability.ops import NS_SELF, NS_WORK
 from capability.permit import Permit, Voters, statement
 from mesh.core.errors import Conflict, MeshError, NotFound, Precondition, Unavailable, UsageError
 from mesh.core.writes import AddToSet, ClaimTask, SetRegister
-from mesh.features.voting.voters import TWICE_MIN
+from mesh.features.voting.voters import CONFLICTS_MIN
 from mesh.worknode.record import PERMITS, VOTERS
 from mesh.worknode.text import id_bytes, id_text
 from tests.mesh.features.members import Member, Members, mesh_of, until
 
 
-async def voting(mesh: Members) -> tuple[Member, Member, Member]:
-    """Three members who vote, all linked with each other."""
+async def three_voters(mesh: Members) -> tuple[Member, Member, Member]:
+    """Return three voting members that are all connected to each other."""
     bert, carl = await mesh.join("bert"), await mesh.join("carl")
-    three = (mesh.anna, bert, carl)
-    for one in three:
+    voters = (mesh.anna, bert, carl)
+    for one in voters:
         await mesh.anna.do("voters_add", who=one.node.node_key.hex())
-    await mesh.agree(*three)
-    for one in three:
+    await mesh.agree(*voters)
+    for one in voters:
         await until(
             lambda one=one: len(one.node.peers_gone()) == 0 and len(one.node.known_peers()) == 2
         )
-    return three
+    return voters
 
 
 async def claimed(member: Member, task: str) -> bool:
-    """Whether *member* holds it now. A busy machine may take longer than a request waits."""
+    """Claim a task and return whether that won; retry while the voters are slow."""
     with trio.fail_after(60):
         while True:
             try:
@@ -46,7 +46,7 @@ async def claimed(member: Member, task: str) -> bool:
 
 async def test_claimants_hold_the_task_one_after_another(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
-        anna, bert, carl = await voting(mesh)
+        anna, bert, carl = await three_voters(mesh)
         found = await anna.do("voters_list")
         assert (len(found["voters"]), found["can_decide"]) == (3, True)
         task = await anna.new("deploy", exclusive=True)
@@ -69,7 +69,7 @@ async def test_claimants_hold_the_task_one_after_another(tmp_path: Path) -> None
             assert (await one.do("show", node=task))["claim"][
                 "node_id"
             ] == holder.node.node_key.hex()
-        await holder.do("fail", node=task, reason="the door was shut")
+        await holder.do("fail", node=task, reason="the server was down")
         await mesh.agree(anna, bert, carl)
         assert await claimed(other, task)
         assert (await other.do("done", node=task))["status"] == "completed"
@@ -77,14 +77,14 @@ async def test_claimants_hold_the_task_one_after_another(tmp_path: Path) -> None
 
 async def test_minority_cannot_decide_but_continues_other_work(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
-        anna, _, _ = await voting(mesh)
+        anna, _, _ = await three_voters(mesh)
         task, other = await anna.new("pay", exclusive=True), await anna.new("write")
         await mesh.close("bert")
         await mesh.close("carl")
-        began_s = trio.current_time()
+        started_s = trio.current_time()
         with pytest.raises(Unavailable, match="no majority"):
             await anna.do("claim", node=task)
-        assert trio.current_time() - began_s < 10
+        assert trio.current_time() - started_s < 10
         assert (await anna.do("show", node=task))["status"] == "pending"
         assert (await anna.do("claim", node=other))["claim"]["won"]
         assert not (await anna.do("voters_list"))["can_decide"]
@@ -92,10 +92,10 @@ async def test_minority_cannot_decide_but_continues_other_work(tmp_path: Path) -
 
 async def test_claim_without_a_quorum_certificate_is_invalid_everywhere(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
-        anna, bert, carl = await voting(mesh)
+        anna, bert, carl = await three_voters(mesh)
         task = id_bytes(await anna.new("pay", exclusive=True))
         await mesh.agree(anna, bert, carl)
-        # A node that goes around its own door: it signs for itself, and claims.
+        # A node that bypasses its own checks: it signs its own certificate and claims the task.
         record = anna.node.replica.store.worknodes.get(task)
         assert record is not None
         lot, key = Voters.decode(record.seats[0].voters).lot, bert.node.node_key
@@ -104,7 +104,7 @@ async def test_claim_without_a_quorum_certificate_is_invalid_everywhere(tmp_path
         await bert.node.submit(
             [AddToSet(task, NS_WORK, PERMITS[1], forged), ClaimTask(task, 0, attempt=1)]
         )
-        # Nor can anybody but its creator name other voters.
+        # Only the task's creator can name its voters.
         mine = Voters(lot, (key,)).encode()
         with pytest.raises(MeshError):
             await bert.node.submit([SetRegister(task, NS_SELF, VOTERS[1], mine)])
@@ -134,17 +134,17 @@ async def test_voters_must_be_configured_first(tmp_path: Path) -> None:
 
 async def test_failed_leader_is_replaced(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
-        three = await voting(mesh)
-        anna = three[0]
+        voters = await three_voters(mesh)
+        anna = voters[0]
         first, second = [await anna.new(title, exclusive=True) for title in ("pay", "ship")]
-        await mesh.agree(*three)
+        await mesh.agree(*voters)
         assert await claimed(anna, first)
         names = {one["name"]: one["leads"] for one in (await anna.do("voters_list"))["voters"]}
         leader = next(name for name, leads in names.items() if leads)
         await mesh.close(leader)
-        left = next(one for one in three if one.node.name != leader)
+        survivor = next(one for one in voters if one.node.name != leader)
 
-        assert await claimed(left, second)
+        assert await claimed(survivor, second)
 
 
 async def test_swarm_uses_voters_while_its_agents_contend(tmp_path: Path) -> None:
@@ -152,21 +152,21 @@ async def test_swarm_uses_voters_while_its_agents_contend(tmp_path: Path) -> Non
         anna = mesh.anna
         swarm = await anna.new("crew", kind="swarm", set=[["exclusive", "auto"]])
         await anna.do("voters_add", who=anna.node.node_key.hex())
-        for number in range(TWICE_MIN):
+        for number in range(CONFLICTS_MIN):
             shown = await anna.do("show", node=await anna.new("calm", under=swarm))
-            assert shown["decided_by"] is None, "so far nobody was in the way"
-            # Two claims of the same attempt, as of machines that could not hear each other.
+            assert shown["decided_by"] is None, "there has been no contention yet"
+            # Two claims of the same attempt, as from partitioned machines.
             task = id_bytes(await anna.new(f"task {number}", under=swarm))
             for session in ("one", "two"):
                 holder = anna.node.replica.store.course(task).holder
                 claim = ClaimTask(task, 0, over=holder and holder.at, attempt=1)
                 await anna.node.submit([claim], session=session)
             await anna.do("done", "one", node=id_text(task))
-        made = await anna.do("show", node=await anna.new("next", under=swarm))
-        assert made["decided_by"] == ["anna"]
+        view = await anna.do("show", node=await anna.new("next", under=swarm))
+        assert view["decided_by"] == ["anna"]
         assert (
-            made["fields"]["exclusive"]
-            == f"{TWICE_MIN} of the last {TWICE_MIN} tasks were started twice"
+            view["fields"]["exclusive"]
+            == f"{CONFLICTS_MIN} of the last {CONFLICTS_MIN} tasks were started twice"
         )
         await anna.do("update", node=swarm, set=[["exclusive", "never"]])
         assert (await anna.do("show", node=await anna.new("x", under=swarm)))["decided_by"] is None
@@ -174,7 +174,7 @@ async def test_swarm_uses_voters_while_its_agents_contend(tmp_path: Path) -> Non
 
 async def test_unauthorized_claimant_does_not_block_others(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
-        anna, bert, carl = await voting(mesh)
+        anna, bert, carl = await three_voters(mesh)
         eve = await mesh.join("eve", role="observer")
         task = await anna.new("pay", exclusive=True)
         await mesh.agree(anna, bert, carl, eve)
@@ -183,8 +183,8 @@ async def test_unauthorized_claimant_does_not_block_others(tmp_path: Path) -> No
         assert await claimed(bert, task)
 
 
-async def passed_on(member: Member, operation: str, who: str) -> Any:
-    """The answer once all that can be passed on has been. A busy machine may take several tries."""
+async def change_voters(member: Member, operation: str, who: str) -> Any:
+    """Change the voters, retrying until every task that can be handed over has been."""
     found = await member.do(operation, who=who)
     with trio.fail_after(60):
         while found["stay"] > 1:
@@ -194,7 +194,7 @@ async def passed_on(member: Member, operation: str, who: str) -> Any:
 
 async def test_other_voters_take_over_the_open_tasks(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
-        anna, bert, _ = await voting(mesh)
+        anna, bert, _ = await three_voters(mesh)
         task, held = [await anna.new(title, exclusive=True) for title in ("pay", "ship")]
         assert await claimed(anna, task)
         first = (await anna.do("show", node=task))["claim"]["token"]
@@ -202,11 +202,11 @@ async def test_other_voters_take_over_the_open_tasks(tmp_path: Path) -> None:
         assert await claimed(anna, held)
         await anna.do("levels_set", field="live", level="consensus")
         dora = await mesh.join("dora")
-        assert (await passed_on(anna, "voters_add", "dora"))["stay"] == 1
-        found = await passed_on(anna, "voters_remove", "carl")
+        assert (await change_voters(anna, "voters_add", "dora"))["stay"] == 1
+        found = await change_voters(anna, "voters_remove", "carl")
         assert {one["name"] for one in found["voters"]} == {"anna", "bert", "dora"}
         assert found["fields"] == [{"field": "live", "level": "consensus"}]
-        # Most of those who were named when it was created are gone.
+        # Most of the task's original voters are gone.
         await mesh.agree(anna, bert, dora)
         await mesh.close("bert")
         await mesh.close("carl")
