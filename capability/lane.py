@@ -163,6 +163,13 @@ class Lane:
         lane._append(tip.id, tip.header.hlc, tip.header.leaf)
         return lane
 
+    def page_out(self, seq: int, earlier: LanePrefix) -> None:
+        """Free the main chain up to *seq*, which *earlier* now covers. The tip stays in memory."""
+        count = min(seq, self._length - 1) - self._before
+        if count > 0:
+            del self._ids[: count * ID_BYTES], self._hlcs[:count], self._leaves[:count]
+            self._before, self._earlier = self._before + count, earlier
+
     @property
     def is_plain(self) -> bool:
         """Whether this author's log is a single chain with no known fork."""

@@ -44,7 +44,7 @@ from mesh.core.limits import ADDRESSES_MAX, BEAT_MS
 from mesh.core.ports import LogReader
 from mesh.gossip.limits import HELLO_BYTES_MAX
 from mesh.gossip.messages import EXT_NAME, GoodbyeCode, Hello, Join
-from mesh.replica.bootstrap.sender import FEATURE_LOANS, FEATURE_STATES
+from mesh.replica.bootstrap.sender import FEATURE_LOANS, FEATURE_PAGED_STATES, FEATURE_STATES
 from mesh.replica.replica import RESTORED, RULES_VERSION, Replica
 from mesh.replica.write.grants import revoked_by
 from mesh.swarm.confirmations import FEATURE_CONFIRM
@@ -58,6 +58,7 @@ FEATURES: Final = (
     FEATURE_BEATS
     | FEATURE_LOANS
     | FEATURE_STATES
+    | FEATURE_PAGED_STATES
     | FEATURE_FILES
     | FEATURE_CONFIRM
     | FEATURE_PROGRESS

@@ -16,30 +16,18 @@ from functools import partial
 
 from capability.data_body import parse_op
 from capability.ids import WorknodeId
-from capability.ops import NS_APPROVAL
-from crdt.cells import REGISTER, Dot, RegisterCell, dot_entry
+from crdt.cells import Dot, dot_entry
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.errors import LocalError, NotHereYet
 from mesh.replica.replica import Replica
 from mesh.replica.state.causality import seen_before
-from mesh.worknode.delivery import (
-    ATTESTED,
-    OVERRIDE,
-    REVIEWED,
-    Verdict,
-    delivery_of,
-    reopened_hlc,
-    verdict_on,
-)
-from mesh.worknode.gates import Gate, checked_task, gates_over
+from mesh.worknode.approval import unmet_gates
+from mesh.worknode.gates import Gate
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.parsing import ParseContext
 from mesh.worknode.predicate import Predicate
-from mesh.worknode.record import Worknode
 from mesh.worknode.resolve import resolve
-from mesh.worknode.store import STATUS
-from mesh.worknode.task_state import TaskState
 from mesh.worknode.view import LazyView, Views
 
 #: Names in a condition whose value can change without a write to the task's own field.
@@ -56,29 +44,9 @@ class Enforcement:
 
     def is_unapproved(self, task_id: WorknodeId) -> bool:
         """Return whether a task whose status is `completed` is still in review."""
-        store = self.replica.store
-        record = store.worknodes.get(task_id)
-        if record is None or checked_task(store, task_id) is not None:
-            return False
-        course = record.course(store.order)
-        delivery = delivery_of(record, course)
-        document = delivery.document if delivery and delivery.is_current else None
-        work = (
-            (delivery.hlc, delivery.dot) if delivery and document else _completion(record, course)
-        )
-        if work is None:
-            return False
-        gates = [
-            gate
-            for gate in gates_over(store, task_id, at_hlc=work[0])
-            if gate.rules.get("enforced") and gate.hlc < work[0]
-        ]
-        if not gates or _is_overridden(record, course):
-            return False
-        return any(
-            not all(document and verdict_on(record, name, document) for name in needs_of(gate))
-            and self._applies(gate, task_id, *work)
-            for gate in gates
+        unmet = unmet_gates(self.replica.store, task_id)
+        return unmet is not None and any(
+            self._applies(gate, task_id, unmet.hlc, unmet.dot) for gate in unmet.gates
         )
 
     def stale(self) -> list[WorknodeId]:
@@ -132,25 +100,3 @@ class Enforcement:
                 if op and op.node == task_id:
                     names.add(getattr(op.payload, "name", ""))
         return names
-
-
-def needs_of(gate: Gate) -> list[Verdict]:
-    """Return the verdicts that a gate requires."""
-    needs: dict[Verdict, bool] = {ATTESTED: gate.needs_check, REVIEWED: gate.needs_person}
-    return [name for name, is_needed in needs.items() if is_needed]
-
-
-def _completion(record: Worknode, course: TaskState) -> tuple[int, Dot] | None:
-    """Return the write that completed the task; None if it was created completed, as by imports."""
-    if course.result is not None:
-        return course.result.hlc, course.result.at
-    cell = record.cells.get((*STATUS, REGISTER))
-    if not isinstance(cell, RegisterCell):
-        return None
-    is_history = any(cell.hlc <= creation.hlc for creation in record.creates.values())
-    return None if is_history else (cell.hlc, cell.dot)
-
-
-def _is_overridden(record: Worknode, course: TaskState) -> bool:
-    cell = record.cells.get((NS_APPROVAL, OVERRIDE, REGISTER))
-    return isinstance(cell, RegisterCell) and bool(cell.value) and cell.hlc > reopened_hlc(course)

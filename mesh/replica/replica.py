@@ -54,6 +54,8 @@ RESTORED = (
     "this home is older than what its peers hold of it: it was restored from a copy, or the same "
     "home runs twice"
 )
+#: Pages of evicted tasks that justify a snapshot by themselves, since they wait in memory.
+UNSAVED_PAGES_MAX: Final = 16
 #: New entries after which another snapshot is worth its cost.
 SNAPSHOT_ENTRIES = 256
 _UNKNOWN_PEER: Final = NodeKey(b"")
@@ -353,7 +355,7 @@ class Replica:
     def snapshot(self, *, least: int = SNAPSHOT_ENTRIES) -> list[Effect]:
         """Take a snapshot if at least *least* entries have arrived since the last one."""
         n = self.held.table.last
-        if n - self.snapshot_n < least:
+        if n - self.snapshot_n < least and len(self.store.pages.unsaved) < UNSAVED_PAGES_MAX:
             return []
         self.snapshot_n = n
         return [Persist((snapshot.dump(self.held, rules=RULES_VERSION),))]

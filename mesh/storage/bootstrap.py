@@ -65,10 +65,11 @@ def table_page(log: Log, number: int) -> bytes:
 
 def _pages(log: Log) -> Iterator[bytes]:
     # Pages never change, so any that a later snapshot has added are harmless.
-    for number in count():
-        if not (data := table_page(log, number)):
-            return
-        yield piece(PAGE, number, data=data)
+    for numbers in (count(), count(-1, -1)):
+        for number in numbers:
+            if not (data := table_page(log, number)):
+                break
+            yield piece(PAGE, number, data=data)
 
 
 def lend_state(log: Log, saved: tuple[int, bytes] | None, until: int) -> Iterator[bytes]:

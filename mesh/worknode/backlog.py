@@ -6,7 +6,8 @@ ancestor holds it back. Tasks are sorted by `mesh.worknode.urgency`, and a prere
 as the most urgent task that waits for it.
 
 The backlog is an incremental index over the store: a query re-reads only the Worknodes that have
-changed. Backoff, expiry and the state of ancestors are evaluated at query time.
+changed. Backoff, expiry and the state of ancestors are evaluated at query time. It keeps no rows
+for finished tasks that the store has evicted.
 """
 
 from __future__ import annotations
@@ -16,7 +17,6 @@ from bisect import bisect_left, insort
 from collections import Counter, defaultdict, deque
 from collections.abc import Collection, Iterator, Mapping
 from heapq import heappop, heappush, merge
-from itertools import islice
 from typing import Final, Protocol
 
 from attrs import evolve
@@ -44,6 +44,8 @@ from mesh.worknode.urgency import rises_at
 
 #: Urgency is inherited across this many dependencies. A guess; a cycle would never end.
 _INHERITED_MAX: Final = 64
+#: Scheduled priority rises per row, beyond which those of evicted tasks are removed.
+_RISES_PER_ROW_MAX: Final = 16
 #: Recent claims that are kept in order of arrival. They reveal that other nodes are selecting
 #: tasks; 64 exceeds one second of claims.
 LATELY_MAX: Final = 64
@@ -132,9 +134,8 @@ class Backlog:
     #: A heap of the times at which a task's priority may rise.
     _rises: list[tuple[int, WorknodeId]] = field(factory=list, repr=False)
     _rows: dict[WorknodeId, Row] = field(factory=dict, repr=False)
-    #: Finished tasks that affect no other and have not been read since the start. They are most of
-    #: an old mesh.
-    _over: set[WorknodeId] = field(init=False, repr=False)
+    #: Tasks that the store has evicted. Their rows are dropped too, and read again on demand.
+    _evicted: set[WorknodeId] = field(init=False, repr=False)
     #: Tasks that a caller on this node is about to claim; no other is offered them.
     promised: set[WorknodeId] = field(factory=set)
     #: Tasks whose claim is being written, once for each session that is claiming.
@@ -168,27 +169,26 @@ class Backlog:
     def __attrs_post_init__(self) -> None:
         self.held = Holders(self.store.order)
         self._changed = self.store.follow()
-        self._over = set(self.store.worknodes.resting(is_over))
+        self._evicted = self.store.follow_evictions()
         self._changed.update(self.store.unfinished())
 
     @property
     def rows(self) -> dict[WorknodeId, Row]:
         """The rows of all Worknodes. The first use reads every finished task."""
-        self._changed |= self._over
-        self._over.clear()
         self.refresh()
-        return self._rows
+        return (
+            {node: row for node in self.store.worknodes if (row := self.row(node))}
+            if self.store.worknodes.finished or self.store.worknodes.resting(is_over)
+            else self._rows
+        )
 
     def look_back(self, most: int) -> bool:
-        """Read up to *most* finished tasks; return whether all have been read."""
-        some = list(islice(self._over, most))
-        self._changed.update(some)
-        self._over.difference_update(some)
-        return self.refresh(most) and not self._over
+        """Read up to *most* changed tasks; return whether all have been read."""
+        return self.refresh(most)
 
     def row(self, node: WorknodeId) -> Row | None:
         """Return the row of a Worknode; None if it does not exist."""
-        return self._read(node) if node in self._over else self._rows.get(node)
+        return self._rows.get(node) or self._read(node)
 
     def priority(self, node: WorknodeId) -> int:
         """Return the priority of a task that is ready or claimed."""
@@ -438,22 +438,44 @@ class Backlog:
         self.store.tree  # noqa: B018 - looking at it says what has moved
         if self.enforcement is not None:
             self._changed.update(self.enforcement.stale())
-        if not self._changed:
+        if self._evicted:
+            self._changed |= self._evicted & self.store.maybe_unapproved
+        elif not self._changed:
             return True
         again: set[WorknodeId] = set()
         while self._changed and most > 0:
             most -= 1
             node = self._changed.pop()
-            self._over.discard(node)
             old, new = self._rows.get(node), self._read(node)
             if new is not None and not new.is_open:
                 self.store.note_over(node)
+            if node in self.store.worknodes.finished:
+                self._evicted.add(node)
+            is_parked = new is not None and new.parked is not None
+            if not is_parked and self.enforcement is not None:
+                self.store.maybe_unapproved.discard(node)
+            elif is_parked and node in self._evicted:
+                self.store.maybe_unapproved.add(node)
             if old != new:
                 self._relate(node, old, new)
                 again.update(self._affected(node, old, new))
         self._place_all(again)
+        self._drop_evicted()
         self._is_loaded = self._is_loaded or not self._changed
         return not self._changed
+
+    def _drop_evicted(self) -> None:
+        """Forget the rows of evicted tasks, except those that are still in review."""
+        for node in self._evicted - self._changed:
+            row = self._rows.get(node)
+            if row and not row.is_open and node in self.store.worknodes.finished:
+                self._relate(node, row, None)
+                self._urgency.pop(node, None)
+                if row.is_duplicated:
+                    self.duplicated.add(node)
+        self._evicted.clear()
+        if len(self._rises) > _RISES_PER_ROW_MAX * (len(self._rows) + 1):
+            self._rises = sorted({rise for rise in self._rises if rise[1] in self._rows})
 
     def _read(self, node: WorknodeId) -> Row | None:
         row = row_of(self.store, node)
@@ -475,10 +497,20 @@ class Backlog:
                 affected.update((below, *self._waiting.get(below, ())))
                 if (known := self._rows.get(below)) is not None and known.status == COMPLETED:
                     self._changed.add(below)
-        if self._over and new is not None and (new.is_open or not new.is_task):
+        finished = self.store.worknodes.finished
+        if gates_changed and node not in finished and (added := {*_gates(new)} - {*_gates(old)}):
+            # A gate that arrives late may apply to tasks that were evicted in the meantime.
+            self._changed.update(
+                one for one in self.subtree(node) if finished.may_have_changed(one, min(added))
+            )
+        if new is not None and (new.is_open or not new.is_task):
             # A record that is marked as finished may still be in review, and then blocks others.
             children = self.store.tree.family(node) if new.is_task else ()
-            unread = self._over.intersection((*new.needs, *children))
+            unread = [
+                one
+                for one in (*new.needs, *children)
+                if one not in self._rows and self.store.is_flagged_finished(one)
+            ]
             self._changed.update(one for one in unread if (read := self._read(one)) and read.parked)
         return affected
 
@@ -502,11 +534,11 @@ class Backlog:
     def _relate(self, node: WorknodeId, old: Row | None, new: Row | None) -> None:
         if old is not None:
             for other in old.needs:
-                self._waiting[other].discard(node)
+                _unlink(self._waiting, other, node)
             for other in old.blocks:
-                self._blockers[other].discard(node)
+                _unlink(self._blockers, other, node)
             if old.parent is not None:
-                self._tasks_below[old.parent].discard(node)
+                _unlink(self._tasks_below, old.parent, node)
         (self._parked.add if new and new.parked else self._parked.discard)(node)
         (self.duplicated.add if new and new.is_duplicated else self.duplicated.discard)(node)
         if new is None:
@@ -624,6 +656,13 @@ class Backlog:
     def _is_open(self, node: WorknodeId) -> bool:
         row = self._rows.get(node)
         return row is not None and row.is_open and self._is_in_tree(node)
+
+
+def _unlink(edges: dict[WorknodeId, set[WorknodeId]], start: WorknodeId, end: WorknodeId) -> None:
+    if start in edges:
+        edges[start].discard(end)
+        if not edges[start]:
+            del edges[start]
 
 
 def _gates(row: Row | None) -> tuple[int, ...]:

@@ -9,9 +9,8 @@ from __future__ import annotations
 
 import base64
 import weakref
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator
-from itertools import islice
 from typing import Final
 
 from capability.ids import TRASH, WORKNODE_BYTES, WorknodeId
@@ -30,6 +29,8 @@ PATH_NAMES_MAX: Final = TREE_DEPTH_MAX
 _CUT: Final = "…"
 _BITS: Final = 8 * WORKNODE_BYTES
 _CHARACTER_BITS: Final = 5
+#: Up to this many new ids are inserted one by one; sorting compares every known id.
+_INSERTED_MAX: Final = 256
 
 
 @define
@@ -51,9 +52,12 @@ class IdIndex:
         if self.forgotten != store.forgotten or not self.ids:
             self.ids, self.seen, self.forgotten = [store.root], 0, store.forgotten
         if born > self.seen:
-            self.ids.extend(islice(store.births, self.seen, None))
-            # The list consists of two sorted runs, so this is a merge.
-            self.ids.sort()
+            new = store.births.newest(born - self.seen)
+            if len(new) > _INSERTED_MAX:
+                self.ids = sorted(self.ids + new)
+            else:
+                for node in new:
+                    insort(self.ids, node)
             self.seen = born
 
     def between(self, low: bytes, high: bytes) -> list[WorknodeId]:

@@ -1,44 +1,53 @@
 """
 The origin index: all origins (`Birth`) that a store knows, in the order it learned them.
 
-Those from a snapshot stay in their pages until one is needed, so a start decodes none.
+Full pages of origins are kept in the page store and read on demand, so a start decodes none.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, MutableMapping, Sequence
-from itertools import groupby, islice
-from typing import Any, Final, TypeVar, overload
+from itertools import chain, groupby, islice, repeat, starmap
+from typing import Any, Final, TypeAlias, TypeVar, overload
 
 from capability.ids import WorknodeId
-from crdt.classes import frozen
+from crdt.classes import define
 from crdt.codec import encode_own, unpack
 from crdt.errors import CodecError
 from mesh.core.compression import expand, squeeze
 from mesh.core.errors import DamagedRecord
 from mesh.worknode.origins import Birth
+from mesh.worknode.page_store import PageStore
 
-#: Origins per page. Reading one decodes the whole page, which takes 0.5 ms.
+#: Origins per page. Reading one decodes the whole page, which takes 0.1 ms.
 PAGE_BIRTHS: Final = 512
+#: Cached origins and decoded pages: about 1 MB each.
+_RECENT_MAX: Final = 4_096
+_DECODED_PAGES_MAX: Final = 16
+
+#: A parent and its number of consecutive children.
+Run: TypeAlias = tuple[WorknodeId, int]
+#: The parents, key classes and keys of a page.
+Columns: TypeAlias = tuple[Sequence[Any], Sequence[Any], Sequence[Any]]
 
 Other = TypeVar("Other")
 
 
-@frozen(eq=False)
+@define(eq=False)
 class BirthPage:
     """The origins of *nodes*."""
 
     nodes: Sequence[WorknodeId]
-    #: The parents, run-length encoded: each with its number of consecutive children.
-    parents: Sequence[tuple[WorknodeId, int]]
-    #: Their key classes and keys, compressed.
-    data: bytes
+    #: The parents, run-length encoded.
+    parents: Sequence[Run]
+    #: Their key classes and keys, compressed; or the number of the stored page that holds those.
+    data: bytes | int
 
     @classmethod
     def of(cls, nodes: Sequence[WorknodeId], births: Iterable[Birth]) -> BirthPage:
         parents, classes, keys = zip(*births, strict=True)
-        runs = tuple((parent, len(list(run))) for parent, run in groupby(parents))
-        return cls(nodes, runs, squeeze(encode_own((classes, keys))))
+        runs = ((parent, len(list(run))) for parent, run in groupby(parents))
+        return cls(nodes, interned(runs, {}), squeeze(encode_own((classes, keys))))
 
     def families(self) -> Iterator[tuple[WorknodeId, Sequence[WorknodeId]]]:
         """Yield each parent with its children. Raises ValueError if the counts are wrong."""
@@ -51,23 +60,34 @@ class BirthPage:
         if at != len(self.nodes):
             raise ValueError(f"{at} parents of {len(self.nodes)} births")
 
-    def births(self) -> dict[WorknodeId, Birth]:
+    def columns(self, pages: PageStore) -> Columns:
         """Decode the page. Raises DamagedRecord, since the bytes may come from a peer."""
         try:
-            plain = expand(self.data)
+            plain = expand(pages.get(self.data) if isinstance(self.data, int) else self.data)
             found: Any = unpack(plain, size_max=len(plain), depth_max=2, length_max=PAGE_BIRTHS + 1)
-            parents = (parent for parent, children in self.families() for _ in children)
-            return dict(zip(self.nodes, map(Birth, parents, *found), strict=True))
+            classes, keys = found
+            parents = [*chain.from_iterable(starmap(repeat, self.parents))]
+            if not len(parents) == len(classes) == len(keys) == len(self.nodes):
+                raise ValueError(f"{len(keys)} keys for {len(self.nodes)} Worknodes")  # noqa: TRY301
         except (CodecError, TypeError, ValueError) as error:
             raise DamagedRecord.of("births", error) from error
+        return parents, classes, keys
+
+
+def interned(runs: Iterable[Run], known: dict[Run, Run]) -> tuple[Run, ...]:
+    """Return *runs* with equal ones shared: tasks of a few projects alternate in runs of one."""
+    return tuple(known.setdefault(run, run) for run in runs)
 
 
 class OriginIndex(MutableMapping[WorknodeId, Birth]):
     """Origins by Worknode. A known origin never changes, but it can be forgotten."""
 
-    __slots__ = ("_full", "_known")
+    __slots__ = ("_decoded", "_full", "_known", "_pages", "_recent")
 
-    def __init__(self) -> None:
+    def __init__(self, pages: PageStore) -> None:
+        self._pages = pages
+        self._recent: dict[WorknodeId, Birth] = {}
+        self._decoded: dict[BirthPage, Columns] = {}
         self._known: dict[WorknodeId, Birth | BirthPage] = {}
         # The full pages, which the next snapshot reuses.
         self._full: list[BirthPage] = []
@@ -82,9 +102,25 @@ class OriginIndex(MutableMapping[WorknodeId, Birth]):
         found = self._known.get(node, default)
         if type(found) is not BirthPage:
             return found
-        known = self._known
-        known.update(one for one in found.births().items() if known.get(one[0]) is found)
-        return known[node]
+        birth = self._recent.get(node)
+        if birth is None:
+            if len(self._recent) >= _RECENT_MAX:
+                self._recent.clear()
+            row = found.nodes.index(node)
+            birth = self._recent[node] = Birth(*(column[row] for column in self._columns(found)))
+        return birth
+
+    def _columns(self, page: BirthPage) -> Columns:
+        columns = self._decoded.get(page)
+        if columns is None:
+            if len(self._decoded) >= _DECODED_PAGES_MAX:
+                del self._decoded[next(iter(self._decoded))]
+            columns = self._decoded[page] = page.columns(self._pages)
+        return columns
+
+    def newest(self, count: int) -> list[WorknodeId]:
+        """Return the ids of the last *count* origins that were learned, oldest first."""
+        return [*islice(reversed(self._known), count)][::-1]
 
     def __getitem__(self, node: WorknodeId) -> Birth:
         found = self.get(node)
@@ -119,8 +155,14 @@ class OriginIndex(MutableMapping[WorknodeId, Birth]):
 
     def pages(self) -> list[BirthPage]:
         """Return all origins in pages. Cost: O(new origins), unless one was forgotten."""
-        found, left = list(self._full), islice(self._known, len(self._full) * PAGE_BIRTHS, None)
+        found = list(self._full)
+        left = iter(self.newest(len(self) - len(found) * PAGE_BIRTHS))
         while nodes := tuple(islice(left, PAGE_BIRTHS)):
-            found.append(BirthPage.of(nodes, map(self.__getitem__, nodes)))
+            found.append(page := BirthPage.of(nodes, map(self.__getitem__, nodes)))
+            if len(nodes) == PAGE_BIRTHS:
+                self._known.update(dict.fromkeys(nodes, page))
         self._full = found[: len(self) // PAGE_BIRTHS]
+        for page in self._full:
+            if isinstance(page.data, bytes):
+                page.data = self._pages.add(page.data)
         return found

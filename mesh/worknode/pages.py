@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from operator import itemgetter
 from typing import Final, TypeVar
 
-from capability.ids import ZERO_ID, WorknodeId
+from capability.ids import ID_BYTES, WORKNODE_BYTES, ZERO_ID, WorknodeId
 from crdt.classes import define, field
 from crdt.codec import encode_bytes, unpack
 from mesh.core.compression import expand, squeeze
@@ -51,6 +51,15 @@ class Page:
         data = encode_bytes(*records)
         found = b"".join(leaves.get(node, ZERO_ID) for node in nodes)
         return cls(nodes, found, bytes(map(_HEAD, records)), squeeze(data) if is_kept else data)
+
+    @classmethod
+    def checked(cls, joined_ids: bytes, leaves: bytes, marks: bytes, data: bytes) -> Page:
+        """Build a page from stored fields. Raises TypeError or ValueError if they do not match."""
+        nodes: tuple[WorknodeId, ...] = apart(joined_ids, WORKNODE_BYTES)
+        is_even = len(nodes) == len(marks) == len(leaves) / ID_BYTES
+        if not is_even or {type(leaves), type(marks), type(data)} != {bytes}:
+            raise ValueError(f"{len(marks)} flags for {len(nodes)} records")
+        return cls(nodes, leaves, marks, data)
 
     @property
     def is_full(self) -> bool:

@@ -36,6 +36,10 @@ _CLAIMED: Final = 4
 _OVER: Final = 8
 
 
+#: The flags reported for a finished task that is on disk; it may not have been claimed.
+EVICTED_MARK: Final = _CREATED | _CLAIMED | _OVER
+
+
 #: An exclusive task's voters, which only its creator can write, and their quorum certificates.
 VOTERS: Final[CellKey] = (NS_SELF, "_voters", REGISTER)
 PERMITS: Final[CellKey] = (NS_WORK, "_permits", SET)
@@ -158,10 +162,10 @@ def pack_record(record: Worknode, order: EntryOrder | None = None) -> bytes:
 def _marks(record: Worknode, order: EntryOrder | None) -> int:
     has_claims = any(step.code == OP_CLAIM for step in record.steps)
     marks = _CREATED * bool(record.creates) | _CLAIMED * has_claims
-    return marks | _OVER if order is not None and _has_ended(record, order) else marks
+    return marks | _OVER if order is not None and is_finished(record, order) else marks
 
 
-def _has_ended(record: Worknode, order: EntryOrder) -> bool:
+def is_finished(record: Worknode, order: EntryOrder) -> bool:
     """Return whether a task is completed or cancelled, and affects no other task."""
     # Most open tasks have no steps. An exclusive task's state can change without one.
     if not record.steps or record.is_exclusive or not _AFFECTS_OTHERS.isdisjoint(record.cells):
@@ -175,7 +179,7 @@ def _has_ended(record: Worknode, order: EntryOrder) -> bool:
 
 def marked(packed: bytes, record: Worknode, order: EntryOrder) -> bytes:
     """Return a packed record, with its flag set if the task is finished."""
-    return packed if packed[0] & _OVER or not _has_ended(record, order) else _as_over(packed)
+    return packed if packed[0] & _OVER or not is_finished(record, order) else _as_over(packed)
 
 
 def _as_over(packed: bytes) -> bytes:
@@ -247,6 +251,11 @@ def is_created(mark: int) -> bool:
 def is_over(mark: int) -> bool:
     """Return whether a packed record is flagged as a finished task."""
     return bool(mark & _OVER)
+
+
+def is_evictable(mark: int) -> bool:
+    """Return whether a packed record may be evicted from memory."""
+    return is_created(mark) and is_over(mark)
 
 
 def is_claimed(mark: int) -> bool:

@@ -3,7 +3,8 @@ The record cache: recently changed Worknodes as objects, and all others packed i
 
 A Worknode with ten fields takes 3 KiB as Python objects and 0.5 KiB packed. Everything is packed at
 start-up, and `cool` later packs the least recently changed records. Records from a snapshot stay in
-its pages (`mesh.worknode.pages`). Readers get a temporary copy; only a record from `warm` may be
+its pages (`mesh.worknode.pages`), and finished tasks are evicted to disk
+(`mesh.worknode.finished_tasks`). Readers get a temporary copy; only a record from `warm` may be
 changed.
 """
 
@@ -16,7 +17,9 @@ from typing import Final, Generic, TypeVar
 from capability.ids import WorknodeId
 from crdt.errors import CrdtError
 from mesh.core.errors import DamagedRecord
+from mesh.worknode.finished_tasks import FinishedTasks
 from mesh.worknode.pages import PAGE_RECORDS, Page, paged
+from mesh.worknode.record import EVICTED_MARK
 
 Record = TypeVar("Record")
 Part = TypeVar("Part")
@@ -38,11 +41,12 @@ _SHORT_PAGES_MAX: Final = 8
 class RecordCache(Generic[Record]):
     """A mapping from Worknode to record, which *pack* and *unpack* convert to and from bytes."""
 
-    __slots__ = ("_hot", "_loose", "_pack", "_paged", "_pages", "_recent", "_unpack")
+    __slots__ = ("_hot", "_loose", "_pack", "_paged", "_pages", "_recent", "_unpack", "finished")
 
     def __init__(self, pack: Callable[[Record], bytes], unpack: Callable[[bytes], Record]) -> None:
         self._pack = pack
         self._unpack = unpack
+        self.finished = FinishedTasks()
         self._hot: dict[WorknodeId, Record] = {}
         # Packed records outside pages, and those inside.
         self._loose: dict[WorknodeId, bytes] = {}
@@ -101,38 +105,44 @@ class RecordCache(Generic[Record]):
 
     def packed(self, node: WorknodeId) -> bytes | None:
         """Return a record's bytes; None if it is not packed."""
-        page = self._paged.get(node)
-        return self._loose.get(node) if page is None else self._read(node, page, Page.records)[node]
+        packed = self._loose.get(node)
+        if packed is not None or node in self._hot:
+            return packed
+        page = self._paged.get(node) or self.finished.page(node)
+        return None if page is None else self._read(node, page, Page.records)[node]
 
     def mark(self, node: WorknodeId) -> int | None:
         """Return a packed record's first byte without opening its page, else None."""
         if (page := self._paged.get(node)) is not None:
             return page.mark(node)
-        packed = self._loose.get(node)
-        return None if packed is None else packed[0]
+        if (packed := self._loose.get(node)) is not None:
+            return packed[0]
+        return EVICTED_MARK if node not in self._hot and node in self.finished else None
 
     def _take_out(self, node: WorknodeId) -> None:
         self._loose.pop(node, None)
         if (page := self._paged.pop(node, None)) is not None:
             page.is_torn = True
+        self.finished.discard(node)
 
     def __setitem__(self, node: WorknodeId, record: Record) -> None:
         self._take_out(node)
         self._recent.pop(node, None)
         self._hot[node] = record
 
-    def clear(self) -> None:
-        """Remove all records."""
-        self._hot, self._loose, self._paged, self._recent, self._pages = {}, {}, {}, {}, {}
+    def evict(self, leaves: Mapping[WorknodeId, bytes], latest_hlc: int) -> None:
+        """Move the records with these leaf hashes into one page of finished tasks."""
+        self.finished.add(self._take_rows(leaves), leaves, latest_hlc)
 
     def __contains__(self, node: object) -> bool:
-        return node in self._hot or node in self._paged or node in self._loose
+        is_resident = node in self._hot or node in self._paged or node in self._loose
+        return is_resident or node in self.finished
 
     def __iter__(self) -> Iterator[WorknodeId]:
-        return iter([*self._paged, *self._loose, *self._hot])
+        return iter([*self.finished, *self._paged, *self._loose, *self._hot])
 
     def __len__(self) -> int:
-        return len(self._hot) + len(self._paged) + len(self._loose)
+        return len(self._hot) + len(self._paged) + len(self._loose) + len(self.finished)
 
     def keys(self) -> Iterator[WorknodeId]:
         return iter(self)
@@ -146,7 +156,7 @@ class RecordCache(Generic[Record]):
         return self._hot
 
     def resting(self, is_wanted: Callable[[int], bool]) -> list[WorknodeId]:
-        """Return the packed records whose first byte *is_wanted*. Cost: 20 ns each."""
+        """Return the packed records in memory whose first byte *is_wanted*. Cost: 20 ns each."""
         wanted = bytes(map(is_wanted, range(256)))
         found = [node for node, packed in self._loose.items() if wanted[packed[0]]]
         for page in self._pages:
@@ -165,9 +175,27 @@ class RecordCache(Generic[Record]):
         self._take_out(node)
         self._loose[node] = packed
 
+    def unpaged(self) -> list[WorknodeId]:
+        """Return the records in memory that are outside pages, or in a page that has changed."""
+        torn = (page for page in self._pages if page.is_torn)
+        left = [node for page in torn for node in page.nodes if self._paged.get(node) is page]
+        return [*left, *self._loose, *self._hot]
+
+    def add_page(self, nodes: Iterable[WorknodeId], leaves: Mapping[WorknodeId, bytes]) -> None:
+        """Move these records into a new page. No record from `warm` may be in use."""
+        if rows := self._take_rows(node for node in nodes if node not in self.finished):
+            self.restore([Page.of(rows, leaves)])
+
+    def _take_rows(self, nodes: Iterable[WorknodeId]) -> list[tuple[WorknodeId, bytes]]:
+        rows = [(node, self.packed(node) or self._pack(self._hot.pop(node))) for node in nodes]
+        for node, _ in rows:
+            self._take_out(node)
+            self._recent.pop(node, None)
+        return rows
+
     def pages(self, leaves: Mapping[WorknodeId, bytes]) -> Iterator[Page]:
         """
-        Yield all records as pages, with their hashes from *leaves*.
+        Yield all records in memory as pages, with their hashes from *leaves*.
 
         Unpacked records are packed if they fill a page, so no record from `warm` may be in use.
         Cost: that of the pages that have changed since the last call.
@@ -180,9 +208,7 @@ class RecordCache(Generic[Record]):
             torn += short
         left = [node for page in torn for node in page.nodes if self._paged.get(node) is page]
         left += self._loose
-        # Sort by flags, so that finished tasks share pages that nobody opens or changes.
-        rows = sorted(((node, self.packed(node) or b"") for node in left), key=lambda r: r[1][0])
-        fresh = paged(rows, leaves)
+        fresh = paged(((node, self.packed(node) or b"") for node in left), leaves)
         for page in torn:
             del self._pages[page]
         self._loose.clear()

@@ -8,7 +8,7 @@ The next read re-inserts only those.
 from __future__ import annotations
 
 from bisect import insort
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from collections.abc import Set as AbstractSet
 from typing import Any, Final
 
@@ -42,10 +42,16 @@ class Siblings:
             self._touched.setdefault(parent, set()).add(child)
 
     def of(
-        self, parent: WorknodeId, children: AbstractSet[WorknodeId], place: Place
+        self,
+        parent: WorknodeId,
+        children: AbstractSet[WorknodeId],
+        place: Place,
+        presort: Callable[[Iterable[WorknodeId]], list[WorknodeId]] = list,
     ) -> list[WorknodeId]:
         """
         Return all *children* of *parent*, sorted by *place*. Do not modify the list.
+
+        *presort* gives the order in which the children are cheapest to read.
 
         Cost: O(1); after changes O(children), but *place* is called only for touched ones.
         """
@@ -58,7 +64,7 @@ class Siblings:
         if order is not None and not touched and len(order) == len(children):
             return order
         if order is None or len(touched) * _RESORT_SHARE > len(children):
-            order = sorted(children, key=place)
+            order = sorted(presort(children), key=place)
         else:
             order = [child for child in order if child in children and child not in touched]
             for child in sorted(touched & children):

@@ -12,7 +12,7 @@ Source: docs/internals/formats/state.md §State hash.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import compress
 
 from capability.ids import DOMAIN_STATE, ZERO_ID, WorknodeId, digest
@@ -71,15 +71,17 @@ def leaf(store: Store, node: WorknodeId) -> bytes | None:
 
 @define
 class StateHash:
-    """The running sum of all leaves. Those from a snapshot are added on first use."""
+    """The running sum of the leaves in memory. Those from a snapshot are added on first use."""
 
     _total: int = 0
+    #: The sum of the leaves of evicted tasks, as of the last `update`.
+    _evicted: int = 0
     _leaves: dict[WorknodeId, bytes] = field(factory=dict)
     _found: list[tuple[Sequence[WorknodeId], bytes]] = field(factory=list)
 
     @property
     def leaves(self) -> dict[WorknodeId, bytes]:
-        """The leaf hash of each Worknode that has one."""
+        """The leaf hash of each Worknode in memory that has one."""
         self._add_found()
         return self._leaves
 
@@ -96,23 +98,37 @@ class StateHash:
         """Load the leaf hashes of *nodes* from a snapshot page."""
         self._found.append((nodes, leaves))
 
-    def update(self, store: Store) -> None:
-        """Hash the Worknodes that changed since the last call."""
+    def update(
+        self, store: Store, *, most: int | None = None, only: Iterable[WorknodeId] | None = None
+    ) -> None:
+        """Hash the Worknodes that have changed: all, at *most* so many, or *only* these."""
         tree = store.tree  # Applies queued moves, which may mark more Worknodes as dirty.
         assert tree is not None
-        leaves = self.leaves
-        for node in store.dirty:
-            old = leaves.pop(node, None)
-            if old is not None:
-                self._total -= int.from_bytes(old, "big")
-            new = leaf(store, node)
-            if new is not None:
+        leaves, dirty, finished = self.leaves, store.dirty, store.worknodes.finished
+        if only is not None:
+            nodes = [node for node in only if node in dirty]
+        else:
+            nodes = [dirty.pop() for _ in range(min(len(dirty), most or len(dirty)))]
+        for node in nodes:
+            dirty.discard(node)
+            if node in leaves:
+                self.remove(node)
+            # Any real change brings an evicted record back into memory first.
+            if node not in finished and (new := leaf(store, node)) is not None:
                 leaves[node] = new
                 self._total += int.from_bytes(new, "big")
-        store.dirty.clear()
-        self._total %= _MODULUS
+        self._evicted = finished.hash_sum
+        if not dirty:
+            dirty.clear()  # An emptied set keeps its memory until it is cleared.
+
+    def remove(self, node: WorknodeId) -> bytes:
+        """Take a Worknode's leaf hash out of the sum, and return it."""
+        removed = self.leaves.pop(node)
+        self._total -= int.from_bytes(removed, "big")
+        return removed
 
     def value(self, rules: int) -> bytes:
-        """Return the state hash for this rules version."""
+        """Return the state hash for this rules version. Call `update` first."""
         self._add_found()
-        return digest(DOMAIN_STATE, encode(rules) + (self._total % _MODULUS).to_bytes(32, "big"))
+        total = (self._total + self._evicted) % _MODULUS
+        return digest(DOMAIN_STATE, encode(rules) + total.to_bytes(32, "big"))

@@ -38,6 +38,7 @@ from crdt.codec import Value
 from crdt.tree import MovableTree, Move
 from mesh.worknode.origin_index import OriginIndex
 from mesh.worknode.origins import Birth, Births
+from mesh.worknode.page_store import PageStore
 from mesh.worknode.record import (
     Creation,
     Worknode,
@@ -54,7 +55,7 @@ from mesh.worknode.task_state import EntryOrder, Step, TaskState
 
 __all__ = ["Birth", "Births", "Creation", "Store", "Worknode"]
 
-#: Cell keys that are interned. Names come from peers, so there must be a limit. A guess.
+#: Cell keys and parents that are interned. They come from peers, so there must be a limit. A guess.
 _KEYS_MAX: Final = 4_096
 #: Origins and moves that may be queued, so that one undo and redo serves them all. A guess.
 _TREE_WAITING_MAX: Final = 4_096
@@ -74,7 +75,7 @@ class Store:
     root: WorknodeId
     order: EntryOrder
     dot_id: Callable[[Dot], bytes]
-    births: OriginIndex = field(factory=OriginIndex)
+    births: OriginIndex = field(init=False)
     worknodes: RecordCache[Worknode] = field(init=False)
     _tree: MovableTree[WorknodeId] = field(factory=MovableTree)
     dirty: set[WorknodeId] = field(factory=set)
@@ -82,9 +83,13 @@ class Store:
     reported: dict[NodeKey, Reported] = field(factory=dict, repr=False, eq=False)
     #: Redacted secrets that were read from the log, by pointer; see `mesh.worknode.redaction`.
     secrets: dict[bytes, str] = field(factory=dict, repr=False, eq=False)
+    #: Evicted tasks that may have bypassed a gate, which `unfinished` therefore still includes.
+    maybe_unapproved: set[WorknodeId] = field(factory=set, repr=False, eq=False)
     #: How often origins were forgotten; indexes that follow their order then start again.
     forgotten: int = 0
     _followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
+    _eviction_followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
+    _parents: dict[WorknodeId, WorknodeId] = field(factory=dict, repr=False, eq=False)
     _keys: dict[CellKey, CellKey] = field(factory=dict, repr=False)
     _births_due: list[tuple[WorknodeId, WorknodeId]] = field(factory=list, repr=False)
     _moves_due: list[Move[WorknodeId]] = field(factory=list, repr=False)
@@ -94,6 +99,12 @@ class Store:
 
     def __attrs_post_init__(self) -> None:
         self.worknodes = RecordCache(partial(pack_record, order=self.order), unpack_record)
+        self.births = OriginIndex(self.pages)
+
+    @property
+    def pages(self) -> PageStore:
+        """The parts of the state that are kept on disk."""
+        return self.worknodes.finished.pages
 
     @property
     def tree(self) -> MovableTree[WorknodeId]:
@@ -125,8 +136,12 @@ class Store:
         """Learn an origin and return whether it was new. The caller has verified the id."""
         if node in self.births:
             return False
-        self.births[node] = birth
-        self._births_due.append((node, birth.parent))
+        # Share one copy of a parent's id among its children.
+        if len(self._parents) >= _KEYS_MAX:
+            self._parents.clear()
+        parent = self._parents.setdefault(birth.parent, birth.parent)
+        self.births[node] = Birth(parent, birth.key_class, birth.key)
+        self._births_due.append((node, parent))
         self._spare_tree()
         return True
 
@@ -164,6 +179,17 @@ class Store:
         """Return a set that collects every Worknode changed from now on. Its reader empties it."""
         self._followers.append(set())
         return self._followers[-1]
+
+    def follow_evictions(self) -> set[WorknodeId]:
+        """Return a set that collects every task evicted from now on. Its reader empties it."""
+        self._eviction_followers.append(set())
+        return self._eviction_followers[-1]
+
+    def evict(self, leaves: Mapping[WorknodeId, bytes], latest_hlc: int) -> None:
+        """Move finished tasks, given with their leaf hashes, out of memory."""
+        self.worknodes.evict(leaves, latest_hlc)
+        for evicted in self._eviction_followers:
+            evicted.update(leaves)
 
     def _stamp(self, node: WorknodeId, hlc: int, at: Dot) -> Worknode:
         record = self.touch(node)
@@ -386,7 +412,12 @@ class Store:
 
         It includes Worknodes without a valid create, so that their descendants can be found.
         """
-        return self._siblings.of(parent, self.tree.family(parent), self._place)
+        return self._siblings.of(parent, self.tree.family(parent), self._place, self.in_page_order)
+
+    def in_page_order(self, nodes: Iterable[WorknodeId]) -> list[WorknodeId]:
+        """Sort Worknodes so that reading all of them opens each page on disk only once."""
+        page_number = self.worknodes.finished.page_number
+        return sorted(nodes, key=lambda node: page_number(node) or 0)
 
     def _place(self, node: WorknodeId) -> tuple[bytes, int, tuple[bytes, int, bytes], int, bytes]:
         creation = self.creation(node)
@@ -398,10 +429,17 @@ class Store:
 
     def unfinished(self) -> list[WorknodeId]:
         """Return all Worknodes except tasks flagged as finished, without unpacking any."""
-        return [*self.worknodes.resting(lambda mark: not is_over(mark)), *self.worknodes.hot()]
+        packed = self.worknodes.resting(lambda mark: not is_over(mark))
+        return list(dict.fromkeys((*packed, *self.worknodes.hot(), *sorted(self.maybe_unapproved))))
+
+    def is_flagged_finished(self, node: WorknodeId) -> bool:
+        """Return whether a Worknode is a packed or evicted task that is known to be finished."""
+        return is_over(self.worknodes.mark(node) or 0)
 
     def note_over(self, node: WorknodeId) -> None:
         """Flag a packed record that was just read, if its task is finished."""
+        if self.is_flagged_finished(node):
+            return
         packed, record = self.worknodes.packed(node), self.worknodes.seen(node)
         if packed is not None and record is not None:
             known = marked(packed, record, self.order)
@@ -409,6 +447,6 @@ class Store:
                 self.worknodes.put_packed(node, known)
 
     def count(self) -> int:
-        """Count the Worknodes besides the root. Cost: O(Worknodes), without unpacking any."""
+        """Count the Worknodes besides the root. Cost: O(those in memory), without unpacking any."""
         warm = sum(bool(record.creates) for record in self.worknodes.hot().values())
-        return len(self.worknodes.resting(is_created)) + warm
+        return len(self.worknodes.resting(is_created)) + warm + len(self.worknodes.finished)

@@ -113,12 +113,7 @@ def _by_id(replica: Replica, reference: str) -> list[int]:
     if len(reference) == 64:
         n = replica.table.number.get(bytes.fromhex(reference))
         return [] if n is None else [n]
-    prefix = bytes.fromhex(reference[: len(reference) // 2 * 2])
-    return [
-        n
-        for entry_id, n in replica.table.number.whole().items()
-        if entry_id.startswith(prefix) and entry_id.hex().startswith(reference)
-    ]
+    return list(replica.table.starting_with(reference))
 
 
 async def _entries_by_author(store: EntryStore, target: Target, limit: int) -> list[int]:

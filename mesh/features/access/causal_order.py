@@ -58,9 +58,8 @@ async def order(context: Context, args: OrderArgs) -> OrderResult:
 def _entry(replica: Replica, text: str) -> int:
     """Return the entry with id prefix *text*, or the last entry that wrote to that Worknode."""
     if len(text) >= _DIGITS_MIN and set(text.lower()) <= set("0123456789abcdef"):
-        for entry_id, n in replica.table.number.whole().items():
-            if entry_id.hex().startswith(text.lower()):
-                return n
+        for n in replica.table.starting_with(text.lower()):
+            return n
         raise NotFound(
             f"no log entry has the id {text[:16]}…",
             hint="list entry ids with `mesh history ITEM --json`",

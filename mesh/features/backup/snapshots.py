@@ -8,14 +8,17 @@ from typing import Final
 import trio
 
 from crdt.classes import define
-from mesh.core.errors import MeshError
+from mesh.core.errors import DamagedRecord, MeshError
 from mesh.core.progress import Report
 from mesh.node.node import Node
+from mesh.operations.timeslice import TimeSlices
+from mesh.replica.state.eviction import prepare_snapshot
+from mesh.worknode.record import is_evictable
 
 #: Interval between checks for a due snapshot. A guess.
 POLL_S: Final = 1.0
 #: Save a snapshot after this many entries, which take 0.15 s to replay. Beyond a million entries
-#: the interval grows with the log, because each snapshot writes all Worknodes.
+#: the interval grows with the log, because each snapshot writes the ids of all Worknodes.
 TAIL_ENTRIES_MAX: Final = 1_000
 TAIL_SHARE: Final = 1_000
 #: After saving, pause for this multiple of the time it took, so snapshots cost at most 2%.
@@ -30,18 +33,34 @@ class SnapshotScheduler:
 
     node: Node
     _not_before_s: float = 0.0
+    _is_first: bool = True
 
     async def save_if_due(self) -> None:
         """Save a snapshot if one is due."""
         replica, started_s = self.node.replica, trio.current_time()
         last = replica.table.last
         is_long = last - replica.snapshot_n >= max(TAIL_ENTRIES_MAX, last // TAIL_SHARE)
+        if self._is_first:
+            # A snapshot that 0.1.0 wrote or sent holds all finished tasks.
+            self._is_first = False
+            is_long |= len(replica.store.worknodes.resting(is_evictable)) >= TAIL_ENTRIES_MAX
         if is_long and started_s >= self._not_before_s:
             # A disk that cannot take the snapshot may still take smaller writes.
             self._not_before_s = started_s + PAUSE_S_MAX
+            await _prepare(self.node)
+            started_s = trio.current_time()
             await self.node.seal()
             now_s = trio.current_time()
             self._not_before_s = now_s + min(PAUSE_FACTOR * (now_s - started_s), PAUSE_S_MAX)
+
+
+async def _prepare(node: Node) -> None:
+    """Do most of a snapshot's work in time slices, so that calls and peers need not wait."""
+    slices = TimeSlices(node)
+    # The snapshot itself finds the same damage, and has the state rebuilt.
+    with suppress(DamagedRecord):
+        for _ in prepare_snapshot(node.replica.held):
+            await slices.next()
 
 
 async def save_rebuilt(node: Node, report: Report) -> None:

@@ -21,7 +21,7 @@ from mesh.features.agents.claim_views import Caller, current_delivery
 from mesh.features.query.listing import WorknodeRef, parse_context, reference
 from mesh.operations.args import GateAddArgs, GateListArgs, GateRemoveArgs
 from mesh.operations.context import Context
-from mesh.replica.enforcement import needs_of
+from mesh.worknode.approval import needs_of
 from mesh.worknode.delivery import OVERRIDE, Delivery, Verdict, verdict_on
 from mesh.worknode.gates import PREFIX, Gate, GateRules, checked_task, gates_at, gates_over
 from mesh.worknode.predicate import Predicate

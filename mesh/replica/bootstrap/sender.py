@@ -27,6 +27,8 @@ from mesh.replica.replica import Replica
 FEATURE_LOANS: Final = 2
 #: Hello feature bit: it can also transfer the state first and the log later.
 FEATURE_STATES: Final = 4
+#: Hello feature bit: it can read a snapshot that refers to pages of finished tasks.
+FEATURE_PAGED_STATES: Final = 64
 #: Smaller logs are not transferred; anti-entropy delivers them within two seconds.
 LENT_ENTRIES_MIN: Final = 4_096
 #: At most one entry in this many may be newer than the snapshot. The new member applies these.
@@ -90,7 +92,7 @@ class Lending:
     #: The request on each link, and its remaining parts.
     loans: dict[int, tuple[Borrow | BorrowPart, Iterator[bytes]]] = field(factory=dict)
     #: The peer on each link.
-    peers: dict[int, NodeKey] = field(factory=dict)
+    peers: dict[int, Peer] = field(factory=dict)
     #: When each member that still lacks part of the log last sent a request.
     asked_ms: dict[NodeKey, int] = field(factory=dict)
 
@@ -98,7 +100,7 @@ class Lending:
     deadline: int | None = None
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
-        self.peers[link] = peer.key
+        self.peers[link] = peer
         if peer.key in self.asked_ms:
             self.asked_ms[peer.key] = now.mono_ms
         return []
@@ -122,7 +124,7 @@ class Lending:
         now: Now,
     ) -> list[Effect]:
         """Send the next part. The first request gets no data, and takes a snapshot if needed."""
-        peer = self.peers[link]
+        peer = self.peers[link].key
         if peer in self.asked_ms:
             self.asked_ms[peer] = now.mono_ms
         asked, left = self.loans.get(link, (None, iter(())))
@@ -144,6 +146,10 @@ class Lending:
             is_whole = isinstance(message, Borrow)
             pieces = self.reader.lend() if is_whole else self.reader.lend_state()
             effects += self.replica.snapshot(least=max(1, self.replica.table.last // TAIL_DIVISOR))
+            if self.replica.store.pages and not self.peers[link].features & FEATURE_PAGED_STATES:
+                # The new member runs 0.1.0, and gets the log through anti-entropy instead.
+                self.asked_ms.pop(peer, None)
+                return [*effects, Send(link, self.encode(Lent(b"", done=True)))]
         self.loans[link] = message, parts_of(pieces)
         return [*effects, Send(link, self.encode(Lent(b"", done=False)))]
 

@@ -9,7 +9,13 @@ from capability.frontier import row_of
 from capability.ids import WorknodeId
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.paged_index import Contents
-from mesh.worknode.record import Worknode, is_marked_rightly, pack_record, unpack_record
+from mesh.worknode.record import (
+    Worknode,
+    is_evictable,
+    is_marked_rightly,
+    pack_record,
+    unpack_record,
+)
 
 #: Columns of the entry table, and how to describe a difference in each.
 _COLUMNS: Final = {
@@ -53,17 +59,28 @@ def _other_state(one: EntryStore, other: EntryStore) -> str:
     for held in (one, other):
         held.hash.update(held.store)
         held.claims.look()
-    if one.hash.value(0) != other.hash.value(0) or one.hash.leaves != other.hash.leaves:
+    if one.hash.value(0) != other.hash.value(0) or _leaves(one) != _leaves(other):
         return "the state"
+    if len(set(one.store.worknodes)) != len(one.store.worknodes):
+        return "the index of finished tasks"
     # The snapshot also stores hashes, which may not match the records stored with them.
     for here, there in ((one, other), (other, one)):
         for node, record in here.store.worknodes.items():
             packed = here.store.worknodes.packed(node)
-            if packed and not is_marked_rightly(packed, record, here.store.order):
+            is_evicted = node in here.store.worknodes.finished
+            if packed and (
+                not is_marked_rightly(packed, record, here.store.order)
+                or (is_evicted and not is_evictable(packed[0]))
+            ):
                 return f"what is said of the Worknode {node.hex()[:8]}"
             if _normalized(record) != _normalized(there.store.worknodes.get(node) or Worknode()):
                 return f"the Worknode {node.hex()[:8]}"
     return "" if one.claims.open == other.claims.open else "the open claims"
+
+
+def _leaves(held: EntryStore) -> dict[WorknodeId, bytes | None]:
+    finished = held.store.worknodes.finished
+    return {**{node: finished.leaf(node) for node in finished}, **held.hash.leaves}
 
 
 def _rows(held: EntryStore) -> list[object]:

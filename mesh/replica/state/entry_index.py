@@ -8,7 +8,8 @@ indexes and the fold refer to entries by it, because an int takes a tenth of the
 from __future__ import annotations
 
 from array import array
-from collections.abc import Callable, Iterator, MutableSequence
+from bisect import bisect_left
+from collections.abc import Callable, Container, Iterator, MutableSequence
 from itertools import groupby
 from struct import iter_unpack
 from typing import Any, Final, Generic, TypeVar
@@ -23,20 +24,23 @@ from mesh.replica.state.paged_index import Contents, Past, numbers_of
 
 Item = TypeVar("Item")
 
-#: Pages indexed after each failed search, at 2 ms each. However often peers ask for missing ids,
-#: soon no page is left to search.
-ENTERED_AT_ONCE: Final = 8
+#: Pages whose ids are cached as a dict, at 0.6 MB each. Lookups tend to follow the log's order.
+_OPEN_PAGES_MAX: Final = 2
+#: The `array` type code of an id's first four bytes.
+_PREFIX: Final = "I"
 
 
 class Numbers(dict[bytes, int]):
-    """Local entry numbers by id. Entries in stored pages are loaded on first lookup."""
+    """Local entry numbers by id. The dict holds the recent ones; the rest are found in pages."""
 
-    __slots__ = ("_left", "_past")
+    __slots__ = ("_open", "_past", "_prefixes")
 
     def __init__(self, past: Past) -> None:
         super().__init__()
         self._past = past
-        self._left = list(past.pages)
+        #: The sorted id prefixes of each page that was searched: 4 bytes per entry.
+        self._prefixes: dict[int, array[int]] = {}
+        self._open: dict[int, dict[bytes, int]] = {}
 
     def __missing__(self, entry_id: bytes) -> int:
         found: int | None = self.get(entry_id)
@@ -48,34 +52,43 @@ class Numbers(dict[bytes, int]):
         return isinstance(entry_id, bytes) and self.get(entry_id) is not None
 
     def get(self, entry_id: bytes, default: Any = None) -> Any:
-        """Return a stored entry's number. Cost: O(1), or 50 µs per page not yet indexed."""
+        """Return a stored entry's number. Cost: O(1) if it is recent, else 0.5 µs per page."""
         found = super().get(entry_id)
-        if found is None and self._left and len(entry_id) == ID_BYTES:
+        if found is None and self._past.count and len(entry_id) == ID_BYTES:
             found = self._search(entry_id)
         return default if found is None else found
 
-    def whole(self) -> dict[bytes, int]:
-        """Return the complete mapping, loading all pages."""
-        for page in self._left[:]:
-            self._enter(page)
-        return self
+    def forget_page(self, page: int) -> None:
+        """Drop what is cached about a page, because it has grown."""
+        self._prefixes.pop(page, None)
+        self._open.pop(page, None)
 
     def _search(self, entry_id: bytes) -> int | None:
+        for numbers in self._open.values():
+            if entry_id in numbers:
+                return numbers[entry_id]
+        prefix = memoryview(entry_id).cast(_PREFIX)[0]
         # Most lookups are for recent entries.
-        for page in self._left[::-1]:
-            if entry_id in self._past.page(page).ids:
-                self._enter(page)
-                # The match may have straddled two adjacent ids.
-                if (found := super().get(entry_id)) is not None:
-                    return found
-        for page in self._left[-ENTERED_AT_ONCE:]:
-            self._enter(page)
+        for page in reversed(self._past.pages):
+            prefixes = self._prefixes.get(page) or self._index(page)
+            at = bisect_left(prefixes, prefix)
+            is_candidate = at < len(prefixes) and prefixes[at] == prefix
+            if is_candidate and (found := self._numbers_in(page).get(entry_id)) is not None:
+                return found
         return None
 
-    def _enter(self, page: int) -> None:
-        ids = (one for (one,) in iter_unpack(f"{ID_BYTES}s", self._past.page(page).ids))
-        self.update(zip(ids, numbers_of(page), strict=False))
-        self._left.remove(page)
+    def _index(self, page: int) -> array[int]:
+        words = memoryview(self._past.page(page).ids).cast(_PREFIX)
+        found = self._prefixes[page] = array(_PREFIX, sorted(words[:: ID_BYTES // words.itemsize]))
+        return found
+
+    def _numbers_in(self, page: int) -> dict[bytes, int]:
+        if page not in self._open:
+            if len(self._open) >= _OPEN_PAGES_MAX:
+                del self._open[next(iter(self._open))]
+            ids = (one for (one,) in iter_unpack(f"{ID_BYTES}s", self._past.page(page).ids))
+            self._open[page] = dict(zip(ids, numbers_of(page), strict=False))
+        return self._open[page]
 
 
 class Column(Generic[Item]):
@@ -133,7 +146,7 @@ class EntryTable:
     _cited: int = 0
 
     def __attrs_post_init__(self) -> None:
-        self.begin_after(Past())
+        self.begin_after(Past(lanes=self.lanes))
 
     def begin_after(self, past: Past) -> None:
         """Continue an empty table after *past*. The caller fills the single-byte columns."""
@@ -196,6 +209,40 @@ class EntryTable:
                 return tuple(filled), contents.add(page)
             filled.append((number, contents.add(page)))
         return tuple(filled), b""
+
+    def page_out(self, keep: Container[int]) -> dict[NodeKey, int]:
+        """
+        Free the rows of the full pages that a committed snapshot has stored.
+
+        Args:
+            keep: Entries whose numbers are often looked up by id, and so stay in memory.
+
+        Returns:
+            For each author of those rows, the last seq of its data among them.
+        """
+        past, pages = self.past, len(self.past.contents.full)
+        count = numbers_of(pages).start - 1
+        if count <= past.count or not past.is_stored(pages - 1):
+            return {}
+        rows, last_seqs = count - past.count, {}
+        for row, n in enumerate(range(past.count + 1, count + 1), 1):
+            if self.lanes[n] == LANE_DATA:
+                last_seqs[self.authors.fresh[row]] = self.seqs.fresh[row]
+            if n not in keep:
+                self.number.pop(self.ids.fresh[row], None)
+        for column in (self.ids, self.authors, self.leaves, self.seqs, self.hlcs):
+            del column.fresh[1 : rows + 1]
+        self.number.forget_page(len(past.pages) - 1)
+        past.grow_to(count)
+        self._by_leaf, self._cited = {}, count
+        return last_seqs
+
+    def starting_with(self, digits: str) -> Iterator[int]:
+        """Yield the entries whose ids start with these hex digits. Cost: O(entries)."""
+        prefix = bytes.fromhex(digits[: len(digits) // 2 * 2])
+        for n, entry_id in enumerate(self.ids):
+            if n and entry_id.startswith(prefix) and entry_id.hex().startswith(digits):
+                yield n
 
     def judged(self, n: int, verdict: Verdict, reason: Reason) -> None:
         """Record the ledger's verdict on an entry."""

@@ -39,6 +39,7 @@ from mesh.replica.state.entry_index import EntryTable
 from mesh.replica.state.event_drafts import correction
 from mesh.replica.state.fold import Fold, facts_of, touched_by
 from mesh.replica.state.open_claims import OwnClaims
+from mesh.replica.state.paged_index import PastOfLane
 from mesh.replica.state.required import births_in
 from mesh.worknode.statehash import StateHash
 from mesh.worknode.store import Store
@@ -110,6 +111,7 @@ class EntryStore:
     def __attrs_post_init__(self) -> None:
         self.fold = Fold(self.store, self.table, self.ledger, self.data_at, self.touching)
         self.claims = OwnClaims(self.store, self.author)
+        self.store.pages.read = self.table.past.read = self.reader.table_page
 
     # -- reading --------------------------------------------------------------------------------
 
@@ -149,13 +151,18 @@ class EntryStore:
         return found + [n for n in self.touch_uncommitted.get(node, ()) if n > last]
 
     def committed(self) -> None:
-        """Note that all uncommitted entries are now in the log."""
+        """Note that all uncommitted entries are now in the log, and free what was saved."""
         if self.uncommitted:
             for n, entry in self.uncommitted.items():
                 self.remember(n, entry)
             self.uncommitted.clear()
             self.touch_uncommitted.clear()
         self.store.worknodes.cool()
+        self.store.pages.release_saved()
+        for author, seq in self.table.page_out(keep=self.kept).items():
+            lane = self.ledger.lane(author, LANE_DATA)
+            assert lane is not None, "its entries are in the table"
+            lane.page_out(seq, PastOfLane(self.table.past, author))
 
     def expect(self, ids: Iterable[bytes]) -> None:
         """Accept these entries when they arrive. Beyond `EXPECTED_MAX`, the oldest are dropped."""

@@ -21,6 +21,8 @@ from mesh.replica.state.index_page import TablePage
 
 #: Entries per page: 140 KB on disk, read within a millisecond. Part of the snapshot format.
 PAGE_ENTRIES: Final = 4_096
+#: Decoded pages that are cached, at 0.2 MB each.
+_OPENED_MAX: Final = 32
 
 
 class Summary(NamedTuple):
@@ -60,7 +62,7 @@ class Contents:
 
 @define(eq=False)
 class Past:
-    """Entries 1 to *count*, as found at start-up. Any read may raise DamagedRecord."""
+    """Entries 1 to *count*, which are kept on disk. Any read may raise DamagedRecord."""
 
     count: int = 0
     contents: Contents = field(factory=Contents)
@@ -68,7 +70,8 @@ class Past:
     read: Callable[[int], bytes] = lambda _: b""
     #: The lane of each local number, from the table.
     lanes: bytearray = field(factory=bytearray, repr=False)
-    #: Loaded pages, kept at 53 bytes per entry. A partial last page is present from the start.
+    #: The last page if it is not full. It comes from the snapshot, and is not stored by itself.
+    partial: TablePage | None = field(default=None, repr=False)
     opened: dict[int, TablePage] = field(factory=dict, repr=False)
 
     @property
@@ -76,19 +79,30 @@ class Past:
         return range(-(-self.count // PAGE_ENTRIES))
 
     def page(self, number: int) -> TablePage:
-        """Return a page. Cost: one disk read on first use."""
-        page = self.opened.get(number)
+        """Return a page. Cost: one disk read, unless it is cached."""
+        is_last = number == self.count // PAGE_ENTRIES
+        page = self.partial if is_last else self.opened.get(number)
         if page is None:
             data = self.read(number) if number in self.pages else b""
             if not data or zlib.crc32(data) != self.contents.full[number].checksum:
                 raise DamagedRecord.of(
                     "its entries", f"page {number} is not the one that was written"
                 )
-            page = self.open(number, data)
+            if len(self.opened) >= _OPENED_MAX:
+                del self.opened[next(iter(self.opened))]
+            page = self.opened[number] = self.decode(number, data)
         return page
 
-    def open(self, number: int, data: bytes) -> TablePage:
-        """Decode and cache a page, checking its lanes against those that bootstrap verifies."""
+    def is_stored(self, number: int) -> bool:
+        """Return whether a full page has been committed."""
+        return zlib.crc32(self.read(number)) == self.contents.full[number].checksum
+
+    def grow_to(self, count: int) -> None:
+        """Cover the entries up to *count*, which ends a stored page."""
+        self.count, self.partial = count, None
+
+    def decode(self, number: int, data: bytes) -> TablePage:
+        """Decode a page, checking its lanes against those that bootstrap verifies."""
         rows = numbers_of(number)
         lanes = self.lanes[rows.start : min(rows.stop, self.count + 1)]
         try:
@@ -97,7 +111,6 @@ class Past:
             raise DamagedRecord.of("its entries", f"page {number}: {error}") from error
         if page.lanes.tobytes() != lanes:
             raise DamagedRecord.of("its entries", f"page {number} has other lanes")
-        self.opened[number] = page
         return page
 
     def row(self, n: int) -> tuple[TablePage, int]:
@@ -115,7 +128,7 @@ class Past:
 
 @define(eq=False)
 class PastOfLane:
-    """One author's data in *past*; implements `capability.lane.Earlier`."""
+    """One author's data in *past*; implements `capability.lane.LanePrefix`."""
 
     past: Past
     author: NodeKey

@@ -2,16 +2,18 @@
 Snapshots of the materialized state, which start-up reads instead of replaying the log.
 
 A snapshot records the fold's version and the verdicts that it depends on. Where those differ from
-the ledger's current verdicts, the affected Worknodes are rebuilt.
+the ledger's current verdicts, the affected Worknodes are rebuilt. Finished tasks and old origins
+are not part of it: it refers to their pages, which are written once (`mesh.worknode.page_store`).
 """
 
 from __future__ import annotations
 
+from collections import deque
 from itertools import starmap
 from typing import Any, Final
 
 from capability.errors import FormError
-from capability.ids import ID_BYTES, WORKNODE_BYTES, WorknodeId
+from capability.ids import WORKNODE_BYTES, WorknodeId
 from capability.verdict import Verdict
 from crdt.classes import frozen
 from crdt.codec import borrowed, encode_own, own
@@ -21,13 +23,16 @@ from mesh.core.errors import DamagedRecord
 from mesh.core.records import PutSnapshot
 from mesh.replica.state import snapshot_index
 from mesh.replica.state.entry_store import EntryStore
+from mesh.replica.state.eviction import prepare_snapshot
 from mesh.replica.state.fold import touched_by
-from mesh.worknode.origin_index import BirthPage
+from mesh.worknode.origin_index import BirthPage, Run, interned
 from mesh.worknode.pages import Page, apart
 from mesh.worknode.store import Store
 
 #: Increment this when the meaning of an operation or the snapshot format changes.
-FOLD_VERSION: Final = 7
+FOLD_VERSION: Final = 8
+#: The format of 0.1.0, which lacks the last part. It is still written if there are no stored pages.
+FOLD_VERSION_UNPAGED: Final = 7
 _DEPTH_MAX: Final = 8
 #: An extra verdict value: valid under an authority other than the author's.
 _ADOPTED: Final = 1 + max(Verdict)
@@ -44,8 +49,9 @@ DISORDER: Final = (
 
 
 def dump(held: EntryStore, *, rules: int) -> PutSnapshot:
-    """Encode the whole state. Cost: O(state); records that are still packed are only copied."""
+    """Evict finished tasks and encode the state. Cost: O(changes), and a copy of all ids."""
     store = held.store
+    deque(prepare_snapshot(held), maxlen=0)
     held.hash.update(store)
     births = tuple((b"".join(page.nodes), page.parents, page.data) for page in store.births.pages())
     worknodes = tuple(
@@ -57,13 +63,16 @@ def dump(held: EntryStore, *, rules: int) -> PutSnapshot:
     for n in held.table.adopted:
         verdicts[n] = _ADOPTED
     parked = tuple(sorted(held.table.parked))
-    labels = (FOLD_VERSION, rules, (bytes(verdicts), bytes(held.table.required)), parked)
+    version = FOLD_VERSION if store.pages else FOLD_VERSION_UNPAGED
+    labels = (version, rules, (bytes(verdicts), bytes(held.table.required)), parked)
     held.claims.look()
     rows = (births, worknodes, waiting, tuple(sorted(held.claims.open)))
     table, pages = snapshot_index.dump(held)
     moves = tuple((move.key, move.child, move.parent, move.meta) for move in store.tree.moves())
-    data = encode_own((*labels, *rows, moves, table))
-    return PutSnapshot(held.table.last, data, pages)
+    unapproved = tuple(sorted(store.maybe_unapproved))
+    on_disk = (bytes(store.pages.checksums), store.worknodes.finished.dump(), unapproved)
+    data = encode_own((*labels, *rows, moves, table, *([on_disk] if store.pages else [])))
+    return PutSnapshot(held.table.last, data, pages + store.pages.for_snapshot())
 
 
 @frozen
@@ -84,7 +93,9 @@ def read(data: bytes, *, n: int, rules: int, is_lent: bool) -> tuple[Any, ...] |
     try:
         value: Any = borrowed(data, depth_max=_DEPTH_MAX) if is_lent else own(data)
         version, labelled, (verdicts, required), *parts = value
-        is_whole = len(parts) == 7 and len(verdicts) == len(required) == n + 1
+        if version == FOLD_VERSION_UNPAGED:
+            version, parts = FOLD_VERSION, [*parts, None]
+        is_whole = len(parts) == 8 and len(verdicts) == len(required) == n + 1
     except (CodecError, TypeError, ValueError):
         return None
     if version != FOLD_VERSION or labelled != rules or not is_whole:
@@ -99,7 +110,7 @@ def restore_log(held: EntryStore, parts: tuple[Any, ...]) -> bool:
     Raises:
         Unreadable: The snapshot has an index, but it is malformed.
     """
-    verdicts, required, *_, found = parts
+    verdicts, required, *_, found, _ = parts
     if found is None:
         return False
     try:
@@ -120,7 +131,9 @@ def restore(held: EntryStore, parts: tuple[Any, ...]) -> Basis:
         Unreadable: The snapshot has this version but is malformed.
     """
     try:
-        verdicts, required, parked, births, worknodes, waiting, claimed, moves, _ = parts
+        verdicts, required, parked, births, worknodes, waiting, claimed, moves, _, on_disk = parts
+        if on_disk is not None:
+            _restore_on_disk(held.store, *on_disk)
         _restore_births(held.store, births)
         _restore_worknodes(held, worknodes)
         held.store.tree.apply(starmap(Move, moves))
@@ -132,8 +145,18 @@ def restore(held: EntryStore, parts: tuple[Any, ...]) -> Basis:
         raise Unreadable(f"{type(error).__name__}: {error}") from error
 
 
+def _restore_on_disk(store: Store, checksums: Any, finished: Any, unapproved: Any) -> None:
+    store.pages.checksums += checksums
+    store.worknodes.finished.restore(finished)
+    store.maybe_unapproved.update(WorknodeId(node) for node in unapproved if type(node) is bytes)
+
+
 def _restore_births(store: Store, rows: Any) -> None:
-    pages = [BirthPage(_worknode_ids(nodes), *rest) for nodes, *rest in rows]
+    known: dict[Run, Run] = {}
+    pages = [
+        BirthPage(apart(nodes, WORKNODE_BYTES), interned(runs, known), data)
+        for nodes, runs, data in rows
+    ]
     store.births.restore(pages)
     families = [family for page in pages for family in page.families()]
     store.tree.restore(families)
@@ -145,14 +168,12 @@ def _restore_births(store: Store, rows: Any) -> None:
 
 
 def _restore_worknodes(held: EntryStore, rows: Any) -> None:
-    pages = [Page(_worknode_ids(nodes), leaves, marks, data) for nodes, leaves, marks, data in rows]
+    pages = [Page.checked(*row) for row in rows]
     for page in pages:
-        is_even = len(page.nodes) == len(page.marks) == len(page.leaves) / ID_BYTES
-        if not is_even or {type(page.leaves), type(page.marks), type(page.data)} != {bytes}:
-            raise ValueError(f"{len(page.marks)} marks of {len(page.nodes)} records")
         held.hash.find(page.nodes, page.leaves)
     held.store.worknodes.restore(pages)
-    if len(held.store.worknodes) != sum(len(page.nodes) for page in pages):
+    resident = len(held.store.worknodes) - len(held.store.worknodes.finished)
+    if resident != sum(len(page.nodes) for page in pages):
         raise ValueError("a Worknode has two records")
 
 
@@ -189,7 +210,3 @@ def _doubted(held: EntryStore, basis: Basis) -> list[int]:
         if was != now:
             found.update(n for n, (a, b) in enumerate(zip(was, now, strict=True)) if a != b)
     return sorted(found - {0})
-
-
-def _worknode_ids(joined: bytes) -> tuple[WorknodeId, ...]:
-    return tuple(map(WorknodeId, apart(joined, WORKNODE_BYTES)))

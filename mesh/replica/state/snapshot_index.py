@@ -78,7 +78,7 @@ def restore(
             raise ValueError(f"there is no entry {n}")
         table.number[entry.id], table.lanes[n] = n, entry.header.lane
     if past.count in last:
-        past.open(len(contents.full), rest)
+        past.partial = past.decode(len(contents.full), rest)
     _restore_ledger(held)
 
 

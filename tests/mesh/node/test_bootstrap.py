@@ -89,7 +89,7 @@ async def test_previously_used_home_does_not_bootstrap(tmp_path: Path) -> None:
     assert await borrow(await_free(tmp_path)) == 0
 
 
-@pytest.mark.parametrize("bound", ["PART_S_MAX", "BORROW_S_MAX"])
+@pytest.mark.parametrize("bound", ["PART_S_MAX", "TRANSFER_S_MAX"])
 async def test_interrupted_bootstrap_leaves_the_home_unchanged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bound: str
 ) -> None:

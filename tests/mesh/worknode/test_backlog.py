@@ -14,6 +14,7 @@ from mesh.replica.write.writer import Submitted
 from mesh.worknode.backlog import Backlog, Holders
 from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.task_state import Step
+from tests.mesh.replica.checks import observer
 from tests.mesh.replica.desk import Desk
 
 NOW_MS = 2_000_000_000_000
@@ -42,11 +43,8 @@ def worked(random: Random) -> Desk:
         desk.node.write(ClaimTask(task, 60_000))
         if random.random() < 0.8:
             desk.node.write(FinishTask(task, ok=random.random() < 0.8, account=""))
-    # Nothing is at rest before the next start; what was read then says what is over.
-    for _ in range(2):
-        desk.node.run(desk.node.replica.snapshot(least=0))
-        desk.node.reload()
-        Backlog(desk.node.replica.store).refresh()
+    desk.node.run(desk.node.replica.snapshot(least=0))
+    desk.node.reload()
     return desk
 
 
@@ -64,23 +62,13 @@ def answers(backlog: Backlog) -> tuple[object, ...]:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_finished_tasks_are_loaded_on_demand(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    store = worked(Random(seed)).node.replica.store
-    quick = Backlog(store)
-    assert len(quick._over) > 2
-    shown = answers(quick)
-    assert len(quick._over) > 2
-    for module in ("store", "backlog"):
-        monkeypatch.setattr(f"mesh.worknode.{module}.is_over", lambda _: False)
-    slow = Backlog(store)
-    assert answers(slow) == shown
-    assert not quick.look_back(2)
-    while not quick.look_back(2):
-        pass
-    assert quick.rows == slow.rows and answers(quick) == answers(slow)
-    assert [quick.needed_by(node) for node in quick.rows] == [
-        slow.needed_by(node) for node in quick.rows
-    ]
+def test_finished_tasks_are_loaded_on_demand(seed: int) -> None:
+    desk = worked(Random(seed))
+    lazy, reference = Backlog(desk.node.replica.store), observer(desk.mesh)
+    reference.receive(desk.node.log())
+    assert answers(lazy) == answers(Backlog(reference.replica.store))
+    assert len(lazy.store.worknodes.finished) > 2
+    assert lazy._rows.keys().isdisjoint(lazy.store.worknodes.finished)
 
 
 @pytest.mark.timeout(20)

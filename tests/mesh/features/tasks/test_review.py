@@ -1,11 +1,14 @@
 """Submitted results, review verdicts, and attempts to bypass them."""
 
+from collections import deque
+
 import pytest
 
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Conflict, Denied, Precondition
 from mesh.core.writes import ClaimTask, FinishTask, SetRegister
 from mesh.features.tasks import review
+from mesh.replica.state.eviction import prepare_snapshot
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.delivery import LAND
 from mesh.worknode.store import STATUS
@@ -211,6 +214,7 @@ async def test_bypassed_result_stays_in_review_on_every_replica(tmp_path, by_sta
         for member in (anna, ben):
             assert await member.do("ready") == []
             assert await stage(member, task) == "review"
+            assert [one["id"] for one in await member.do("review")] == [task]
             assert (await member.do("report"))["percent"] == 0
         assert [one["id"] for one in (await anna.do("gate_list"))["unattested"]] == [task]
         assert (await anna.do("review", node=task, approve=True))["stage"] == "done"
@@ -224,9 +228,10 @@ async def test_record_marked_as_finished_still_blocks_while_in_review(tmp_path, 
         await mesh.new("next", after=[task])
         await bypass(mesh, task)
         node = mesh.context.node
+        deque(prepare_snapshot(node.replica.held), maxlen=0)
+        # As after an upgrade: the snapshots of 0.1.0 do not list such tasks.
+        node.replica.store.maybe_unapproved.clear()
         backlog = Backlog(node.replica.store, enforcement=node.tasks.enforcement)
-        backlog._changed.discard(id_bytes(task))
-        backlog._over.add(id_bytes(task))
         assert list(backlog.ready(node.now().wall_ms)) == []
 
 

@@ -17,7 +17,7 @@ from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.records import PutSnapshot
 from mesh.replica.state import snapshot
 from mesh.replica.state.entry_store import EntryStore
-from mesh.replica.state.snapshot import FOLD_VERSION, Basis, Unreadable
+from mesh.replica.state.snapshot import FOLD_VERSION, FOLD_VERSION_UNPAGED, Basis, Unreadable
 from mesh.worknode import origin_index as born_pages
 from mesh.worknode.store import Store
 from tests.mesh.replica.checks import observer, situation
@@ -186,7 +186,9 @@ def test_materialized_state_round_trips(page: int, monkeypatch: pytest.MonkeyPat
     stage = eventful()
     held, found = stage.node.replica.held, empty(stage)
     table, births = held.table, held.store.births
-    data = snapshot.dump(held, rules=RULES).data
+    saved = snapshot.dump(held, rules=RULES)
+    stage.node.store.commit([saved])
+    data = saved.data
     basis = restored(found, data, table.last)
     parts = decode(data, size_max=len(data))
     assert isinstance(parts, tuple) and isinstance(parts[4], tuple)
@@ -226,7 +228,7 @@ def test_snapshot_of_another_version_or_length_is_ignored() -> None:
 def test_old_layout_snapshot_is_rebuilt_from_the_log() -> None:
     node = eventful().node
     state, kept = node.replica.state_hash(), snapshot.dump(node.replica.held, rules=1)
-    node.store.commit([PutSnapshot(kept.n, changed(kept.data, 0, FOLD_VERSION - 1))])
+    node.store.commit([PutSnapshot(kept.n, changed(kept.data, 0, FOLD_VERSION_UNPAGED - 1))])
     node.reload()
     assert node.replica.state_hash() == state
     assert node.replica.snapshot(least=1)

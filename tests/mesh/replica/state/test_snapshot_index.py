@@ -118,10 +118,12 @@ def test_old_entries_are_found_by_id_position_grant_and_time(stage: Stage) -> No
         assert held.table.count_since(header.hlc) == sum(e.header.hlc >= header.hlc for _, e in log)
 
 
-def test_repeated_misses_stop_searching(stage: Stage) -> None:
+def test_repeated_misses_read_no_page_again(stage: Stage) -> None:
     table = stage.node.replica.table
+    assert bytes(32) not in table.number
+    table.past.opened.clear()
     assert not any(bytes((i,)) * 32 in table.number for i in range(3))
-    assert len(table.number) == table.last
+    assert not table.past.opened
 
 
 def test_revocation_reaches_paged_entries(stage: Stage) -> None:
@@ -152,10 +154,10 @@ def test_page_cannot_move_an_entry_out_of_its_log(stage: Stage) -> None:
     old = stage.node.replica.table.past
     page = old.page(3)
     with pytest.raises(DamagedRecord, match="a duplicate name"):
-        old.open(3, evolve(page, names=[*page.names, page.names[-1]]).encode())
+        old.decode(3, evolve(page, names=[*page.names, page.names[-1]]).encode())
     page.lanes[2] ^= 1
     with pytest.raises(DamagedRecord, match="other lanes"):
-        old.open(3, page.encode())
+        old.decode(3, page.encode())
 
 
 def _hides_a_page(held: EntryStore) -> None:

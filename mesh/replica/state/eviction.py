@@ -1,0 +1,67 @@
+"""
+Preparation of a snapshot: evicts finished tasks from memory, and packs the other changes.
+
+Only tasks that cannot affect others are evicted; see `mesh.worknode.record.is_finished`. The work
+is divided into short steps, and the store may change between any two of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from capability.ids import WorknodeId
+from mesh.replica.state.entry_store import EntryStore
+from mesh.worknode import finished_tasks
+from mesh.worknode.approval import unmet_gates
+from mesh.worknode.pages import PAGE_RECORDS
+from mesh.worknode.record import is_evictable, is_finished
+
+#: Worknodes that are examined or hashed in one step, at up to 50 µs each.
+_STEP_RECORDS: Final = 32
+
+
+def prepare_snapshot(held: EntryStore) -> Iterator[None]:
+    """Do the work of a snapshot that depends on the number of changes, yielding after each step."""
+    yield from _evict_finished(held)
+    records = held.store.worknodes
+    nodes = records.unpaged()
+    for end in range(PAGE_RECORDS, len(nodes) + 1, PAGE_RECORDS):
+        held.hash.update(held.store, only=nodes[end - PAGE_RECORDS : end])
+        records.add_page(nodes[end - PAGE_RECORDS : end], held.hash.leaves)
+        yield
+
+
+def _evict_finished(held: EntryStore) -> Iterator[None]:
+    store = held.store
+    # Count the steps beforehand, since a busy node never runs out of changes.
+    for _ in range(len(store.dirty) // _STEP_RECORDS):
+        held.hash.update(store, most=_STEP_RECORDS)
+        yield
+    candidates = store.worknodes.resting(is_evictable)
+    for count, (node, record) in enumerate(list(store.worknodes.hot().items()), 1):
+        if record.creates and is_finished(record, store.order):
+            candidates.append(node)
+        if count % _STEP_RECORDS == 0:
+            yield
+    size = finished_tasks.PAGE_TASKS
+    for start in range(0, len(candidates), size):
+        _evict(held, candidates[start : start + size])
+        yield
+
+
+def _evict(held: EntryStore, candidates: Sequence[WorknodeId]) -> None:
+    store, latest_hlc = held.store, 0
+    held.hash.update(store, only=candidates)
+    tasks = []
+    for node in candidates:
+        record = store.worknodes.get(node)
+        # It may have been reopened or evicted since it was selected.
+        is_resident = node in held.hash.leaves
+        if record and is_resident and record.creates and is_finished(record, store.order):
+            tasks.append(node)
+            latest_hlc = max(latest_hlc, record.updated[0])
+            if unmet_gates(store, node) is not None:
+                store.maybe_unapproved.add(node)
+    if tasks:
+        store.evict({node: held.hash.remove(node) for node in tasks}, latest_hlc)

@@ -1,0 +1,79 @@
+"""
+Approvals that a completed task lacks, as far as the materialized state shows.
+
+Whether such a gate applies to the task also depends on the log; see `mesh.replica.enforcement`.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from capability.ids import WorknodeId
+from capability.ops import NS_APPROVAL
+from crdt.cells import REGISTER, Dot, RegisterCell
+from mesh.worknode.delivery import (
+    ATTESTED,
+    OVERRIDE,
+    REVIEWED,
+    Verdict,
+    delivery_of,
+    reopened_hlc,
+    verdict_on,
+)
+from mesh.worknode.gates import Gate, checked_task, gates_over
+from mesh.worknode.record import Worknode
+from mesh.worknode.store import STATUS, Store
+from mesh.worknode.task_state import TaskState
+
+
+class UnmetGates(NamedTuple):
+    """Gates that lack a verdict, and the write that delivered or completed the task."""
+
+    gates: list[Gate]
+    hlc: int
+    dot: Dot
+
+
+def unmet_gates(store: Store, task_id: WorknodeId) -> UnmetGates | None:
+    """Return the enforced gates that predate a task's result and lack a verdict; None if none."""
+    record = store.worknodes.get(task_id)
+    if record is None:
+        return None
+    course = record.course(store.order)
+    delivery = delivery_of(record, course)
+    document = delivery.document if delivery and delivery.is_current else None
+    work = (delivery.hlc, delivery.dot) if delivery and document else _completion(record, course)
+    if work is None:
+        return None
+    gates = [
+        gate
+        for gate in gates_over(store, task_id, at_hlc=work[0])
+        if gate.rules.get("enforced")
+        and gate.hlc < work[0]
+        and not all(document and verdict_on(record, name, document) for name in needs_of(gate))
+    ]
+    if not gates or _is_overridden(record, course) or checked_task(store, task_id) is not None:
+        return None
+    return UnmetGates(gates, *work)
+
+
+def needs_of(gate: Gate) -> list[Verdict]:
+    """Return the verdicts that a gate requires."""
+    needs: dict[Verdict, bool] = {ATTESTED: gate.needs_check, REVIEWED: gate.needs_person}
+    return [name for name, is_needed in needs.items() if is_needed]
+
+
+def _completion(record: Worknode, course: TaskState) -> tuple[int, Dot] | None:
+    """Return the write that completed the task; None if it was created completed, as by imports."""
+    if course.result is not None:
+        return course.result.hlc, course.result.at
+    cell = record.cells.get((*STATUS, REGISTER))
+    if not isinstance(cell, RegisterCell):
+        return None
+    is_history = any(cell.hlc <= creation.hlc for creation in record.creates.values())
+    return None if is_history else (cell.hlc, cell.dot)
+
+
+def _is_overridden(record: Worknode, course: TaskState) -> bool:
+    cell = record.cells.get((NS_APPROVAL, OVERRIDE, REGISTER))
+    return isinstance(cell, RegisterCell) and bool(cell.value) and cell.hlc > reopened_hlc(course)
