@@ -73,9 +73,9 @@ def test_program_that_cannot_run_is_reported_with_the_cause(
         (("--norc", "-euo", "pipefail", "-c", "mesh claim"), "line"),
         (("script.sh", "-c"), "script"),
         (("-e", "script.sh"), "script"),
-        (("--login",), "keys"),
-        ((), "keys"),
-        (("-i", "--init-file", "x"), "keys"),
+        (("--login",), "interactive"),
+        ((), "interactive"),
+        (("-i", "--init-file", "x"), "interactive"),
         (("-s", "--", "x"), "script"),
     ],
 )
