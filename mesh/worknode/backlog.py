@@ -153,6 +153,9 @@ class Backlog:
     _tasks_below: defaultdict[WorknodeId, set[WorknodeId]] = field(
         factory=lambda: defaultdict(set), repr=False
     )
+    _held_below: defaultdict[WorknodeId, set[WorknodeId]] = field(
+        factory=lambda: defaultdict(set), repr=False
+    )
     #: Swarms that limit their concurrent claims.
     _limited: set[WorknodeId] = field(factory=set, repr=False)
     #: Swarms that set `expires_after` for their tasks.
@@ -260,10 +263,14 @@ class Backlog:
         return None if lifetime_s is None else row.since_ms + 1_000 * lifetime_s
 
     def full(self) -> frozenset[WorknodeId]:
-        """Return the swarms that are at their limit of claims. Cost: O(claimed tasks)."""
+        """Return the swarms that are at their limit of claims. Cost: O(claimed tasks' parents)."""
         if not self._limited:
             return frozenset()
-        held = Counter(place for task in self.claimed() for place in above(self.store, task))
+        self.refresh()
+        held = Counter[WorknodeId]()
+        for parent, tasks in self._held_below.items():
+            if self._is_in_tree(parent):
+                held.update(dict.fromkeys((parent, *above(self.store, parent)), len(tasks)))
         return frozenset(at for at in self._limited if held[at] >= (self._rows[at].slots or 0))
 
     def claimed(self, authors: Collection[NodeKey] | None = None) -> list[WorknodeId]:
@@ -539,6 +546,7 @@ class Backlog:
                 _unlink(self._blockers, other, node)
             if old.parent is not None:
                 _unlink(self._tasks_below, old.parent, node)
+                _unlink(self._held_below, old.parent, node)
         (self._parked.add if new and new.parked else self._parked.discard)(node)
         (self.duplicated.add if new and new.is_duplicated else self.duplicated.discard)(node)
         if new is None:
@@ -557,6 +565,8 @@ class Backlog:
             self._blockers[other].add(node)
         if new.parent is not None and new.is_task:
             self._tasks_below[new.parent].add(node)
+        if new.parent is not None and new.holder is not None:
+            self._held_below[new.parent].add(node)
         self.held.change(node, old.holder if old else None, new.holder)
 
     def _schedule_rises(self, node: WorknodeId, old: Row | None, new: Row) -> None:
