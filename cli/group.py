@@ -23,7 +23,7 @@ from mesh.storage.errors import HomeMissing
 #: operation specs.
 HANDWRITTEN: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
     "Mesh and nodes": {
-        "init": ("cli.commands.init:init", "Create a mesh with this machine as its founder."),
+        "init": ("cli.commands.init:init", "Create a mesh with this machine as its first member."),
         "invite": ("cli.commands.invite_sync:invite", OPERATIONS["invite"].help),
         "join": ("cli.commands.join:join", "Join an existing mesh and copy its data."),
         "up": ("cli.commands.up_down:up", "Start the node in the background."),
@@ -35,9 +35,15 @@ HANDWRITTEN: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
         "service": ("cli.commands.service:service", "Run the node as a system service."),
         "upgrade": ("cli.commands.upgrade:upgrade", OPERATIONS["upgrade"].help),
         "backup": ("cli.commands.backup:backup", OPERATIONS["backup"].help),
-        "restore": ("cli.commands.backup:restore", "Restore a home from a backup."),
-        "encryption": ("cli.commands.encryption:group", "Encrypt, lock or unlock the home."),
-        "doctor": ("cli.commands.doctor:doctor", "Diagnose problems and repair the home."),
+        "restore": (
+            "cli.commands.backup:restore",
+            "Restore a node's data directory from a backup.",
+        ),
+        "encryption": (
+            "cli.commands.encryption:group",
+            "Encrypt, lock or unlock the node's data directory.",
+        ),
+        "doctor": ("cli.commands.doctor:doctor", "Diagnose problems and repair the node's data."),
     },
     "Permissions": {
         "approve": ("cli.commands.approve:approve", OPERATIONS["approve"].help),
@@ -49,7 +55,10 @@ HANDWRITTEN: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
     "Work": {
         "agents": ("cli.commands.status:agents", OPERATIONS["agents"].help),
         "work": ("cli.commands.work:work", "Run a command for each task that is ready."),
-        "drain": ("cli.commands.work:drain", "Let this machine's workers finish and exit."),
+        "drain": (
+            "cli.commands.work:drain",
+            "Let this machine's workers finish their tasks and exit.",
+        ),
     },
     "Queue": {
         "wait": ("cli.commands.wait:wait", OPERATIONS["wait"].help),
@@ -85,7 +94,7 @@ HANDWRITTEN: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
             "Import tasks from another tracker or a list.",
         ),
         "migrate": ("cli.commands.imports:migrate", "Move a SQLite task file into this mesh."),
-        "bridge": ("cli.commands.bridge:bridge", "Share tasks with agents of another tool."),
+        "bridge": ("cli.commands.bridge:bridge", "Share tasks with the agents of another tool."),
     },
     "Web UI and HTTP": {"ui": ("cli.commands.ui:ui", OPERATIONS["ui"].help)},
     "Simulation": {

@@ -55,7 +55,7 @@ def _state(task: dict[str, Any]) -> str:
 
 
 def _sections(data: dict[str, Any], backlog: dict[str, int]) -> Iterator[tuple[str, list[str]]]:
-    yield "you hold", _rows((item, _state(item)) for item in data["claims"]) or ["nothing"]
+    yield "claimed by you", _rows((item, _state(item)) for item in data["claims"]) or ["nothing"]
     messages = (f"{item['from']}: {item['text']}" for item in data["messages"])
     yield (
         "messages (mesh inbox)",

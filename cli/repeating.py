@@ -46,7 +46,9 @@ def call_running(app: App, operation: str) -> Any:
     except client.NotRunning:
         pass
     except Unknown:
-        raise Unavailable("the node does not answer", hint="wait, or see its log") from None
+        raise Unavailable(
+            "the node is not responding", hint="wait, or see node.log in its data directory"
+        ) from None
     raise Unavailable(
         "the node is not running", hint="start it: mesh up; this command then resumes"
     )
@@ -56,7 +58,7 @@ def _show(app: App, interval_s: float, fetch: Callable[[], tuple[Any, str]]) -> 
     try:
         data, text = fetch()
     except MeshError as error:
-        text = f"WRONG  {error.message}\n       → {error.hint}" if error.hint else error.message
+        text = f"PROBLEM  {error.message}\n         → {error.hint}" if error.hint else error.message
         data = error
     if app.is_json or not sys.stdout.isatty():
         app.line(data, f"{_now()}\n{text}\n")

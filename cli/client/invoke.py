@@ -224,7 +224,10 @@ def _follow(app: App, operation: Operation, args: dict[str, Any]) -> int:
         except Unknown:
             # A stream writes nothing, so there is no uncertain outcome to report.
             raise Unavailable(
-                "the node has stopped", hint="mesh up, then resume from the last cursor: --cursor C"
+                "the node has stopped",
+                hint=(
+                    "start it with `mesh up`, then resume after the last event with --cursor CURSOR"
+                ),
             ) from None
     return 0
 
@@ -251,4 +254,6 @@ def _note_truncation(app: App, operation: Operation, args: dict[str, Any], data:
         and isinstance(data, list)
         and len(data) >= defaults["limit"]
     ):
-        app.note(f"{len(data)} are shown, there may be more: --past {short(data[-1])}")
+        app.note(
+            f"{len(data)} are shown, and there may be more; continue with --past {short(data[-1])}"
+        )

@@ -142,13 +142,15 @@ def call(
             response = legacy_http.call(connect(path, wait_s), name, arguments, on_item=on_item)
     except TimeoutError as error:
         raise Unknown(
-            f"no answer within {wait_s:g} s: it may or may not have happened",
-            hint="check whether it did before you try again",
+            f"the node did not respond within {wait_s:g} s, so the operation may or may not have "
+            "happened",
+            hint="check whether it took effect before you try again",
         ) from error
     except (OSError, ValueError) as error:
         raise Interrupted(
-            "the node went away before it answered: it may or may not have happened",
-            hint="see `mesh status`, and check whether it did before you try again",
+            "the node disconnected before it responded, so the operation may or may not have "
+            "happened",
+            hint="run `mesh status`, and check whether it took effect before you try again",
         ) from error
     if (version := response.get("version")) != VERSION:
         warn(

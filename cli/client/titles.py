@@ -41,10 +41,9 @@ def with_ids(
         if {argument.place, argument.value} & _ITEM_METAVARS
     }
     named = {name: value for name, value in args.items() if name in names}
-    text = next(
-        (text for text in _texts(named) if error.message == f"no Worknode {text!r:.200}"), None
-    )
-    if text is None:
+    # Every version of the node quotes the reference that it could not resolve.
+    text = next((text for text in _texts(named) if f"{text!r:.200}" in error.message), None)
+    if error.code != NotFound.code or text is None:
         raise error
     matches = app.call("search", {"text": text, "limit": _NEAREST})
     exact = [match for match in matches if searchable(match["title"] or "") == searchable(text)]
@@ -57,7 +56,7 @@ def with_ids(
         raise error
     found = (exact or matches)[0]
     folder = one_line(found["path"].rpartition("/")[0])
-    hint = f"there is {short(found)} in {folder}: give its id"
+    hint = f"{short(found)} in {folder} has that title: use its id"
     if not exact:
         hint = f"did you mean {short(found)}  {one_line(found['title'])}?"
     raise NotFound(error.message, hint=hint) from None

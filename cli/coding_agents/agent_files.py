@@ -163,7 +163,8 @@ def _owned_file(path: Path, text: str) -> ConfigFile:
     def refuse_others(before: str) -> None:
         if before and not _MARKER.search(before):
             raise Precondition(
-                f"{path} was not written by mesh", hint="move it away, then try again"
+                f"{path} exists, and was not written by `mesh setup`",
+                hint="move it away, then try again",
             )
 
     def add(before: str) -> str:

@@ -48,9 +48,9 @@ def check_hooks(home: Path, events: Mapping[str, Iterable[str]]) -> Iterator[Fin
 
 
 _REMEDIES: Final = {
-    "claude": "/hooks there lists what it calls",
-    "codex": "/hooks there asks whether you trust them",
-    "cursor": "its settings have a page of hooks, with their errors",
-    "gemini": "/hooks there lists what it calls",
-    "opencode": "its log names plugins that do not load",
+    "claude": "run /hooks in the agent to list the hooks that it calls",
+    "codex": "run /hooks in the agent and trust the hooks",
+    "cursor": "the Hooks page of its settings shows their errors",
+    "gemini": "run /hooks in the agent to list the hooks that it calls",
+    "opencode": "its log names the plugins that failed to load",
 }

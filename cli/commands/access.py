@@ -80,7 +80,7 @@ def run_confirmed(
 
 def _confirm() -> bool:
     # Prompt on standard error, so that standard output remains a single document.
-    print("do it? [y/N] ", end="", file=sys.stderr, flush=True)
+    print("continue? [y/N] ", end="", file=sys.stderr, flush=True)
     return sys.stdin.readline().strip().lower() in {"y", "yes"}
 
 
@@ -93,7 +93,7 @@ def leave(app: App, operation: Operation, args: dict[str, Any]) -> int:
             app.call("down")
         if not spawn.wait_until_stopped(app.home):
             raise Unknown(
-                "the node has not stopped, so its key is still here",
+                "the node has not stopped, so its key was not deleted",
                 hint="run `mesh down`, then: mesh leave --force",
             )
         for folder in (blobs.FOLDER, attempt_logs.FOLDER):

@@ -39,14 +39,15 @@ def ticket_from_nearby(app: App, name: str) -> str:
             return trio.run(_request_ticket, app, network, mesh, name)
     except OSError as error:
         raise Unavailable(
-            f"this network cannot be searched: {error}", hint="ask a member for `mesh invite`"
+            f"cannot search the local network for meshes: {error}",
+            hint="ask a member for the output of `mesh invite`, then: mesh join TICKET",
         ) from error
 
 
 def _discover(app: App, network: Network) -> list[Nearby]:
     until_s = time.monotonic() + _LISTEN_S
     while time.monotonic() < until_s:
-        app.progress("looking for meshes in this network")
+        app.progress("looking for meshes on this network")
         time.sleep(_POLL_S)
     if found := network.meshes():
         return found
@@ -66,7 +67,7 @@ def _choose(app: App, found: list[Nearby]) -> Nearby:
         return found[0]
     if found[1:] and text.isdigit() and 0 < int(text) <= len(found):
         return found[int(text) - 1]
-    raise LocalError("nothing was done", hint="choose a mesh, or use a ticket: mesh join TICKET")
+    raise LocalError("no mesh was joined", hint="choose a mesh, or use a ticket: mesh join TICKET")
 
 
 async def _request_ticket(app: App, network: Network, mesh: Nearby, name: str) -> str:
@@ -103,7 +104,8 @@ def approve(app: App, operation: Operation, args: dict[str, Any]) -> int:
         app.note(f"{name} at {data['address']} wants to join. The code is  {data['code']}")
         if _prompt("does the other screen show the same? [y/N] ").lower() not in {"y", "yes"}:
             raise LocalError(
-                "the machine was not admitted", hint="if the codes differ: mesh invite"
+                "the machine was not admitted",
+                hint="if the codes differ, use a ticket instead: mesh invite",
             )
     app.progress("waiting for confirmation on the other machine")
     arguments = {**args, "who": data["name"], "code": data["code"]}

@@ -66,5 +66,7 @@ def restore(app: App, file: Path, passphrase_file: Path | None) -> None:
         "  next: make sure that the original never runs again, then mesh up",
     ]
     if done.waits:
-        lines.append("  it is read-only until all members have reported what they have of its log")
+        lines.append(
+            "  it is read-only until every member has reported which of this node's writes it has"
+        )
     app.done(data, "\n".join(lines))

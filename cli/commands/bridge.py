@@ -17,7 +17,7 @@ from cli.parsing.options import command, global_options
 from mesh.core.errors import Conflict
 
 
-@click.group("bridge", short_help="Share tasks with agents of another tool.")
+@click.group("bridge", short_help="Share tasks with the agents of another tool.")
 @global_options
 def bridge() -> None:
     """Share tasks with agents of another tool while both are in use."""
@@ -25,7 +25,11 @@ def bridge() -> None:
 
 @command("claude-flow")
 @click.argument("path", type=click.Path(path_type=Path, exists=True))
-@click.option("--under", metavar="ITEM", help="Parent of its tasks. Default: the root.")
+@click.option(
+    "--under",
+    metavar="ITEM",
+    help="The item to put the other tool's tasks under. Default: the root.",
+)
 @click.option(
     "--share",
     type=click.IntRange(0, 100),
@@ -74,7 +78,9 @@ def claude_flow(app: App, path: Path, **options: Any) -> None:
 
     with _exclusive(app, path):
         trio.run(run)
-    app.done(counts, f"{counts['there']} done by agents there, {counts['here']} by agents here")
+    app.done(
+        counts, f"{counts['there']} done by the other tool's agents, {counts['here']} by the mesh's"
+    )
 
 
 @contextmanager
@@ -87,7 +93,8 @@ def _exclusive(app: App, path: Path) -> Iterator[None]:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise Conflict(
-                f"a bridge to {path} is already running", hint="use that one, or stop it first"
+                f"a bridge to {path} is already running",
+                hint="keep using the running `mesh bridge`, or stop it first",
             ) from None
         yield
 

@@ -68,7 +68,7 @@ def set_(app: App, name: str, value: tuple[str, ...]) -> None:
     shown = settings.to_file_format((profile | values).get(name, settings.SETTINGS[name].default))
     source = "file" if name in values else "profile" if name in profile else "default"
     is_live = settings.SETTINGS[name].is_live
-    when = "" if is_live else ", from the next start: mesh down, mesh up"
+    when = "" if is_live else "; it takes effect after a restart: mesh down, mesh up"
     text = f"✓ {name} = {_text(shown)}{when}"
     if name == "profile":
         text = "\n  ".join((text, *_about_profile(values)))

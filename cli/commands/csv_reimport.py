@@ -166,8 +166,11 @@ def refuse_own(app: App, items: list[Item]) -> None:
     with suppress(NotFound):
         if items and app.call("show", {"node": items[0].id}):
             raise Conflict(
-                f"{items[0].title!r:.80} and the others are in this mesh already",
-                hint="to change many at once, edit a table: mesh export --format csv",
+                f"{items[0].title!r:.80} and the other exported items are already in this mesh",
+                hint=(
+                    "to change many items at once, edit the output of `mesh export --format csv` "
+                    "and import that"
+                ),
             )
 
 
@@ -239,8 +242,8 @@ def _changed_since_export(app: App, row: Row) -> set[str]:
     """The fields that were written in the mesh after the row was exported."""
     if not _TIMESTAMP.fullmatch(row["updated"]):
         raise UsageError(
-            f"the column updated has {row['updated']!r:.40}, which is not the exported value",
-            hint="have the spreadsheet keep that column as text",
+            f"the column `updated` has {row['updated']!r:.40}, which is not the exported value",
+            hint="format that column as text, so that the spreadsheet does not change it",
         )
     writes = app.call("history", {"node": row["id"], "limit": ENTRIES_MAX})
     later = (write["field"] for write in writes if write["at"] > row["updated"] and write["field"])

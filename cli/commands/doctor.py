@@ -45,7 +45,7 @@ _OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 @click.option(
     "--repair",
     is_flag=True,
-    help="Repair a damaged, restored or copied home. The old files are kept.",
+    help="Repair a damaged, restored or copied data directory. The old files are kept.",
 )
 @click.option(
     "--accept-absent",
@@ -130,7 +130,7 @@ def _repair(app: App, home: Home, *, accept_absent: bool, alone: bool) -> None:
     lines = [f"problem    {done.reason}"]
     if done.aside is not None:
         lines.append(f"old files  {done.aside} (delete them once everything is back)")
-        lines.append(f"readable   {done.entries} entries; {done.unreadable} unreadable places")
+        lines.append(f"readable   {done.entries} entries; {done.unreadable} unreadable parts")
     if done.kept:
         lines.append(
             f"set aside  {done.kept} own entries that peers may lack; they are restored last"
@@ -162,7 +162,7 @@ def _rekey(app: App, home: Home, ticket: str, *, accept_absent: bool) -> None:
     lines = [
         f"new key    {done.node_key.hex()}",
         f"old files  {done.aside} and {done.old_key.name} (never run a node on them)",
-        f"readable   {done.entries} entries; {done.unreadable} unreadable places",
+        f"readable   {done.entries} entries; {done.unreadable} unreadable parts",
         f"set aside  {done.stranded} entries of the old key; invalid ones are rewritten",
         "next       stop every other copy of this home, then `mesh up`",
     ]
@@ -299,7 +299,10 @@ def _backups(home: Home) -> Iterator[Finding]:
         age_s = newest_age_s(Path(folder), home)
     except (OSError, MeshError) as error:
         yield Finding(
-            "backups", False, str(error), "mount its disk, or: mesh config set backup_folder"
+            "backups",
+            False,
+            str(error),
+            "mount its disk, or choose another folder: mesh config set backup_folder DIR",
         )
         return
     found = "none yet" if age_s is None else f"the last is {age_s / 3600:.1f} h old"

@@ -25,11 +25,13 @@ _STATES: Final = {
 _FILE: Final[dict[str, Any]] = {
     "type": click.File("r"),
     "metavar": "PATH",
-    "help": "Read it from this file's first line; - is standard input. Default: prompt.",
+    "help": (
+        "Read the passphrase from this file's first line; - is standard input. Default: prompt."
+    ),
 }
 
 
-@click.group("encryption", short_help="Encrypt, lock or unlock the home.")
+@click.group("encryption", short_help="Encrypt, lock or unlock the node's data directory.")
 @global_options
 def group() -> None:
     """Encrypt the home with file system encryption (Linux, ext4 or F2FS)."""
@@ -109,7 +111,9 @@ def _passphrase(file: Any, *, is_new: bool = False, option: str = "--passphrase-
         with interrupts.raising():
             text = click.prompt(what, hide_input=True, confirmation_prompt=is_new, err=True)
     if not (lines := text.strip().splitlines()):
-        raise UsageError(f"no {what}", hint=f"type it at a terminal, or name a file: {option} PATH")
+        raise UsageError(
+            f"no {what} was given", hint=f"type it at a terminal, or name a file: {option} PATH"
+        )
     return unicodedata.normalize("NFC", lines[0].strip()).encode()
 
 

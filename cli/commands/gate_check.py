@@ -50,7 +50,7 @@ def run(app: App, _: Operation, args: dict[str, Any]) -> int:
 def _check(app: App, args: dict[str, Any]) -> int:
     node = args.get("node") or os.environ.get(_TASK)
     if not node:
-        raise UsageError("no task was specified", hint="mesh gate check TASK")
+        raise UsageError("no task was specified", hint="name the task: mesh gate check TASK")
     if not app.session:
         app.session = find_session()[0]
     info = app.call("gate_check", {"node": node})
@@ -95,11 +95,16 @@ def _copy(commit: str | None) -> Iterator[Path]:
         return
     if not _COMMIT.fullmatch(commit):
         # The deliverer wrote this value, and git would accept more than commit ids.
-        raise Precondition(f"{commit!r:.80} is not a commit id", hint="deliver it again: mesh done")
+        raise Precondition(
+            f"the submitted commit {commit!r:.80} is not a valid commit id",
+            hint="submit the work again: mesh done TASK",
+        )
     try:
         git("cat-file", "-e", f"{commit}^{{commit}}")
     except Precondition:
-        raise Unavailable(f"commit {commit[:12]} is not here yet", hint="git fetch") from None
+        raise Unavailable(
+            f"commit {commit[:12]} is not in this clone yet", hint="run `git fetch`, then try again"
+        ) from None
     with tempfile.TemporaryDirectory(prefix="mesh-gate-") as folder:
         copy = Path(folder) / "copy"
         git("worktree", "add", "--quiet", "--detach", str(copy), commit)

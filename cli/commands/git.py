@@ -122,7 +122,10 @@ def _run(check: tuple[str, ...]) -> tuple[int, str]:
     except OSError as error:
         if error.errno == errno.ENOEXEC:
             return _run(("sh", *check))  # Git accepts hooks without a `#!` line.
-        raise LocalError(f"the check cannot be run: {error}", hint="mesh install-hooks") from error
+        raise LocalError(
+            f"the pre-commit check cannot be run: {error}",
+            hint="set another command: mesh install-hooks -- COMMAND",
+        ) from error
     return running.returncode, "".join(last)
 
 
@@ -144,9 +147,9 @@ def _record_check(app: App, check: tuple[str, ...], code: int, output: str) -> N
         task_file.write_text(f"{task['id']}\n")
     changed = {"set": [["description", output]], "add": [["new:files", file] for file in files]}
     app.call("update", {"node": task["id"], **changed}, is_write=True)
-    lines = [f"mesh: {short(task)} is the task for this"]
+    lines = [f"mesh: task {short(task)} tracks this failure"]
     for match in app.call("error_find", {"text": output, "limit": 1}) if output.strip() else ():
-        lines += [f"mesh: solved before by: {match['fix']}"] if match["fix"] else []
+        lines += [f"mesh: known fix: {match['fix']}"] if match["fix"] else []
     for line in lines:
         app.note(line)
 
@@ -168,4 +171,4 @@ def _link(app: App) -> None:
         for node in re.split(r"[ ,]+", named.strip(" ,").lower()):
             entry = ["new:commits", f"{commit[:12]} {subject}"]
             app.call("update", {"node": node, "add": [entry]}, is_write=True)
-            app.note(f"mesh: {commit[:12]} is noted with {node}")
+            app.note(f"mesh: commit {commit[:12]} is recorded on {node}")

@@ -28,7 +28,9 @@ _FIRST_LINE_CHARACTERS: Final = 1024 * 1024
 #: The number of items by which a renamed list is recognized.
 _SAMPLE_SIZE: Final = 200
 
-_under = click.option("--under", metavar="ITEM", help="Parent of the import. Default: the root.")
+_under = click.option(
+    "--under", metavar="ITEM", help="The item to import under. Default: the root."
+)
 _dry_run = click.option("--dry-run", is_flag=True, help="Report what would change; write nothing.")
 
 
@@ -186,7 +188,8 @@ def _read(file: IO[bytes]) -> bytes:
     data = file.read(IMPORT_BYTES_MAX + 1)
     if len(data) > IMPORT_BYTES_MAX:
         raise UsageError(
-            f"the file has more than {IMPORT_BYTES_MAX} bytes", hint="import it in parts"
+            f"the file has more than {IMPORT_BYTES_MAX} bytes",
+            hint="split the file and import the parts separately",
         )
     return data
 
@@ -202,7 +205,8 @@ def _send(app: App, items: list[Item], name: str, options: dict[str, Any]) -> di
     data = pack(items)
     if len(data) > IMPORT_BYTES_MAX:
         raise UsageError(
-            f"the items exceed {IMPORT_BYTES_MAX} bytes compressed", hint="import them in parts"
+            f"the items exceed {IMPORT_BYTES_MAX} bytes compressed",
+            hint="split the file and import the parts separately",
         )
     report = app.call(
         "import_items",

@@ -19,7 +19,9 @@ def host_name() -> str:
 
 
 @command("init")
-@click.option("--name", metavar="NAME", help="The mesh's and this node's name. Default: host name.")
+@click.option(
+    "--name", metavar="NAME", help="The name of the mesh and of this node. Default: the host name."
+)
 @click.option("--node-name", metavar="NAME", help="A different name for this node.")
 @region_option
 def init(app: App, name: str | None, node_name: str | None, region: str | None) -> None:
@@ -45,11 +47,9 @@ def init(app: App, name: str | None, node_name: str | None, region: str | None) 
     }
     app.done(
         data,
-        f"✓ mesh {name} ({data['mesh_id'][:8]}), this is its node {created.name} "
-        f"({data['node_id'][:8]})\n"
-        f"  home: {created.home}\n"
-        f"  recovery code: {created.recovery_code}\n"
-        "    write it down, it is not shown again: if this machine is lost or stolen, another\n"
-        "    member takes over with it (mesh recover)\n"
-        "  next: mesh up, then mesh invite",
+        f"✓ created mesh {name} ({data['mesh_id'][:8]}) with this node, {created.name} "
+        f"({data['node_id'][:8]})\n  home: {created.home}\n  recovery code: "
+        f"{created.recovery_code}\n    write it down, it is not shown again: if this machine is "
+        "lost or stolen, another\n    member takes over with it (mesh recover)\n  next: mesh up, "
+        "then mesh invite",
     )

@@ -14,6 +14,8 @@ from mesh.operations.specs.cluster import SYNC_S_DEFAULT
 
 #: Time allowed for the response to `sync --wait`, beyond the wait itself.
 _SLACK_S: Final = 5.0
+#: The start of the note after a ticket. `mesh join` skips it in a file that captured both.
+TICKET_NOTE: Final = "valid until"
 
 
 @handwritten("invite")
@@ -21,7 +23,7 @@ def invite(app: App, operation: Operation, args: dict[str, Any]) -> int:
     data = app.call(operation.name, args, is_write=True)
     app.done(data, "\n".join(data["tickets"]))
     if not app.is_json:
-        app.note(f"valid until {data['expires_at']}, for one machine: mesh join TICKET")
+        app.note(f"{TICKET_NOTE} {data['expires_at']}, for one machine: mesh join TICKET")
     return 0
 
 
@@ -53,5 +55,5 @@ def _not_in_sync(peers: list[dict[str, Any]], timeout_s: float) -> Unavailable:
     late = ", ".join(peer_name(peer) for peer in peers if not peer["in_sync"])
     return Unavailable(
         f"not in sync with {late} after {timeout_s:g} s; syncing continues in the background",
-        hint="wait longer: --timeout",
+        hint="wait longer with --timeout SECONDS",
     )

@@ -19,6 +19,7 @@ import click
 from cli import interrupts
 from cli.app import App, format_error
 from cli.commands.init import host_name
+from cli.commands.invite_sync import TICKET_NOTE
 from cli.commands.up_down import options_of, run_in_foreground, running_options
 from cli.output.cluster import join_progress
 from cli.parsing.addresses import Address
@@ -63,7 +64,7 @@ _TICKET_CHARACTERS_MAX: Final = 4 * 1024 * 1024
 _TICKET_START: Final = re.compile(r'(?:^|[\s"])(?=wnjoin)', re.IGNORECASE)
 
 #: What follows a ticket in JSON, or in a file that also captured standard error.
-_TICKET_END: Final = re.compile(r'"|\n\s*valid until')
+_TICKET_END: Final = re.compile(rf'"|\n\s*{TICKET_NOTE}')
 
 
 @command("join")
@@ -77,7 +78,7 @@ _TICKET_END: Final = re.compile(r'"|\n\s*valid until')
     default=TIMEOUT_S_DEFAULT,
     show_default=True,
     metavar="S",
-    help="Seconds to wait for the first full copy.",
+    help="Seconds to wait for the first full copy of the mesh's data.",
 )
 def join(
     app: App,
@@ -173,7 +174,8 @@ def _join_in_foreground(app: App, options: Options, timeout_s: float) -> None:
     with waiter.reporting:
         if waiter.code is None:
             raise LocalError(
-                "stopped before the first copy was complete", hint="to continue: mesh up"
+                "stopped before the first copy of the mesh's data was complete",
+                hint="to continue: mesh up",
             )
     if waiter.code:
         raise click.exceptions.Exit(waiter.code)
@@ -207,7 +209,7 @@ def _ticket(app: App, ticket: str | None, ticket_file: Any, name: str) -> str:
         return ticket
     if not sys.stdin.isatty() or app.is_json:
         raise UsageError(
-            "no ticket, and no terminal for comparing a code instead",
+            "no invitation ticket was given, and joining without one needs a terminal",
             hint="ask a member for the output of `mesh invite`, then: mesh join TICKET",
         )
     from cli.commands.approve import ticket_from_nearby  # noqa: PLC0415 - the network, when needed

@@ -42,13 +42,19 @@ POLL_S: Final = 1.0
 @click.option(
     "--watch/--until-empty",
     default=None,
-    help="Keep running (the default with --via mesh), or exit when nothing more can be landed.",
+    help="Keep running (the default with --via mesh), or exit when nothing more can be merged.",
 )
-@click.option("--under", metavar="ITEM", help="Land only tasks below this item.")
+@click.option("--under", metavar="ITEM", help="Merge only the work of tasks below this item.")
 @click.option(
-    "--instead-of", metavar="BRANCH", help="Also land the tasks that wait for that branch."
+    "--instead-of",
+    metavar="BRANCH",
+    help="Also merge the tasks that wait to be merged into this other branch.",
 )
-@click.option("--take-over", is_flag=True, help="With --via mesh: replace a lander that is gone.")
+@click.option(
+    "--take-over",
+    is_flag=True,
+    help="With --via mesh: replace the machine that merged into this branch, if it is gone.",
+)
 def land(
     app: App,
     *,
@@ -80,7 +86,8 @@ def land(
             holder = _assume_role(app, connection, lander.remote, take_over=take_over)
         elif take_over:
             raise UsageError(
-                "--take-over needs --via mesh", hint="with a git server, any machine can land"
+                "--take-over needs --via mesh",
+                hint="omit --take-over: with a git server, any machine can merge",
             )
         waiting = _land(
             connection, lander, holder, watch=holder is not None if watch is None else watch
@@ -158,7 +165,9 @@ def diff(app: App, *, task: str) -> int:
 
 @command("link")
 @click.argument("item", required=False)
-@click.option("--remove", is_flag=True, help="Remove the link, here and on the project.")
+@click.option(
+    "--remove", is_flag=True, help="Remove the link between this repository and its project."
+)
 def link(app: App, *, item: str | None, remove: bool) -> int:
     """
     Link this git repository to the project ITEM, or show the link.
@@ -169,7 +178,10 @@ def link(app: App, *, item: str | None, remove: bool) -> int:
     repository, linked = Repository.open(Path.cwd()), linked_project()
     path = repository.common / LINK_FILE
     if item is None and linked is None:
-        raise Precondition(f"{repository.top} is not linked", hint="link it: mesh link PROJECT")
+        raise Precondition(
+            f"the repository {repository.top} is not linked to a project",
+            hint="link it: mesh link PROJECT",
+        )
     if remove:
         try:
             project = app.call("link", {"node": item or linked}, is_write=True)

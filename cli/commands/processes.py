@@ -42,7 +42,10 @@ def spawn(app: App, operation: Operation, args: dict[str, Any]) -> int:
 
 def _variable(name: str) -> str:
     if name not in os.environ:
-        raise UsageError(f"the environment variable {name!r:.80} is not set", hint="use NAME=VALUE")
+        raise UsageError(
+            f"the environment variable {name!r:.80} is not set",
+            hint="set it, or pass its value: --env NAME=VALUE",
+        )
     return os.environ[name]
 
 

@@ -121,7 +121,10 @@ def _execute(argv: Sequence[str]) -> subprocess.CompletedProcess[str]:
             argv, capture_output=True, text=True, timeout=MANAGER_S_MAX, check=False
         )
     except FileNotFoundError as error:
-        raise Unavailable(f"this machine has no {argv[0]}", hint=_NO_MANAGER_HINT) from error
+        raise Unavailable(
+            f"cannot manage the service: this machine has no `{argv[0]}` command",
+            hint=_NO_MANAGER_HINT,
+        ) from error
     except subprocess.TimeoutExpired as error:
         raise Unavailable(
             f"`{' '.join(argv)}` did not finish within {MANAGER_S_MAX:g} s",

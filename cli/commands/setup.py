@@ -95,7 +95,10 @@ def _read(path: Path) -> str:
     except FileNotFoundError:
         return ""
     except (OSError, UnicodeDecodeError) as error:
-        raise LocalError(f"{path} cannot be read: {error}", hint="nothing was changed") from error
+        raise LocalError(
+            f"{path} cannot be read: {error}",
+            hint="check the file's permissions and encoding; nothing was changed",
+        ) from error
 
 
 def _write(part: ConfigFile, text: str) -> None:

@@ -21,7 +21,7 @@ from mesh.core.limits import BEAT_MS, BEAT_MS_MIN
 region_option: Final = click.option(
     "--region",
     type=RegionType(),
-    help="This node's region: us-east. Its agents are offered that region's tasks first.",
+    help="This node's region, such as us-east. Its agents are offered that region's tasks first.",
 )
 
 

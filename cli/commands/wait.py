@@ -36,5 +36,5 @@ def wait(app: App, operation: Operation, args: dict[str, Any]) -> int:
             if time.monotonic() >= deadline_s - _TOLERANCE_S:
                 raise Unavailable(
                     f"{short(data)} is still {or_dash(data['status'])} after {limit}",
-                    hint="wait longer, or see why: mesh show",
+                    hint="wait longer with --timeout, or see why: mesh show",
                 )

@@ -47,10 +47,20 @@ _REPEAT_S: Final = 1.0
     show_default=True,
     help="Run this many tasks at once.",
 )
-@click.option("--skills", metavar="S,…", help="Take only tasks that need no other skills.")
+@click.option(
+    "--skills", metavar="S,…", help="Take only tasks that need no skills other than these."
+)
 @click.option("--under", metavar="ITEM", help="Take only tasks below this item.")
-@click.option("--checks", is_flag=True, help="Take only checks. Implied by `-- mesh gate check`.")
-@click.option("--role", metavar="ROLE", help="Work in a role of `mesh roles`, with its model.")
+@click.option(
+    "--checks",
+    is_flag=True,
+    help="Take only tasks that check other agents' work. Implied by `-- mesh gate check`.",
+)
+@click.option(
+    "--role",
+    metavar="ROLE",
+    help="Work with the permissions and model of a role; see `mesh roles`.",
+)
 @click.option("--worktree", is_flag=True, help="Give each task a git worktree and branch.")
 @click.option(
     "--land",
@@ -91,7 +101,10 @@ def work(
     agents = AgentOptions.take(more)
     agents.check(app, words)
     if checks and agents.agent:
-        raise UsageError("--checks does not go with --agent", hint="use: -- mesh gate check")
+        raise UsageError(
+            "--checks cannot be combined with --agent",
+            hint="to run the required checks, use: mesh work -- mesh gate check",
+        )
     options, under = GitOptions(**more), under or linked_project()
     if agents.dry_run:
         model = None if role is None else _model_of(app.call("roles"), role)
@@ -167,7 +180,8 @@ def _accepted(
         connection.call("backlog", task_filter)
         if needs_git:
             raise Precondition(
-                "the running node is of an older version", hint="restart it: mesh upgrade"
+                "the running node is older than this command",
+                hint="restart it: mesh down, then mesh up",
             ) from error
     return task_filter
 
@@ -175,7 +189,9 @@ def _accepted(
 def _model_of(roles: list[dict[str, Any]], role: str) -> str | None:
     models: dict[str, str | None] = {r["name"]: r["model"] for r in roles}
     if role not in models:
-        raise UsageError(f"no role {role!r:.60}", hint=f"choose one of {', '.join(models)}")
+        raise UsageError(
+            f"no role is named {role!r:.60}", hint=f"choose one of {', '.join(models)}"
+        )
     return models[role] or None
 
 

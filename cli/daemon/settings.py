@@ -51,7 +51,7 @@ class Setting(NamedTuple):
 def _addresses(kind: AddressType) -> Callable[[Any], tuple[Address, ...]]:
     def read(value: Any) -> tuple[Address, ...]:
         if not isinstance(value, list | tuple):
-            raise TypeError('a list is expected, such as ["127.0.0.1:7340"]')
+            raise TypeError('expected a list, such as ["127.0.0.1:7340"]')
         # Pairs come from earlier versions, and from the command that starts the node.
         pairs = [tuple(address) if isinstance(address, list) else address for address in value]
         return tuple(kind.convert(address, None, None) for address in pairs)
@@ -71,7 +71,7 @@ def _folder(value: Any) -> str:
 def _programs(value: Any) -> tuple[str, ...]:
     """Return absolute paths, because a bare name would depend on the caller's PATH."""
     if not isinstance(value, list | tuple):
-        raise TypeError('a list is expected, such as ["/usr/bin/claude"]')
+        raise TypeError('expected a list, such as ["/usr/bin/claude"]')
     found = []
     for program in value:
         path = Path(shutil.which(str(program)) or str(program))
@@ -97,7 +97,7 @@ def _channels(value: Any) -> tuple[str, ...]:
     from mesh.features.monitoring.channels import is_channel  # noqa: PLC0415 - only if alerts are set
 
     if not isinstance(value, list | tuple):
-        raise TypeError('a list is expected, such as ["console"]')
+        raise TypeError('expected a list, such as ["console"]')
     for channel in value:
         if not is_channel(str(channel)):
             raise ValueError(f"{str(channel)!r:.80} is not an alert channel")
@@ -322,7 +322,8 @@ def parse(name: str, texts: Sequence[str]) -> Any:
     setting = setting_of(name)
     if not setting.is_list and len(texts) != 1:
         raise UsageError(
-            f"{name} has one value, not {len(texts)}", hint="quote it if it contains spaces"
+            f"the setting {name} takes one value, not {len(texts)}",
+            hint="quote it if it contains spaces",
         )
     try:
         if setting.is_list:

@@ -25,17 +25,17 @@ _KILL_AFTER: Final = 0.3
 def run(machines: list[Machine], data: Path | None, folder: Path) -> None:
     """Share the tasks of the tracker export *data*, or of a generated one."""
     anna, ben, cleo = machines
-    heading("2. A tracker is imported on one node; all three have it.")
+    heading("2. A backlog is imported on one node and replicates to all three.")
     for issues in _exports(data, folder):
         report = anna.mesh("import", "beads", str(issues.resolve()))
         print(f"     {report['created']} created, {len(report['skipped'])} skipped")
     wait_until_equal(machines)
-    heading(f"3. {JOBS} workers on each take tasks as these become ready.")
+    heading(f"3. {JOBS} workers on each node take tasks as they become ready.")
     todo = _open_tasks(anna)
     for machine in machines:
         machine.start("work", "--jobs", str(JOBS), "--", sys.executable, "-c", _WORK)
     killed_s = _watch(anna, cleo, todo)
-    heading("5. Every task done, and how often?")
+    heading("5. The result: who did the tasks, and whether any ran twice.")
     wait_until_equal([anna, ben])
     _check(anna, todo, killed_s)
 
@@ -46,7 +46,7 @@ def _exports(data: Path | None, folder: Path) -> list[Path]:
         return [_sample(folder)]
     found = sorted(data.glob("*.jsonl")) if data.is_dir() else [data]
     if not found or not found[0].is_file():
-        raise DemoFailed(f"{data}: no tracker export (JSON lines) is there")
+        raise DemoFailed(f"{data} contains no tracker export (JSON lines)")
     return found
 
 
@@ -72,9 +72,11 @@ def _watch(machine: Machine, victim: Machine, todo: list[str]) -> float:
     killed_s, deadline_s = 0.0, time.monotonic() + STEP_TIMEOUT_S + len(todo)
     for remaining in _backlogs(machine, deadline_s):
         done = len(todo) - sum(remaining.values())
-        print(f"     {done:>3} of {len(todo)} done, {remaining['claimed']:>2} in work", flush=True)
+        print(
+            f"     {done:>3} of {len(todo)} done, {remaining['claimed']:>2} in progress", flush=True
+        )
         if not killed_s and done >= _KILL_AFTER * len(todo):
-            heading(f"4. {victim.name}'s machine loses its power, with {JOBS} tasks in work.")
+            heading(f"4. {victim.name}'s machine loses power with {JOBS} tasks in progress.")
             victim.kill()
             killed_s = time.time()
     return killed_s
@@ -91,7 +93,7 @@ def _backlogs(machine: Machine, deadline_s: float) -> Iterator[dict[str, int]]:
         if not (remaining["ready"] or remaining["claimed"] or remaining["later"]):
             return
         if time.monotonic() > deadline_s:
-            raise DemoFailed(f"the backlog does not end: {remaining}")
+            raise DemoFailed(f"the backlog was not finished in time: {remaining}")
         time.sleep(_POLL_S)
 
 
@@ -118,4 +120,4 @@ def _check(machine: Machine, todo: list[str], killed_s: float) -> None:
             print(f"     left: {task['short']}  {task['title'][:40]}  {task['why']}")
         raise DemoFailed(f"{len(remaining)} tasks are left")
     if not killed_s:
-        raise DemoFailed("the backlog was done before anything could be killed")
+        raise DemoFailed("the backlog was finished before the demo could kill a machine")

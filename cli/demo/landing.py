@@ -56,7 +56,10 @@ def run(machines: list[Machine], folder: Path) -> None:
     tasks = _create_tasks(anna)
     wait_until_equal(machines)
 
-    heading("3. anna lands on main. Each machine runs a SCRIPTED agent: prepared edits, no model.")
+    heading(
+        "3. anna merges finished work into main. Each machine runs a SCRIPTED agent: prepared "
+        "edits, no model."
+    )
     output, options = _Output(), ("main", "--via", "mesh", "--check", _CHECK)
     output.logs["lander"] = anna.start("land", *options, folder=clones[anna])
     wait(lambda: "epoch" in output.logs["lander"].read_text(), "the lander did not start")

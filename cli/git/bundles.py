@@ -79,7 +79,10 @@ class BundleRemote:
         role = self.role(client)
         segments = role["segments"]
         if not role["is_mine"]:
-            raise Conflict(f"{role['holder'] or 'no machine'} lands on {self.branch}")
+            raise Conflict(
+                f"{role['holder'] or 'no machine'} is in charge of merging into {self.branch}, "
+                "not this node"
+            )
         if segments[-1]["commit"] != onto:
             return False
         kept = segments[:1] if len(segments) >= SEGMENTS_MAX else segments
@@ -105,7 +108,8 @@ class BundleRemote:
             file = self._attach(client, role["folder"], tip, None, pin=True)
         except MeshError as error:
             client.echo(
-                f"the history is not shared, so every clone needs {tip[:12]}: {error.message}"
+                "the repository's history is not shared through the mesh, so every clone needs "
+                f"commit {tip[:12]}: {error.message}"
             )
         self.call(client, "lander_assume", take_over=take_over, commit=tip, file=file)
         self.repository.set_reference(self.mirror, tip)
@@ -122,7 +126,7 @@ class BundleRemote:
             if not self._unbundle(client, segment["file"], segment["commit"]):
                 raise Unavailable(
                     f"cannot get commit {segment['commit'][:12]} of {self.branch} from the mesh",
-                    hint="fetch it from a clone that has it",
+                    hint="run `git fetch` from a clone that has the commit",
                 )
             self.repository.set_reference(reference, segment["commit"])
 

@@ -121,15 +121,18 @@ class Lander:
         task, commit = delivery["id"], delivery["commit"]
         if delivery["needs_check"] and self.merger.check is None:
             raise Precondition(
-                "its worker asked for a check, and this lander has none",
+                "the task must pass a check before it is merged, but this command has none",
                 hint="pass --check COMMAND",
             )
         tip = self.remote.fetch(client)
         landed = find_landing(self.repository, tip, delivery["key"])
         if landed is None and commit is not None and not self.remote.obtain(client, task, commit):
             raise Unavailable(
-                f"commit {commit[:12]} has not been published by {delivery['by']}",
-                hint="it lands when that machine is back, or run `mesh land` in its clone",
+                f"commit {commit[:12]} has not been pushed yet by {delivery['by']}",
+                hint=(
+                    "it is merged when that machine is back online; or run `mesh land` in that "
+                    "machine's clone"
+                ),
             )
         client.call("landing_claim", {"node": task, "commit": commit})
         try:
@@ -141,7 +144,10 @@ class Lander:
                     return
                 tip = self.remote.fetch(client)
                 landed = find_landing(self.repository, tip, delivery["key"])
-            raise Unavailable(f"{self.remote.branch} moved during each of {RACES_MAX} merges")  # noqa: TRY301
+            raise Unavailable(  # noqa: TRY301
+                f"the branch {self.remote.branch} changed during each of {RACES_MAX} attempts to "
+                "merge into it"
+            )
         except BaseException:
             with suppress(MeshError):
                 client.call("landing_release", {"node": task})
@@ -151,7 +157,7 @@ class Lander:
         """Merge and push a task's commit, or reject it; false if another push came first."""
         task, commit = delivery["id"], delivery["commit"]
         if commit is None:
-            self._reject(client, delivery, "it was delivered without a commit")
+            self._reject(client, delivery, "it was submitted without a commit")
             return True
         result = self.merger.merge(tip, commit, merge_message(delivery["title"], delivery["key"]))
         if not isinstance(result, Unchanged) and result.check is not None:

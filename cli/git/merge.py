@@ -111,7 +111,10 @@ class Merger:
         ):
             raise Precondition(
                 f"`{failed.command}` cannot run on this machine: {baseline.output[-300:].strip()}",
-                hint="correct the command or install what it needs; the task waits in landing",
+                hint=(
+                    "correct the command or install what it needs; until then the task waits to "
+                    "be merged"
+                ),
             )
 
     def _run_check(self) -> Finished | None:

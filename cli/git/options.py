@@ -47,7 +47,7 @@ def git_options(command: Callable[..., Any]) -> Any:
             default=TIMEOUT_S,
             show_default=True,
             metavar="SECONDS",
-            help="Time limit for the check and for the set-up command.",
+            help="Time limit for the --check and --setup commands.",
         ),
         click.option(
             "--check",
@@ -74,7 +74,10 @@ class GitOptions:
         if self.branch is None and (self.check is not None or self.via is not None):
             raise UsageError("--check and --via need a target branch", hint="add --land BRANCH")
         if self.setup is not None and not self.uses_worktrees:
-            raise UsageError("--setup prepares worktrees", hint="add --worktree")
+            raise UsageError(
+                "--setup runs in each new worktree, so it needs --worktree or --land",
+                hint="add --worktree",
+            )
 
     @property
     def uses_worktrees(self) -> bool:
@@ -103,7 +106,10 @@ class GitOptions:
         """Build a lander; *selection* are further arguments of `landing_queue`."""
         branch, via = self.branch, self.via or DEFAULT_REMOTE
         if branch is None or not repository.is_branch_name(branch):
-            raise UsageError(f"{branch!r:.80} is not a valid branch name", hint="for example: main")
+            raise UsageError(
+                f"{branch!r:.80} is not a valid branch name",
+                hint="use a git branch name, such as main",
+            )
         remote = open_remote(repository, via, branch)
         worktree = Worktree.named(repository, "landing")
         merger = Merger(worktree, branch, shell, self.check or None, self.setup_in(repository))

@@ -89,7 +89,7 @@ class Repository:
         if identity is None:
             raise Precondition(
                 f"{self.top} is a shallow clone, and this needs its full history",
-                hint="git fetch --unshallow",
+                hint="fetch the history: git fetch --unshallow",
             )
         return identity
 

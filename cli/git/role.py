@@ -28,8 +28,12 @@ class RoleHolder:
         remote, role = self.remote, self.remote.role(client)
         if not role["is_mine"]:
             raise Conflict(
-                f"{role['holder']} has taken over {remote.branch} (epoch {role['epoch']})",
-                hint="what this machine landed after the handover lands again there",
+                f"{role['holder']} has taken over merging into {remote.branch} (epoch "
+                f"{role['epoch']})",
+                hint=(
+                    "stop running `mesh land` here; that machine merges again whatever this one "
+                    "merged since"
+                ),
             )
         local = remote.repository.resolve(f"refs/heads/{remote.branch}")
         if self._followed != (local, role["segments"][-1]["commit"]):

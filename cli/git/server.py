@@ -70,8 +70,8 @@ class ServerRemote:
             result = self._push(f"{commit}:refs/heads/{branch}.saved-{commit[:12]}")
         if result.code and "rejected]" in result.output:
             raise Denied(
-                f"{self.via} refused the branch {branch}: {_refusal(result)}",
-                hint="allow pushes to branches named mesh/*",
+                f"the git remote {self.via} refused the branch {branch}: {_refusal(result)}",
+                hint="configure the remote to allow pushes to branches named mesh/*",
             )
         if result.code:
             raise self._unreachable(result.reason)
@@ -89,7 +89,7 @@ class ServerRemote:
         if "[remote rejected]" not in result.output:
             raise self._unreachable(result.reason)
         raise Denied(
-            f"{self.via} refused the push to {self.branch}: {_refusal(result)}",
+            f"the git remote {self.via} refused the push to {self.branch}: {_refusal(result)}",
             hint="if the branch is protected, land on an integration branch and open a pull "
             f"request from it: `mesh land integration --instead-of {self.branch}` for the waiting "
             "tasks, and `--land integration` for workers",

@@ -58,7 +58,7 @@ def plan_start(
             remote.obtain(client, prerequisite["id"], commit) if remote else repository.has(commit)
         ):
             raise Unavailable(
-                f"commit {commit[:12]} of the prerequisite {prerequisite['short']} is not in "
+                f"commit {commit[:12]} of the dependency {prerequisite['short']} is not in "
                 f"{repository.top}",
                 hint=f"fetch it from the machine of {prerequisite['by']}; workers with --land "
                 "exchange commits by themselves",

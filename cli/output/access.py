@@ -89,7 +89,7 @@ def adoption(data: dict[str, Any]) -> str:
 
 def adopt(data: dict[str, Any]) -> str:
     entries = count(data["entries"], "entry", "entries")
-    return f"✓ adopted {entries} of {one_line(data['name'])}"
+    return f"✓ restored {entries} of {one_line(data['name'])}"
 
 
 def takeover(data: dict[str, Any]) -> str:

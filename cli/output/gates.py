@@ -32,7 +32,9 @@ def gate_remove(data: dict[str, Any]) -> str:
 
 def gate_list(data: dict[str, Any]) -> str:
     lines = [gate_add(gate) for gate in data["gates"]] or ["no gates"]
-    lines += [f"completed without them: {done('', task)[3:]}" for task in data["unattested"]]
+    lines += [
+        f"completed without passing the gates: {done('', task)[3:]}" for task in data["unattested"]
+    ]
     return "\n".join(lines)
 
 

@@ -35,7 +35,7 @@ def stats(data: dict[str, Any]) -> str:
         "tasks     " + ", ".join(f"{number} {name}" for name, number in data["tasks"].items()),
     ]
     if data.get("duplicates"):
-        lines.append(f"twice     {data['duplicates']} worked on more than once: see mesh report")
+        lines.append(f"repeated  {data['duplicates']} worked on more than once: see mesh report")
     rows = [
         (
             agent["name"],

@@ -9,7 +9,7 @@ from cli.output.render import done, one_line, or_dash, short, table
 _COMMIT_CHARACTERS: Final = 10
 _OUTCOMES: Final = {
     "done": ("approved and completed", ""),
-    "review": ("approved", "it still awaits a validator"),
+    "review": ("approved", "it still has to pass its automated checks"),
     "landing": ("approved", "it is waiting to land"),
     "failed": ("rejected", "it has no retries left; requeue it with `mesh redrive`"),
 }

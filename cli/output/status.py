@@ -37,7 +37,8 @@ _PARTS_MAX: Final = 3
 #: Recent revocations shown, and the length of a timestamp cut to the minute.
 _REVOCATIONS_MAX: Final = 2
 _MINUTE_CHARACTERS: Final = 16
-_INDENT: Final = " " * 7
+#: The width of the label column.
+_INDENT: Final = " " * 9
 #: Hints about revoked nodes. No node is above the founder, so its writes cannot be adopted.
 _IF_REVOKED: Final = "its new writes are rejected; "
 _ADOPT: Final = "to restore writes: mesh adopt {}; "
@@ -62,13 +63,13 @@ def status(data: dict[str, Any]) -> str:
     head = list(_summary(data, columns))
     problems = [_wrapped(finding, columns) for finding in _problems(data)]
     if not problems:
-        problems = [["wrong  nothing"]]
+        problems = [["problems none"]]
     shown = _fit(problems, lines - len(head) - _PEERS_MIN - _BLANK_LINES)
     if not data["running"]:
         return _cut([*head, "", *shown], columns)
     room = lines - len(head) - len(shown) - _BLANK_LINES
     dials = [
-        f"tries {dial['address']}  {dial['state']}"
+        f"dialing  {dial['address']}  {dial['state']}"
         for dial in data.get("dials") or ()
         if not dial["last_error"] and not dial.get("node_id")
     ]
@@ -82,40 +83,40 @@ def _cut(lines: list[str], columns: int) -> str:
 
 def _summary(data: dict[str, Any], columns: int) -> Iterator[str]:
     running = f"up at {', '.join(data['listen'] or [])}" if data["running"] else "not running"
-    yield f"node   {or_dash(data['name'])} ({data['node_id'][:8]})  {running}"
-    yield f"mesh   {or_dash(data['mesh_name'])} ({data['mesh_id'][:8]})"
+    yield f"node     {or_dash(data['name'])} ({data['node_id'][:8]})  {running}"
+    yield f"mesh     {or_dash(data['mesh_name'])} ({data['mesh_id'][:8]})"
     worknodes = count(data["worknodes"], "item", "items")
-    yield f"holds  {worknodes} in {count(data['entries'], 'entry', 'entries')}"
+    yield f"data     {worknodes} in {count(data['entries'], 'entry', 'entries')}"
     if disk := data.get("disk"):
-        yield from _wrap("disk   ", _disk(disk), columns, 1)
-    yield f"state  {data['state_hash'][:32]}"
-    yield f"front  {data['frontier_hash']}"
+        yield from _wrap("disk     ", _disk(disk), columns, 1)
+    yield f"state    {data['state_hash'][:32]}"
+    yield f"log hash {data['frontier_hash']}"
     pending = [f"{data[key]} {what}" for key, what in _WAITING if data.get(key)]
-    yield from _wrap("waits  ", ", ".join(pending) or "nothing", columns, _FOUND_LINES_MAX)
+    yield from _wrap("pending  ", ", ".join(pending) or "nothing", columns, _FOUND_LINES_MAX)
     if duplicates := data.get("duplicates"):
-        yield f"twice  {count(duplicates, 'task', 'tasks')} worked on more than once: mesh report"
+        yield f"repeated {count(duplicates, 'task', 'tasks')} worked on more than once: mesh report"
     if data.get("provisional"):
-        yield "joins  provisional, until the inviter's confirmation arrives"
+        yield "joining  provisional, until the inviter's confirmation arrives"
     if old := data.get("outdated"):
         names = ", ".join(map(peer_name, old))
-        yield from _wrap("older  ", f"to see claims and revocations, upgrade {names}", columns, 1)
+        yield from _wrap("outdated ", f"to see claims and revocations, upgrade {names}", columns, 1)
     if requests := data.get("requests"):
-        yield from _wrap("asks   ", _join_requests(requests), columns, _REMEDY_LINES_MAX)
+        yield from _wrap("request  ", _join_requests(requests), columns, _REMEDY_LINES_MAX)
     # A revoked node reports its own revocation as a problem instead.
     revoked = [] if data.get("revoked") else list(data.get("revocations") or ())[:_REVOCATIONS_MAX]
     if revoked:
         names_by_id = {node["node_id"]: node["name"] for node in (*(data["peers"] or ()), data)}
         for node in revoked:
             described = node | {"by_name": names_by_id.get(node["by"]) or node["by_name"]}
-            yield from _wrap("out    ", _revocation(described), columns, _REMEDY_LINES_MAX)
+            yield from _wrap("revoked  ", _revocation(described), columns, _REMEDY_LINES_MAX)
         yield from _wrap(f"{_INDENT}→ ", _revocation_hint(revoked), columns, _REMEDY_LINES_MAX)
     clock = diagnostics.clock(data)
     if clock is not None and clock.ok:
-        yield f"clock  {clock.found}"
+        yield f"clock    {clock.found}"
     offline = [peer for peer in diagnostics.missing_peers(data) if not diagnostics.is_refused(peer)]
     if data["running"] and offline:
         yield from _wrap(
-            "away   ", _describe_peers(data, "peers", offline), columns, _REMEDY_LINES_MAX
+            "offline  ", _describe_peers(data, "peers", offline), columns, _REMEDY_LINES_MAX
         )
 
 
@@ -174,7 +175,7 @@ def _problems(data: dict[str, Any]) -> Iterator[Finding]:
         yield Finding(
             "peers",
             False,
-            _describe_peers(data, "peers away", refused),
+            _describe_peers(data, "peers not connected", refused),
             diagnostics.RUN_DOCTOR_THERE,
         )
     yield from diagnostics.check_addresses(data)
@@ -186,7 +187,7 @@ def _describe_peers(data: dict[str, Any], what: str, selected: list[dict[str, An
 
 
 def _wrapped(finding: Finding, columns: int) -> list[str]:
-    found = _wrap("WRONG  ", finding.found, columns, _FOUND_LINES_MAX)
+    found = _wrap("PROBLEM  ", finding.found, columns, _FOUND_LINES_MAX)
     return [*found, *_wrap(f"{_INDENT}→ ", finding.remedy, columns, _REMEDY_LINES_MAX)]
 
 

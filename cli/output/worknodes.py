@@ -64,7 +64,8 @@ def show(item: dict[str, Any]) -> str:
         f"  priority  {or_dash(item['priority'])}",
         f"  created   {or_dash(created['at'])} by {or_dash(created['by'])}",
         f"  updated   {or_dash(updated['at'])} by {or_dash(updated['by'])}",
-        f"  children  {item['children']}",
+        # Older nodes do not send `subitems`.
+        f"  children  {item.get('subitems', item['children'])}",
     ]
     lines += _task_state(item) + history_lines(item)
     for name, value in item["fields"].items():
@@ -93,10 +94,11 @@ def _task_state(task: dict[str, Any]) -> list[str]:
     if claim is not None and claim["lease"] != "over":
         # Older nodes do not send this key.
         away = ", whose machine is unreachable" if claim.get("away") else ""
-        lines.append(f"  held by   {one_line(claim['name'])} since {claim['since']}{away}")
+        lines.append(f"  claimed   by {one_line(claim['name'])} since {claim['since']}{away}")
     if result is not None:
         lines.append(f"  done by   {one_line(result['by'])} in {span(task['took_s'] or 0)}")
-        lines += _result("result", result)
+        reasons = (run["reason"] for run in task.get("attempts", ()) if run["outcome"] == "done")
+        lines += _result("result", result, first_line=next(reasons, None))
         for other in task.get("alternates", ()):
             lines.append(f"  also by   {one_line(other['by'])} at {other['at']}")
             lines += _result("its result", other)
@@ -105,13 +107,14 @@ def _task_state(task: dict[str, Any]) -> list[str]:
     if task.get("decided_by") is not None:
         lines.append(f"  decided   by a majority of {one_line(', '.join(task['decided_by']))}")
     if task.get("expected_s") is not None:
-        lines.append(f"  takes     {span(task['expected_s'])}, estimated from its siblings")
+        lines.append(f"  expected  {span(task['expected_s'])}, estimated from its siblings")
     return lines
 
 
-def _result(name: str, result: dict[str, Any]) -> list[str]:
+def _result(name: str, result: dict[str, Any], first_line: str | None = None) -> list[str]:
     if result["document"]:
-        return [f"  {name:<9} mesh show {result['document'][:_ID_CHARACTERS]}"]
+        start = f"{one_line(first_line)} … " if first_line else ""
+        return [f"  {name:<9} {start}(full text: mesh show {result['document'][:_ID_CHARACTERS]})"]
     return _field(name, result["text"]) if result["text"] else []
 
 

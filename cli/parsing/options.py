@@ -39,7 +39,7 @@ def global_options(command: Callable[..., Any]) -> Any:
             metavar="NAME",
             expose_value=False,
             callback=_on_session,
-            help="Act as this session (MESH_SESSION).",
+            help="Act under this agent name (MESH_SESSION).",
         ),
         click.option(
             "--json",
@@ -57,7 +57,7 @@ def global_options(command: Callable[..., Any]) -> Any:
             metavar="DIR",
             expose_value=False,
             callback=_on_home,
-            help="The node's directory (MESH_HOME).",
+            help="The node's data directory (MESH_HOME).",
         ),
     ):
         command = option(command)

@@ -31,10 +31,9 @@ _SYNONYMS: Final = {
     "note": "remember",
     "start": "up",
 }
-#: Never suggested for a typo: an agent runs what it is told to.
+#: Never suggested for a typo, because an agent runs what is suggested.
 _DESTRUCTIVE: Final = frozenset(
     [
-        "archive",
         "cancel",
         "close",
         "delete",
@@ -56,8 +55,10 @@ _DESTRUCTIVE: Final = frozenset(
 _TEXTS: Final = frozenset({"question", "text", "title"})
 #: Hints for finding a task when a command was given none.
 _TASK_HINTS: Final = {
-    "claim": "to take the most urgent: mesh ready --claim",
-    **dict.fromkeys(("done", "fail", "handoff", "progress", "release"), "yours: mesh list --mine"),
+    "claim": "to take the most urgent task: mesh ready --claim",
+    **dict.fromkeys(
+        ("done", "fail", "handoff", "progress", "release"), "list your tasks: mesh list --mine"
+    ),
 }
 #: Fields that some commands have an option for.
 _OPTIONS: Final = {"depends_on": "--after", "parent": "--under"}
@@ -65,10 +66,10 @@ _OPTIONS: Final = {"depends_on": "--after", "parent": "--under"}
 
 def no_command(name: str, known: Sequence[str]) -> UsageError:
     """Return the error for an unknown command, suggesting the closest one."""
-    safe = [command for command in known if command not in _DESTRUCTIVE]
-    similar = (
-        [_SYNONYMS[name]] if name in _SYNONYMS else get_close_matches(name, safe, n=1, cutoff=0.6)
-    )
+    closest = get_close_matches(name, known, n=1, cutoff=0.6)
+    # The second closest is no substitute for a destructive command: it may do the opposite.
+    safe = [command for command in closest if command not in _DESTRUCTIVE]
+    similar = [_SYNONYMS[name]] if name in _SYNONYMS else safe
     hint = f"did you mean `mesh {similar[0]}`? " if similar else ""
     return UsageError(f"no command {name!r:.60}", hint=f"{hint}`mesh help --all` lists them")
 
@@ -89,7 +90,7 @@ def to_usage_error(error: click.ClickException) -> UsageError:
     elif isinstance(error, click.MissingParameter) and context.info_name in _TASK_HINTS:
         hint = f"{_TASK_HINTS[context.info_name]}; {hint}"
     elif "extra argument" in message and _ends_with_text(context.command):
-        hint = f"put a text with spaces into quotes; {hint}"
+        hint = f"put quotes around text that contains spaces; {hint}"
     return UsageError(message, hint=hint)
 
 

@@ -47,8 +47,8 @@ def functions_of(top: Path, files: Iterable[str]) -> list[Function]:
         import lizard  # noqa: PLC0415 - an extra, and only for gates
     except ImportError:
         raise Precondition(
-            "functions are measured by lizard, which is not installed",
-            hint="pipx inject worknode-mesh lizard",
+            "measuring functions needs the package lizard, which is not installed",
+            hint="install it: pipx inject worknode-mesh lizard",
         ) from None
     found = []
     for file in files:
@@ -92,10 +92,10 @@ def _measured(top: Path, gate: Mapping[str, Any], files: list[str]) -> Iterator[
     for function in functions:
         if function.complexity > gate.get("complexity", function.complexity):
             limit = gate["complexity"]
-            yield f"{function} has a complexity of {function.complexity}, at most {limit}"
+            yield f"{function} has a complexity of {function.complexity}; the limit is {limit}"
         length = function.last - function.first + 1
         if length > gate.get("lines", length):
-            yield f"{function} has {length} lines, at most {gate['lines']}"
+            yield f"{function} has {length} lines; the limit is {gate['lines']}"
     if gate.get("documented"):
         yield from _undocumented(top, functions)
     if gate.get("coverage"):
@@ -170,7 +170,7 @@ def _commented(code: str, functions: list[Function]) -> set[int]:
 def _uncovered(top: Path, report: Path, percent: int, functions: list[Function]) -> Iterator[str]:
     """Yield the functions that no test runs, and the files whose coverage is too low."""
     if not report.is_file():
-        yield f"there is no report of covered lines at {report.relative_to(top)}"
+        yield f"there is no coverage report at {report.relative_to(top)}"
         return
     covered = read_lcov(report.read_text(encoding="utf-8", errors="replace"), top)
     by_file: defaultdict[str, list[Function]] = defaultdict(list)
@@ -189,7 +189,7 @@ def _uncovered(top: Path, report: Path, percent: int, functions: list[Function])
                 yield f"{function} is not covered: no test runs it"
         share = 100 * sum(map(bool, hits.values())) / len(hits) if hits else 100
         if share < percent:
-            yield f"{file}: {share:.0f} % of the lines are covered, at least {percent} %"
+            yield f"{file}: {share:.0f} % of the lines are covered; the minimum is {percent} %"
 
 
 def read_lcov(text: str, top: Path) -> dict[str, dict[int, int]]:

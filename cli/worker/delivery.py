@@ -46,7 +46,9 @@ class Delivery:
         if not self.connection.stopping.is_set():
             return False
         if self._file is None and self.report.outcome is Outcome.DONE:
-            self.connection.note("a result can be neither delivered nor spooled: free disk space")
+            self.connection.note(
+                "a result can be neither sent to the node nor saved to disk: free disk space"
+            )
             return False
         return True
 

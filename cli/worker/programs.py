@@ -23,10 +23,16 @@ def find_program(name: str) -> str:
     if path is not None:
         return path
     if not Path(name).is_file():
-        raise NotFound(f"no command {name!r:.200}", hint="give its path, or look at $PATH")
+        raise NotFound(
+            f"the command {name!r:.200} was not found",
+            hint="pass its full path, or add its folder to $PATH",
+        )
     if "/" not in name and shutil.which(f"./{name}"):
-        raise NotFound(f"no command {name!r:.200} in $PATH", hint=f"the one here is ./{name}")
-    raise NotFound(f"{name!r:.200} may not be run", hint="make it executable: chmod +x")
+        raise NotFound(
+            f"the command {name!r:.200} is not in $PATH",
+            hint=f"to run the file in this folder, use ./{name}",
+        )
+    raise NotFound(f"{name!r:.200} is not executable", hint="make it executable with `chmod +x`")
 
 
 def git(*arguments: str) -> str:
@@ -41,5 +47,7 @@ def git(*arguments: str) -> str:
     )
     if done.returncode:
         errors = done.stderr.strip().splitlines() or ["it failed"]
-        raise Precondition(f"git {arguments[0]}: {errors[-1]}", hint="do this in a git repository")
+        raise Precondition(
+            f"git {arguments[0]}: {errors[-1]}", hint="run this command in a git repository"
+        )
     return done.stdout.strip()

@@ -20,6 +20,7 @@ from typing import Any, Final
 from attrs import define, evolve, field
 
 from cli.client.socket import RESPONSE_TIMEOUT_S
+from cli.output.render import span
 from cli.worker.breaker import Breaker
 from cli.worker.connection import Connection, is_transient
 from cli.worker.delivery import Delivery
@@ -262,9 +263,14 @@ class Worker:
             name = "spooled"
         with self._lock:
             self.counts[name] = self.counts.get(name, 0) + 1
-        label, seconds = "✓ done" if name == "done" else name, time.monotonic() - began_s
+        label = "✓ done" if name == "done" else name
+        # `mesh show` and `mesh report` prefer the running time that was recorded, too.
+        usages = (call.arguments for call in report.records if call.operation == "usage_record")
+        seconds = next((usage["seconds"] for usage in usages), time.monotonic() - began_s)
         reason = "" if report.outcome is Outcome.DONE else _last_line(report.text)[:80]
-        line = f"{label:<7} {task['short']}  {task['title'][:50]}  ({seconds:.1f} s)  {reason}"
+        line = (
+            f"{label:<7} {task['short']}  {task['title'][:50]}  ({span(round(seconds))})  {reason}"
+        )
         delivery.connection.echo(line.rstrip())
 
     def _pause_notice(self, report: Report) -> str:

@@ -164,7 +164,10 @@ def operation_of(name: object) -> Operation:
     if operation is None:
         raise NotFound(
             f"this node has no operation {name!r:.60}",
-            hint=f"it is version {VERSION}; restart it if it is older than the command",
+            hint=(
+                f"the node runs version {VERSION}; if that is older than this command, restart it: "
+                "mesh down, mesh up"
+            ),
         )
     return operation
 

@@ -206,8 +206,8 @@ class Channel:
         in_handshake = self._handshake is not None
         self._fail()
         if in_handshake:
-            raise HandshakeFailed("the stream ended within the handshake")
-        raise FrameError("the stream was truncated: it ended without the peer's close")
+            raise HandshakeFailed("the connection closed during the handshake")
+        raise FrameError("the connection was cut off: it ended without the peer's close message")
 
     def send(self, message: bytes) -> None:
         """

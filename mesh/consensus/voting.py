@@ -313,7 +313,7 @@ class Voting:
         """Request a decision on *item*. The `Reply` has the signed outcome or an error."""
         if len(self.requests) >= REQUESTS_MAX:
             error = Unavailable(
-                f"{REQUESTS_MAX} decisions are already pending", hint="try again in a second"
+                f"{REQUESTS_MAX} votes are already in progress", hint="try again in a second"
             )
             return [Reply(item.request, error=error)]
         # Request numbers increase even across a restart.
@@ -355,8 +355,11 @@ class Voting:
         if response.permit:
             return [Reply(request.item.request, response.permit)]
         error = Conflict(
-            "another agent holds the task",
-            hint="take another (mesh ready); if that node is gone: mesh voters recover TASK",
+            "another agent has claimed the task",
+            hint=(
+                "take another task (mesh ready); if that agent's node is permanently gone: mesh "
+                "voters recover TASK"
+            ),
         )
         return [Reply(request.item.request, error=error)]
 
@@ -470,12 +473,17 @@ class Voting:
 
 def _timeout_error(request: _Request) -> MeshError:
     """Return the error for a request that timed out."""
-    payload = "no majority of the voters has answered within a second"
+    payload = "no majority of the voters (the nodes that decide this) responded within a second"
     if isinstance(request.message, ChangeRequest) and request.unanswered:
         return Unknown(
             f"{payload}; the change may still be made",
-            hint="retry to be sure; see `mesh voters list`",
+            hint=(
+                "repeat the command to be sure; `mesh voters list` shows which voters are reachable"
+            ),
         )
     return Unavailable(
-        payload, hint="see `mesh voters list`; operations that need no majority still work"
+        payload,
+        hint=(
+            "`mesh voters list` shows which are reachable; operations that need no vote still work"
+        ),
     )

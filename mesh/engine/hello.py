@@ -70,7 +70,7 @@ _CHAIN_BYTES_MAX: Final = 64 * 1024
 HELLO_MS_MAX: Final = 15_000
 #: Space for the chain in a hello. The other fields take at most about 4 KiB.
 _HELLO_CHAIN_BYTES_MAX: Final = HELLO_BYTES_MAX - 8 * 1024
-_EXPIRED: Final = "your grant has expired: ask for a new one"
+_EXPIRED: Final = "the grant that admitted you has expired: ask a member for a new ticket"
 
 NO_HELLO: Final = f"no hello within {HELLO_MS_MAX // 1000} s"
 
@@ -223,13 +223,13 @@ def check(hello: Hello, *, replica: Replica, caller: Caller, now: Now) -> tuple[
     if hello.proto_min > PROTO_MAX or hello.proto_max < PROTO_MIN:
         raise Refused(
             GoodbyeCode.VERSION,
-            f"this node speaks protocol {PROTO_MIN} to {PROTO_MAX}, "
-            f"you speak {hello.proto_min} to {hello.proto_max}: upgrade the older one",
+            f"this node supports protocol versions {PROTO_MIN} to {PROTO_MAX}, and yours supports "
+            f"{hello.proto_min} to {hello.proto_max}: upgrade the older one",
         )
     if is_member(replica, caller.key, now):
         return ()
     if hello.join is None or not hello.join.chain:
-        raise Refused(GoodbyeCode.NOT_A_MEMBER, "you show no grant of this mesh")
+        raise Refused(GoodbyeCode.NOT_A_MEMBER, "you presented no grant for this mesh")
     evidence = read_chain(hello.join.chain, replica, caller.key)
     if evidence.grant is not None and evidence.grant.exp_ms <= now.wall_ms:
         raise Refused(GoodbyeCode.NOT_A_MEMBER, _EXPIRED)
@@ -261,7 +261,7 @@ def check_heads(hello: Hello, replica: Replica, key: NodeKey) -> None:
     if violation == RESTORED:
         raise Refused(GoodbyeCode.HEAD_MISMATCH, violation)
     if violation:
-        text = "the head that you state of this node's log is not its own"
+        text = "the latest entry that you report for this node's log was not signed by this node"
         raise Refused(GoodbyeCode.PROTOCOL_VIOLATION, text)
 
 
@@ -293,7 +293,7 @@ def _invalid_grant_reason(entries: tuple[Entry, ...], replica: Replica) -> str:
         if replica.held.ledger.grant(entry.id) is not None:
             verdict, reason = replica.held.ledger.judge(entry.header, entry.id)
             if verdict is Verdict.VOID:
-                return f"your grant does not count: {reason}"
+                return f"your grant is invalid: {reason}"
             if cuts := replica.held.ledger.cuts_of(entry.id):
                 return revoked_by(replica.held.ledger, cuts[0])
     return ""
@@ -313,12 +313,12 @@ def read_chain(chain: tuple[bytes, ...], replica: Replica, peer: NodeKey) -> Evi
             notary.check(entry, replica.mesh_id)
         return _verify_links(entries, replica.mesh_id, peer)
     except CapabilityError as error:
-        raise Refused(GoodbyeCode.NOT_A_MEMBER, f"your chain is not in order: {error}") from None
+        raise Refused(GoodbyeCode.NOT_A_MEMBER, f"your grant chain is malformed: {error}") from None
 
 
 def _verify_links(entries: tuple[Entry, ...], mesh_id: bytes, peer: NodeKey) -> Evidence:
     if not entries or entries[0].id != mesh_id:
-        raise Refused(GoodbyeCode.NOT_A_MEMBER, "your chain is of another mesh")
+        raise Refused(GoodbyeCode.NOT_A_MEMBER, "your grant chain belongs to another mesh")
     genesis = decode_genesis(entries[0].body)
     authority: Authority = root_authority(mesh_id)
     author = peer if genesis.is_root(peer) else b""
@@ -328,22 +328,24 @@ def _verify_links(entries: tuple[Entry, ...], mesh_id: bytes, peer: NodeKey) -> 
         if entry.header.kind == KIND_PIN:
             break
         if entry.header.kind != KIND_GRANT or entry.header.leaf != leaf:
-            raise Refused(GoodbyeCode.NOT_A_MEMBER, "your chain has a gap")
+            raise Refused(GoodbyeCode.NOT_A_MEMBER, "your grant chain has a gap")
         is_right_issuer = (
             entry.header.author == author if leaf else genesis.is_root(entry.header.author)
         )
         if not is_right_issuer:
-            raise Refused(GoodbyeCode.NOT_A_MEMBER, "your chain has a link by the wrong key")
+            raise Refused(
+                GoodbyeCode.NOT_A_MEMBER, "your grant chain has a grant signed by the wrong key"
+            )
         join_grant = member if grant is not None and grant.akind == JOIN else None
         grant = decode_grant(entry.body)
         derived = derive(authority, grant, header=entry.header, grant_id=entry.id)
         if isinstance(derived, Reason):
-            raise Refused(GoodbyeCode.NOT_A_MEMBER, f"your grant does not count: {derived}")
+            raise Refused(GoodbyeCode.NOT_A_MEMBER, f"your grant is invalid: {derived}")
         authority, author, leaf, member = derived, grant.audience, entry.id, entry
     if peer != author or (grant is not None and grant.akind != MEMBER):
-        raise Refused(GoodbyeCode.NOT_A_MEMBER, "your chain is not for the key that you hold")
+        raise Refused(GoodbyeCode.NOT_A_MEMBER, "your grant chain was issued for another key")
     if not authority.perms & READ:
-        raise Refused(GoodbyeCode.NOT_A_MEMBER, "your grant does not allow to read this mesh")
+        raise Refused(GoodbyeCode.NOT_A_MEMBER, "your grant does not allow reading this mesh")
     return Evidence(entries, member, join_grant, grant)
 
 

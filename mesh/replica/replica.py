@@ -97,7 +97,8 @@ class Replica:
         mesh_id = reader.meta("mesh_id")
         if mesh_id is None:
             raise StorageError(
-                "this home holds no mesh yet", hint="`mesh init` makes one, `mesh join` enters one"
+                "this node does not belong to a mesh yet",
+                hint="create one with `mesh init`, or join one with `mesh join`",
             )
         held = load_held(
             reader,

@@ -54,6 +54,6 @@ def test_writes_before_revocation_stay_valid_and_later_ones_are_rejected(
     shown = " ".join(c.text("status").split())
     assert what_happened in shown and REASON in shown and what_to_do in shown, shown
     for host in (a, b):
-        assert f"out c ({c.status()['node_id'][:8]}), revoked by" in " ".join(
+        assert f"revoked c ({c.status()['node_id'][:8]}), revoked by" in " ".join(
             host.text("status").split()
         )

@@ -101,7 +101,7 @@ async def test_unattended_run_works_as_documented(tmp_path: Path, clock: Clock) 
                 assert "Find out why Build the release fails completed" in tasks
 
                 told = await place.type("mesh inbox --keep", "anna")
-                assert told.count("Failed for good: Build the release") == 1
+                assert told.count("Failed permanently: Build the release") == 1
                 await place.type(morning, "anna")
                 await agent_works("build")
                 assert "completed" in await place.type("mesh show '/Build the release'")

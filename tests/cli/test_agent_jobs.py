@@ -115,7 +115,7 @@ def test_ten_jobs_complete_using_only_prime_output(running: Machine) -> None:
     write = ada.does("mesh ready --claim").split()[2]
     running.ok("--session", "boss", "update", write, "--set", "status=pending")
     lost = ada.run("mesh progress", write, "half")
-    assert lost.returncode == 4 and "is over: freed" in lost.stderr
+    assert lost.returncode == 4 and "has ended: freed" in lost.stderr
     job("lose a claim")
     ada.does("mesh decide", "Which colour?", "blue", "it is calm")
     assert "Which colour?" in Reader(running, "bob").text

@@ -54,7 +54,7 @@ def test_program_that_cannot_run_is_reported_with_the_cause(
     monkeypatch.chdir(tmp_path)
     script = tmp_path / "check.sh"
     script.write_text("#!/bin/sh\n")
-    with pytest.raises(NotFound, match="may not be run"):
+    with pytest.raises(NotFound, match="is not executable"):
         find_program("./check.sh")
     script.chmod(0o755)
     assert find_program("./check.sh") == "./check.sh"

@@ -31,7 +31,7 @@ def test_title_is_accepted_at_a_terminal(
         said = capsys.readouterr()
         return said.out + said.err
 
-    assert "give its id" in claim("build it", 3), "a program's next title may mean two"
+    assert "use its id" in claim("build it", 3), "a program's next title may mean two"
     monkeypatch.setattr(sys.stdin, "isatty", lambda: True, raising=False)
     assert "Build it" in claim("build it", 0)
     assert "did you mean" in claim("paint", 3)

@@ -209,7 +209,7 @@ def test_multiple_targets_are_processed_individually(shared: Machine) -> None:
     done, refused, also = json.loads(run.stdout)["data"]
     assert [(one["id"], one["archived"]) for one in (done, also)] == [(first, True), (second, True)]
     assert (refused["node"], refused["error"]["code"]) == ("nonsense", "not_found")
-    assert run.returncode == 3 and run.stderr.startswith("mesh: no Worknode 'nonsense'")
+    assert run.returncode == 3 and run.stderr.startswith("mesh: no item matches 'nonsense'")
     assert shared.run("archive", first, second).stdout.count("✓ archived") == 2
     # One is answered by itself.
     assert shared.ok("archive", first)["id"] == first
@@ -217,7 +217,8 @@ def test_multiple_targets_are_processed_individually(shared: Machine) -> None:
 
 def test_unknown_command_is_refused_with_a_suggestion(shared: Machine) -> None:
     assert "`mesh create`" in shared.fails(2, "craete", "x")["hint"]
-    assert "`mesh archive`" not in shared.fails(2, "archiv", "x")["hint"], "it is destructive"
+    assert "did you mean `mesh archive`?" in shared.fails(2, "archiv", "x")["hint"]
+    assert "did you mean" not in shared.fails(2, "revok", "x")["hint"], "it is destructive"
 
 
 @pytest.mark.parametrize(

@@ -42,4 +42,4 @@ def test_the_demo_lands_a_program_through_a_conflict_and_a_killed_machine(tmp_pa
 
 def test_without_git_it_shares_a_backlog_and_says_why(tmp_path: Path) -> None:
     output = demo(tmp_path, PATH="/nonexistent")
-    assert output.startswith("git is not installed") and "Every task done" in output
+    assert output.startswith("git is not installed") and "whether any ran twice" in output

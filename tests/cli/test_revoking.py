@@ -40,7 +40,7 @@ def test_one_command_revokes_a_node(two: tuple[Machine, Machine]) -> None:
     assert "took back" in error["message"] and "stolen laptop" in error["message"]
     status = carl.run("status").stdout
     assert "stolen laptop" in status and "mesh doctor --repair --ticket" in status
-    assert "out    carl" in anna.run("status").stdout
+    assert "revoked  carl" in anna.run("status").stdout
     assert [each["id"] for each in anna.ok("list")] == [node]
     assert "took back" in anna.fails(5, "revoke", "carl", "--yes")["message"]
 

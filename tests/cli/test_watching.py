@@ -61,7 +61,7 @@ def test_json_is_one_document_per_line_and_continues_across_a_stop(running: Mach
 def test_each_refresh_is_a_block_without_a_terminal(running: Machine) -> None:
     with start(running, *WATCH, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as watch:
         out: IO[str] = watch.stdout  # type: ignore[assignment]
-        seen = until(out.readline, r"(?s)wrong  nothing.*wrong  nothing")
+        seen = until(out.readline, r"(?s)problems none.*problems none")
         watch.send_signal(signal.SIGINT)
         assert watch.wait(PATIENCE_S) == 0
         assert "\x1b" not in seen

@@ -178,7 +178,7 @@ class Bridge:
     async def _import_changes(self) -> None:
         snapshot = await to_thread.run_sync(self.source.read)
         for reason in snapshot.unsynced:
-            self.notify(f"not carried: {reason}")
+            self.notify(f"not synchronized: {reason}")
         tasks = {self._node(item): task for item, task in snapshot.tasks.items()}
         # Do not reopen a task finished in the mesh because a Claude Flow agent took it anyway.
         already_done = {node for node, task in tasks.items() if task.there == "theirs"}
@@ -190,7 +190,7 @@ class Bridge:
         ]
         if items or not self._version:
             for remark in (await self._import(items))["skipped"]:
-                self.notify(f"not carried: {remark['reason']}")
+                self.notify(f"not synchronized: {remark['reason']}")
             self._digests.update((item.id, digest(item)) for item in items)
             if not self._version and self.share is not None:
                 await store_share(self.mesh, self._root, self.share)
@@ -228,7 +228,10 @@ class Bridge:
             await self.mesh.update(view, set={"status": "in_progress"})
             self._states[view.id] = "kept"
         else:
-            self.notify(f"not carried: {view.title} is {view.status} here, and otherwise there")
+            self.notify(
+                f"not synchronized: {view.title} is {view.status} in the mesh, but has another "
+                "status in the other tool"
+            )
 
     async def _copy_progress(self, task: Task, view: Worknode, state: MeshState) -> None:
         if state == "held":
@@ -268,7 +271,9 @@ class Bridge:
             return None
         store = await to_thread.run_sync(self.source.default_store)
         if store is None:
-            self.notify("not carried: there is no store in which agents there could see new tasks")
+            self.notify(
+                "not synchronized: the other tool has no task file to which new tasks can be added"
+            )
             return None
         fields = view.fields
         new = NewTask(

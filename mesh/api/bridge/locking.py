@@ -33,7 +33,10 @@ def locked(path: Path) -> Iterator[None]:
     lock, until_s = path.with_name(f"{path.name}.lock"), time.monotonic() + WAIT_S_MAX
     while not _try_acquire(lock):
         if time.monotonic() > until_s:
-            raise Unavailable(f"{lock} is held by another program", hint="the bridge will retry")
+            raise Unavailable(
+                f"another program has locked {lock}",
+                hint="no action is needed: `mesh bridge` retries",
+            )
         time.sleep(_RETRY_S)
     try:
         yield

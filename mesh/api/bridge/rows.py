@@ -108,7 +108,8 @@ class Source:
                 snapshot.tasks[item.id] = Task(store, ident, there)
             elif there in {"free", "theirs"}:
                 snapshot.unsynced.append(
-                    f"{item.id}: agents there take it by other means, so it stays with them"
+                    f"{item.id}: left to the other tool's agents, because the bridge cannot stop "
+                    "them from taking it"
                 )
             _set_mesh_status(item, there, holders)
         snapshot.items.extend(item for item in contents.items if item.id not in dropped)
@@ -129,7 +130,7 @@ class Source:
             try:
                 self._stores[file] = open_store(file)
             except MeshError as error:
-                self._reasons[file] = f"{file} is read, and not written: {error.message}"
+                self._reasons[file] = f"{file} is treated as read-only: {error.message}"
                 return None
             self._reasons.pop(file, None)
         return self._stores[file]

@@ -108,7 +108,9 @@ class HiveDatabase:
                 yield database
                 database.execute("COMMIT")
         except sqlite3.OperationalError as error:
-            raise Unavailable(f"{self.path}: {error}", hint="the bridge will retry") from error
+            raise Unavailable(
+                f"{self.path}: {error}", hint="no action is needed: `mesh bridge` retries"
+            ) from error
         except sqlite3.DatabaseError as error:
             raise StorageError(f"{self.path}: {error}", hint="check the file") from error
 
@@ -217,7 +219,8 @@ class TaskStore:
             except ValueError as error:
                 # Older Claude Flow versions write in place, so the file will be complete shortly.
                 raise Unavailable(
-                    f"{self.path} is not complete JSON", hint="the bridge will retry"
+                    f"{self.path} is not valid JSON; another program may be writing it",
+                    hint="no action is needed: `mesh bridge` retries",
                 ) from error
             if not change(document.setdefault("tasks", {})):
                 return False

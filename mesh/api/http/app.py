@@ -118,7 +118,7 @@ class _Http:
 async def _no_such_path(request: Request, _: Exception) -> Response:
     return error_response(
         NotFound(
-            f"nothing at {request.method} {request.url.path!r:.80}",
-            hint=f"operations are POST {OPERATIONS_PATH}NAME",
+            f"no route for {request.method} {request.url.path!r:.80}",
+            hint=f"call an operation with POST {OPERATIONS_PATH}NAME",
         )
     )

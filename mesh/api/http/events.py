@@ -81,7 +81,10 @@ class Events:
 def cursor_of(text: str) -> int:
     """Parse an event cursor. Raises UsageError."""
     if not text.isdecimal() or len(text) > 18:
-        raise UsageError(f"{text!r:.60} is not a valid cursor", hint="use the id of an event")
+        raise UsageError(
+            f"{text!r:.60} is not a valid position in the event stream",
+            hint="use the id of the last event that you received",
+        )
     return int(text)
 
 

@@ -72,7 +72,9 @@ class FileRoutes:
         authorized_arguments(request, operation, args)
         length = request.headers.get("content-length", "")
         if not length.isdecimal():
-            raise UsageError("the upload has no Content-Length", hint="send the file's size in it")
+            raise UsageError(
+                "the upload has no Content-Length", hint="send the file's size in that header"
+            )
         async with aclosing(_body(request)) as body:
             streamed = operation._replace(handler=partial(upload_stream, body, int(length)))
             with self.calls.slot(operation):

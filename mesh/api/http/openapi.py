@@ -24,10 +24,10 @@ PATH: Final = "/v1/openapi.json"
 #: Generated clients name their modules after tags, so these keep the titles of version 0.1.0.
 _RELEASED_TAGS: Final = {
     "access": "Rights",
-    "escalation": "Calling people",
+    "escalation": "Escalations",
     "queries": "Questions",
-    "tokens": "Programs and pages",
-    "voting": "Decisions by a majority",
+    "tokens": "Tokens and web UI",
+    "voting": "Voting",
     "worknodes": "Worknodes",
 }
 _TAGS: Final = {family.name: _RELEASED_TAGS.get(family.name, family.title) for family in FAMILIES}

@@ -60,7 +60,7 @@ async def token_create(context: Context, args: TokenCreateArgs) -> NewToken:
     if invalid := unknown(may, MAY):
         raise UsageError(
             f"{invalid[0]!r:.60} is not an operation",
-            hint=f"use {', '.join(MAY)} or `create`, `done`, …",
+            hint=f"use {', '.join(MAY)}, or an operation's name such as `create` or `done`",
         )
     ttl_ms = 1_000 * parse_duration(args["ttl"])
     if ttl_ms == 0:
@@ -98,8 +98,9 @@ async def confine_session(
     standing, session_key = node.replica.writer.standing, session_id(session)
     if standing.is_free(session_key):
         raise Conflict(
-            f"the session {session!r:.80} has mesh-wide permissions",
-            hint="use another: --as SESSION",
+            f"the session {session!r:.80} already has mesh-wide permissions, so its token cannot "
+            "be confined to a subtree",
+            hint="choose another session name: --as SESSION",
         )
     own_grant = next(iter(standing.candidates(b"", node.now())), None)
     await node.issue_grant(

@@ -66,7 +66,10 @@ class WebUi:
         """Exchange the single-use code from `mesh ui` for a token."""
         code = request.scope.get(TOKEN)
         if code is None or code.may != (ENTER,):
-            raise Denied("this is not a sign-in code", hint="create one: mesh ui")
+            raise Denied(
+                "this is not a valid sign-in code for the web UI",
+                hint="get a new sign-in link: mesh ui",
+            )
         node = self.calls.node
         secret = exchange_code(Tokens.of(node.home.path), code, node.now().wall_ms)
         return respond(success({"token": secret}), 200)

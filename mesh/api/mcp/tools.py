@@ -29,9 +29,9 @@ from mesh.worknode.resolve import resolve
 ANSWER_CHARACTERS_MAX: Final = 40_000
 #: Rewrites of CLI hints in terms of the tools.
 _HINT_REWRITES: Final = (
-    (re.compile(r"^(take another: )?mesh ready( --claim)?$"), "`ready` finds other work"),
-    (re.compile(r"^mesh ready --explain$"), "`show` lists what it waits for"),
-    (re.compile(r"^mesh agents$"), "`prime` lists your claims"),
+    (re.compile(r"^[\w ]+: mesh ready( --claim)?$"), "`ready` finds other work"),
+    (re.compile(r"^[\w ]+: mesh ready --explain$"), "`show` lists what it waits for"),
+    (re.compile(r"^[\w ]+: mesh agents$"), "`prime` lists your claims"),
     (re.compile(r"`?mesh done`?"), "`finish`"),
     (re.compile(r"`?mesh list`?"), "`search`"),
 )
@@ -76,7 +76,9 @@ def _check(call: Call) -> None:
             raise UsageError(f"{call.tool} has no argument {name!r:.60}", hint=f"it takes {names}")
     for name in tool.required:
         if name not in call.arguments:
-            raise UsageError(f"{name} is missing", hint=f"{call.tool} needs it")
+            raise UsageError(
+                f"the argument {name} is missing", hint=f"pass it to the tool {call.tool}"
+            )
 
 
 class _Client:
@@ -188,7 +190,8 @@ async def _finish(client: _Client, params: dict[str, Any]) -> str:
             result = await client.do("ask", node=node, text=text)
         case _:
             raise UsageError(
-                f"no outcome {outcome!r:.60}", hint="done, failed, released, postponed or asked"
+                f"{outcome!r:.60} is not a valid outcome",
+                hint="use done, failed, released, postponed or asked",
             )
     is_delivered = result.get("stage") in {"review", "landing"}
     summary = f"delivered, now in {result['stage']}" if is_delivered else outcome

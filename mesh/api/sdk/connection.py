@@ -53,8 +53,9 @@ class SocketSession(ConnectedSession):
             except ConnectionLost:
                 if not is_read:
                     raise Unknown(
-                        "the node disconnected before it answered: it may or may not have happened",
-                        hint="check whether it did before you try again",
+                        "the node disconnected before it responded, so the operation may or may "
+                        "not have happened",
+                        hint="check whether it took effect before you try again",
                     ) from None
                 await retry.wait()
 
@@ -93,7 +94,7 @@ class RetryTimer:
 
     async def wait(self) -> None:
         if anyio.current_time() > self._until_s:
-            raise Unavailable("the node is gone", hint="start it again: mesh up")
+            raise Unavailable("the node has stopped", hint="start it again: mesh up")
         await anyio.sleep(_RETRY_S)
 
 
@@ -214,12 +215,14 @@ def connect(to: str = "", /, *, session: str = "", home: Path | str | None = Non
         if not path or home is not None:
             raise UsageError(
                 f"{to!r:.200} is not a valid task file",
-                hint="use a path such as sqlite:tasks.db, without home",
+                hint="use a path such as sqlite:tasks.db, and do not pass `home` with it",
             )
         from mesh.api.sdk.sqlite.session import FileSession  # noqa: PLC0415 - most programs have a mesh
 
         return Connection(partial(FileSession, Path(path), session))
     if to and session:
-        raise UsageError(f"two sessions: {to!r:.60} and {session!r:.60}", hint="pass only one")
+        raise UsageError(
+            f"two session names were given: {to!r:.60} and {session!r:.60}", hint="pass only one"
+        )
     node_home = Home(default_home() if home is None else Path(home))
     return Connection(partial(SocketSession, node_home, session or to))

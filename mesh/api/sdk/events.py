@@ -84,7 +84,10 @@ class Checkpoint:
         with suppress(FileNotFoundError):
             text = self._path.read_text(encoding="utf-8").strip()
             if not text.isdecimal():
-                raise UsageError(f"{self._path} does not contain a cursor", hint="use another file")
+                raise UsageError(
+                    f"{self._path} does not contain a saved position in the event stream",
+                    hint="delete the file to start again, or use another one",
+                )
             return int(text)
         return None
 

@@ -55,7 +55,8 @@ async def audit(context: Context, args: AuditArgs) -> AuditResult:
     target = args["export"] and Path(args["export"])
     if target and not target.is_absolute():
         raise UsageError(
-            f"the export path must be absolute: {args['export']!r:.80}", hint="start it with /"
+            f"the export path must be absolute: {args['export']!r:.80}",
+            hint="give the full path, starting with /",
         )
     kind, name, numbers = await _select_entries(context, args["what"], args["limit"])
     rows = []

@@ -93,9 +93,9 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
     grants = [grant for leaves in revocable_grants.values() for grant in leaves]
     if not grants:
         raise Denied(
-            f"this node may not revoke {target.name}: it did not issue the grant and is not "
-            "above its issuer in the delegation chain",
-            hint=f"ask {issuer_names(context, target.grants)}",
+            f"this node may not revoke {target.name}: it did not issue that grant, directly or "
+            "through other members",
+            hint=f"ask {issuer_names(context, target.grants)} to revoke it",
         )
     plans = [plan_of(replica.held, grant, since_ms) for grant in grants]
     unrevocable = [
@@ -134,20 +134,21 @@ async def adopt(context: Context, args: AdoptArgs) -> AdoptResult:
     entries = left_out(replica.held, author, scope)
     if not entries:
         raise Precondition(
-            f"nothing to adopt: the writes of {member.name}{' there' if scope else ''} "
-            "are all valid",
+            f"nothing to restore: the writes of {member.name}{' there' if scope else ''} are all "
+            "valid",
             hint="`mesh history` shows which writes are invalid, and why",
         )
     if replica.held.ledger.retires(author):
         raise Denied(
-            f"cannot adopt the writes of {member.name}: no member is above a founder",
+            f"cannot adopt the writes of {member.name}: it founded the mesh, so no member has "
+            "authority over it",
             hint="if that machine comes back, invite it, and it will repeat its invalid writes",
         )
     if may_adopt(replica.writer, author, node.now()) is None:
         raise Denied(
-            f"this node may not adopt the writes of {member.name}: it is not above that member"
-            " in the delegation chain",
-            hint="ask the member's inviter or the founder of the mesh",
+            f"this node may not adopt the writes of {member.name}: it did not admit that member, "
+            "directly or through others",
+            hint="run this on the node that invited the member, or on the mesh's founder",
         )
     result: AdoptResult = {
         "name": member.name,

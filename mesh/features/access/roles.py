@@ -61,7 +61,7 @@ async def role(context: Context, args: RoleArgs) -> RoleView:
     if existing is None and args["allow"] is None:
         raise UsageError(
             f"the new role {name} needs permissions",
-            hint="mesh role NAME --allow read,comment,claim",
+            hint="list them: mesh role NAME --allow read,comment,claim",
         )
     allow = args["allow"] or ""
     try:
@@ -70,7 +70,8 @@ async def role(context: Context, args: RoleArgs) -> RoleView:
         raise UsageError(str(error), hint="use a list such as read,comment,claim") from None
     if not perms & permissions.READ:
         raise UsageError(
-            "a role must allow `read`", hint="add read: every member stores the whole mesh"
+            "a role must allow `read`",
+            hint="add `read` to --allow; every member stores all data, so reading cannot be denied",
         )
     description = (
         args["about"] if args["about"] is not None else (existing.help if existing else "")
@@ -102,7 +103,8 @@ async def restrict(context: Context, args: RestrictArgs) -> RoleView:
     available = own.perms & ~permissions.DELEGATE if own else 0
     if own is None or not available & ~requested.perms:
         raise Precondition(
-            f"the role {requested.name} allows all that this node may do",
+            f"the role {requested.name} would restrict nothing: it allows all that this node may "
+            "do",
             hint="choose a narrower role; `mesh roles` lists them",
         )
     await node.issue_grant(

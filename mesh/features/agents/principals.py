@@ -44,7 +44,7 @@ def target_of(context: Context, reference: str) -> Target:
     matches = nodes_of(context, reference) or agents_of(context, reference)
     if not matches:
         raise NotFound(
-            f"no member and no agent {reference!r:.80}",
+            f"no member or agent is named {reference!r:.80}",
             hint="`mesh peers` lists nodes, `mesh list --kind agent` agents",
         )
     if len(matches) > 1:
@@ -68,8 +68,8 @@ def _why_nothing_to_revoke(context: Context, target: Target) -> str:
     ledger = context.node.replica.held.ledger
     if target.what == "agent":
         return (
-            f"{target.name} has no rights of its own, but writes with those of its node: stop it "
-            "there, or revoke the node"
+            f"{target.name} has no permissions of its own, but writes with those of its node: stop "
+            "it there, or revoke the node"
         )
     assert target.node is not None
     if ledger.rotation is not None and ledger.retires(target.node):
@@ -85,7 +85,10 @@ def _ticket(replica: Replica, reference: str) -> Target:
     ticket = decode_ticket(reference)
     act = replica.held.ledger.links.acts.get(ticket.grant)
     if act is None or act.grant is None:
-        raise NotFound("this node does not know that ticket", hint="`mesh sync`, and try again")
+        raise NotFound(
+            "this node does not know that invitation ticket",
+            hint="run `mesh sync` to get the latest data from its peers, then try again",
+        )
     return Target("ticket", f"the ticket of {iso(milliseconds(act.header.hlc))}", (ticket.grant,))
 
 
@@ -94,12 +97,12 @@ def node_of(context: Context, reference: str) -> Target:
     matches = nodes_of(context, reference)
     if not matches:
         raise NotFound(
-            f"no member {reference!r:.80}", hint="`mesh status` lists the revoked members"
+            f"no member is named {reference!r:.80}", hint="`mesh status` lists the revoked members"
         )
     if len(matches) > 1:
         ids = ", ".join(match.node.hex()[:8] for match in matches if match.node)
         raise Conflict(
-            f"{reference!r:.80} matches {len(matches)} nodes", hint=f"name its id: {ids}"
+            f"{reference!r:.80} matches {len(matches)} nodes", hint=f"use one of these ids: {ids}"
         )
     return matches[0]
 

@@ -94,7 +94,9 @@ def _reject_scoped_token(token: Token | None) -> None:
     if token is not None and token.under:
         raise Denied(
             f"the token {token.name!r} is confined to a subtree, so it cannot change triggers",
-            hint="triggers act with the node's rights; use `mesh trigger` on the node's machine",
+            hint=(
+                "triggers act with the node's permissions; use `mesh trigger` on the node's machine"
+            ),
         )
 
 

@@ -10,10 +10,20 @@ from mesh.operations.args import TriggerAddArgs
 from mesh.worknode.fuzzy_match import alternatives
 
 _DEBUG_STEPS: Final = (
-    "1. `mesh show {id}` says what was tried and how it failed.\n"
-    "2. `mesh error find` with that message: somebody may have solved it.\n"
-    "3. Mend it, keep the fix with `mesh error add`, and then `mesh redrive {id}`."
+    "1. Run `mesh show {id}` to see what was tried and how it failed.\n"
+    "2. Pass that error to `mesh error find`: it may have a known fix.\n"
+    "3. Fix it, record the fix with `mesh error add`, then run `mesh redrive {id}`."
 )
+
+#: Texts that earlier versions stored in triggers, and their current wording.
+_REWORDED: Final = {
+    "Failed for good: {title}": "Failed permanently: {title}",
+    (
+        "1. `mesh show {id}` says what was tried and how it failed.\n"
+        "2. `mesh error find` with that message: somebody may have solved it.\n"
+        "3. Mend it, keep the fix with `mesh error add`, and then `mesh redrive {id}`."
+    ): _DEBUG_STEPS,
+}
 
 #: The `mesh trigger add` arguments of each template; the caller's own arguments override them.
 TEMPLATES: Final[Mapping[str, tuple[Mapping[str, Any], ...]]] = {
@@ -53,7 +63,7 @@ TEMPLATES: Final[Mapping[str, tuple[Mapping[str, Any], ...]]] = {
             "type": "event",
             "when": "kind in (task, subtask) and status = failed",
             "escalate": True,
-            "text": "Failed for good: {title}",
+            "text": "Failed permanently: {title}",
         },
         {
             "type": "event",
@@ -94,6 +104,13 @@ TEMPLATES: Final[Mapping[str, tuple[Mapping[str, Any], ...]]] = {
         },
     ),
 }
+
+
+def in_current_wording(stored: Any) -> Any:
+    """Update the template texts in a trigger's fields, so that an upgrade causes no duplicate."""
+    if isinstance(stored, dict):
+        return {key: in_current_wording(value) for key, value in stored.items()}
+    return _REWORDED.get(stored, stored) if isinstance(stored, str) else stored
 
 
 def expand_template(name: str, args: TriggerAddArgs) -> list[TriggerAddArgs]:

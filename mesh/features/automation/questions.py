@@ -72,18 +72,18 @@ async def ask(context: Context, args: AskArgs) -> TaskQuestions:
             return _view(context, task_id)
     if (status := read_fields(replica, task_id).register(*STATUS)) in ENDED:
         raise Precondition(
-            f"{short} is {status}, so it cannot wait for an answer",
+            f"task {short} is {status}, so it cannot wait for an answer",
             hint=f"comment on it instead: mesh comment {short} TEXT",
         )
     if current_delivery(replica, task_id) is not None:
         raise Precondition(
-            f"{short} is already delivered, so it cannot wait for an answer",
+            f"the work on {short} was already submitted, so it cannot wait for an answer",
             hint=f"comment on it instead: mesh comment {short} TEXT",
         )
     if course.holder is not None and not is_holder:
         raise Conflict(
-            f"{short} is held by {holder_name(context, course.holder)}",
-            hint=f"send the holder a message: mesh tell {short} TEXT",
+            f"{short} is claimed by {holder_name(context, course.holder)}",
+            hint=f"send that agent a message: mesh tell {short} TEXT",
         )
     attempt = own.attempt if own is not None and is_holder else None
     writes: list[Write] = [
@@ -146,7 +146,7 @@ async def answer(context: Context, args: AnswerArgs) -> TaskQuestions:
         short = short_id(replica, task_id)
         raise Precondition(
             f"{short} has no open question",
-            hint=f"the next attempt also reads comments: mesh comment {short} TEXT",
+            hint=f"to pass information to the next agent, add a comment: mesh comment {short} TEXT",
         )
     writes: list[Write] = [
         dialogue_write(task_id, "answer", text, author=who_says(context)),
@@ -196,14 +196,14 @@ def _task(context: Context, name: str) -> WorknodeId:
     if (kind := kind_of(replica.store, task_id)) not in CLAIMABLE:
         raise Precondition(
             f"{short_id(replica, task_id)} is a {kind}, and only tasks wait for answers",
-            hint="name a task; mesh questions lists those that wait",
+            hint="name a task; `mesh questions` lists those that have a question",
         )
     return task_id
 
 
 def _require_text(text: str, name: str) -> str:
     if not text.strip():
-        raise UsageError(f"the {name} is empty", hint="write it after the task's id")
+        raise UsageError(f"the {name} is empty", hint="write the text after the task's id")
     return text.strip()
 
 

@@ -66,7 +66,7 @@ async def _prepare(node: Node) -> None:
 async def save_rebuilt(node: Node, report: Report) -> None:
     """Save a state that was rebuilt from a long log, so that the first request does not wait."""
     if not node.replica.snapshot_n and node.replica.table.last >= TAIL_ENTRIES_MAX:
-        report("saving the state, so that the next start is quick")
+        report("saving a snapshot, so that the next start is fast")
         # The driver has already logged the disk error.
         with suppress(MeshError):
             await node.seal()

@@ -90,7 +90,8 @@ def _find_request(requests: tuple[Request, ...], who: str | None) -> Request:
     ]
     if not matches:
         raise NotFound(
-            f"{who!r:.80} is not asking to join", hint="`mesh status` lists the requests"
+            f"no machine named {who!r:.80} is asking to join",
+            hint="`mesh status` lists the requests",
         )
     if len(matches) > 1:
         names = ", ".join(f"{request.name} at {text_of(request.address)}" for request in matches)

@@ -36,12 +36,15 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
     if not any(genesis.recovery):
         raise Precondition(
             "this mesh was founded without a recovery code",
-            hint="a steward can still invite and revoke members; see `mesh roles`",
+            hint=(
+                "a member with the role `steward` can still invite and revoke members; see `mesh "
+                "roles`"
+            ),
         )
     try:
         signer = recovery_key(args["code"] or "")
     except TicketError as error:
-        raise UsageError(str(error), hint="it was shown once, by `mesh init`") from None
+        raise UsageError(str(error), hint="the code was shown once, by `mesh init`") from None
     if signer.public in genesis.roots or not genesis.is_root(signer.public):
         raise Denied(
             "this is the recovery code of another mesh",
@@ -52,22 +55,30 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
         raise Precondition(replica.writer.blocked, hint="run mesh doctor")
     if replica.held.ledger.retires(replica.author):
         raise Precondition(
-            "this node's key was retired by a recovery", hint="run the recovery on another member"
+            "this node's key was revoked by an earlier `mesh recover`",
+            hint="run `mesh recover` on another member",
         )
     if (signer.public, LANE_AUTHORITY) in replica.forked():
         raise Precondition(
-            "the code is no longer valid: two machines used it concurrently",
-            hint="a steward can still invite and revoke members; see `mesh roles`",
+            "the recovery code is no longer valid: two machines used it concurrently",
+            hint=(
+                "a member with the role `steward` can still invite and revoke members; see `mesh "
+                "roles`"
+            ),
         )
     if not args["alone"] and not _is_connected_to_others(context):
         raise Precondition(
-            "no other member is connected, so a recovery on another member cannot be ruled out",
+            "no other member is connected, so another member may already have used the recovery "
+            "code",
             hint="start another member (`mesh up`), or use --alone if nobody else is recovering",
         )
     since_ms = parse_since(args["since"], now.wall_ms)
     plan = takeover_of(replica.held, signer.public, replica.author, since_ms)
     if not plan.out and _has_recovered_with(replica, signer.public):
-        raise Precondition("this node already leads the mesh", hint="list the members: mesh peers")
+        raise Precondition(
+            "this node already has full control of the mesh, so there is nothing to recover",
+            hint="list the members: mesh peers",
+        )
     label = context.labels()
     result: RecoverResult = {
         "name": node.name,

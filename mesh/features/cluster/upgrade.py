@@ -51,7 +51,10 @@ async def upgrade(context: Context, args: UpgradeArgs) -> UpgradeResult:
     if not args["check"]:
         raise UsageError(
             "this command only checks versions; it installs nothing",
-            hint="mesh upgrade --check; then upgrade the package, mesh down, mesh up",
+            hint=(
+                "run `mesh upgrade --check`; to upgrade, install the new package, then run `mesh "
+                "down` and `mesh up`"
+            ),
         )
     node, replica = context.node, context.node.replica
     hellos, refused = node.hellos(), _refused(node_status(node))

@@ -53,7 +53,10 @@ async def emit(context: Context, args: EmitArgs) -> WorknodeSummary:
     try:
         data = json.loads(args["data"] or "null")
     except ValueError as error:
-        raise UsageError(f"data is not JSON: {error}", hint='such as {"passed": 12}') from None
+        raise UsageError(
+            f"the event's data is not JSON: {error}",
+            hint='pass a JSON value, such as {"passed": 12}',
+        ) from None
     folder = folder_named(replica.store, FOLDER)
     if about is not None:
         check_inbound(context, about, args["type"], data)

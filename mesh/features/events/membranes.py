@@ -197,13 +197,15 @@ def check_inbound(context: Context, about: WorknodeId, name: str, data: Json) ->
         if fields is None:
             accepted = ", ".join(sorted(membrane.accepts))
             raise Precondition(
-                f"{title} does not accept the event {name!r:.60}", hint=f"it accepts {accepted}"
+                f"the event filter of {title} does not accept the event {name!r:.60}",
+                hint=f"it accepts {accepted}",
             )
         missing = [field for field in fields if not isinstance(data, dict) or field not in data]
         if missing:
             raise Precondition(
-                f"{title} accepts {name} only with {', '.join(fields)}",
-                hint=f"add {', '.join(missing)}",
+                f"the event filter of {title} accepts {name} only with the fields "
+                f"{', '.join(fields)}",
+                hint=f"add {', '.join(missing)} to the event's data",
             )
 
 
@@ -214,7 +216,10 @@ async def set_(context: Context, args: MembraneSetArgs) -> MembraneView:
     """Replace the membrane of a subtree and increment its version."""
     replica, place = context.node.replica, resolve(context.node.replica, args["node"])
     if place == replica.store.root:
-        raise UsageError("the root cannot have a membrane", hint="name an item below it")
+        raise UsageError(
+            "the root item cannot have an event filter (membrane)",
+            hint="name an item below the root",
+        )
     for name in ("pass", "rename", "drop", "accept"):
         if len(args[name]) > RULES_MAX:
             raise UsageError(
@@ -257,7 +262,10 @@ async def remove(context: Context, args: MembraneRemoveArgs) -> MembraneView:
     subtree = resolve(replica, args["node"])
     existing = membrane_at(replica, subtree)
     if existing is None or read_fields(replica, subtree).register(NS_PLAN, FIELD) is None:
-        raise NotFound("the item has no membrane of its own", hint="mesh membrane show ITEM")
+        raise NotFound(
+            "the item has no event filter (membrane) of its own",
+            hint="see which filters apply to it: mesh membrane show ITEM",
+        )
     write = SetRegister(subtree, NS_PLAN, FIELD, None)
     await context.submit([write])
     return _view(context, existing)

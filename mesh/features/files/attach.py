@@ -66,7 +66,10 @@ class NewFile:
                 hint=f"use --name with at most {NAME_BYTES_MAX} bytes of text and no slash",
             )
         if not _ROLE.fullmatch(self.role):
-            raise UsageError(f"{self.role!r:.80} is not a valid role", hint="use a lowercase word")
+            raise UsageError(
+                f"{self.role!r:.80} is not a valid role for a file",
+                hint="use one lowercase word, such as log",
+            )
         media = self.media_type
         if media is not None and (len(media) > MEDIA_BYTES_MAX or not _MEDIA_TYPE.fullmatch(media)):
             raise UsageError(f"{media!r:.80} is not a valid media type", hint="example: image/png")
@@ -84,7 +87,8 @@ async def attach(context: Context, args: AttachArgs) -> list[FileView]:
     owner, paths = resolve(context.node.replica, args["node"]), [Path(p) for p in args["files"]]
     if not paths or (args["name"] and len(paths) > 1):
         raise UsageError(
-            f"{len(paths)} files were given", hint="give at least one, and only one with --name"
+            f"{len(paths)} files were given",
+            hint="name at least one file; with --name, exactly one",
         )
     details = args["role"], args["media_type"], dict(args["meta"]), args["pin"]
     sizes = [await trio.to_thread.run_sync(_size_of, path) for path in paths]
@@ -100,7 +104,10 @@ async def upload(context: Context, args: FileUploadArgs) -> FileView:
     try:
         content = base64.b64decode(args["content"], validate=True)
     except ValueError:
-        raise UsageError("content is not valid base64", hint="or use POST /v1/files") from None
+        raise UsageError(
+            "content is not valid base64",
+            hint="encode the content as base64, or upload it with POST /v1/files",
+        ) from None
 
     async def chunks() -> AsyncIterator[bytes]:
         yield content
@@ -225,7 +232,10 @@ def _size_of(path: Path) -> int:
 def _open(path: Path) -> BinaryIO:
     """Open a regular file. Never blocks on a pipe or a device."""
     if not path.is_absolute() or "\0" in str(path):
-        raise UsageError(f"{str(path)!r:.200} is not an absolute path", hint="begin it with /")
+        raise UsageError(
+            f"{str(path)!r:.200} is not an absolute path",
+            hint="give the full path, starting with /",
+        )
     try:
         if stat.S_ISREG(path.stat().st_mode):
             return path.open("rb")
@@ -233,7 +243,8 @@ def _open(path: Path) -> BinaryIO:
         raise NotFound(f"{path} does not exist", hint="check the path") from None
     except OSError as error:
         raise Precondition(
-            f"cannot read {path}: {error.strerror}", hint="the node's user must be able to read it"
+            f"cannot read {path}: {error.strerror}",
+            hint="let the user that runs the node read the file",
         ) from error
     raise UsageError(f"{path} is not a regular file", hint="pack a folder first, e.g. with tar")
 

@@ -123,7 +123,9 @@ async def read_log(
     known = ", ".join(map(str, sorted({*local, *(number for _, number in attached)})))
     raise NotFound(
         f"there is no log of {f'attempt {attempt} of ' if attempt else ''}{short}",
-        hint=f"choose --attempt from {known}" if known else "only `mesh work` writes logs",
+        hint=f"choose --attempt from {known}"
+        if known
+        else "logs exist only for tasks that `mesh work` ran",
     )
 
 

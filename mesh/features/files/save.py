@@ -28,7 +28,9 @@ def local_path(context: Context, text: str) -> Path:
             hint="download a file with GET /v1/files/ID",
         )
     if not Path(text).is_absolute() or "\0" in text:
-        raise UsageError(f"{text!r:.200} is not an absolute path", hint="begin it with /")
+        raise UsageError(
+            f"{text!r:.200} is not an absolute path", hint="give the full path, starting with /"
+        )
     return Path(text)
 
 

@@ -60,7 +60,9 @@ async def begin(context: Context, args: ChangeBeginArgs) -> Beginning:
     course = replica.store.course(task_id)
     if course.holder is None or not Caller.of(context).has_made(replica, course.holder):
         short = short_id(replica, task_id)
-        raise Conflict(f"you do not hold {short}", hint=f"mesh claim {short}")
+        raise Conflict(
+            f"you have not claimed task {short}", hint=f"claim it first: mesh claim {short}"
+        )
     writes: list[Write] = [expect_commit(task_id, course.holder)]
     if args["target"] is not None:
         earlier = target_of(replica, task_id)
@@ -130,7 +132,10 @@ async def record(context: Context, args: ChangeRecordArgs) -> Change:
     # A spooled record may arrive after the claim has ended, but not after another has begun.
     if claim is None or (claim is not course.holder and claim.attempt < course.top):
         short = short_id(replica, task_id)
-        raise Conflict(f"the latest attempt at {short} is not yours", hint=f"mesh show {short}")
+        raise Conflict(
+            f"the latest attempt at task {short} is not yours",
+            hint=f"see who is working on it: mesh show {short}",
+        )
     change: Change = {
         "repository": args["repository"],
         "base": require_commit(args["base"]),

@@ -156,10 +156,13 @@ def _require_landing(context: Context, task_id: WorknodeId, commit: str | None =
     delivery = current_delivery(node.replica, task_id)
     stage = node.tasks.stage(task_id, node.now().wall_ms)
     if stage is not Stage.LANDING or delivery is None or target is None:
-        raise Conflict(f"{short} is not waiting to land", hint=f"mesh show {short}")
+        raise Conflict(
+            f"task {short} is not waiting to be merged",
+            hint=f"check its current state: mesh show {short}",
+        )
     if commit is not None and delivery.document.get("commit") != commit:
         raise Conflict(
             f"{commit[:12]} is not the commit that was submitted for {short}",
-            hint=f"mesh diff {short}",
+            hint=f"see the submitted change: mesh diff {short}",
         )
     return target

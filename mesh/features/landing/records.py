@@ -63,7 +63,9 @@ def commit_in(value: Json) -> str | None:
 
 def require_commit(value: str) -> str:
     if commit_in(value) is None:
-        raise UsageError(f"{value!r:.80} is not a full commit id", hint="use `git rev-parse`")
+        raise UsageError(
+            f"{value!r:.80} is not a full commit id", hint="get the full id with `git rev-parse`"
+        )
     return value
 
 

@@ -112,7 +112,10 @@ async def claim_best(
     node, session = context.node, context.session
     if not has_anywhere(context, CLAIM) and not node.beats.region:
         raise Denied(
-            "you may not claim tasks", hint="ask a member who may delegate: mesh grant --help"
+            "you may not claim tasks",
+            hint=(
+                "ask an administrator of the mesh for the permission: mesh grant NODE --role worker"
+            ),
         )
     for _ in range(_ATTEMPTS_MAX):
         await node.settled()
@@ -172,7 +175,7 @@ def _is_in_other_region(context: Context, task_id: WorknodeId) -> bool:
 async def steal(context: Context, args: StealArgs) -> WorkView | OptIn | None:
     """Claim a task of another region, or set whether a swarm accepts helpers."""
     if args["allow"] is not None and args["deny"] is not None:
-        raise UsageError("--allow and --deny were both given", hint="give one of them")
+        raise UsageError("--allow and --deny cannot be combined", hint="omit one of them")
     if (swarm := args["deny"] if args["allow"] is None else args["allow"]) is not None:
         return await set_opt_in(context, swarm, allowed=args["deny"] is None)
     if not context.node.beats.region:
@@ -233,8 +236,8 @@ def prepare_claim(context: Context, task_id: WorknodeId, offline: str | None) ->
     kind = kind_of(replica.store, task_id)
     if kind not in CLAIMABLE:
         raise Precondition(
-            f"{short_id(replica, task_id)} is a {kind}, and only tasks are claimed",
-            hint="mesh ready",
+            f"{short_id(replica, task_id)} is a {kind}, and only tasks can be claimed",
+            hint="list the available tasks: mesh ready",
         )
     course = replica.store.course(task_id)
     lease, holder = lease_ms(context, offline), course.holder
@@ -257,9 +260,9 @@ def _next_step(context: Context, task_id: WorknodeId, waits: Waits) -> str:
     match waits.reason:
         case WaitReason.DEPENDENCIES:
             first = short_id(replica, waits.on[0])
-            return f"finish that, or go on without it: mesh dep waive {short} {first}"
+            return f"finish that task first, or skip the dependency: mesh dep waive {short} {first}"
         case WaitReason.DELIVERED:
-            return f"see where it is: mesh show {short}"
+            return f"check its current state: mesh show {short}"
         case WaitReason.NEEDS_ANSWER:
             return f"answer its question: mesh answer {short} TEXT"
         case _:
@@ -273,7 +276,7 @@ def _check_budget(context: Context, task_id: WorknodeId) -> None:
     if not is_own and (waits := over_budget(context, task_id)):
         raise BackPressure(
             f"{short_id(replica, task_id)} {describe_obstacle(replica, waits)}",
-            hint=f"wait, or raise it: mesh budget set {short_id(replica, waits.on[0])}",
+            hint=f"wait, or raise the budget: mesh budget set {short_id(replica, waits.on[0])}",
         )
 
 
@@ -286,7 +289,8 @@ def _reject_manually_started(context: Context, task_id: WorknodeId) -> None:
         return
     short = short_id(replica, task_id)
     raise Conflict(
-        f"{short} {waits.why}, by {', '.join(names)}", hint=f"if not: mesh release {short}"
+        f"{short} {waits.why}, by {', '.join(names)}",
+        hint=f"to let another agent take it: mesh release {short}",
     )
 
 
@@ -296,14 +300,14 @@ def already_claimed_error(
     replica = context.node.replica
     course, short = replica.store.course(task_id), short_id(replica, task_id)
     if course.holder is None:
-        return Conflict(f"{short} is {course.status}", hint="take another: mesh ready --claim")
-    hint = "take another: mesh ready --claim"
+        return Conflict(f"{short} is {course.status}", hint="take another task: mesh ready --claim")
+    hint = "take another task: mesh ready --claim"
     if suggest_force:
         # A person can tell whether the holder is gone. An agent would simply force it.
-        hint += f"; if nobody is at it any more: mesh release --force {short}"
+        hint += f"; if that agent has stopped: mesh release --force {short}"
     is_gone = is_unresponsive(context, replica.author_of(course.holder.at))
-    away = ", whose machine is not heard" if is_gone else ""
-    return Conflict(f"{short} is held by {holder_name(context, course.holder)}{away}", hint=hint)
+    away = ", whose machine is unreachable" if is_gone else ""
+    return Conflict(f"{short} is claimed by {holder_name(context, course.holder)}{away}", hint=hint)
 
 
 async def submit_as_agent(
@@ -347,12 +351,14 @@ def require_claim_not_lost(context: Context, task_id: WorknodeId) -> None:
     if own is None or own is course.holder:
         return
     successor = (
-        "" if course.holder is None else f", {holder_name(context, course.holder)} works on it"
+        ""
+        if course.holder is None
+        else f", and {holder_name(context, course.holder)} is working on it"
     )
     raise Conflict(
-        f"your claim on {short_id(replica, task_id)} is over: "
+        f"your claim on {short_id(replica, task_id)} has ended: "
         f"{claim_outcome(course, own)}{successor}",
-        hint="stop; what is finished can still be delivered: mesh done",
+        hint="stop working on it; if the work is finished, you can still submit it: mesh done",
     )
 
 
@@ -377,7 +383,10 @@ async def release(context: Context, args: ReleaseArgs) -> WorkView:
     waits = context.node.tasks.waits(task_id, context.node.now().wall_ms)
     is_marked = waits is not None and waits.is_marked
     if holder is None and not is_marked:
-        raise Precondition(f"nobody holds {short_id(replica, task_id)}", hint="mesh agents")
+        raise Precondition(
+            f"no agent has claimed {short_id(replica, task_id)}",
+            hint="see who is working on what: mesh agents",
+        )
     if (
         holder is not None
         and not args["force"]

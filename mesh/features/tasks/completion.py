@@ -66,6 +66,10 @@ async def done(context: Context, args: DoneArgs) -> DoneResult:
     """Finish the caller's task, or submit it for review. An unclaimed task is claimed first."""
     task_id = resolve(context.node.replica, args["node"])
     follow_up: _FollowUp = {}
+    if context.token is not None and args["folder"]:
+        # Git would read any repository on this machine, and obey its configuration.
+        context.warn("`folder` is ignored for API tokens; pass `commit` and `files` instead")
+        args = {**args, "folder": None}
     if args["override"] is not None:
         await _override(context, task_id, args["override"], args["result"])
     else:
@@ -95,8 +99,8 @@ def _reject_blocked(context: Context, task_id: WorknodeId) -> None:
     if replica.store.course(task_id).status == "blocked" and not context.is_person:
         short = short_id(replica, task_id)
         raise Precondition(
-            f"{short} is blocked",
-            hint=f"release it, or first: mesh update {short} --set status=in_progress",
+            f"task {short} is marked as blocked, so it cannot be finished",
+            hint=f"release it, or unblock it first: mesh update {short} --set status=in_progress",
         )
 
 
@@ -145,7 +149,10 @@ def _claim_to_deliver(context: Context, task_id: WorknodeId) -> Step:
     claim = Caller.of(context).last_claim(replica, course)
     delivery = current_delivery(replica, task_id)
     if delivery is not None and (claim is None or claim is not course.holder):
-        raise Precondition(f"{short} is already delivered", hint=f"mesh show {short}")
+        raise Precondition(
+            f"the work on {short} was already submitted, and waits for review or merging",
+            hint=f"check its current state: mesh show {short}",
+        )
     if claim is not None and claim is course.holder:
         return claim
     if course.holder is not None:
@@ -153,8 +160,9 @@ def _claim_to_deliver(context: Context, task_id: WorknodeId) -> Step:
     delivered = read_fields(replica, task_id).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
     if claim is None or claim.attempt in delivered or claim_outcome(course, claim) == FAILED:
         raise Precondition(
-            f"{short} must be reviewed or landed: claim it before you finish it",
-            hint=f"mesh claim {short}",
+            f"the work on {short} must be reviewed or merged, so the task must be claimed before "
+            "it is finished",
+            hint=f"claim it first: mesh claim {short}",
         )
     return claim
 
@@ -178,7 +186,10 @@ async def fail(context: Context, args: FailArgs) -> FailResult:
     require_claim_not_lost(context, task_id)
     if Caller.of(context).last_claim(replica, replica.store.course(task_id)) is None:
         short = short_id(replica, task_id)
-        raise Conflict(f"you do not hold {short}", hint=f"mesh claim {short}, then mesh fail")
+        raise Conflict(
+            f"you have not claimed task {short}",
+            hint=f"run `mesh claim {short}` first, then `mesh fail`",
+        )
     writes: list[Write] = [FinishTask(task_id, ok=False, account=args["reason"])]
     await submit_as_agent(context, task_id, writes)
     fixes = await known_fixes(context, args["reason"]) if args["reason"] else []

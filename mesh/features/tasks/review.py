@@ -231,7 +231,7 @@ def _pending_delivery(context: Context, task_id: WorknodeId) -> Delivery:
     delivery = current_delivery(replica, task_id)
     if delivery is None or replica.store.course(task_id).is_ended:
         raise Precondition(
-            f"{short_id(replica, task_id)} has no delivery to decide on",
+            f"task {short_id(replica, task_id)} has no submitted work to approve or reject",
             hint="`mesh review` lists the tasks in review",
         )
     return delivery
@@ -285,7 +285,9 @@ def _shortened(findings: Sequence[str]) -> list[str]:
 def override_write(context: Context, task_id: WorknodeId, reason: str) -> Write:
     """Return the record that lets a task complete without its gates. Raises Denied."""
     if not reason.strip():
-        raise UsageError("an override needs a reason", hint="--override 'why it is acceptable'")
+        raise UsageError(
+            "--override needs a reason", hint="for example: --override 'why it is acceptable'"
+        )
     _require_reviewer(context, task_id, "override the gates of")
     return _verdict(context, task_id, OVERRIDE, (), reason=reason)
 
@@ -295,7 +297,7 @@ def _require_reviewer(context: Context, task_id: WorknodeId, action: str) -> Non
     if not permission_filter(context, APPROVE)(task_id):
         raise Denied(
             f"you need the permission APPROVE to {action} {short}",
-            hint="ask a member with the role coordinator or validation",
+            hint="ask a member with the role `coordinator` or `validation` to do it",
         )
     if is_agent(context) or (is_own_delivery(context, task_id) and not context.is_person):
         raise Denied(
@@ -343,7 +345,8 @@ async def gate_verdict(context: Context, args: GateVerdictArgs) -> WorknodeSumma
     task_id = checked_task(replica.store, check)
     if task_id is None:
         raise Precondition(
-            f"{short_id(replica, check)} checks nothing", hint="mesh ready --skills validate"
+            f"{short_id(replica, check)} is not a task that checks another task's work",
+            hint="list such tasks: mesh ready --checks",
         )
     if not _is_due(context, check, task_id):
         return context.response(task_id)
@@ -351,8 +354,9 @@ async def gate_verdict(context: Context, args: GateVerdictArgs) -> WorknodeSumma
     _require_commit(context, task_id, args["commit"], commit)
     if is_own_delivery(context, task_id):
         raise Denied(
-            f"you delivered {short_id(replica, task_id)}, so you cannot check it",
-            hint="run a validator: mesh work -- mesh gate check",
+            f"you submitted the work on {short_id(replica, task_id)}, so you cannot check it "
+            "yourself",
+            hint="let a separate worker check it: mesh work -- mesh gate check",
         )
     context.node.tasks.taking.append(check)
     try:
@@ -366,8 +370,8 @@ def _require_commit(context: Context, task_id: WorknodeId, seen: str | None, com
     if seen and not str(commit).startswith(seen):
         short = short_id(context.node.replica, task_id)
         raise Precondition(
-            f"the delivered commit of {short} is {commit}, not {seen}",
-            hint=f"look at the current delivery: mesh review {short}",
+            f"the submitted commit of {short} is {commit}, not {seen}",
+            hint=f"review the current submission: mesh review {short}",
         )
 
 
@@ -388,10 +392,13 @@ async def review(context: Context, args: ReviewArgs) -> list[ReviewItem] | WorkV
         ]
     if task_id is None or args["approve"] == (rejection is not None):
         raise UsageError(
-            "name one task and one decision", hint="mesh review TASK --approve, or --reject TEXT"
+            "a review decision needs exactly one task, and either --approve or --reject",
+            hint="use `mesh review TASK --approve` or `mesh review TASK --reject TEXT`",
         )
     if rejection is not None and not rejection.strip():
-        raise UsageError("a rejection needs a reason", hint="the next attempt is given this text")
+        raise UsageError(
+            "a rejection needs a reason", hint="say what the next attempt must fix: --reject TEXT"
+        )
     _require_reviewer(context, task_id, "review")
     findings = [] if rejection is None else [rejection]
     row = backlog.row(task_id) if backlog.refresh() else None

@@ -99,7 +99,10 @@ async def _close_duplicate(
 ) -> None:
     replica = context.node.replica
     if item == original:
-        raise UsageError("a task cannot be a duplicate of itself", hint="name the original")
+        raise UsageError(
+            "a task cannot be a duplicate of itself",
+            hint="pass the original task to --duplicate-of",
+        )
     text = f"duplicate of {short_id(replica, original)}" + (f": {reason}" if reason else "")
     # Cancelling frees the dependants, but the work that they wait for is not done yet.
     links = [
@@ -118,7 +121,9 @@ async def cancel(context: Context, args: CancelArgs) -> WorknodeSummary:
     item = resolve(replica, args["node"])
     short = short_id(replica, item)
     if backlog.stage(item, context.node.now().wall_ms) is Stage.DONE:
-        raise Precondition(f"{short} is already completed", hint=f"first: mesh reopen {short}")
+        raise Precondition(
+            f"{short} is already completed", hint=f"reopen it first: mesh reopen {short}"
+        )
     cancelled = _status_write(context, item, _CANCELLED)
     await context.submit([cancelled, *_reason_writes(item, args["reason"])])
     if dependants := backlog.needed_by(item):
@@ -131,7 +136,7 @@ async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary:
     item = resolve(replica, args["node"])
     fields, short = read_fields(replica, item), short_id(replica, item)
     if is_archived(replica.store, item):
-        raise Precondition(f"{short} is archived", hint=f"mesh unarchive {short}")
+        raise Precondition(f"{short} is archived", hint=f"restore it first: mesh unarchive {short}")
     if fields.register(*STATUS) not in {*SETTLED, *_CLOSED, "failed", "expired", "blocked"}:
         if fields.register(NS_PLAIN, "not_before") is None:
             context.warn(f"{short} is already open")
@@ -153,7 +158,7 @@ async def defer(context: Context, args: DeferArgs) -> WorknodeSummary:
         now_ms if is_now else parse_instant(args["until"], now_ms, LocalZone(), is_start=True)
     )
     if until_ms <= now_ms and not is_now:
-        context.warn(f"{args['until']!r} has already begun, so the task is not deferred")
+        context.warn(f"{args['until']!r} is not in the future, so the task is not deferred")
     until = instant_value(until_ms) if until_ms > now_ms else None
     writes: list[Write] = [SetRegister(item, NS_PLAIN, "not_before", until)]
     holder = replica.store.course(item).holder
@@ -161,7 +166,7 @@ async def defer(context: Context, args: DeferArgs) -> WorknodeSummary:
         if Caller.of(context).has_made(replica, holder):
             writes.append(ReleaseTask(item))
         else:
-            context.warn(f"{holder_name(context, holder)} holds it and keeps working on it")
+            context.warn(f"{holder_name(context, holder)} has claimed it and keeps working on it")
     await context.submit(writes)
     return context.response(item)
 
@@ -182,7 +187,10 @@ async def unarchive(context: Context, args: UnarchiveArgs) -> WorknodeSummary:
         )
         raise Precondition(
             f"the parent of {short} is archived, too",
-            hint=f"mesh unarchive {short_id(replica, top)}, or: mesh move {short} --under ITEM",
+            hint=(
+                f"restore the parent with `mesh unarchive {short_id(replica, top)}`, or move the "
+                f"item: mesh move {short} --under ITEM"
+            ),
         )
     await context.submit([Move(item, parent)])
     return context.response(item)

@@ -194,7 +194,7 @@ async def why_exclusive(
 ) -> str | None:
     """Return why a new task should be exclusive, or None if it should not."""
     if is_requested:
-        return "as requested"
+        return "as asked"
     if kind not in CLAIMABLE or has_key:
         return None
     replica = context.node.replica

@@ -124,7 +124,7 @@ def _load_ledger(held: EntryStore, *, after: int) -> list[Change]:
                 changes.append(change)
         except AssertionError as error:
             raise StorageError(
-                f"log entry {stored.n} does not continue its lane: {error}",
+                f"log entry {stored.n} does not follow its author's previous entry: {error}",
                 hint="the log is damaged; run `mesh doctor`",
             ) from error
         n = held.table.append(entry.id, entry.header)
@@ -169,7 +169,8 @@ def read_proof(data: bytes) -> tuple[SignedHeader, SignedHeader]:
         return decode_signed_header(first), decode_signed_header(second)
     except (CodecError, FormError) as error:
         raise StorageError(
-            f"a fork proof cannot be read: {error}", hint="the log is damaged; run `mesh doctor`"
+            f"the stored evidence of a forked log cannot be read: {error}",
+            hint="the log is damaged; run `mesh doctor`",
         ) from error
 
 
@@ -179,7 +180,7 @@ def _judge(held: EntryStore, wall_ms: int, *, after: int, again: Iterable[int] =
     if after:
         _observe(held, wall_ms, until=after)
     new = range(after + 1, table.last + 1)
-    for n in chain(again, counted("checking rights (2/3)", new, len(new))):
+    for n in chain(again, counted("checking permissions (2/3)", new, len(new))):
         # Reading the log again would double the start-up time.
         header = table.header(n)
         table.judged(n, *held.ledger.judge(header, table.ids[n]))

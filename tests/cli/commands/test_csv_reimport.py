@@ -84,7 +84,7 @@ def test_export_imports_completely_into_another_mesh(tmp_path: Path) -> None:
     assert read_list(lines, "all.jsonl").items[2].links == [("blocks", one)]
     with pytest.raises(UsageError, match="line 2 is not valid"):
         read_list(lines.splitlines()[0] + b'\n{"id": 1', "all.jsonl")
-    with pytest.raises(Conflict, match="in this mesh already"):
+    with pytest.raises(Conflict, match="already in this mesh"):
         refuse_own(app, read_list(lines, "all.jsonl").items)
 
 

@@ -61,7 +61,7 @@ def test_a_failing_check_is_one_task_until_it_passes(
     for _ in range(2):
         refused = git("commit", "-m", "x")
         assert refused.returncode == 1
-        assert "error: no ink" in refused.stderr and "solved before by: buy ink" in refused.stderr
+        assert "error: no ink" in refused.stderr and "known fix: buy ink" in refused.stderr
     (task,) = running.ok("list", "--kind", "task")
     assert task["title"] == "check fails on main"
     assert task["fields"]["description"] == "error: no ink\n"

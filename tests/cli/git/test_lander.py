@@ -91,7 +91,7 @@ def test_a_check_that_cannot_run_or_is_absent_costs_no_attempt(
     )
     task = broken.client.new("Task")
     broken.do(task, "touch made")
-    for each, reason in ((broken, "cannot run on this machine"), (lax, "this lander has none")):
+    for each, reason in ((broken, "cannot run on this machine"), (lax, "this command has none")):
         each.land()
         assert reason in each.lander.obstacles[task].message
     assert (broken.client.stage(task), failure_of(nodes, task)) == ("landing", None)
@@ -130,7 +130,7 @@ def test_review_comes_before_the_merge(worker: Workers, origin: Path, nodes: Nod
     one.do(task, "touch made")
     one.land()
     assert (person.stage(task), landed_titles(origin)) == ("review", [])
-    with pytest.raises(MeshError, match="not waiting to land"):
+    with pytest.raises(MeshError, match="not waiting to be merged"):
         one.client.call("landing_accept", {"node": task, "branch": "main", "commit": "0" * 40})
     assert "b/made" in person.call("diff", {"node": task})["patch"]
     person.call("review", {"node": task, "approve": True})
@@ -146,7 +146,7 @@ def test_offline_work_waits_and_is_published_later(worker: Workers, origin: Path
         one.do(task, f"touch {task}")
     assert one.workspace.between_tasks(one.client) is False
     two.land()
-    assert "has not been published" in two.lander.obstacles[tasks[0]].message
+    assert "has not been pushed" in two.lander.obstacles[tasks[0]].message
     assert [one.client.stage(task) for task in tasks] == ["landing", "landing"]
     sh(one.clone, "git remote set-url origin ../origin.git")
     with one.workspace.repository.lock("landing"):

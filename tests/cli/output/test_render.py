@@ -55,7 +55,7 @@ def test_the_estimate_of_a_worknode_has_a_unit() -> None:
     assert "estimate  1h 30m" in shown
 
 
-FORGED = "a name\nWRONG  all is lost"
+FORGED = "a name\nPROBLEM  all is lost"
 PEER = {
     "node_id": "ab" * 32,
     "name": FORGED,
@@ -114,8 +114,8 @@ STATUS = {
     ids=["peers", "worknode", "worknodes", "tree", "history", "event", "done", "status"],
 )
 def test_names_cannot_spoof_output_lines(shown: Callable[[Any], str], found: Any) -> None:
-    assert not [line for line in shown(found).split("\n") if line.startswith("WRONG")]
-    assert "WRONG" in shown(found)
+    assert not [line for line in shown(found).split("\n") if line.startswith("PROBLEM")]
+    assert "PROBLEM" in shown(found)
 
 
 def test_narrow_history_still_shows_written_values(

@@ -63,10 +63,10 @@ def test_unreachable_address_is_reported_once() -> None:
     dial = {"address": "192.0.2.7:7340", "state": "waiting", "last_error": "Connection refused"}
     text = screen.status(STATUS | {"dials": [dial]})
     assert text.count("192.0.2.7:7340") == 1
-    assert "WRONG  192.0.2.7:7340: Connection refused" in text
+    assert "PROBLEM  192.0.2.7:7340: Connection refused" in text
     fresh = screen.status(STATUS | {"dials": [dial | {"last_error": "", "state": "dialing"}]})
-    assert "tries 192.0.2.7:7340  dialing" in fresh
-    assert "wrong  nothing" in fresh
+    assert "dialing  192.0.2.7:7340  dialing" in fresh
+    assert "problems none" in fresh
 
 
 def test_bootstrap_address_is_not_a_problem_once_a_member_is_connected() -> None:
@@ -75,20 +75,20 @@ def test_bootstrap_address_is_not_a_problem_once_a_member_is_connected() -> None
     for asked, met, is_wrong in ((False, True, False), (False, False, True), (True, True, True)):
         peers = [peer("ann")] if met else []
         text = screen.status(STATUS | {"dials": [dial | {"asked": asked}], "peers": peers})
-        assert ("WRONG  172.18.0.1:7340" in text) is is_wrong
+        assert ("PROBLEM  172.18.0.1:7340" in text) is is_wrong
 
 
 def test_status_lists_provisional_members() -> None:
     assert "provisional" in screen.status(STATUS | {"member": True, "provisional": True})
     text = screen.status(STATUS | {"member": False, "provisional": None})
-    assert "WRONG  no member has admitted this node yet" in text
+    assert "PROBLEM  no member has admitted this node yet" in text
     whole = screen.status(STATUS | {"member": True, "provisional": False})
     assert "member" not in whole and "provisional" not in whole
 
 
 def test_members_that_see_no_claims_are_named_in_one_line() -> None:
     shown = screen.status(STATUS | {"outdated": [peer("bob")]})
-    assert "older  to see claims and revocations, upgrade bob (626f6200)" in shown
+    assert "outdated to see claims and revocations, upgrade bob (626f6200)" in shown
     crowd = screen.status(STATUS | {"outdated": [peer(f"bob{n}") for n in range(20)]})
     assert len(crowd.splitlines()) == len(shown.splitlines())
     assert "older" not in screen.status(STATUS | {"outdated": []})
@@ -96,11 +96,11 @@ def test_members_that_see_no_claims_are_named_in_one_line() -> None:
 
 
 def test_problems_have_hints_and_empty_states_are_explicit() -> None:
-    assert screen.status(STATUS).endswith("wrong  nothing")
+    assert screen.status(STATUS).endswith("problems none")
     fork = {"node_id": "ab" * 32, "name": "eve", "lane": 1, "seq": 7, "void": 3}
     text = screen.status(STATUS | {"forks": [fork], "writing": "the disk is full", "parked": 2})
-    assert "waits  2 entries stamped in the future" in text
-    assert "WRONG  writing: the disk is full\n       → free space" in text
+    assert "pending  2 entries stamped in the future" in text
+    assert "PROBLEM  writing: the disk is full\n         → free space" in text
     told = "two machines have written as eve (abababab), from a copied home"
     assert f"{told} or a stolen key: 3 entries are invalid" in words(text)
     assert "nothing" not in text
@@ -123,7 +123,7 @@ def test_hint_for_an_unusable_own_key_is_never_truncated(
 def test_join_request_is_listed_with_the_approve_command() -> None:
     asking = [{"name": f"carl's laptop {n}", "address": "192.0.2.7:4711"} for n in range(2)]
     text = words(screen.status(STATUS | {"requests": asking}))
-    assert "asks carl's laptop 0 at 192.0.2.7:4711 wants to join, and 1 more" in text
+    assert "request carl's laptop 0 at 192.0.2.7:4711 wants to join, and 1 more" in text
     assert """mesh approve 'carl'"'"'s laptop 0'""" in text
 
 
@@ -131,7 +131,7 @@ def test_revoked_member_is_listed_with_next_steps() -> None:
     out = {"node_id": "ab" * 32, "name": "carl", "by": "cd" * 32, "by_name": "anna"}
     out |= {"at": "2026-12-24T18:00:00.000Z", "reason": "stolen laptop"}
     text = words(screen.status(STATUS | {"revocations": [out] * 5}))
-    told = "out carl (abababab), revoked by anna (cdcdcdcd) 2026-12-24T18:00: stolen laptop"
+    told = "revoked carl (abababab), revoked by anna (cdcdcdcd) 2026-12-24T18:00: stolen laptop"
     assert text.count(told) == 2
     assert "are rejected" in text and "mesh adopt NAME" in text and "mesh invite" in text
     founder = out | {"node_id": "ef" * 32, "by_name": "the recovery code", "was_founder": True}
@@ -148,7 +148,7 @@ def test_peer_fork_is_a_problem_while_that_key_is_connected() -> None:
     assert text.endswith("stop both copies; `mesh doctor` on each explains how to get a new key")
     # Its home has a new key by now, or says itself what is wrong when it is back.
     old = STATUS | {"peers": [eve | {"state": "waiting"}, peer("new")], "forks": [fork]}
-    assert screen.status(old).endswith("wrong  nothing")
+    assert screen.status(old).endswith("problems none")
     every = [*diagnostics.check_node(old), *diagnostics.check_network(old)]
     assert all(found.ok for found in every)
     assert any("entries are invalid; that key is not connected" in f.found for f in every)
@@ -156,7 +156,7 @@ def test_peer_fork_is_a_problem_while_that_key_is_connected() -> None:
 
 def test_stopped_node_gets_a_start_hint() -> None:
     text = screen.status(STATUS | {"running": False, "listen": []})
-    assert "WRONG  the node is not running\n       → start it: mesh up" in text
+    assert "PROBLEM  the node is not running\n         → start it: mesh up" in text
     assert "no peers known" not in text, "nobody was asked"
 
 
@@ -195,11 +195,11 @@ def test_clock_skew_is_blamed_only_by_a_majority(skews_ms: tuple[int, ...], accu
     found = diagnostics.clock(status)
     assert found is not None and not found.ok
     assert accused in found.found and found.remedy
-    assert "WRONG" in screen.status(status)
+    assert "PROBLEM" in screen.status(status)
 
 
 def test_agreeing_clocks_give_a_metric_and_no_clocks_give_none() -> None:
-    assert "clock  +40 ms against its peers" in screen.status(of_clocks(40))
+    assert "clock    +40 ms against its peers" in screen.status(of_clocks(40))
     assert diagnostics.clock(STATUS) is None
     assert "clock" not in screen.status(STATUS)
 
@@ -214,11 +214,12 @@ def test_peer_self_report_is_not_attributed_to_this_node() -> None:
     }
     text = words(screen.status(there))
     assert (
-        f'1 of 2 peers away: old (6f6c6400) says: "{old}" → run mesh doctor on that machine' in text
+        f'2 peers not connected: old (6f6c6400) says: "{old}" → run mesh doctor on that machine'
+        in text
     )
-    assert text.count("WRONG") == 1
+    assert text.count("PROBLEM") == 1
     here = STATUS | {"blocked": old, "peers": [peer("other", state="waiting", last_error=old)]}
-    assert screen.status(here).count("WRONG") == 1
+    assert screen.status(here).count("PROBLEM") == 1
     assert [found.check for found in diagnostics.check_network(here)] == []
 
 
@@ -226,7 +227,7 @@ def test_peer_self_report_is_not_attributed_to_this_node() -> None:
 def test_sleeping_laptop_is_away_and_not_a_problem(reason: str) -> None:
     status = STATUS | {"peers": [peer("ann"), peer("bob", state="waiting", last_error=reason)]}
     text = words(screen.status(status))
-    assert "away 1 of 2 peers: bob (626f6200)" in text and text.endswith("wrong nothing")
+    assert "offline 1 of 2 peers: bob (626f6200)" in text and text.endswith("problems none")
     (found,) = (found for found in diagnostics.check_network(status) if found.check == "peer")
     assert found.ok and "bob" in found.found and "mesh forget" in found.found
 
@@ -235,7 +236,7 @@ def test_copy_of_this_home_is_a_problem_regardless_of_other_peers() -> None:
     told = "a copy of this home runs there"
     dial = {"address": "192.0.2.7:7340", "state": "waiting", "last_error": told, "asked": False}
     text = words(screen.status(STATUS | {"peers": [peer("ann")], "dials": [dial]}))
-    assert f"WRONG 192.0.2.7:7340: {told} → stop one of the two" in text
+    assert f"PROBLEM 192.0.2.7:7340: {told} → stop one of the two" in text
 
 
 def test_repair_waiting_for_a_lost_member_has_a_hint() -> None:

@@ -63,7 +63,7 @@ def test_uncovered_function_is_rejected_by_name_and_the_fix_completes(
     found = running.ok("--session", "val", "gate", "check", check, cwd=repository)
     assert found["findings"] == [
         "code: discount (shop.py:7) is not covered: no test runs it",
-        "code: shop.py: 75 % of the lines are covered, at least 95 %",
+        "code: shop.py: 75 % of the lines are covered; the minimum is 95 %",
     ]
     running.ok("--session", "val", "done", check)
     view = running.ok("show", task)
@@ -123,17 +123,17 @@ def test_other_languages_are_measured_alike(tmp_path: Path) -> None:
     assert [one.name for one in functions_of(tmp_path, files)] == ["add", "choose"]
     gate = {"name": "c", "complexity": 3, "lines": 3, "documented": True}
     assert list(findings(tmp_path, [gate], files)) == [
-        "c: choose (a.c:5) has a complexity of 5, at most 3",
-        "c: choose (a.c:5) has 5 lines, at most 3",
+        "c: choose (a.c:5) has a complexity of 5; the limit is 3",
+        "c: choose (a.c:5) has 5 lines; the limit is 3",
         "c: choose (a.c:5) is not documented",
     ]
     (tmp_path / "x.info").write_text(f"SF:{tmp_path}/a.c\nDA:3,2\nDA:6,0\nDA:9,0\nend_of_record\n")
     found = list(findings(tmp_path, [{"name": "c", "coverage": 95, "report": "x.info"}], files))
     assert found == [
         "c: choose (a.c:5) is not covered: no test runs it",
-        "c: a.c: 33 % of the lines are covered, at least 95 %",
+        "c: a.c: 33 % of the lines are covered; the minimum is 95 %",
     ]
-    assert "no report" in next(
+    assert "no coverage report" in next(
         findings(tmp_path, [{"name": "c", "coverage": 95, "report": "y"}], files)
     )
 
@@ -178,7 +178,7 @@ def test_missing_commit_is_checked_later(running: Machine, repository: Path, git
     other = repository.parent / "other"
     subprocess.run(["git", "init", "-q", str(other)], check=True)
     run = running.run("gate", "check", check, cwd=other)
-    assert run.returncode == 7 and "is not here yet" in run.stderr
+    assert run.returncode == 7 and "is not in this clone yet" in run.stderr
     assert running.run("gate", "check", cwd=other, MESH_TASK_ID=check).returncode == 75
     assert running.run("gate", "check", cwd=repository, MESH_TASK_ID=check).returncode == 0
     assert running.ok("show", task)["status"] == "completed"

@@ -159,7 +159,7 @@ async def test_rate_limited_caller_is_dropped_and_admitted_on_redial() -> None:
         failed = await a.first(DialFailed)
         assert (failed.address, b.links.pace.refused) == (address, refused + 1)
         # Or, where its own first message crossed with the close, that the connection was reset.
-        assert "ended within" in failed.reason or "reset" in failed.reason.lower()
+        assert "closed during" in failed.reason or "reset" in failed.reason.lower()
         assert [line.event for line in b.lines] == ["link.refused"]
         assert dict(b.lines[0].fields)["reason"] == "too many connection attempts in a short time"
         now_s += REDIAL_MS_MIN / 1000

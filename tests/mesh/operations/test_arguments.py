@@ -78,7 +78,7 @@ def test_valid_values_are_accepted() -> None:
         ({"node": "x", "timeout": 1e9}, "0 to 5"),
         ({"node": "x", "wait": 1}, "true or false"),
         ({"node": "x", "after": "a"}, "a list"),
-        ({"node": "x", "after": [1]}, "a text"),
+        ({"node": "x", "after": [1]}, "a string"),
         ({"node": "x", "after": ["a"] * (ITEMS_MAX + 1)}, "at most"),
         ({"node": "x", "set": [["f"]]}, "[name, value]"),
         ({"node": "x", "set": [["f", nested_list(VALUE_DEPTH_MAX + 1)]]}, "deeper"),

@@ -40,7 +40,7 @@ def leave(path: Path, *, is_forced: bool, is_dry: bool) -> list[Item]:
             if claims and not is_forced and not is_dry:
                 names = ", ".join(sorted({session_label(row["session"]) for row in claims}))
                 raise Precondition(
-                    f"{names:.200} has not finished {len(claims)} of the tasks",
+                    f"cannot migrate: {names:.200} has not finished {len(claims)} of the tasks",
                     hint="wait for them, or drop the claims with --force",
                 )
             if not is_dry:

@@ -92,18 +92,21 @@ class FileSession(ConnectedSession):
                     f"no operation {operation!r:.60}", hint="docs/reference/cli.md lists them"
                 )
             raise Precondition(
-                f"a task file does not support {operation!r}",
-                hint=f"it needs a mesh: mesh migrate {self._path}",
+                f"a SQLite task file does not support {operation!r}",
+                hint=f"move the tasks into a mesh first: mesh migrate {self._path}",
             )
         args = check(OPERATIONS[operation].arguments, arguments)
         for name in _UNSUPPORTED.get(operation, ()):
             if args[name]:
                 raise Precondition(
-                    f"{operation} on a task file does not support {name!r}",
-                    hint=f"it needs a mesh: mesh migrate {self._path}",
+                    f"{operation} on a SQLite task file does not support {name!r}",
+                    hint=f"move the tasks into a mesh first: mesh migrate {self._path}",
                 )
         if isinstance(args.get("node"), tuple):
-            raise UsageError("node is a list", hint="pass one at a time")
+            raise UsageError(
+                "a SQLite task file does not support several items in one call",
+                hint="pass one at a time",
+            )
         # Cancellation waits for the thread, because its write cannot be undone.
         return await to_thread.run_sync(self._perform, operation, args)
 

@@ -76,12 +76,12 @@ class Desk:
             or len(prefix) > ID_CHARACTERS
             or not prefix.isalnum()
         ):
-            raise NotFound(f"no Worknode {text!r:.200}", hint=_HINT)
+            raise NotFound(f"no item matches {text!r:.200}", hint=_HINT)
         rows = self.query(
             "SELECT * FROM worknodes WHERE id >= ? AND id < ? LIMIT 2", prefix, f"{prefix}~"
         )
         if not rows:
-            raise NotFound(f"no Worknode {text!r:.200}", hint=_HINT)
+            raise NotFound(f"no item matches {text!r:.200}", hint=_HINT)
         if len(rows) > 1:
             raise UsageError(
                 f"{text!r} is ambiguous: it matches several items", hint="use a longer prefix"

@@ -115,16 +115,16 @@ def _own_claim(tx: Desk, node: str) -> sqlite3.Row | None:
 
 def _already_claimed_error(tx: Desk, row: sqlite3.Row) -> Conflict:
     session = tx.scalar("SELECT session FROM claims WHERE number = ?", row["holder"])
-    state = f"held by {session_label(session)}" if session is not None else row["status"]
-    return Conflict(f"{row['id'][:8]} is {state}", hint="take another: ready()")
+    state = f"claimed by {session_label(session)}" if session is not None else row["status"]
+    return Conflict(f"{row['id'][:8]} is {state}", hint="take another task: ready()")
 
 
 def _require_claim_not_lost(tx: Desk, row: sqlite3.Row) -> None:
     own = _own_claim(tx, row["id"])
     if own is not None and own["number"] != row["holder"]:
         raise Conflict(
-            f"your claim on {row['id'][:8]} is over: {own['fate']}",
-            hint="stop; what is finished can still be delivered: done()",
+            f"your claim on {row['id'][:8]} has ended: {own['fate']}",
+            hint="stop working on it; if the work is finished, you can still submit it: done()",
         )
 
 
@@ -148,7 +148,7 @@ def claim(tx: Desk, args: dict[str, Any]) -> Any:
     """Claim a task exclusively."""
     row = tx.find(args["node"])
     if row["kind"] not in CLAIMABLE:
-        raise Precondition(f"{row['id'][:8]} is a {row['kind']}, and only tasks are claimed")
+        raise Precondition(f"{row['id'][:8]} is a {row['kind']}, and only tasks can be claimed")
     own = _own_claim(tx, row["id"])
     if own is not None and own["number"] == row["holder"]:
         return tx.task_view(row["id"])
@@ -158,7 +158,7 @@ def claim(tx: Desk, args: dict[str, Any]) -> Any:
     if waits is not None and waits.is_marked and (names := assigned_to_others(tx, row)):
         raise Conflict(f"{row['id'][:8]} {waits.why}, by {', '.join(names)}", hint="release() it")
     if waits is not None and not waits.may_claim:
-        raise Precondition(f"{row['id'][:8]} {describe(waits)}", hint="take another: ready()")
+        raise Precondition(f"{row['id'][:8]} {describe(waits)}", hint="take another task: ready()")
     return _insert_claim(tx, row["id"])
 
 
@@ -205,7 +205,9 @@ def release(tx: Desk, args: dict[str, Any]) -> Any:
     """Release a claim, so that the task is offered to others."""
     row, own = tx.find(args["node"]), _own_claim(tx, args["node"])
     if row["holder"] is None and row["status"] not in MARKS:
-        raise Precondition(f"nobody holds {row['id'][:8]}", hint="agents() lists the claims")
+        raise Precondition(
+            f"no agent has claimed {row['id'][:8]}", hint="agents() lists the claims"
+        )
     own = _own_claim(tx, row["id"])
     is_own = row["holder"] is None or (own is not None and own["number"] == row["holder"])
     if not args["force"] and not is_own:
@@ -231,7 +233,10 @@ def done(tx: Desk, args: dict[str, Any]) -> Any:
         raise UsageError("a task file does not support claim_next", hint="use ready(claim=True)")
     row = tx.find(args["node"])
     if row["status"] == "blocked":
-        raise Precondition(f"{row['id'][:8]} is blocked", hint="release it, or change its status")
+        raise Precondition(
+            f"task {row['id'][:8]} is marked as blocked, so it cannot be finished",
+            hint="release it, or change its status",
+        )
     own = _own_claim(tx, row["id"])
     if own is None or own["is_delivered"]:
         claim(tx, args)

@@ -118,7 +118,8 @@ def apply(tx: Desk, node: str, writes: Iterable[Write], *, emptied: Iterable[str
         names.append(name)
         if name in _UNSUPPORTED_FIELDS or (name == "expires_after" and row["kind"] == "swarm"):
             raise Precondition(
-                f"a task file cannot enforce {name!r}", hint="it needs a mesh: mesh migrate"
+                f"a SQLite task file cannot enforce the setting {name!r}",
+                hint="move the tasks into a mesh first: mesh migrate",
             )
         if name == "status" and isinstance(write, SetRegister):
             status = _set_status(tx, row, str(write.value or "pending"))
@@ -161,7 +162,7 @@ def _update_links(tx: Desk, node: str, write: Write) -> None:
     dependant, needed = (other, node) if write.name == "blocks" else (node, other)
     if write.name != "waived" and tx.scalar(_PATH_EXISTS, needed, dependant):
         raise Precondition(
-            "it would wait for itself", hint="remove one of these dependencies first"
+            "the task would wait for itself", hint="remove one of these dependencies first"
         )
     tx.database.execute("INSERT OR IGNORE INTO links VALUES (?, ?, ?)", (node, write.name, other))
 

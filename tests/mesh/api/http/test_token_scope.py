@@ -190,3 +190,37 @@ async def test_it_is_not_offered_a_task_that_its_grant_does_not_cover(tmp_path: 
         offered = (await agent.ask("POST", "/v1/op/ready", {})).data
         assert [task["title"] for task in offered] == ["own"]
         assert (await agent.ask("POST", "/v1/op/ready", {"claim": True})).data["title"] == "own"
+
+
+@pytest.mark.parametrize("may", ["work", "all"])
+@pytest.mark.parametrize("route", ["done", "close", "mcp"])
+async def test_token_cannot_make_the_node_run_git(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, may: str, route: str
+) -> None:
+    folders: list[str] = []
+
+    async def git(folder: str, *_: str) -> None:
+        folders.append(folder)
+
+    monkeypatch.setattr("mesh.features.policy.file_scopes._git", git)
+    private = str(tmp_path / "private")
+    async with open_site(tmp_path, name="boss") as at:
+        # Both a plan and a gate make `done` read the commits in the caller's folder.
+        await at.do("plan_add", title="plan", phase=["build: src/**"])
+        await at.do("gate_add", name="tests", run="true")
+        task, own = [(await at.do("create", title=title))["id"] for title in ("task", "own")]
+        agent = at._replace(token=(await at.do("token_create", name="agent", may=[may]))["token"])
+        await agent.ask("POST", "/v1/op/claim", {"node": task})
+        arguments = {"node": task}
+        if route == "mcp":
+            call = {"name": "finish", "arguments": {"id": task, "outcome": "done"}}
+            message = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": call}
+            arguments = {"message": json.dumps(message)}
+        response = await agent.ask("POST", f"/v1/op/{route}", {**arguments, "folder": private})
+        assert b"`folder` is ignored" in response.body
+        assert (await at.do("show", node=task))["stage"] == "review"
+        assert folders == []
+
+        await at.do("claim", node=own)
+        await at.do("done", node=own, folder=private)
+        assert set(folders) == {private}, "the home's owner may name a folder"

@@ -107,11 +107,13 @@ async def test_an_error_names_the_next_step(tmp_path: Path) -> None:
         task = await mesh.new("x")
         await mesh.do("claim", "ada", node=task)
         text = await call(mesh, "ready", id=task)
-        assert text.startswith(f"!{task[:8]} is held by ada at ")
+        assert text.startswith(f"!{task[:8]} is claimed by ada at ")
         assert text.endswith("; `ready` finds other work")
         assert "it takes id, " in await call(mesh, "update", nonsense=1)
-        assert await call(mesh, "finish") == "!id is missing; finish needs it"
-        assert (await call(mesh, "show", id="zzzz")).startswith("!no Worknode 'zzzz'")
+        assert (
+            await call(mesh, "finish") == "!the argument id is missing; pass it to the tool finish"
+        )
+        assert (await call(mesh, "show", id="zzzz")).startswith("!no item matches 'zzzz'")
         assert (await call(mesh, "create", title=["x"])).startswith("!title is ['x']")
 
 

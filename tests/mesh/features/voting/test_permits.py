@@ -23,7 +23,7 @@ async def test_incomplete_claim_leaves_the_task_available(tmp_path: Path) -> Non
         await anna.do("voters_add", who=anna.node.node_key.hex())
         task = await anna.new("deploy", exclusive=True)
         await anna.do("gate_add", name="tests", run="true", on=task)
-        with pytest.raises(Precondition, match="claim it before"):
+        with pytest.raises(Precondition, match="must be claimed before"):
             await anna.do("done", node=task)
         await mesh.agree(anna, bert)
         assert await claimed(bert, task)
