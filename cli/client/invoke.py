@@ -92,7 +92,9 @@ def _pair(argument: Argument, text: str) -> list[str]:
     """Split NAME=VALUE."""
     name, sign, value = text.partition("=")
     if not sign or not name.strip():
-        raise UsageError(f"{text!r:.80} is not {argument.value}", hint="for example priority=1")
+        raise UsageError(
+            f"{text!r:.80} does not have the form {argument.value}", hint="for example priority=1"
+        )
     return [name.strip(), value]
 
 

@@ -68,7 +68,9 @@ def run_confirmed(
                 "nothing was done: there is no terminal to ask for confirmation", hint="pass --yes"
             )
         if not _confirm():
-            raise LocalError("nothing was done", hint="answer y, or pass --yes")
+            raise LocalError(
+                "nothing was done: the action was not confirmed", hint="answer y, or pass --yes"
+            )
     data = app.call(operation.name, {**args, "yes": True}, timeout_s=timeout_s, is_write=True)
     if args.get("yes") and not app.is_json:
         app.note(plan(data))

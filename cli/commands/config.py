@@ -50,7 +50,7 @@ def get(app: App, name: str | None) -> None:
 @click.argument("name")
 @click.argument("value", nargs=-1)
 def set_(app: App, name: str, value: tuple[str, ...]) -> None:
-    """Set a value, or several for a list. Without VALUE, restore the default."""
+    """Change a setting; a list takes several values. Without VALUE, restore the default."""
     home = app.home.open(app.home.path).path
     settings.setting_of(name)
     values = {key: old for key, old in settings.load(home).items() if key != name}

@@ -34,14 +34,14 @@ _FILE: Final[dict[str, Any]] = {
 @click.group("encryption", short_help="Encrypt, lock or unlock the node's data directory.")
 @global_options
 def group() -> None:
-    """Encrypt the home with file system encryption (Linux, ext4 or F2FS)."""
+    """Encrypt the node's data directory with file system encryption (Linux, ext4 or F2FS)."""
 
 
 @command("on")
 @click.option("--passphrase-file", **_FILE)
 def on(app: App, passphrase_file: Any) -> None:
     """
-    Encrypt the home. The node must be stopped.
+    Encrypt the node's data directory. The node must be stopped.
 
     Run this before `mesh init`, `join` or `restore` if you can, so that no plaintext ever reaches
     the disk.
@@ -60,7 +60,7 @@ def on(app: App, passphrase_file: Any) -> None:
 @command("unlock")
 @click.option("--passphrase-file", **_FILE)
 def unlock(app: App, passphrase_file: Any) -> None:
-    """Unlock the home until it is locked again or the machine shuts down."""
+    """Unlock the data directory until it is locked again or the machine shuts down."""
     encryption.require_encrypted(app.home)
     encryption.unlock(app.home, _passphrase(passphrase_file))
     _report(app, "✓ ")
@@ -68,7 +68,7 @@ def unlock(app: App, passphrase_file: Any) -> None:
 
 @command("lock")
 def lock(app: App) -> None:
-    """Lock the home. The node must be stopped."""
+    """Lock the node's encrypted data directory. The node must be stopped."""
     encryption.lock(app.home)
     _report(app, "✓ ")
 
@@ -87,7 +87,7 @@ def passphrase(app: App, passphrase_file: Any, new_passphrase_file: Any) -> None
 
 @command("status")
 def status(app: App) -> None:
-    """Show whether the home is encrypted and locked."""
+    """Show whether the node's data directory is encrypted and locked."""
     _report(app, "")
 
 

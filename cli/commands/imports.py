@@ -205,7 +205,7 @@ def _send(app: App, items: list[Item], name: str, options: dict[str, Any]) -> di
     data = pack(items)
     if len(data) > IMPORT_BYTES_MAX:
         raise UsageError(
-            f"the items exceed {IMPORT_BYTES_MAX} bytes compressed",
+            f"the items to import exceed {IMPORT_BYTES_MAX} bytes even when compressed",
             hint="split the file and import the parts separately",
         )
     report = app.call(

@@ -26,9 +26,9 @@ def host_name() -> str:
 @region_option
 def init(app: App, name: str | None, node_name: str | None, region: str | None) -> None:
     """
-    Create a mesh with this machine as its founder.
+    Create a mesh with this machine as its first member and administrator.
 
-    This creates the node's key and database in the home; `mesh up` then starts the node. Example:
+    This creates the node's key and database in --home; `mesh up` then starts the node. Example:
     `mesh init --name acme`.
     """
     from mesh.node.setup import init_mesh  # noqa: PLC0415 - slow to import

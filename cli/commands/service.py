@@ -40,7 +40,7 @@ def service() -> None:
 @click.option("--print", "is_printed", is_flag=True, help="Only print the service file.")
 def install(app: App, *, system: bool, is_printed: bool) -> None:
     """
-    Install and start the service for this home.
+    Install and start a system service that runs this node.
 
     Like `mesh up`, it starts the node with the saved settings. `mesh down` stops it until the next
     boot.
@@ -86,10 +86,13 @@ def status(app: App, *, system: bool) -> int:
 @command("remove")
 @_system_option
 def remove(app: App, *, system: bool) -> None:
-    """Stop and uninstall the service. The home is kept."""
+    """Stop and uninstall the service. The node's data is kept."""
     unit = service_of(_home(app).path, is_system=system)
     if not unit.path.exists():
-        raise NotFound(f"{unit.path} does not exist", hint="`mesh service install` writes it")
+        raise NotFound(
+            f"the service file {unit.path} does not exist",
+            hint="create it with `mesh service install`",
+        )
     for argv in unit.remove:
         _execute(argv)
     try:

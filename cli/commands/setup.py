@@ -34,7 +34,7 @@ def setup(app: App, *, agent: str, check: bool, mcp: bool, remove: bool) -> int:
     Connect a coding agent to the mesh, in the project of this folder.
 
     Its hooks give it the text of `mesh prime` at the start, report lost claims and known fixes, and
-    remind it of the tasks that it holds. Claude Code and Codex may also run the everyday
+    remind it of the tasks that it claimed. Claude Code and Codex may also run the everyday
     subcommands outside their sandboxes, but none that start programs. Other settings are kept.
     """
     if check and remove:

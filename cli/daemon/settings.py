@@ -314,7 +314,9 @@ def setting_of(name: str) -> Setting:
 
     similar = get_close_matches(name, SETTINGS, n=1, cutoff=0.5)
     hint = f"did you mean {similar[0]}? " if similar else ""
-    raise UsageError(f"no setting {name!r:.60}", hint=f"{hint}`mesh config get` lists them")
+    raise UsageError(
+        f"no setting is named {name!r:.60}", hint=f"{hint}`mesh config get` lists them"
+    )
 
 
 def parse(name: str, texts: Sequence[str]) -> Any:

@@ -95,7 +95,10 @@ class RestRoutes:
         body = await object_of(request, _BODY_BYTES)
         title, under = _pop_first(body, _TITLE), _pop_first(body, _PARENT)
         if title is None:
-            raise UsageError("name is missing", hint='send {"name": "Write the plan"}')
+            raise UsageError(
+                "the request body has no `name` for the task",
+                hint='send {"name": "Write the plan"}',
+            )
         args = {"title": title, "under": under, "set": _fields(body)}
         return _json_response(_task(await call_operation(self.calls, request, "create", args)), 201)
 

@@ -67,7 +67,8 @@ def _entry(replica: Replica, text: str) -> int:
     record = replica.store.worknodes.get(resolve(replica, text))
     if record is None or not record.updated[1]:
         raise NotFound(
-            f"nothing was written to {text!r:.80}", hint="list its writes with `mesh history ITEM`"
+            f"the item {text!r:.80} has no writes to compare",
+            hint="list its writes with `mesh history ITEM`",
         )
     return record.updated[1]
 

@@ -123,7 +123,9 @@ def expand_template(name: str, args: TriggerAddArgs) -> list[TriggerAddArgs]:
     """
     rows = TEMPLATES.get(name)
     if rows is None:
-        raise UsageError(f"no template {name!r:.60}", hint=alternatives(name, list(TEMPLATES)))
+        raise UsageError(
+            f"no trigger template is named {name!r:.60}", hint=alternatives(name, list(TEMPLATES))
+        )
     overrides = {key: value for key, value in args.items() if value not in (None, (), False)}
     if len(rows) > 1 and (set(overrides) - {"template", "under", "zone"}):
         raise UsageError(

@@ -74,7 +74,9 @@ class NewFile:
         if media is not None and (len(media) > MEDIA_BYTES_MAX or not _MEDIA_TYPE.fullmatch(media)):
             raise UsageError(f"{media!r:.80} is not a valid media type", hint="example: image/png")
         if not all(isinstance(value, str) for value in self.meta.values()):
-            raise UsageError("a metadata value is not a string", hint="example: --meta tip=4f2a9c")
+            raise UsageError(
+                "a metadata value is not a string", hint="pass text, such as --meta commit=4f2a9c"
+            )
         if (
             len("".join([*self.meta, *self.meta.values()]).encode(errors="replace"))
             > META_BYTES_MAX

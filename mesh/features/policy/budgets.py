@@ -100,7 +100,7 @@ async def remove(context: Context, args: BudgetRemoveArgs) -> WorknodeRef:
     subtree = resolve(replica, args["node"])
     if budget_of(replica.store, subtree) is None:
         raise Precondition(
-            f"{short_id(replica, subtree)} has no budget", hint="list them: mesh budget show"
+            f"{short_id(replica, subtree)} has no budget", hint="list the budgets: mesh budget show"
         )
     await context.submit([SetRegister(subtree, *BUDGET, None)])
     return reference(replica, subtree)

@@ -89,7 +89,7 @@ _RECORD: Final = Operation(
     "usage_record",
     "mesh.features.policy.budgets:record_usage",
     (
-        _ITEM._replace(place="TASK", help="The task."),
+        _ITEM._replace(place="TASK", help="The task's id, id prefix or path."),
         _count("input_tokens", "Input tokens that were not read from a cache."),
         _count("cached_tokens", "Input tokens that were read from a cache."),
         _count("output_tokens", "Output tokens, including reasoning."),

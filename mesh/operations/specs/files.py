@@ -7,7 +7,9 @@ from typing import Final
 from mesh.operations.spec import Argument, Family, Operation
 
 _PATH_BYTES_MAX: Final = 4_096
-_TASK: Final = Argument("node", required=True, place="TASK", help="The task.")
+_TASK: Final = Argument(
+    "node", required=True, place="TASK", help="The task's id, id prefix or path."
+)
 _FILE: Final = Argument("file", required=True, place="FILE", help="A file's id or SHA-256 hash.")
 _VIEW: Final = (
     "`id, short, task, name, sha256, size, media_type, role, meta, state, pinned, expires_at, "
@@ -31,7 +33,7 @@ _DETAILS: Final = (
         "pairs",
         default=(),
         value="KEY=VALUE",
-        help="Store a key and a value with the file.",
+        help="Store a metadata key and value with the file.",
     ),
     Argument("pin", "flag", default=False, help="Never let the file expire."),
 )

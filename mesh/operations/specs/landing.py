@@ -14,7 +14,9 @@ def _text(name: str, help_: str, *, required: bool = False) -> Argument:
     return Argument(name, required=required, bytes_max=_NAME_BYTES_MAX, help=help_)
 
 
-_TASK: Final = Argument("node", required=True, place="TASK", help="The task.")
+_TASK: Final = Argument(
+    "node", required=True, place="TASK", help="The task's id, id prefix or path."
+)
 _REPOSITORY: Final = _text(
     "repository", "The id of the first commit of the caller's repository, which identifies it."
 )
@@ -77,7 +79,7 @@ _LINK: Final = Operation(
     "link",
     f"{_PACKAGE}.link:link",
     (
-        _TASK._replace(place="ITEM", help="The project."),
+        _TASK._replace(place="ITEM", help="The project's id, id prefix or path."),
         _text("repository", "The first commit of its repository; none removes the link.")._replace(
             is_typed=False
         ),
@@ -116,7 +118,7 @@ _STEPS: Final = (
         _TASK,
         _REPOSITORY,
         _text("base", "The commit against which the change is measured.", required=True),
-        _text("commit", "The commit.", required=True),
+        _text("commit", "The id of the attempt's latest commit.", required=True),
         Argument("notes", bytes_max=12_000, help="Text to add to the agent's own result."),
         answer="`repository, base, commit, by`",
     ),

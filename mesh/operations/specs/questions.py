@@ -9,7 +9,9 @@ from mesh.operations.spec import Argument, Family, Operation
 #: A question or an answer is part of the next attempt's prompt.
 QUESTION_BYTES_MAX: Final = 16 * 1024
 
-_TASK: Final = Argument("node", required=True, place="TASK", help="The task.")
+_TASK: Final = Argument(
+    "node", required=True, place="TASK", help="The task's id, id prefix or path."
+)
 _TEXT: Final = Argument(
     "text", required=True, place="TEXT", is_words=True, bytes_max=QUESTION_BYTES_MAX
 )

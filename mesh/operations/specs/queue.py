@@ -12,7 +12,9 @@ WAIT_S_MAX: Final = 20
 _MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")
 
-_TASK: Final = Argument("node", required=True, place="TASK", help="The task.")
+_TASK: Final = Argument(
+    "node", required=True, place="TASK", help="The task's id, id prefix or path."
+)
 _ON: Final = Argument(
     "on", required=True, place="ON", help="A task that it depends on.", is_several=True
 )
@@ -114,7 +116,9 @@ _HANDOFF: Final = Operation(
     "mesh.features.tasks.queue:handoff",
     (
         _TASK,
-        Argument("to", required=True, value="WHO", help="An agent or a machine."),
+        Argument(
+            "to", required=True, value="WHO", help="The agent or machine that should take the task."
+        ),
         Argument("note", value="TEXT", help="A note for the recipient."),
     ),
     effect="write",
@@ -149,7 +153,7 @@ _WAIT: Final = Operation(
     "wait",
     "mesh.features.tasks.queue:wait",
     (
-        _TASK._replace(place="ITEM", help="The item."),
+        _TASK._replace(place="ITEM", help="The item's id, id prefix or path."),
         Argument(
             "for",
             default="completed",

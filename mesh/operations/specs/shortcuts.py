@@ -13,7 +13,9 @@ ACTIVITY_MAX: Final = 1_000
 
 _MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")
-_ITEMS: Final = Argument("node", required=True, place="ITEM", help="The item.", is_several=True)
+_ITEMS: Final = Argument(
+    "node", required=True, place="ITEM", help="The item's id, id prefix or path.", is_several=True
+)
 _REASON: Final = Argument(
     "reason",
     option="-r/--reason/--comment",
@@ -87,7 +89,11 @@ FAMILY: Final = Family(
         Operation(
             "why",
             "mesh.features.tasks.shortcuts:why",
-            (Argument("node", required=True, place="TASK", help="The task."),),
+            (
+                Argument(
+                    "node", required=True, place="TASK", help="The task's id, id prefix or path."
+                ),
+            ),
             effect="read",
             acts=True,
             help="Explain why you cannot start a task, down to the root cause.",

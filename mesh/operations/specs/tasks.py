@@ -13,13 +13,15 @@ _LOST: Final = (4, "the caller's claim has ended")
 _NOT_READY: Final = (5, "it has ended, or has open dependencies")
 _DENIED: Final = (6, "permission denied")
 
-_NODES: Final = Argument("node", required=True, place="TASK", help="The task.", is_several=True)
+_NODES: Final = Argument(
+    "node", required=True, place="TASK", help="The task's id, id prefix or path.", is_several=True
+)
 _OFFLINE: Final = Argument(
     "offline",
     value="TIME",
     help=(
-        "Keep the task claimed while this machine is offline for up to this long: 8h. People need "
-        "no limit."
+        "Keep the task claimed while this machine is offline for up to this long: 8h. A person's "
+        "claim never expires anyway."
     ),
 )
 _PERSON: Final = Argument(
@@ -172,9 +174,9 @@ _PROGRESS: Final = Operation(
             place="PERCENT",
             least=0,
             most=100,
-            help="Percent done.",
+            help="How much of the task is done, in percent.",
         ),
-        Argument("note", value="TEXT", help="A status note."),
+        Argument("note", value="TEXT", help="A short note on the current state of the work."),
         _BRANCH,
     ),
     effect="write",

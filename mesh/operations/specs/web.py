@@ -28,7 +28,14 @@ _BOARD: Final = Operation(
             choices=("stuck", "waiting", "ready", "claimed", "review", "ended"),
             help="Return the cards of this column only; all columns are counted.",
         ),
-        Argument("limit", "int", default=60, least=0, most=CARDS_MAX, help="Cards per column."),
+        Argument(
+            "limit",
+            "int",
+            default=60,
+            least=0,
+            most=CARDS_MAX,
+            help="The maximum number of tasks in each column.",
+        ),
         Argument(
             "review",
             "flag",

@@ -9,7 +9,9 @@ from mesh.operations.specs import tasks
 
 _READY: Final = next(spec for spec in tasks.FAMILY.operations if spec.name == "ready")
 _PROCESS: Final = next(spec for spec in _READY.arguments if spec.name == "process")
-_TASK: Final = Argument("node", required=True, place="TASK", help="The task.")
+_TASK: Final = Argument(
+    "node", required=True, place="TASK", help="The task's id, id prefix or path."
+)
 _MISSING: Final = (3, "no such item")
 
 FAMILY: Final = Family(

@@ -15,7 +15,9 @@ ENTRIES_MAX: Final = 10_000
 _MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")
 
-_NODE: Final = Argument("node", required=True, place="ITEM", help="The item.")
+_NODE: Final = Argument(
+    "node", required=True, place="ITEM", help="The item's id, id prefix or path."
+)
 _NODES: Final = _NODE._replace(is_several=True)
 _BELOW: Final = Argument(
     "under", option="--under/--parent", value="ITEM", help="Include only this item's subtree."
@@ -35,7 +37,7 @@ _SET: Final = Argument(
     default=(),
     value="FIELD=VALUE",
     file="description",
-    help="Set a field. Repeatable.",
+    help="Set a field of the item. Repeatable.",
 )
 _UNDER_OPTIONS: Final = "--under/--parent"
 #: Options that are short for `--set` and `--add`; `mesh.operations.shorthands` expands them.

@@ -156,7 +156,10 @@ def claim(tx: Desk, args: dict[str, Any]) -> Any:
         raise _already_claimed_error(tx, row)
     waits = obstacle(tx, row)
     if waits is not None and waits.is_marked and (names := assigned_to_others(tx, row)):
-        raise Conflict(f"{row['id'][:8]} {waits.why}, by {', '.join(names)}", hint="release() it")
+        raise Conflict(
+            f"{row['id'][:8]} {waits.why}, by {', '.join(names)}",
+            hint="to let another agent take it: release()",
+        )
     if waits is not None and not waits.may_claim:
         raise Precondition(f"{row['id'][:8]} {describe(waits)}", hint="take another task: ready()")
     return _insert_claim(tx, row["id"])

@@ -255,5 +255,5 @@ def test_set_aside_entries_are_limited(home: Home, monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(rekey, "SET_ASIDE_BYTES_MAX", size)
     assert estate.records(b"n" * 32, {}, b"all")
     monkeypatch.setattr(rekey, "SET_ASIDE_BYTES_MAX", size - 1)
-    with pytest.raises(StorageError, match="1 entries of the old key"):
+    with pytest.raises(StorageError, match="1 log entries of the old key"):
         estate.records(b"n" * 32, {}, b"all")

@@ -48,7 +48,7 @@ def change(path: Path, statement: str) -> None:
 
 def test_a_home_without_a_mesh_says_how_to_get_one() -> None:
     stage = Stage()
-    with pytest.raises(StorageError, match="holds no mesh yet") as caught:
+    with pytest.raises(StorageError, match="does not belong to a mesh") as caught:
         Replica.load(MemoryStore(), signer=stage.node.signer, now=stage.node.now)
     assert "`mesh init`" in caught.value.hint and "`mesh join`" in caught.value.hint
 
@@ -57,7 +57,7 @@ def test_a_home_without_a_mesh_says_how_to_get_one() -> None:
     ("lost", "said"),
     [
         # Bob's first write: the second continues nothing.
-        (3, "log entry 4 does not continue its lane: "),
+        (3, "log entry 4 does not follow its author's previous entry: "),
         # Bob's last: the root's next grant, of another lane, stands where it did not.
         (5, "log entry 6 is stored at position 5"),
     ],

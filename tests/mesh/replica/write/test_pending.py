@@ -368,7 +368,7 @@ def test_damaged_row_is_reported_at_startup(data: bytes) -> None:
 def test_damaged_fork_proof_is_reported_at_startup(data: bytes) -> None:
     desk = Desk()
     desk.node.store.commit([PutProof(desk.bob.author, 1, data)])
-    with pytest.raises(StorageError, match="a fork proof cannot be read") as caught:
+    with pytest.raises(StorageError, match="forked log cannot be read") as caught:
         desk.node.reload()
     assert "mesh doctor" in caught.value.hint
 

@@ -281,7 +281,7 @@ def test_home_with_a_forked_log_stops_writing() -> None:
         own.signed_header, other.signed_header, desk.node.now
     )
     desk.node.run(effects)
-    with pytest.raises(Precondition, match="forked"):
+    with pytest.raises(Precondition, match="two conflicting versions"):
         desk.node.write(field_of(desk, "a"))
     # What was acknowledged goes into the log all the same, where it shows as void.
     before = desk.node.replica.state_hash()
