@@ -34,7 +34,7 @@ SIMULATIONS = "simulations"
 PACKAGES = ("crdt", "capability", "mesh", "cli", "simulations")
 PROJECT = (*PACKAGES, "tests")
 
-# What reads a clock, rolls dice, or touches the world; `os` whole: a machine needs none of it.
+# Modules that read a clock, create randomness or do I/O. A state machine needs nothing of `os`.
 # fmt: off
 IMPURE_MODULES = frozenset({
     "anyio", "asyncio", "concurrent", "multiprocessing", "signal", "subprocess", "threading",
@@ -59,16 +59,16 @@ KEY_SOURCES = re.compile(
     r"|^nacl\.(.*\.)?(random|randombytes\w*|crypto_(sign|box|kx)_keypair)$"
 )
 
-# A client command starts in under 100 ms: it must not load these before it knows what it does.
+# A client command must start in under 100 ms, so it may import these only on demand.
 HEAVY_FOR_CLIENTS = frozenset({"hypercorn", "rich", "starlette", "trio", "zeroconf"})
-# They take a fifth of a start, and mostly nobody asks for them.
+# Importing these takes a fifth of a node's start-up, and most nodes never use them.
 SERVERS = frozenset({"hypercorn", "starlette"})
 NEVER_IN_SIMULATIONS = frozenset({"trio", "anyio", "asyncio"})
 
 FUNCTION_LINES_MAX = 60
 
-# Bracketed letters keep these patterns from matching the file that they stand in.
-PLACES = re.compile(
+# Bracketed letters keep these patterns from matching this file.
+LOCAL_PATHS = re.compile(
     r"(?<![\w.])/wor[k]/|(?<!\w)\.librar[y]\b|/bash_job[s]|/opt/(?:wheel[s]|pyp[i])"
 )
 NEIGHBOUR = re.compile(r"\.\./share[d]\b")
@@ -78,7 +78,7 @@ DATA_SUFFIXES = frozenset({".json", ".jsonl", ".sql", ".csv", ".txt"})
 
 @frozen(eq=False)
 class Module:
-    """One source file; *name* is how Python imports it. Each is itself alone: answers are kept."""
+    """One source file and its import *name*. Hashed by identity, so results can be cached."""
 
     name: str
     is_package: bool
@@ -105,7 +105,7 @@ class Import:
 
 
 def modules_of(root: Path, packages: Collection[str] = PROJECT) -> dict[str, Module]:
-    """All modules of *packages* that stand in *root*, committed or not."""
+    """Return all modules of *packages* under *root*, committed or not."""
     found = {}
     for package in packages:
         for path in sorted((root / package).rglob("*.py")):
@@ -135,7 +135,7 @@ def _statements(body: list[ast.stmt], *, at_top: bool) -> Iterator[tuple[ast.stm
 
 @cache
 def imports_of(module: Module) -> tuple[Import, ...]:
-    """Every import, wherever it stands; `at_top` tells those that run when the module loads."""
+    """Return every import in the module; `at_top` marks those that run when it loads."""
     return tuple(_imports_of(module))
 
 
@@ -172,7 +172,7 @@ def _aliases(module: Module) -> dict[str, str]:
 
 
 def _qualified(node: ast.AST, aliases: Mapping[str, str]) -> str:
-    """The dotted name behind *node*; a name that no import bound is marked as local."""
+    """Return the dotted name of *node*; a name that no import bound is marked as local."""
     if isinstance(node, ast.Name):
         return aliases.get(node.id, f"local {node.id}")
     if isinstance(node, ast.Attribute):
@@ -250,7 +250,7 @@ def _binds(module: Module, name: str) -> bool:
 
 
 def _loads(item: Import, modules: Mapping[str, Module]) -> Iterator[tuple[str, bool]]:
-    """What one import loads: (module, whether it belongs to the project)."""
+    """Yield what one import loads: (module, whether it belongs to the project)."""
     if item.base.split(".")[0] not in PROJECT:
         yield item.base.split(".")[0], False
         return
@@ -261,12 +261,12 @@ def _loads(item: Import, modules: Mapping[str, Module]) -> Iterator[tuple[str, b
     package = modules.get(item.base)
     is_name = item.name not in {"", "*"} and item.target not in modules
     if package and is_name and _binds(package, "__getattr__") and not _binds(package, item.name):
-        # Asking a lazy package for a name at import time undoes its laziness.
+        # Importing a name from a lazy package at import time defeats its laziness.
         yield f"{item.target} (lazy)", False
 
 
 def heavy_at_import(start: str, modules: Mapping[str, Module], heavy: Collection[str]) -> list[str]:
-    """The ways in which importing *start* loads something of *heavy*, or forces a lazy name."""
+    """Return the import chains from *start* to a *heavy* module or a forced lazy name."""
     found = []
     chains: dict[str, tuple[str, ...]] = {start: (start,)}
     waiting = [start]
@@ -283,10 +283,10 @@ def heavy_at_import(start: str, modules: Mapping[str, Module], heavy: Collection
 
 
 def word_violations(path: str, text: str) -> list[str]:
-    """What a file must not say: where it was written, or that something is left to do."""
+    """Return the lines that name a path on a developer's machine, or unfiled future work."""
     found = []
     for number, line in enumerate(text.splitlines(), start=1):
-        if match := PLACES.search(line):
+        if match := LOCAL_PATHS.search(line):
             found.append(f"{path}:{number}: names a place outside the project: {match[0]}")
         if NEIGHBOUR.search(line) and not path.startswith("tests/"):
             found.append(f"{path}:{number}: only a test that skips may look beside the project")

@@ -32,7 +32,7 @@ for (const card of document.querySelectorAll(".card")) {
 }
 """
 #: Texts on the page, or in its open dialog, whose contrast is below that of WCAG 2.2 AA.
-_PALE = """
+_LOW_CONTRAST = """
 const canvas = Object.assign(document.createElement("canvas"), {width: 1, height: 1});
 const brush = canvas.getContext("2d", {willReadFrequently: true});
 const over = (colours) => {
@@ -48,7 +48,7 @@ const light = (rgb) => rgb.map((one) => one / 255)
   .reduce((sum, one, n) => sum + one * [0.2126, 0.7152, 0.0722][n], 0);
 const place = document.querySelector("dialog[open]") ?? document.body;
 const texts = document.createTreeWalker(place, NodeFilter.SHOW_TEXT);
-const pale = [];
+const lowContrast = [];
 while (texts.nextNode()) {
   const text = texts.currentNode.data.trim(), parent = texts.currentNode.parentElement;
   if (!text || !parent.checkVisibility() || parent.closest(":disabled, script")) continue;
@@ -59,9 +59,9 @@ while (texts.nextNode()) {
   const ground = light(over(grounds));
   const ink = light(over([...grounds, getComputedStyle(parent).color]));
   const ratio = (Math.max(ground, ink) + 0.05) / (Math.min(ground, ink) + 0.05);
-  if (ratio < 4.5) pale.push(`${text}: ${ratio.toFixed(2)}`);
+  if (ratio < 4.5) lowContrast.push(`${text}: ${ratio.toFixed(2)}`);
 }
-return pale;
+return lowContrast;
 """
 _QUIET = (
     "--headless=new",
@@ -186,12 +186,12 @@ class Page:
         page = self.run("return document.body.innerText")[-2_000:]
         raise AssertionError(f"not seen within {WAIT_S_MAX} s: {what}\n{page}")
 
-    def pale(self, scheme: str) -> list[str]:
+    def low_contrast(self, scheme: str) -> list[str]:
         """Return the texts with too little contrast in the scheme `light` or `dark`."""
         self.driver.switch_to.window(self.window)
         features = [{"name": "prefers-color-scheme", "value": scheme}]
         self.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": features})
-        found: list[str] = self.driver.execute_script(_PALE)
+        found: list[str] = self.driver.execute_script(_LOW_CONTRAST)
         return found
 
     def press(self, key: str) -> str:

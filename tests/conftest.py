@@ -1,6 +1,7 @@
 """
-What holds for all tests: profiles of hypothesis, that is how hard the property tests try; that
-interrupts are heeded; and the fresh seeds of this run, which are printed at its end.
+Shared test setup: hypothesis profiles, SIGINT handling, and this run's random seeds.
+
+The seeds are printed at the end of the run.
 """
 
 import os
@@ -10,12 +11,12 @@ import signal
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 
-# A shell that runs the tests in the background has them ignore interrupts, and whatever they start.
+# A shell starts background jobs with SIGINT ignored, which their children would inherit.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-# The same examples on every machine and in every run: a test that fails only now and then tells
-# the wrong person. No deadline either: it measures the machine, and pytest's time-out stays.
+# The same examples on every machine and in every run, because a flaky test alerts the wrong person.
+# No deadline either: it would measure the machine, and pytest's timeout still applies.
 settings.register_profile(
     "default", max_examples=100, derandomize=True, deadline=None, print_blob=True
 )
@@ -28,8 +29,8 @@ settings.register_profile(
     print_blob=True,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
 )
-# For thousands of runs (`make mutants`), and where lines matter and not cases (`make coverage`).
-# That an example fails is enough: to find a smaller one costs more than all the rest.
+# For thousands of runs (`make mutants`), and for line coverage (`make coverage`). A failing example
+# is enough there; shrinking it would cost more than everything else.
 settings.register_profile(
     "few",
     settings.get_profile("default"),
@@ -41,12 +42,12 @@ settings.load_profile("default")
 
 #: The first of the seeds that `tests/simulations/test_seeds.py` runs.
 SEED = "MESH_SIM_SEED"
-#: Under this name a test says what is to be printed, in whatever process it runs.
-SAID = "summary"
+#: The name of the test property whose values are printed at the end, from any worker process.
+SUMMARY = "summary"
 
 
 def pytest_configure() -> None:
-    # Processes that run tests for this one inherit it, so that all have the same.
+    # Worker processes inherit the variable, so all use the same seed.
     os.environ.setdefault(SEED, str(random.SystemRandom().randrange(1 << 32)))
 
 
@@ -77,7 +78,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     reports = [*terminalreporter.getreports("passed"), *terminalreporter.getreports("failed")]
-    said = [line for each in reports for name, line in each.user_properties if name == SAID]
-    if said:
+    lines = [line for report in reports for name, line in report.user_properties if name == SUMMARY]
+    if lines:
         terminalreporter.section("fresh seeds")
-        terminalreporter.write_line("\n".join(sorted(map(str, said))))
+        terminalreporter.write_line("\n".join(sorted(map(str, lines))))

@@ -16,7 +16,7 @@ ROOT = Path(__file__).resolve().parent.parent
 
 @cache
 def modules() -> dict[str, Module]:
-    """All of the project, read by whichever process needs them."""
+    """Parse all modules of the project, once per process."""
     return rules.modules_of(ROOT)
 
 
@@ -25,7 +25,7 @@ def shipped() -> dict[str, Module]:
 
 
 def files_of_the_project() -> list[Path]:
-    """Committed and new files, without what is ignored."""
+    """Return the tracked and new files, except ignored ones."""
     listing = subprocess.run(
         ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"],
         cwd=ROOT,
@@ -86,8 +86,8 @@ def test_a_node_starts_without_the_http_server() -> None:
         "mesh.node.node",
     ):
         loaded = rules.heavy_at_import(name, modules(), rules.SERVERS)
-        # Lazy names are there for commands; a node needs what is behind them.
-        assert [each for each in loaded if not each.endswith("(lazy)")] == []
+        # Lazy names exist for the commands' sake; a node needs the modules behind them.
+        assert [chain for chain in loaded if not chain.endswith("(lazy)")] == []
 
 
 def test_simulations_never_load_an_event_loop() -> None:

@@ -8,8 +8,8 @@ PAGE = Path(__file__).parent.parent / "docs/reference/limits.md"
 ROW = re.compile(r"^\|[^|]+\| ([^|]+) \|[^|]+\| `([a-z_.]+\.[A-Z][A-Z0-9_]+)` \|$", re.MULTILINE)
 
 
-def shown(name: str, value: float) -> str:
-    """How the page writes a value."""
+def formatted(name: str, value: float) -> str:
+    """Format a value as the page writes it."""
     words = set(name.rpartition(".")[2].split("_"))
     if "KIB" in words:
         value, words = value * 1024, {"BYTES"}
@@ -32,4 +32,4 @@ def test_documented_limits_match_the_source():
     constants = re.findall(r"`([a-z_.]+\.[A-Z][A-Z0-9_]+)`", page)
     assert constants
     assert sorted(documented) == sorted(constants), "a row is: limit, value, effect, constant"
-    assert documented == {name: shown(name, pkgutil.resolve_name(name)) for name in documented}
+    assert documented == {name: formatted(name, pkgutil.resolve_name(name)) for name in documented}

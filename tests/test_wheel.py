@@ -16,7 +16,7 @@ from tests.cli.machine import APART
 
 ROOT = Path(__file__).resolve().parent.parent
 OURS = ("mesh", "crdt", "capability", "cli", "simulations")
-# How setuptools installs a project that is being worked on: it is asked after every path.
+# An editable install by setuptools: its finder is consulted after every path entry.
 EDITABLE = """
 import sys
 from importlib.machinery import PathFinder
@@ -41,7 +41,7 @@ class Environment:
         return next(self.folder.glob("lib/python*/site-packages"))
 
     def run(self, *arguments: str, at: Path | None = None) -> str:
-        """What Python prints, in *at* and with the packages there first on its path."""
+        """Run Python and return its output; in *at*, with the packages there first on its path."""
         environment = {k: v for k, v in os.environ.items() if not k.startswith(("MESH_", "PYTHON"))}
         environment["MESH_HOME"] = str(self.folder / "home")
         if at:
@@ -82,7 +82,7 @@ def installed(wheel: Path, tmp_path: Path) -> Environment:
     found = Environment(tmp_path)
     with zipfile.ZipFile(wheel) as archive:
         archive.extractall(found.site)
-    # What it depends on is there already, and no .pth file of that folder is heeded.
+    # Reuse the installed dependencies, without processing the .pth files of their folder.
     (found.site / "dependencies.pth").write_text(str(Path(pytest.__file__).parent.parent))
     (tmp_path / "bin/mesh").write_text("from worknode_mesh import main\n\nmain()\n")
     return found

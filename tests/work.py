@@ -1,4 +1,4 @@
-"""How much work something is, told by a number that no other process on the machine changes."""
+"""A measure of work that does not depend on the machine's load: the number of function calls."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from attrs import define
 
 @define
 class Work:
-    """Calls of functions, those in C included: a walk or a search makes some at each step."""
+    """Counts function calls, including C functions; a walk or search makes some at each step."""
 
     calls: int = 0
 
@@ -22,7 +22,7 @@ class Work:
 
 @contextmanager
 def counted() -> Iterator[Work]:
-    """Count what is done in the block, by this thread."""
+    """Count this thread's function calls within the block."""
     work, before = Work(), sys.getprofile()
     sys.setprofile(work._count)
     try:

@@ -1,4 +1,4 @@
-"""Networks and machines, taken away again after each test, also one that failed."""
+"""Fixtures for networks and machines, which are removed after each test, even a failed one."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ Machines = Callable[[str], Machine]
 
 
 @cache
-def _why_not() -> str:
-    return netns.why_not()
+def _skip_reason() -> str:
+    return netns.skip_reason()
 
 
 @pytest.fixture
 def network(tmp_path: Path) -> Iterator[Networks]:
-    """Makes hosts of the given names on one switch."""
-    if _why_not():
-        pytest.skip(_why_not())
+    """Return a factory for hosts with the given names on one switch."""
+    if _skip_reason():
+        pytest.skip(_skip_reason())
     lan = netns.Lan(tmp_path)
     try:
         yield lan.build
@@ -34,15 +34,15 @@ def network(tmp_path: Path) -> Iterator[Networks]:
 
 @pytest.fixture
 def machine(tmp_path: Path) -> Iterator[Machines]:
-    """Makes homes on this machine, whose nodes talk over loopback."""
-    made: list[Machine] = []
+    """Return a factory for homes on this machine, whose nodes connect over loopback."""
+    machines: list[Machine] = []
 
     def make(name: str) -> Machine:
-        made.append(Machine(name, tmp_path / name))
-        return made[-1]
+        machines.append(Machine(name, tmp_path / name))
+        return machines[-1]
 
     try:
         yield make
     finally:
-        for each in made:
-            each.kill()
+        for created in machines:
+            created.kill()

@@ -1,8 +1,8 @@
 """
-One machine: a home, and the `mesh` command run on it as a person runs it.
+One machine: a home, and the `mesh` command run on it as a user would.
 
-Many operations in a row go to the node's socket over one connection, which is what each command
-does with a connection of its own; a process for each would take half a second.
+Long sequences of operations go to the node's socket over one connection, as each command does over
+its own, because a process for each would take half a second.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ STOP_S_MAX: Final = 5.0
 
 @frozen
 class Outcome:
-    """How one command ended. `document` is None where standard output held no JSON."""
+    """The result of one command. `document` is None if standard output was not JSON."""
 
     code: int
     document: Any
@@ -46,7 +46,7 @@ class Outcome:
 
     @property
     def error(self) -> dict[str, Any]:
-        """Its error, which must be one clear line with a remedy."""
+        """The command's error, which must be one line with a hint."""
         assert self.code != 0, self
         found: dict[str, Any] = self.document["error"]
         assert set(found) == {"code", "message", "hint", "retryable"}, found
@@ -67,11 +67,11 @@ class CallFailed(Exception):
 
 @define(eq=False)
 class Caller:
-    """Operations on a running node, one after the other; each thread has its own."""
+    """A connection for sequential operations on a running node; one per thread."""
 
     _home: Home
     _socket: socket.socket | None = None
-    _answers: Any = None
+    _responses: Any = None
 
     def __call__(self, name: str, **arguments: Any) -> Any:
         if self._socket is None:
@@ -80,12 +80,12 @@ class Caller:
             self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
             self._socket.settimeout(CALL_S_MAX)
             self._socket.connect(str(path))
-            self._answers = self._socket.makefile("rb")
+            self._responses = self._socket.makefile("rb")
         try:
             request = json.dumps({"op": name, "arguments": arguments})
             self._socket.sendall(request.encode() + b"\n")
-            # Nothing comes from a node that has hung up, and that is no JSON.
-            document = json.loads(self._answers.readline())
+            # If the node has closed the connection, the empty line is invalid JSON.
+            document = json.loads(self._responses.readline())
         except BaseException:
             self.close()
             raise
@@ -95,7 +95,7 @@ class Caller:
 
     def close(self) -> None:
         if self._socket is not None:
-            self._answers.close()
+            self._responses.close()
             self._socket.close()
             self._socket = None
 
@@ -118,30 +118,30 @@ class Machine:
 
     # -- the command ----------------------------------------------------------------------------
 
-    def attempt(self, *arguments: str, **more: str) -> Outcome:
-        """Run `mesh --json ARGUMENTS`, whatever comes of it; *more* is environment."""
-        done = self._run("--json", *arguments, **more)
+    def attempt(self, *arguments: str, **variables: str) -> Outcome:
+        """Run `mesh --json ARGUMENTS`, which may fail, with extra environment *variables*."""
+        done = self._run("--json", *arguments, **variables)
         try:
             document = json.loads(done.stdout)
         except ValueError:
             document = None
         return Outcome(done.returncode, document, done.stdout, done.stderr)
 
-    def mesh(self, *arguments: str, **more: str) -> Any:
-        """The data of a command that must succeed."""
-        return self.attempt(*arguments, **more).data
+    def mesh(self, *arguments: str, **variables: str) -> Any:
+        """Run a command that must succeed, and return its JSON data."""
+        return self.attempt(*arguments, **variables).data
 
     def text(self, *arguments: str) -> str:
-        """What people see of a command that must succeed."""
+        """Run a command that must succeed, and return its text output."""
         done = self._run(*arguments)
         assert done.returncode == 0, done
         return done.stdout
 
-    def _run(self, *arguments: str, **more: str) -> subprocess.CompletedProcess[str]:
+    def _run(self, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
             [*self.prefix, sys.executable, "-m", "cli", *arguments],
             cwd=REPOSITORY,
-            env=self._environment(more),
+            env=self._environment(variables),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -149,26 +149,26 @@ class Machine:
             check=False,
         )
 
-    def _environment(self, more: Mapping[str, str]) -> dict[str, str]:
-        kept = {key: os.environ[key] for key in ("PATH", "LANG") if key in os.environ}
+    def _environment(self, variables: Mapping[str, str]) -> dict[str, str]:
+        inherited = {key: os.environ[key] for key in ("PATH", "LANG") if key in os.environ}
         return {
-            **kept,
+            **inherited,
             "HOME": str(self.path.parent),
             "MESH_HOME": str(self.path),
             "PYTHONPATH": str(REPOSITORY),
             "MESH_DEBUG": "1",
             **self.env,
-            **more,
+            **variables,
         }
 
     # -- the running node -----------------------------------------------------------------------
 
     def call(self, name: str, **arguments: Any) -> Any:
-        """One operation of the running node."""
+        """Call one operation on the running node."""
         return self._call(name, **arguments)
 
     def caller(self) -> Caller:
-        """For another thread."""
+        """Return a separate connection, for another thread."""
         return Caller(Home(self.path))
 
     def status(self) -> dict[str, Any]:
@@ -181,45 +181,45 @@ class Machine:
 
     @property
     def process(self) -> int | None:
-        """The number of the process that holds the home, None if none does."""
+        """The pid of the node that holds the home, or None."""
         home = Home(self.path)
         if not home.lock_path.exists():
             return None
         try:
-            number = int(home.lock_path.read_text())
+            pid = int(home.lock_path.read_text())
         except ValueError:
             return None
-        return number if _runs_on(number, self.path) else None
+        return pid if _is_node_of(pid, self.path) else None
 
     def kill(self) -> None:
-        """End the node's process without asking it."""
+        """Kill the node's process."""
         self._call.close()
-        number = self.process
-        if number is not None:
-            _end(number)
+        pid = self.process
+        if pid is not None:
+            _kill(pid)
 
 
-def _runs_on(number: int, path: Path) -> bool:
-    """Whether the process is a node of ours: its arguments name the home."""
+def _is_node_of(pid: int, path: Path) -> bool:
+    """Whether the process is our node, which has the home among its arguments."""
     try:
-        arguments = Path(f"/proc/{number}/cmdline").read_bytes()
+        arguments = Path(f"/proc/{pid}/cmdline").read_bytes()
     except OSError:
         return False
     return b"cli.daemon.main" in arguments and os.fsencode(path) in arguments
 
 
-def _end(number: int) -> None:
+def _kill(pid: int) -> None:
     with suppress(ProcessLookupError):
-        os.kill(number, signal.SIGKILL)
-    until_s = time.monotonic() + STOP_S_MAX
-    while time.monotonic() < until_s:
+        os.kill(pid, signal.SIGKILL)
+    deadline_s = time.monotonic() + STOP_S_MAX
+    while time.monotonic() < deadline_s:
         try:
-            os.kill(number, 0)
-            state = Path(f"/proc/{number}/stat").read_text().rpartition(")")[2].split()[0]
+            os.kill(pid, 0)
+            state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
         except (ProcessLookupError, FileNotFoundError):
             return
         if state == "Z":
-            # Dead; whoever adopted it will reap it.
+            # A zombie, which its new parent will reap.
             return
         time.sleep(0.01)
 
@@ -228,26 +228,26 @@ def _end(number: int) -> None:
 
 
 def wait_until(
-    what: str, is_so: Any, *, within_s: float, poll_s: float = 0.05, on_failure: Any = None
+    what: str, condition: Any, *, within_s: float, poll_s: float = 0.05, on_failure: Any = None
 ) -> float:
-    """Seconds until *is_so()*; an assertion fails if that takes longer than *within_s*."""
+    """Wait for *condition* and return the seconds taken; fail after *within_s*."""
     began_s = time.monotonic()
     while True:
-        if is_so():
+        if condition():
             return time.monotonic() - began_s
         if time.monotonic() - began_s > within_s:
-            told = "" if on_failure is None else f": {on_failure()}"
-            raise AssertionError(f"{what}: not within {within_s:g} s{told}")
+            details = "" if on_failure is None else f": {on_failure()}"
+            raise AssertionError(f"{what}: not within {within_s:g} s{details}")
         time.sleep(poll_s)
 
 
 def are_equal(machines: Sequence[Machine]) -> bool:
-    """Whether all hold the same state."""
+    """Whether all machines have the same state hash."""
     return len({machine.status()["state_hash"] for machine in machines}) == 1
 
 
-def brief(machines: Sequence[Machine]) -> str:
-    """Where each stands, for the words of a failure."""
+def describe(machines: Sequence[Machine]) -> str:
+    """Summarize each machine's status for a failure message."""
     rows = []
     for machine in machines:
         status = machine.status()
@@ -261,10 +261,10 @@ def brief(machines: Sequence[Machine]) -> str:
 
 
 def wait_equal(machines: Sequence[Machine], *, within_s: float) -> float:
-    """Seconds until all hold the same state."""
+    """Wait until all machines have the same state, and return the seconds taken."""
     return wait_until(
         f"{machines} equal",
         lambda: are_equal(machines),
         within_s=within_s,
-        on_failure=lambda: brief(machines),
+        on_failure=lambda: describe(machines),
     )

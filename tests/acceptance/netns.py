@@ -1,8 +1,8 @@
 """
-A network of our own: one namespace for each machine, on a bridge in a namespace besides.
+A private network: one namespace per machine, and a bridge in another namespace.
 
-Names hold this process's number, so that runs side by side do not meet, and everything that lives
-in these namespaces was started from here. The host's own network is never touched.
+Names include this process's pid, so parallel runs do not collide and everything in these namespaces
+was started from here. The host's own network is never touched.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ INTERFACE: Final = "e0"
 TABLE: Final = "cut"
 
 
-def why_not() -> str:
-    """What is missing for namespaces here; empty if nothing is."""
+def skip_reason() -> str:
+    """Return why network namespaces cannot be used here; empty if they can."""
     if os.geteuid() != 0:
         return "network namespaces need root"
     for name in ("ip", "nft"):
@@ -35,9 +35,9 @@ def why_not() -> str:
             package = {"ip": "iproute2", "nft": "nftables"}[name]
             return f"`{name}` is missing (Debian: apt-get install {package})"
     name = f"wm{os.getpid()}probe"
-    made = _try("ip", "netns", "add", name)
-    if made.returncode != 0:
-        return f"no namespace can be made here: {made.stderr.strip()}"
+    created = _try("ip", "netns", "add", name)
+    if created.returncode != 0:
+        return f"no namespace can be made here: {created.stderr.strip()}"
     _try("ip", "netns", "del", name)
     return ""
 
@@ -47,14 +47,14 @@ def _try(*command: str, text: str | None = None) -> subprocess.CompletedProcess[
 
 
 def run(*command: str, text: str | None = None) -> None:
-    """Run a command of the system that must succeed."""
+    """Run a system command that must succeed."""
     done = _try(*command, text=text)
     assert done.returncode == 0, (command, text, done.stderr)
 
 
 @define(eq=False)
 class Host(Machine):
-    """A machine with a cable."""
+    """A machine in its own network namespace, with a link that can be cut."""
 
     namespace: str = ""
     address: str = ""
@@ -64,14 +64,14 @@ class Host(Machine):
         return data
 
     def unplug(self) -> None:
-        """Take its link down; its kernel knows at once, its peers do not."""
+        """Take the link down. The host's kernel knows at once; its peers do not."""
         run("ip", "-n", self.namespace, "link", "set", INTERFACE, "down")
 
     def plug_in(self) -> None:
         run("ip", "-n", self.namespace, "link", "set", INTERFACE, "up")
 
     def drop(self, others: Iterable[Host] = ()) -> None:
-        """Lose silently whatever comes from or goes to *others*; everything if none is named."""
+        """Silently drop all packets from or to *others*; all packets if none is named."""
         addresses = ", ".join(other.address for other in others)
         source = f"ip saddr {{ {addresses} }}" if addresses else f"iifname {INTERFACE}"
         target = f"ip daddr {{ {addresses} }}" if addresses else f"oifname {INTERFACE}"
@@ -83,7 +83,7 @@ class Host(Machine):
         )
 
     def pass_all(self) -> None:
-        """Lose nothing any more."""
+        """Stop dropping packets."""
         self._nft(f"delete table inet {TABLE}")
 
     def _nft(self, text: str) -> None:
@@ -92,7 +92,7 @@ class Host(Machine):
 
 @define(eq=False)
 class Lan:
-    """Hosts on one switch; made by `build`, and taken away by `clean` whatever happened."""
+    """Hosts on one switch, created by `build` and always removed by `clean`."""
 
     folder: Path
     hosts: list[Host] = field(factory=list)
@@ -131,7 +131,7 @@ class Lan:
         for host in self.hosts:
             host.kill()
         for namespace in (*(host.namespace for host in self.hosts), self._switch):
-            # Whatever a failed test left there is ours, since the namespace is.
+            # The namespace is ours, so any process left in it is too.
             for number in _try("ip", "netns", "pids", namespace).stdout.split():
                 with suppress(ProcessLookupError):
                     os.kill(int(number), signal.SIGKILL)
@@ -140,9 +140,9 @@ class Lan:
 
     def _wait_until_gone(self) -> None:
         listed: set[str] = set()
-        until_s = time.monotonic() + 5.0
+        deadline_s = time.monotonic() + 5.0
         ours = {self._switch, *(host.namespace for host in self.hosts)}
-        while time.monotonic() < until_s:
+        while time.monotonic() < deadline_s:
             listed = {
                 line.split()[0]
                 for line in _try("ip", "netns", "list").stdout.splitlines()

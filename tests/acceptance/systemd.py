@@ -1,4 +1,4 @@
-"""A real systemd for one user: in process and mount namespaces, and a control group of its own."""
+"""A real user instance of systemd, in its own PID and mount namespaces and control group."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from tests.cli.machine import ROOT, Machine
 
 MANAGER: Final = "/usr/lib/systemd/systemd"
 GROUPS: Final = Path("/sys/fs/cgroup")
-#: Systemd for a user takes only a machine that was started by one, and is not its first process.
+#: `systemd --user` runs only on a system that looks booted by systemd, and not as PID 1.
 _START: Final = f"mount -t tmpfs tmpfs /run; mkdir -p /run/systemd/system; {MANAGER} --user & wait"
 READY_S_MAX: Final = 30.0
 
 
-def why_not() -> str:
-    """What is missing here; empty if nothing is."""
+def skip_reason() -> str:
+    """Return why systemd cannot be run here; empty if it can."""
     if os.geteuid() != 0:
         return "a namespace for systemd needs root"
     missing = [name for name in ("unshare", "nsenter", "systemctl") if shutil.which(name) is None]
@@ -33,8 +33,8 @@ def why_not() -> str:
     return f"no namespace can be made here: {done.stderr.strip()}" if done.returncode else ""
 
 
-class Managed(Machine):
-    """A home, and commands on it, beside that systemd."""
+class ManagedMachine(Machine):
+    """A home whose commands run in the namespaces of that systemd."""
 
     def __init__(self, home: Path, manager: int, environment: dict[str, str]) -> None:
         super().__init__(home)
@@ -42,7 +42,7 @@ class Managed(Machine):
         self._environment = environment
 
     def inside(self, *command: str) -> subprocess.CompletedProcess[str]:
-        """Any command there."""
+        """Run any command in those namespaces."""
         return subprocess.run(
             [*self._enter, *command],
             env=self._environment,
@@ -59,23 +59,23 @@ class Managed(Machine):
         assert not (stdin or cwd or more), "not for these commands"
         return self.inside(sys.executable, "-m", "cli", "--home", str(self.home), *arguments)
 
-    def systemctl(self, *words: str) -> str:
-        """What the service manager of this user says."""
-        done = self.inside("systemctl", "--user", *words)
+    def systemctl(self, *arguments: str) -> str:
+        """Run `systemctl --user` and return its output."""
+        done = self.inside("systemctl", "--user", *arguments)
         assert done.returncode == 0, done
         return done.stdout.strip()
 
 
 def _groups() -> Iterator[Path]:
-    """A control group of this process in each hierarchy that systemd may use."""
+    """Yield a control group for this process in each hierarchy that systemd may use."""
     for name in ("systemd", "unified", "."):
         if (GROUPS / name / "cgroup.procs").exists():
             yield GROUPS / name / f"wm{os.getpid()}"
 
 
 @contextmanager
-def systemd(folder: Path) -> Iterator[Managed]:
-    """Start one, with its files in *folder*; all that it has started ends with it."""
+def systemd(folder: Path) -> Iterator[ManagedMachine]:
+    """Start systemd with its files in *folder*; everything that it starts ends with it."""
     runtime, groups = folder / "run", list(_groups())
     runtime.mkdir(mode=0o700, parents=True)
     environment = {
@@ -95,7 +95,7 @@ def systemd(folder: Path) -> Iterator[Managed]:
         stderr=subprocess.DEVNULL,
     )
     try:
-        yield Managed(folder / "home", _wait(process.pid, runtime), environment)
+        yield ManagedMachine(folder / "home", _wait(process.pid, runtime), environment)
     finally:
         process.kill()
         process.wait()
@@ -103,22 +103,22 @@ def systemd(folder: Path) -> Iterator[Managed]:
 
 
 def _wait(unshare: int, runtime: Path) -> int:
-    """The first process of the namespace, once it answers."""
-    until_s = time.monotonic() + READY_S_MAX
+    """Wait until systemd is ready, and return the pid of the namespace's first process."""
+    deadline_s = time.monotonic() + READY_S_MAX
     children = Path(f"/proc/{unshare}/task/{unshare}/children")
     while not (runtime / "systemd" / "private").exists():
-        assert time.monotonic() < until_s, "systemd has not started"
+        assert time.monotonic() < deadline_s, "systemd has not started"
         time.sleep(0.05)
     return int(children.read_text().split()[0])
 
 
 def _remove(groups: Any) -> None:
-    until_s = time.monotonic() + READY_S_MAX
+    deadline_s = time.monotonic() + READY_S_MAX
     for group in groups:
         below = sorted((path for path in group.rglob("*") if path.is_dir()), reverse=True)
         for path in (*below, group):
-            while path.exists() and time.monotonic() < until_s:
-                # Whoever was killed is in it for a moment.
+            while path.exists() and time.monotonic() < deadline_s:
+                # Killed processes stay in the group for a moment.
                 with suppress(OSError):
                     path.rmdir()
                 time.sleep(0.01)

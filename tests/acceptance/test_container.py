@@ -15,13 +15,13 @@ import pytest
 
 from cli.client.socket import is_served
 from mesh.storage.home import Home
-from tests.acceptance.systemd import why_not
+from tests.acceptance.systemd import skip_reason
 from tests.cli.machine import APART, ROOT, Machine
 
 
 @contextmanager
 def container(home: Path, name: str) -> Iterator[int]:
-    """A node as the first process of a machine called *name*; its number out here."""
+    """Run a node as PID 1 of a machine called *name*; yield its pid outside the container."""
     isolated = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "--uts", "sh", "-c"]
     program = [sys.executable, "-m", "cli", "up", "--foreground", *APART]
     process = subprocess.Popen(
@@ -31,10 +31,10 @@ def container(home: Path, name: str) -> Iterator[int]:
         stdout=subprocess.DEVNULL,
     )
     try:
-        until_s = time.monotonic() + 60
-        # A command would open the home itself, and keep the node from it.
+        deadline_s = time.monotonic() + 60
+        # Do not poll with a command, which would lock the home before the node does.
         while not is_served(Home(home).find_socket()):
-            assert process.poll() is None and time.monotonic() < until_s
+            assert process.poll() is None and time.monotonic() < deadline_s
             time.sleep(0.1)
         yield int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text())
         process.wait(30)
@@ -44,9 +44,9 @@ def container(home: Path, name: str) -> Iterator[int]:
 
 
 def test_replacement_container_keeps_the_node_identity(tmp_path: Path) -> None:
-    if reason := why_not():
+    if reason := skip_reason():
         pytest.skip(reason)
-    # A volume belongs to its mount point; the home is a folder in it, as the recipe has it.
+    # As in the recipe, the home is a folder inside the volume, not its mount point.
     (tmp_path / "data").mkdir(mode=0o755)
     machine = Machine(tmp_path / "data" / "home")
     machine.ok("init", "--name", "acme")

@@ -10,7 +10,7 @@ import pytest
 
 from mesh.node.clock import OFFSET_VARIABLE
 from tests.acceptance.conftest import Machines
-from tests.acceptance.machine import Machine, brief, wait_equal, wait_until
+from tests.acceptance.machine import Machine, describe, wait_equal, wait_until
 
 LOOPBACK = ("--listen", "127.0.0.1:0", "--no-mdns")
 HOUR_MS = 3_600_000
@@ -18,7 +18,7 @@ SKEW_S_MAX = 60
 
 
 def founded(machine: Machine) -> Machine:
-    """A mesh of one running node with something in it."""
+    """Create a mesh with one running node and one task."""
     machine.mesh("init", "--name", machine.name)
     machine.mesh("up", *LOOPBACK)
     machine.call("create", title="first")
@@ -31,12 +31,12 @@ def joined(machine: Machine, ticket: str) -> Machine:
 
 
 def ticket_of(machine: Machine, **options: str) -> str:
-    given = [word for name, value in options.items() for word in (f"--{name}", value)]
-    ticket: str = machine.mesh("invite", *given)["ticket"]
+    flags = [word for name, value in options.items() for word in (f"--{name}", value)]
+    ticket: str = machine.mesh("invite", *flags)["ticket"]
     return ticket
 
 
-def held(machine: Machine) -> tuple[Any, ...]:
+def state_of(machine: Machine) -> tuple[Any, ...]:
     status = machine.status()
     return status["state_hash"], status["worknodes"], status["writing"], status["blocked"]
 
@@ -47,24 +47,24 @@ def peer_rows(machine: Machine, key: str) -> list[Any]:
 
 def test_a_second_process_on_a_home_is_refused(machine: Machines) -> None:
     a = founded(machine("a"))
-    before = held(a)
+    before = state_of(a)
     outcome = a.attempt("up", *LOOPBACK)
     assert (outcome.code, outcome.error["code"]) == (4, "home_in_use")
     assert str(a.process) in outcome.error["message"]
-    assert held(a) == before
+    assert state_of(a) == before
     a.call("create", title="it still writes")
 
 
 def test_busy_port_is_reported(machine: Machines) -> None:
     a, b = founded(machine("a")), machine("b")
     b.mesh("init", "--name", "b")
-    where = a.status()["listen"][0]
-    outcome = b.attempt("up", "--listen", where, "--no-mdns")
+    address = a.status()["listen"][0]
+    outcome = b.attempt("up", "--listen", address, "--no-mdns")
     assert (outcome.code, outcome.error["code"]) == (1, "address_in_use")
-    assert where in outcome.error["message"]
+    assert address in outcome.error["message"]
     assert "--listen" in outcome.error["hint"]
     assert b.process is None
-    # Nothing of the attempt is in the way of the next one.
+    # The failed start leaves nothing that blocks the next one.
     b.mesh("up", *LOOPBACK)
 
 
@@ -86,12 +86,12 @@ def test_a_used_ticket_admits_nobody_else(machine: Machines) -> None:
     a = founded(machine("a"))
     ticket = ticket_of(a)
     b, c = joined(machine("b"), ticket), machine("c")
-    before = held(a)
+    before = state_of(a)
     outcome = c.attempt("join", ticket, *LOOPBACK)
     assert (outcome.code, outcome.error["code"]) == (6, "denied")
     assert "mesh invite" in outcome.error["hint"]
     assert c.process is None
-    assert held(a) == before == held(b)
+    assert state_of(a) == before == state_of(b)
     joined(c, ticket_of(a))
     c.call("create", title="from c")
     wait_equal([a, b, c], within_s=10)
@@ -109,42 +109,42 @@ def test_an_expired_ticket_is_refused_before_anything_is_sent(machine: Machines)
 
 def test_peer_of_another_mesh_is_rejected(machine: Machines) -> None:
     a, b = founded(machine("a")), founded(machine("b"))
-    before = held(a), held(b)
-    where = a.status()["listen"][0]
+    before = state_of(a), state_of(b)
+    address = a.status()["listen"][0]
     b.down()
     outcome = b.attempt("join", ticket_of(a), *LOOPBACK)
     assert (outcome.code, outcome.error["code"]) == (4, "conflict")
     assert "--home" in outcome.error["hint"]
 
-    b.mesh("up", *LOOPBACK, "--peer", where)
+    b.mesh("up", *LOOPBACK, "--peer", address)
     wait_until(
         "the address is named with the reason",
         lambda: any("another mesh" in dial["last_error"] for dial in b.status()["dials"]),
         within_s=5,
-        on_failure=lambda: brief([b]),
+        on_failure=lambda: describe([b]),
     )
-    assert [dial["address"] for dial in b.status()["dials"]] == [where]
+    assert [dial["address"] for dial in b.status()["dials"]] == [address]
     assert "connected" not in peer_rows(b, "state")
     findings = b.attempt("doctor")
     assert findings.code == 1
     (found,) = [row for row in findings.document["data"] if row["check"] == "address"]
-    assert not found["ok"] and where in found["found"] and found["remedy"]
-    assert where in b.text("status")
-    assert (held(a), held(b)) == before
+    assert not found["ok"] and address in found["found"] and found["remedy"]
+    assert address in b.text("status")
+    assert (state_of(a), state_of(b)) == before
 
 
 def test_unreachable_peer_is_retried_until_it_connects(machine: Machines) -> None:
     a, b = founded(machine("a")), machine("b")
-    ticket, where = ticket_of(a), a.status()["listen"][0]
+    ticket, address = ticket_of(a), a.status()["listen"][0]
     a.down()
     outcome = b.attempt("join", ticket, "--timeout", "1.5", *LOOPBACK)
     assert (outcome.code, outcome.error["code"]) == (7, "unavailable")
     assert outcome.error["retryable"]
-    assert where in outcome.error["message"] and "refused" in outcome.error["message"]
+    assert address in outcome.error["message"] and "refused" in outcome.error["message"]
     outcome = b.attempt("sync", "--wait", "--timeout", "0.3")
     assert (outcome.code, outcome.error["code"]) == (7, "unavailable")
-    # It was left running, and needs no second command.
-    a.mesh("up", "--listen", where, "--no-mdns")
+    # The node was left running, and joins without a second command.
+    a.mesh("up", "--listen", address, "--no-mdns")
     wait_equal([a, b], within_s=15)
     assert b.call("list")[0]["title"] == "first"
 
@@ -153,23 +153,23 @@ def test_unreachable_peer_is_retried_until_it_connects(machine: Machines) -> Non
 def test_entries_from_a_fast_clock_are_deferred_then_applied(
     machine: Machines, *, waits: bool
 ) -> None:
-    """A node an hour ahead is told so; what it writes is kept by all and counts in its time."""
+    """A clock that is ahead is reported; its writes are stored and applied when due."""
     a = founded(machine("a"))
     b = joined(machine("b"), ticket_of(a))
-    before = held(a)
+    before = state_of(a)
     b.down()
-    # What is just beyond the bound drains while one looks on; for an hour, time is made to pass.
+    # A skew just over the limit drains in real time; for an hour, the clock is moved forward.
     offset_ms = (SKEW_S_MAX + 4) * 1000 if waits else HOUR_MS
     b.mesh("up", *LOOPBACK, **{OFFSET_VARIABLE: str(offset_ms)})
     node = b.call("create", title="from the future")["id"]
     assert b.call("show", node=node)["title"] == "from the future"
     wait_until(
-        "parked", lambda: a.status()["parked"] > 0, within_s=10, on_failure=lambda: brief([a, b])
+        "parked", lambda: a.status()["parked"] > 0, within_s=10, on_failure=lambda: describe([a, b])
     )
-    assert held(a) == before
+    assert state_of(a) == before
     skews = {machine.name: machine.status()["clock"]["skew_ms"] for machine in (a, b)}
     assert abs(skews["a"] - offset_ms) < 2_000 and abs(skews["b"] + offset_ms) < 2_000
-    # The others go on as if nothing had happened.
+    # The other node keeps working normally.
     a.call("create", title="at the right time")
     if not waits:
         assert a.status()["parked"] > 0
@@ -179,7 +179,10 @@ def test_entries_from_a_fast_clock_are_deferred_then_applied(
         a.down()
         a.mesh("up", *LOOPBACK, **{OFFSET_VARIABLE: str(offset_ms)})
     wait_until(
-        "drained", lambda: a.status()["parked"] == 0, within_s=15, on_failure=lambda: brief([a, b])
+        "drained",
+        lambda: a.status()["parked"] == 0,
+        within_s=15,
+        on_failure=lambda: describe([a, b]),
     )
     wait_equal([a, b], within_s=15)
     assert a.call("show", node=node)["title"] == "from the future"

@@ -9,7 +9,7 @@ import pytest
 from tests.acceptance import tracker
 from tests.acceptance.conftest import Networks
 from tests.acceptance.machine import wait_equal
-from tests.acceptance.test_three_machines import form
+from tests.acceptance.test_three_machines import form_mesh
 
 pytestmark = [pytest.mark.netns, pytest.mark.timeout(120)]
 
@@ -25,7 +25,7 @@ def test_an_imported_tracker_is_the_same_everywhere(network: Networks) -> None:
     expected = tracker.expected_of(lines)
     assert (len(lines), len(expected)) == (LINES, ISSUES)
     first, second, third = hosts = network("abc")
-    form(hosts)
+    form_mesh(hosts)
 
     began_s = time.monotonic()
     report = first.mesh("import", "beads", str(tracker.MEDIUM))
@@ -36,7 +36,7 @@ def test_an_imported_tracker_is_the_same_everywhere(network: Networks) -> None:
     print(f"import in {took_s:.2f} s, equal on all {spread_s:.2f} s later")
     for host in hosts:
         listed = host.call("list", under=report["root"])
-        assert len(listed) == ISSUES == len({each["id"] for each in listed})
+        assert len(listed) == ISSUES == len({item["id"] for item in listed})
         assert tracker.found_in(listed, report["root"]) == expected
         assert len(host.call("list")) == ISSUES + 1
 

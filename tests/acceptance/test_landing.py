@@ -14,7 +14,7 @@ import pytest
 from tests.acceptance.conftest import Networks
 from tests.acceptance.machine import wait_equal
 from tests.acceptance.netns import Host
-from tests.acceptance.test_three_machines import form
+from tests.acceptance.test_three_machines import form_mesh
 from tests.cli.git.projects import ENVIRONMENT, clone, landed_titles, make_origin, sh
 
 pytestmark = [pytest.mark.netns, pytest.mark.slow, pytest.mark.timeout(1_200)]
@@ -49,14 +49,14 @@ sleep 2
 
 @contextmanager
 def started(
-    host: Host, folder: Path, *words: str, prefix: tuple[str, ...] | None = None
+    host: Host, folder: Path, *arguments: str, prefix: tuple[str, ...] | None = None
 ) -> Iterator[subprocess.Popen[bytes]]:
     variables = {**ENVIRONMENT, "LEDGER": str(folder.parent / "ledger"), "HOST": host.name}
     command = prefix or (sys.executable, "-m", "cli")
     with (
         (folder.parent / f"{host.name}.log").open("ab") as log,
         subprocess.Popen(
-            [*host.prefix, *command, *words],
+            [*host.prefix, *command, *arguments],
             cwd=folder,
             env=host._environment(variables),
             stdout=log,
@@ -69,9 +69,9 @@ def started(
             process.kill()
 
 
-def wait_for(what: str, is_so: Callable[[], object]) -> None:
+def wait_for(what: str, condition: Callable[[], object]) -> None:
     deadline_s = time.monotonic() + 600
-    while not is_so():
+    while not condition():
         assert time.monotonic() < deadline_s, what
         time.sleep(0.5)
 
@@ -95,7 +95,7 @@ def test_every_task_lands_once_and_every_commit_passes(
     network: Networks, tmp_path: Path, via: str
 ) -> None:
     hosts = anna, ben, cleo = network(["anna", "ben", "cleo"])
-    form(hosts)
+    form_mesh(hosts)
     for host in hosts:
         host.down()
         host.up("--beat", "3")

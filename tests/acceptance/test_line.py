@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.acceptance import storm
+from tests.acceptance import random_writes
 from tests.acceptance.conftest import Networks
-from tests.acceptance.machine import Machine, brief, wait_equal, wait_until
+from tests.acceptance.machine import Machine, describe, wait_equal, wait_until
 
 pytestmark = pytest.mark.netns
 
@@ -21,7 +21,7 @@ def peers_of(machine: Machine) -> set[str]:
 
 def test_the_ends_of_a_line_converge(network: Networks) -> None:
     a, b, c = hosts = network("abc")
-    # Before anybody runs: they were never linked.
+    # Cut before any node runs, so that the ends are never linked.
     a.drop([c])
     b.mesh("init", "--name", "b")
     b.up()
@@ -37,13 +37,13 @@ def test_the_ends_of_a_line_converge(network: Networks) -> None:
     assert a.call("show", node=node)["title"] == "from the other end"
     print(f"from end to end in {took_s:.2f} s")
 
-    base = storm.Base.make(b)
+    base = random_writes.Base.make(b)
     wait_equal(hosts, within_s=PASS_ON_S_MAX)
     b.drop([a, c])
-    sides = storm.rage(hosts, base, seed=3)
+    sides = random_writes.write_concurrently(hosts, base, seed=3)
     b.pass_all()
     healed_s = wait_equal(hosts, within_s=10.0)
     print(f"equal {healed_s:.2f} s after the heal")
     for host in hosts:
-        storm.check_all(host, base, sides)
-    assert peers_of(a) == {"b"} and peers_of(c) == {"b"}, brief(hosts)
+        random_writes.check_all(host, base, sides)
+    assert peers_of(a) == {"b"} and peers_of(c) == {"b"}, describe(hosts)

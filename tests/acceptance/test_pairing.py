@@ -19,11 +19,11 @@ from tests.acceptance.netns import Host
 pytestmark = [pytest.mark.netns, pytest.mark.timeout(180)]
 
 CODE = re.compile(r"The code is +(\d{3} \d{3})")
-ANSWER_S_MAX = 40.0
+WAIT_S_MAX = 40.0
 
 
 class Terminal:
-    """A person at a terminal: reads what a command says, and answers it."""
+    """A command run on a pseudo-terminal, whose output can be read and answered."""
 
     def __init__(self, host: Host, *arguments: str) -> None:
         self.near, far = pty.openpty()
@@ -38,25 +38,25 @@ class Terminal:
         os.close(far)
         self.text = ""
 
-    def until(self, words: str) -> str:
-        """What was said, up to these words."""
-        until_s = time.monotonic() + ANSWER_S_MAX
-        while words not in self.text:
-            assert time.monotonic() < until_s, self.text
+    def until(self, text: str) -> str:
+        """Read until the output contains *text*, and return the output."""
+        deadline_s = time.monotonic() + WAIT_S_MAX
+        while text not in self.text:
+            assert time.monotonic() < deadline_s, self.text
             self.text += os.read(self.near, 4096).decode()
         return self.text
 
-    def say(self, words: str) -> None:
+    def type(self, text: str) -> None:
         self.text = ""
-        os.write(self.near, f"{words}\n".encode())
+        os.write(self.near, f"{text}\n".encode())
 
     def end(self) -> int:
-        code = self.process.wait(ANSWER_S_MAX)
+        code = self.process.wait(WAIT_S_MAX)
         os.close(self.near)
         return code
 
 
-def asks(host: Host) -> Callable[[], object]:
+def has_join_request(host: Host) -> Callable[[], object]:
     return lambda: host.status()["requests"]
 
 
@@ -67,18 +67,18 @@ def test_pairing_admits_a_machine_after_code_comparison(network: Networks) -> No
     a.call("create", title="plan")
     joining = Terminal(b, "join", "--name", "carl")
     assert "acme" in joining.until("join it?")
-    joining.say("y")
-    wait_until("a hears of it", asks(a), within_s=ANSWER_S_MAX)
+    joining.type("y")
+    wait_until("a receives the request", has_join_request(a), within_s=WAIT_S_MAX)
     shown = " ".join(a.text("status").split())
     assert "wants to join" in shown and "mesh approve carl" in shown, shown
     approving = Terminal(a, "approve", "carl")
-    codes = [CODE.findall(each.until("show the same?")) for each in (joining, approving)]
+    codes = [CODE.findall(terminal.until("show the same?")) for terminal in (joining, approving)]
     assert codes[0] == codes[1] and len(codes[0]) == 1
-    joining.say("y")
-    approving.say("y")
+    joining.type("y")
+    approving.type("y")
     approving.until("✓ admitted carl")
     joining.until("✓ joined mesh")
     assert (joining.end(), approving.end()) == (0, 0)
-    wait_equal([a, b], within_s=ANSWER_S_MAX)
+    wait_equal([a, b], within_s=WAIT_S_MAX)
     assert [row["title"] for row in b.call("list")] == ["plan"]
-    wait_until("nobody asks any more", lambda: not asks(a)(), within_s=ANSWER_S_MAX)
+    wait_until("the request is gone", lambda: not has_join_request(a)(), within_s=WAIT_S_MAX)

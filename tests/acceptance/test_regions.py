@@ -13,24 +13,24 @@ from tests.acceptance.conftest import Networks
 from tests.acceptance.machine import wait_equal
 from tests.acceptance.netns import Host
 from tests.acceptance.test_shared_work import JOBS, wait_done, workers
-from tests.acceptance.test_three_machines import HEAL_S_MAX, form
+from tests.acceptance.test_three_machines import HEAL_S_MAX, form_mesh
 
 pytestmark = [pytest.mark.netns, pytest.mark.timeout(240)]
 
 REGIONS = ("us-east", "us-west", "eu")
-#: Tasks that wait while all agents of their region work.
+#: Tasks that stay queued while all agents of their region are busy.
 WAITING = 3
 WORK_S = 2.0
-#: Among the first claims, at work and among the results; in seconds after the first task. The
-#: simulator cuts at twenty points.
+#: Partition times in seconds after the first task: during the first claims, the work and the
+#: results. The simulator covers twenty such points.
 CUTS_S = (0.0, 0.5, 2.2)
-#: Long enough for both sides to think the other silent, with beats of a second.
+#: Long enough for both sides' leases to expire, with one-second heartbeats.
 CUT_S = 5.0
 
 
 def up_in_regions(hosts: Sequence[Host]) -> dict[str, str]:
-    """Nodes that beat each second, and by region the swarm whose tasks belong there."""
-    form([*hosts])
+    """Start one node per region with one-second heartbeats; return each region's swarm id."""
+    form_mesh([*hosts])
     for host, region in zip(hosts, REGIONS, strict=True):
         host.down()
         host.up("--beat", "1", "--region", region)
@@ -45,8 +45,8 @@ def tasks_in(host: Host, swarm: str, count: int) -> list[str]:
     return [host.call("create", title=f"task {n}", under=swarm)["id"] for n in range(count)]
 
 
-def begun(log: Path) -> dict[str, Counter[str]]:
-    """By task: where work on it was begun, and how often."""
+def starts_in(log: Path) -> dict[str, Counter[str]]:
+    """Count the starts of each task by region."""
     found: dict[str, Counter[str]] = {}
     for line in log.read_text().splitlines():
         task, where = line.split()
@@ -54,25 +54,25 @@ def begun(log: Path) -> dict[str, Counter[str]]:
     return found
 
 
-def at_work(log: Path) -> str:
-    """A command that notes who has begun which task, and takes its time."""
+def work_command(log: Path) -> str:
+    """Return a command that logs which host started which task, then sleeps."""
     return f'echo "$MESH_TASK_ID $(basename "$MESH_HOME")" >> {log}; sleep {WORK_S}'
 
 
 def test_idle_region_helps_and_each_task_completes_once(network: Networks, tmp_path: Path) -> None:
-    """The first users' own case, with as many agents as a small machine can run."""
+    """An idle region helps a busy one, with as many agents as a small machine can run."""
     hosts, log = network(REGIONS), tmp_path / "begun"
     swarms = up_in_regions(hosts)
-    with workers(hosts, at_work(log)):
-        theirs = dict.fromkeys(tasks_in(hosts[1], swarms["us-west"], JOBS), "us-west")
+    with workers(hosts, work_command(log)):
+        region_of = dict.fromkeys(tasks_in(hosts[1], swarms["us-west"], JOBS), "us-west")
         more = tasks_in(hosts[0], swarms["us-east"], JOBS + WAITING)
-        theirs |= dict.fromkeys(more, "us-east")
-        wait_done(hosts[0], list(theirs))
+        region_of |= dict.fromkeys(more, "us-east")
+        wait_done(hosts[0], list(region_of))
     wait_equal(hosts, within_s=HEAL_S_MAX)
-    where = begun(log)
-    assert {task: counts.total() for task, counts in where.items()} == dict.fromkeys(theirs, 1)
+    where = starts_in(log)
+    assert {task: counts.total() for task, counts in where.items()} == dict.fromkeys(region_of, 1)
     # On a slow machine a task of us-west may wait long enough for help, too.
-    taken = Counter(theirs[task] for task, counts in where.items() if counts["eu"])
+    taken = Counter(region_of[task] for task, counts in where.items() if counts["eu"])
     assert taken.total() > 0, "it has no task of its own"
     helped = {row["region"]: row["helped"] for row in hosts[2].mesh("regions")}
     assert helped["eu"] == taken
@@ -84,7 +84,7 @@ def test_partition_costs_at_most_one_extra_start_and_loses_no_task(
     hosts, log = network(REGIONS), tmp_path / "begun"
     swarms = up_in_regions(hosts)
     far = hosts[2]
-    with workers(hosts, at_work(log)):
+    with workers(hosts, work_command(log)):
         for cut_s in CUTS_S:
             began_s = time.monotonic()
             todo = tasks_in(hosts[0], swarms["us-east"], 3 * JOBS)
@@ -95,6 +95,6 @@ def test_partition_costs_at_most_one_extra_start_and_loses_no_task(
             wait_done(hosts[0], todo)
             wait_equal(hosts, within_s=HEAL_S_MAX)
             wait_done(far, todo)
-            times = Counter(begun(log)[task].total() for task in todo)
+            times = Counter(starts_in(log)[task].total() for task in todo)
             print(f"cut after {cut_s} s: {times[2]} of {len(todo)} tasks were begun twice")
-            assert set(times) <= {1, 2}, begun(log)
+            assert set(times) <= {1, 2}, starts_in(log)

@@ -6,8 +6,8 @@ import pytest
 
 from mesh.node.clock import OFFSET_VARIABLE
 from tests.acceptance.conftest import Networks
-from tests.acceptance.machine import brief, wait_equal, wait_until
-from tests.acceptance.test_three_machines import form
+from tests.acceptance.machine import describe, wait_equal, wait_until
+from tests.acceptance.test_three_machines import form_mesh
 
 pytestmark = [pytest.mark.netns, pytest.mark.timeout(180)]
 
@@ -21,7 +21,7 @@ def test_writes_before_revocation_stay_valid_and_later_ones_are_rejected(
     network: Networks, offset_ms: int
 ) -> None:
     a, b, c = hosts = network("abc")
-    form(hosts)
+    form_mesh(hosts)
     before = c.call("create", title="before")["id"]
     wait_equal(hosts, within_s=HEAL_S_MAX)
     c.drop()
@@ -33,19 +33,19 @@ def test_writes_before_revocation_stay_valid_and_later_ones_are_rejected(
     c.call("update", node=before, set=[["title", "changed after all"]])
     assert {row["title"] for row in c.call("list")} == {"changed after all", "late"}
     done = a.mesh("revoke", "c", "--reason", REASON, "--yes")
-    assert [each["name"] for each in done["out"]] == ["c"]
+    assert [row["name"] for row in done["out"]] == ["c"]
     a.call("create", title="meanwhile")
     c.pass_all()
     wait_until(
-        "c has heard of it",
+        "c knows that it is revoked",
         lambda: c.status()["revoked"],
         within_s=HEAL_S_MAX,
-        on_failure=lambda: brief(hosts),
+        on_failure=lambda: describe(hosts),
     )
     wait_equal([a, b], within_s=HEAL_S_MAX)
     for host in (a, b):
         assert {row["title"] for row in host.call("list")} == {"before", "meanwhile"}, host
-    # It shows no more of its own than the others do.
+    # The revoked node hides its own invalid writes, too.
     assert {row["title"] for row in c.call("list")} <= {"before", "meanwhile"}
     what_happened, what_to_do = "took back the right to write here", "--ticket"
     refused = c.attempt("create", "once more").error

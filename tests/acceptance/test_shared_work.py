@@ -16,24 +16,24 @@ from mesh.features.imports.sample import sample_tracker
 from tests.acceptance.conftest import Networks
 from tests.acceptance.machine import REPOSITORY, wait_equal, wait_until
 from tests.acceptance.netns import Host
-from tests.acceptance.test_three_machines import HEAL_S_MAX, form
+from tests.acceptance.test_three_machines import HEAL_S_MAX, form_mesh
 from tests.acceptance.tracker import DATA
 
 pytestmark = [pytest.mark.netns, pytest.mark.timeout(240)]
 
 JOBS = 4
-#: Long enough for everybody to think the other side silent, with beats of a second.
+#: Long enough for both sides' leases to expire, with one-second heartbeats.
 CUT_S = 8.0
 ALL_DONE_S_MAX = 120.0
 
 
 @contextmanager
 def workers(hosts: Sequence[Host], command: str) -> Iterator[list[subprocess.Popen[bytes]]]:
-    """`mesh work` on each host; ended at the end."""
-    words = ("work", "--jobs", str(JOBS), "--", "sh", "-c", command)
+    """Run `mesh work` on each host for the duration of the block."""
+    arguments = ("work", "--jobs", str(JOBS), "--", "sh", "-c", command)
     running = [
         subprocess.Popen(
-            [*host.prefix, sys.executable, "-m", "cli", *words],
+            [*host.prefix, sys.executable, "-m", "cli", *arguments],
             cwd=REPOSITORY,
             env=host._environment({}),
             stdout=subprocess.DEVNULL,
@@ -49,8 +49,8 @@ def workers(hosts: Sequence[Host], command: str) -> Iterator[list[subprocess.Pop
 
 
 def backlog_on(hosts: list[Host], folder: Path) -> list[str]:
-    """Machines that beat each second, and the ids of the open tasks that they share."""
-    form(hosts)
+    """Form a mesh with one-second heartbeats, import a backlog, and return its open tasks."""
+    form_mesh(hosts)
     for host in hosts:
         host.down()
         host.up("--beat", "1")
@@ -66,10 +66,16 @@ def backlog_on(hosts: list[Host], folder: Path) -> list[str]:
 
 
 def wait_done(host: Host, todo: Sequence[str]) -> list[dict[str, Any]]:
-    def left() -> int:
+    def remaining() -> int:
         return sum(host.call("backlog").values())
 
-    wait_until("all done", lambda: not left(), within_s=ALL_DONE_S_MAX, poll_s=0.5, on_failure=left)
+    wait_until(
+        "all done",
+        lambda: not remaining(),
+        within_s=ALL_DONE_S_MAX,
+        poll_s=0.5,
+        on_failure=remaining,
+    )
     shown = [host.call("show", node=task) for task in todo]
     assert {task["status"] for task in shown} == {"completed"}
     return shown
@@ -101,10 +107,10 @@ def test_all_tasks_complete_despite_a_crash_and_a_partition(
         shown = wait_done(first, todo)
         wait_equal([first, second], within_s=HEAL_S_MAX)
         again = wait_done(second, todo)
-    doubles = {task["id"]: task["alternates"] for task in shown if task["alternates"]}
-    print(f"{len(todo)} tasks, {len(doubles)} of them done twice")
-    assert doubles == {task["id"]: task["alternates"] for task in again if task["alternates"]}
-    # Only what a side had taken or could not hear of: never the whole backlog.
-    assert len(doubles) < len(todo) / 2
-    for alternates in doubles.values():
-        assert all(one["by"] and one["attempt"] for one in alternates)
+    duplicates = {task["id"]: task["alternates"] for task in shown if task["alternates"]}
+    print(f"{len(todo)} tasks, {len(duplicates)} of them done twice")
+    assert duplicates == {task["id"]: task["alternates"] for task in again if task["alternates"]}
+    # Only tasks claimed around or during the partition run twice, never the whole backlog.
+    assert len(duplicates) < len(todo) / 2
+    for alternates in duplicates.values():
+        assert all(alternate["by"] and alternate["attempt"] for alternate in alternates)

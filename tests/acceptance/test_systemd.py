@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from tests.acceptance.systemd import Managed, systemd, why_not
+from tests.acceptance.systemd import ManagedMachine, skip_reason, systemd
 
-#: An agent: it takes the task that there is, and holds it for as long as it lives.
+#: An agent that claims the only task and holds it until it is killed.
 _AGENT = """
 import subprocess, sys, time
 done = subprocess.run([sys.executable, "-m", "cli", "--home", sys.argv[1], "ready", "--claim"])
@@ -22,31 +22,31 @@ time.sleep(600)
 """
 
 
-def until(holds: Callable[[], Any], what: str, seconds: float = 60.0) -> Any:
-    until_s = time.monotonic() + seconds
-    while not (found := holds()):
-        assert time.monotonic() < until_s, f"not within {seconds:g} s: {what}"
+def until(condition: Callable[[], Any], what: str, seconds: float = 60.0) -> Any:
+    deadline_s = time.monotonic() + seconds
+    while not (found := condition()):
+        assert time.monotonic() < deadline_s, f"not within {seconds:g} s: {what}"
         time.sleep(0.2)
     return found
 
 
-def asked(node: Managed, *words: str) -> Any:
-    """The data of a command; nothing while nobody answers."""
-    run = node.run("--json", *words)
+def data_of(node: ManagedMachine, *arguments: str) -> Any:
+    """Return a command's data; an empty list while the node does not respond."""
+    run = node.run("--json", *arguments)
     return json.loads(run.stdout)["data"] if run.returncode == 0 else []
 
 
-def holder(node: Managed, *, but: int = 0) -> int:
-    """The agent that runs, once it holds the task, and nobody else holds anything; 0 before."""
-    running = [each["pid"] for each in asked(node, "ps") if each["status"] == "running"]
-    working = [each["session"] for each in asked(node, "agents") if each["state"] == "working"]
-    if len(running) != 1 or running == [but] or len(working) != 1:
+def holder(node: ManagedMachine, *, other_than: int = 0) -> int:
+    """Return the pid of the only running agent once it alone holds a task; otherwise 0."""
+    running = [row["pid"] for row in data_of(node, "ps") if row["status"] == "running"]
+    working = [row["session"] for row in data_of(node, "agents") if row["state"] == "working"]
+    if len(running) != 1 or running == [other_than] or len(working) != 1:
         return 0
     return int(running[0]) if f":{running[0]}:" in working[0] else 0
 
 
 def test_a_node_and_its_agent_are_back_after_a_kill_and_after_a_stop(tmp_path: Path) -> None:
-    if reason := why_not():
+    if reason := skip_reason():
         pytest.skip(reason)
     with systemd(tmp_path) as node:
         node.ok("init", "--name", "acme")
@@ -60,13 +60,15 @@ def test_a_node_and_its_agent_are_back_after_a_kill_and_after_a_stop(tmp_path: P
         node.ok("spawn", "--name", "builder", "--", sys.executable, "-c", _AGENT, str(node.home))
         first = until(lambda: holder(node), "the agent works")
         node.systemctl("kill", "--signal=KILL", "--kill-whom=main", unit)
-        second = until(lambda: holder(node, but=first), "node and agent are back after a kill")
+        second = until(
+            lambda: holder(node, other_than=first), "node and agent are back after a kill"
+        )
         assert node.systemctl("show", "--property=NRestarts", "--value", unit) == "1"
         node.systemctl("stop", unit)
         assert node.run("service", "status").returncode == 1
-        # All that it had started has ended with it.
+        # Everything that the node started has ended with it.
         assert node.inside("test", "-e", f"/proc/{second}").returncode == 1
         node.systemctl("start", unit)
-        until(lambda: holder(node, but=second), "they are back after a stop")
+        until(lambda: holder(node, other_than=second), "they are back after a stop")
         node.ok("service", "remove")
         assert not Path(installed["file"]).exists()

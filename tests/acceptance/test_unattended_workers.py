@@ -27,7 +27,7 @@ from tests.acceptance import netns
 from tests.acceptance.conftest import Networks
 from tests.acceptance.machine import REPOSITORY, CallFailed, wait_equal, wait_until
 from tests.acceptance.netns import Host
-from tests.acceptance.test_three_machines import form
+from tests.acceptance.test_three_machines import form_mesh
 
 pytestmark = [pytest.mark.netns, pytest.mark.slow, pytest.mark.timeout(1_200)]
 
@@ -65,7 +65,7 @@ class Line(NamedTuple):
 
 
 @define
-class Night:
+class Soak:
     """The hosts, their workers, and what the test has done to them."""
 
     hosts: list[Host]
@@ -88,11 +88,11 @@ class Night:
         return [line for line in starts if has_variable(int(line.pid), marker)]
 
     def start_worker(self, host: Host, script: str = COMMAND) -> None:
-        words = ("work", "--jobs", "2", "--", "sh", "-c", script)
+        arguments = ("work", "--jobs", "2", "--", "sh", "-c", script)
         name = f"{host.name}{'-broken' if script is BROKEN else ''}.out"
         with (self.folder / name).open("a") as output:
             self.workers[host, script] = subprocess.Popen(
-                [*host.prefix, sys.executable, "-m", "cli", *words],
+                [*host.prefix, sys.executable, "-m", "cli", *arguments],
                 cwd=REPOSITORY,
                 env=host._environment({"HOST": host.name, "LEDGER": str(self.folder / "ledger")}),
                 stdout=output,
@@ -194,26 +194,26 @@ def small_disk(host: Host) -> Iterator[None]:
         netns.run("umount", "--lazy", str(host.path))
 
 
-def check_ledger(night: Night, shown: dict[str, Any]) -> int:
+def check_ledger(soak: Soak, shown: dict[str, Any]) -> int:
     """Return the number of results that were lost because their worker was ended at that moment."""
-    ends, starts = night.ledger("end"), Counter(line.task for line in night.ledger("start"))
+    ends, starts = soak.ledger("end"), Counter(line.task for line in soak.ledger("start"))
     results = {
         result["text"]
         for task in shown.values()
         for result in filter(None, (task["result"], *task["alternates"]))
     }
     assert results <= {line.result for line in ends}, "a false completion"
-    terminated = {line.result for line in night.ledger("term")}
+    terminated = {line.result for line in soak.ledger("term")}
     missing = [line for line in ends if line.result not in results | terminated]
     for line in missing:
-        kills = (at_s for host, at_s in night.kills if host == line.host)
+        kills = (at_s for host, at_s in soak.kills if host == line.host)
         assert any(abs(at_s - float(line.at)) < UNSTORED_S for at_s in kills), f"lost: {line}"
-    for task, is_exclusive in night.tasks.items():
+    for task, is_exclusive in soak.tasks.items():
         finished = sum(line.task == task for line in ends)
         assert finished, f"{task} never ran to its end"
         assert shown[task]["status"] == "completed" or is_exclusive
         if is_exclusive:
-            assert finished == 1 and starts[task] <= 1 + night.reruns_allowed[task], task
+            assert finished == 1 and starts[task] <= 1 + soak.reruns_allowed[task], task
     return len(missing)
 
 
@@ -221,37 +221,37 @@ def test_no_work_is_lost_or_falsely_completed(network: Networks, tmp_path: Path)
     seed = random.SystemRandom().randrange(1 << 32)
     print(f"seed {seed}")
     hosts = network(["one", "two", "three"])
-    night = Night(hosts, tmp_path, random.Random(seed))
+    soak = Soak(hosts, tmp_path, random.Random(seed))
     (tmp_path / "ledger").touch()
     with ExitStack() as stack:
         stack.enter_context(small_disk(hosts[-1]))
-        stack.callback(lambda: [(w.kill(), w.wait()) for w in night.workers.values()])
-        form(hosts)
+        stack.callback(lambda: [(w.kill(), w.wait()) for w in soak.workers.values()])
+        form_mesh(hosts)
         for host in hosts:
             hosts[0].mesh("voters", "add", host.status()["node_id"])
             host.down()
             host.up("--beat", "1")
-            night.start_worker(host)
-        night.start_worker(hosts[1], BROKEN)
-        night.run()
+            soak.start_worker(host)
+        soak.start_worker(hosts[1], BROKEN)
+        soak.run()
         wait_until(
             "no task is stuck",
-            night.is_finished,
+            soak.is_finished,
             within_s=240,
             poll_s=1,
             on_failure=lambda: hosts[0].text("ready", "--explain"),
         )
         for host in hosts:
             host.mesh("drain", "--wait")
-        assert {worker.wait(10) for worker in night.workers.values()} == {0}
-        assert [line for host in hosts for line in night.orphans(host)] == []
+        assert {worker.wait(10) for worker in soak.workers.values()} == {0}
+        assert [line for host in hosts for line in soak.orphans(host)] == []
         wait_equal(hosts, within_s=60)
         logs = [line for host in hosts for line in (host.path / "node.log").read_text().split("\n")]
-        shown = {task: hosts[0].call("show", node=task) for task in night.tasks}
-    unstored = check_ledger(night, shown)
+        shown = {task: hosts[0].call("show", node=task) for task in soak.tasks}
+    unstored = check_ledger(soak, shown)
     assert [line for line in logs if '"beside.failed"' in line or '"api.failed"' in line] == []
     print(
-        f"{len(shown)} tasks, {len(night.ledger('start'))} runs, {dict(night.faults)}; "
+        f"{len(shown)} tasks, {len(soak.ledger('start'))} runs, {dict(soak.faults)}; "
         f"{sum(bool(task['alternates']) for task in shown.values())} tasks done twice, "
-        f"{night.reruns_allowed.total()} exclusive reruns allowed, {unstored} results unstored"
+        f"{soak.reruns_allowed.total()} exclusive reruns allowed, {unstored} results unstored"
     )

@@ -1,8 +1,9 @@
 """
-What an import must come to, worked out from the lines of the export alone.
+The expected result of an import, computed from the lines of the export alone.
 
-Per id the line with the greatest `updated_at` stands, of equal ones the last. The first parent is
-the place in the tree, other parents are links; without one, `P.1` is a child of `P`.
+For each id, the line with the greatest `updated_at` wins, and the last one on a tie. The first
+parent determines the position in the tree, and other parents become links. Without a parent, `P.1`
+is a child of `P`.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from attrs import frozen
 
 from tests.acceptance.machine import REPOSITORY
 
-#: Real data is not part of the repository; it may lie beside it, or elsewhere.
+#: Real data is not part of the repository; it may be beside it, or elsewhere.
 DATA: Final = Path(os.environ.get("MESH_TEST_DATA", REPOSITORY.parent / "shared" / "data"))
 MEDIUM: Final = DATA / "tracker" / "medium.jsonl"
 
@@ -39,7 +40,7 @@ _TIMES: Final = ("created_at", "updated_at", "closed_at")
 
 @frozen
 class Expected:
-    """One issue; other issues by their source ids, an empty parent is the import's folder."""
+    """One issue. It names others by source id; an empty parent means the import's folder."""
 
     parent: str
     status: str
@@ -50,23 +51,23 @@ class Expected:
 
 
 def expected_of(lines: list[str]) -> dict[str, Expected]:
-    standing: dict[str, dict[str, Any]] = {}
+    latest: dict[str, dict[str, Any]] = {}
     for line in lines:
         issue = json.loads(line)
-        known = standing.get(issue["id"])
+        known = latest.get(issue["id"])
         if known is None or _time(issue["updated_at"]) >= _time(known["updated_at"]):
-            standing[issue["id"]] = issue
-    return {source_id: _expected(issue, standing) for source_id, issue in standing.items()}
+            latest[issue["id"]] = issue
+    return {source_id: _expected(issue, latest) for source_id, issue in latest.items()}
 
 
-def _expected(issue: dict[str, Any], standing: dict[str, Any]) -> Expected:
-    # The tracker leaves out what is zero, and zero is its highest priority.
+def _expected(issue: dict[str, Any], latest: dict[str, Any]) -> Expected:
+    # The tracker omits zero values, and zero is its highest priority.
     issue = {"priority": 0, **issue}
     parents: list[str] = []
     links: dict[str, set[str]] = {}
     for dependency in issue.get("dependencies", ()):
         target, kind = dependency["depends_on_id"], dependency["type"]
-        assert target in standing, "this data has no link into the void"
+        assert target in latest, "this data has no dangling link"
         if kind == "parent-child":
             parents.append(target)
         else:
@@ -74,7 +75,7 @@ def _expected(issue: dict[str, Any], standing: dict[str, Any]) -> Expected:
     if parents[1:]:
         links["also_child_of"] = set(parents[1:])
     above, dot, _ = issue["id"].rpartition(".")
-    implied = above if dot and above in standing else ""
+    implied = above if dot and above in latest else ""
     return Expected(
         parent=parents[0] if parents else implied,
         status=_STATUSES[issue["status"]],
@@ -90,22 +91,22 @@ def _time(text: str) -> datetime:
 
 
 def _shown(time: datetime) -> datetime:
-    """The mesh keeps milliseconds."""
+    """Truncate to milliseconds, as the mesh does."""
     return time.replace(microsecond=time.microsecond // 1000 * 1000)
 
 
 def found_in(worknodes: list[dict[str, Any]], root: str) -> dict[str, Expected]:
-    """The same, from Worknodes as `mesh list --json` shows them."""
-    source = {each["id"]: each["fields"]["source_id"] for each in worknodes}
+    """Return the actual issues, from the output of `mesh list --json`."""
+    source = {worknode["id"]: worknode["fields"]["source_id"] for worknode in worknodes}
     source[root] = ""
     names = (*_LINKS.values(), "also_child_of")
     found = {}
-    for each in worknodes:
-        fields = each["fields"]
-        found[source[each["id"]]] = Expected(
-            parent=source[each["parent"]],
-            status=each["status"],
-            title=each["title"],
+    for worknode in worknodes:
+        fields = worknode["fields"]
+        found[source[worknode["id"]]] = Expected(
+            parent=source[worknode["parent"]],
+            status=worknode["status"],
+            title=worknode["title"],
             fields={name: fields[name] for name in _PLAIN.values() if name in fields},
             times={name: _time(fields[name]) for name in _TIMES if name in fields},
             links={

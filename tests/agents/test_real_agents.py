@@ -32,7 +32,7 @@ pytestmark = [
 
 
 @dataclass
-class Bench:
+class Sandbox:
     """A node, a repository with one task, and a home in which the agents use the scripted model."""
 
     machine: Machine
@@ -50,10 +50,10 @@ class Bench:
             **settings,
         }
 
-    def work(self, agent: str, *words: str, is_subscriber: bool = False):
+    def work(self, agent: str, *arguments: str, is_subscriber: bool = False):
         environment = self.environment(agent, is_subscriber=is_subscriber)
-        words = ("work", "--agent", agent, "--until-empty", *words)
-        return self.machine.run(*words, cwd=self.repository, **environment)
+        arguments = ("work", "--agent", agent, "--until-empty", *arguments)
+        return self.machine.run(*arguments, cwd=self.repository, **environment)
 
     def converse(self, agent: str, *argv: str) -> subprocess.CompletedProcess[str]:
         """Run the agent without a worker, in a project that `mesh setup` has prepared."""
@@ -83,99 +83,101 @@ def program_folders() -> list[str]:
 
 
 @pytest.fixture
-def bench(tmp_path: Path) -> Iterator[Bench]:
+def sandbox(tmp_path: Path) -> Iterator[Sandbox]:
     assert [name for _, name in socket.if_nameindex()] == ["lo"], "the network is not isolated"
     home, repository, machine = tmp_path / "user", tmp_path / "shop", Machine(tmp_path / "node")
     home.mkdir()
     # Codex runs commands in a login shell, which resets PATH.
     (home / ".profile").write_text(f"PATH={shlex.quote(os.environ['PATH'])}\n")
     repository.mkdir()
-    for words in (
+    for arguments in (
         "init -q -b main",
         "config user.name test",
         "config user.email test@example.com",
         "commit -q --allow-empty -m start",
     ):
-        subprocess.run(["git", *words.split()], cwd=repository, check=True)
+        subprocess.run(["git", *arguments.split()], cwd=repository, check=True)
     machine.ok("init", "--name", "shop")
     machine.ok("up", *APART)
     try:
         task = machine.ok("create", "Greet the user", "--set", "max_retries=0")["id"]
         with serving() as model:
-            yield Bench(machine, model, home, repository, task)
+            yield Sandbox(machine, model, home, repository, task)
     finally:
         machine.end()
 
 
 @pytest.mark.parametrize("agent", PROFILES)
-def test_it_edits_a_file_and_finishes_the_task(bench: Bench, agent: str):
-    bench.model.script = [
-        programs.edit(agent, bench.repository / "hello.txt", "hello"),
+def test_it_edits_a_file_and_finishes_the_task(sandbox: Sandbox, agent: str):
+    sandbox.model.script = [
+        programs.edit(agent, sandbox.repository / "hello.txt", "hello"),
         programs.shell(agent, "cat hello.txt > copy.txt && git add . && git commit -m greet"),
         Say("DONE: Added hello.txt."),
     ]
-    run = bench.work(agent)
+    run = sandbox.work(agent)
     assert run.returncode == 0, run
-    committed = subprocess.check_output(["git", "show", "HEAD:copy.txt"], cwd=bench.repository)
+    committed = subprocess.check_output(["git", "show", "HEAD:copy.txt"], cwd=sandbox.repository)
     assert committed == b"hello\n"
-    assert "Greet the user" in bench.model.requests[0]
-    shown = bench.show()
+    assert "Greet the user" in sandbox.model.requests[0]
+    shown = sandbox.show()
     assert (shown["status"], shown["result"]["text"]) == ("completed", "Added hello.txt.")
     assert shown["usage"]["tokens"] == 3 * (INPUT_TOKENS + OUTPUT_TOKENS)
     assert shown["attempts"][0]["agent_session"]
 
 
 @pytest.mark.parametrize("agent", PROFILES)
-def test_it_commits_in_a_worktree_and_asks_as_the_workers_session(bench: Bench, agent: str):
+def test_it_commits_in_a_worktree_and_asks_as_the_workers_session(sandbox: Sandbox, agent: str):
     question = "Which language?"
     has_tools = agent in {"claude", "codex"}
-    bench.model.script = [
+    sandbox.model.script = [
         programs.shell(agent, "echo hi > hi.txt && git add hi.txt && git commit -m greet"),
-        programs.mesh_tool(agent, "finish", id=bench.task, outcome="asked", text=question)
+        programs.mesh_tool(agent, "finish", id=sandbox.task, outcome="asked", text=question)
         if has_tools
-        else programs.shell(agent, f"mesh ask {bench.task} '{question}'"),
+        else programs.shell(agent, f"mesh ask {sandbox.task} '{question}'"),
         Say("I have asked."),
     ]
-    run = bench.work(agent, "--worktree")
-    shown = bench.show()
+    run = sandbox.work(agent, "--worktree")
+    shown = sandbox.show()
     assert shown["stage"] == "needs_answer", run
-    assert [(one["outcome"], one["reason"]) for one in shown["attempts"]] == [("asked", question)]
-    log = subprocess.check_output(["git", "log", "--all", "--format=%s"], cwd=bench.repository)
+    assert [(attempt["outcome"], attempt["reason"]) for attempt in shown["attempts"]] == [
+        ("asked", question)
+    ]
+    log = subprocess.check_output(["git", "log", "--all", "--format=%s"], cwd=sandbox.repository)
     assert b"greet" in log.splitlines()
-    assert not (bench.repository / "hi.txt").exists()
+    assert not (sandbox.repository / "hi.txt").exists()
 
 
 @pytest.mark.parametrize("agent", PROFILES)
-def test_its_uncommitted_work_is_checked_and_landed(bench: Bench, agent: str):
+def test_its_uncommitted_work_is_checked_and_landed(sandbox: Sandbox, agent: str):
     subprocess.run(
-        ["git", "clone", "-q", "--bare", ".", "../origin"], cwd=bench.repository, check=True
+        ["git", "clone", "-q", "--bare", ".", "../origin"], cwd=sandbox.repository, check=True
     )
     subprocess.run(
-        ["git", "remote", "add", "origin", "../origin"], cwd=bench.repository, check=True
+        ["git", "remote", "add", "origin", "../origin"], cwd=sandbox.repository, check=True
     )
-    bench.machine.ok("setup", agent, cwd=bench.repository)
-    bench.model.script = [programs.shell(agent, "echo hi > hi.txt"), Say("DONE: Added hi.txt.")]
-    run = bench.work(agent, "--land", "main", "--check", "grep hi hi.txt")
-    assert bench.show()["stage"] == "done", run
+    sandbox.machine.ok("setup", agent, cwd=sandbox.repository)
+    sandbox.model.script = [programs.shell(agent, "echo hi > hi.txt"), Say("DONE: Added hi.txt.")]
+    run = sandbox.work(agent, "--land", "main", "--check", "grep hi hi.txt")
+    assert sandbox.show()["stage"] == "done", run
     listing = ["git", "ls-tree", "-r", "--name-only", "origin/main"]
-    assert subprocess.check_output(listing, cwd=bench.repository) == b"hi.txt\n"
+    assert subprocess.check_output(listing, cwd=sandbox.repository) == b"hi.txt\n"
 
 
 @pytest.mark.parametrize("error", ["quota", "bad_key"])
 @pytest.mark.parametrize("agent", PROFILES)
-def test_a_quota_error_or_a_bad_key_fails_no_task(bench: Bench, agent: str, error: str):
-    bench.model.script = [getattr(programs, error)(agent)]
-    run = bench.work(agent, is_subscriber=error == "quota")
+def test_a_quota_error_or_a_bad_key_fails_no_task(sandbox: Sandbox, agent: str, error: str):
+    sandbox.model.script = [getattr(programs, error)(agent)]
+    run = sandbox.work(agent, is_subscriber=error == "quota")
     assert run.returncode == 7, run
-    shown = bench.show()
+    shown = sandbox.show()
     assert (shown["stage"], shown["failure"]) == ("ready", None)
 
 
 @pytest.mark.parametrize("agent", PROFILES)
-def test_after_setup_its_shell_and_its_tools_are_one_agent(bench: Bench, agent: str):
-    bench.model.script = [
-        programs.shell(agent, f"mesh claim {bench.task}"),
-        programs.mesh_tool(agent, "finish", id=bench.task, outcome="done"),
+def test_after_setup_its_shell_and_its_tools_are_one_agent(sandbox: Sandbox, agent: str):
+    sandbox.model.script = [
+        programs.shell(agent, f"mesh claim {sandbox.task}"),
+        programs.mesh_tool(agent, "finish", id=sandbox.task, outcome="done"),
     ]
     command = {
         "claude": "claude -p --mcp-config .mcp.json",
@@ -183,17 +185,17 @@ def test_after_setup_its_shell_and_its_tools_are_one_agent(bench: Bench, agent: 
         "gemini": "gemini --approval-mode yolo",
         "opencode": "opencode run",
     }[agent]
-    run = bench.converse(agent, *command.split())
-    assert f"claimed {bench.task[:8]}" in bench.model.requests[1], run
-    assert [one["outcome"] for one in bench.show()["attempts"]] == ["done"], run
+    run = sandbox.converse(agent, *command.split())
+    assert f"claimed {sandbox.task[:8]}" in sandbox.model.requests[1], run
+    assert [attempt["outcome"] for attempt in sandbox.show()["attempts"]] == ["done"], run
 
 
 @pytest.mark.parametrize("agent", ["claude", "codex"])
-def test_only_the_allowed_subcommands_leave_its_sandbox(bench: Bench, agent: str):
+def test_only_the_allowed_subcommands_leave_its_sandbox(sandbox: Sandbox, agent: str):
     if agent == "claude" and not (shutil.which("bwrap") and shutil.which("socat")):
         pytest.skip("the sandbox of Claude Code needs bubblewrap and socat")
     commands = ("mesh ready", "mesh work --until-empty -- true")
-    bench.model.script = [programs.shell(agent, command) for command in commands]
+    sandbox.model.script = [programs.shell(agent, command) for command in commands]
     command = {
         "claude": (
             "claude",
@@ -205,8 +207,8 @@ def test_only_the_allowed_subcommands_leave_its_sandbox(bench: Bench, agent: str
         ),
         "codex": ("codex", "exec", "--trust"),
     }[agent]
-    run = bench.converse(agent, *command)
-    _, after_ready, after_work = bench.model.requests[:3]
+    run = sandbox.converse(agent, *command)
+    _, after_ready, after_work = sandbox.model.requests[:3]
     assert "TITLE" in after_ready and "does not let this command" not in after_ready, run
     assert "does not let this command connect to the node" in after_work, run
-    assert bench.show()["attempts"] == []
+    assert sandbox.show()["attempts"] == []

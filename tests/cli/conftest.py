@@ -17,31 +17,31 @@ def machine(tmp_path: Path) -> Iterator[Callable[[str], Machine]]:
     with ExitStack() as stack:
 
         def make(name: str) -> Machine:
-            made = Machine(tmp_path / name)
-            stack.callback(made.end)
-            return made
+            created = Machine(tmp_path / name)
+            stack.callback(created.end)
+            return created
 
         yield make
 
 
 @pytest.fixture(scope="session")
 def fresh(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The home of a mesh that nobody has used, to be copied."""
-    made = Machine(tmp_path_factory.mktemp("fresh") / "one")
-    made.ok("init", "--name", "acme")
-    return made.home
+    """An unused home of a new mesh, for tests to copy."""
+    created = Machine(tmp_path_factory.mktemp("fresh") / "one")
+    created.ok("init", "--name", "acme")
+    return created.home
 
 
 @pytest.fixture
 def founded(machine: Callable[[str], Machine], fresh: Path) -> Machine:
-    """A mesh whose one node does not run."""
-    made = machine("one")
-    shutil.copytree(fresh, made.home)
-    return made
+    """A mesh whose only node is stopped."""
+    created = machine("one")
+    shutil.copytree(fresh, created.home)
+    return created
 
 
 @pytest.fixture
 def running(founded: Machine) -> Machine:
-    """A mesh whose one node runs."""
+    """A mesh whose only node is running."""
     founded.ok("up", *APART)
     return founded

@@ -1,8 +1,8 @@
 """
-An agent of Claude Flow, as its own tools read and write: `legacy_agent.py NAME STORE LOG`.
+A Claude Flow agent that uses its stores as its own tools do: `legacy_agent.py NAME STORE LOG`.
 
-It takes one pending task after the other, notes in LOG that it works on it, and completes it. Of a
-database it is `hive.db` with short transactions; of JSON the store of version 3 under its lock.
+It claims pending tasks one at a time, records each in LOG, and completes it. STORE is either a
+`hive.db`, used with short transactions, or version 3's JSON store, used under its lock.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 WORK_S = 0.6
-#: Nothing to do for so long: the others do the rest.
+#: The agent exits after this long without a task.
 IDLE_S = 60.0
 
 
@@ -53,7 +53,7 @@ def end_row(path: Path, task: str, result: str) -> None:
 
 @contextmanager
 def opened(path: Path) -> Iterator[dict[str, Any]]:
-    """The document, which is written back; nobody else who asks for the lock writes meanwhile."""
+    """Lock the store, yield its document, and write the document back."""
     lock = path.with_name(f"{path.name}.lock")
     while True:
         try:

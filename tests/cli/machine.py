@@ -1,4 +1,4 @@
-"""The `mesh` command as a person runs it: a process for each command, and its node's process."""
+"""The `mesh` command as a user runs it: one process per command, and the node's process."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
-#: A node that touches nothing but loopback, on a port that is free.
+#: Options for a node that uses only loopback, on a free port.
 APART = ("--listen", "127.0.0.1:0", "--no-mdns")
 RUN_S_MAX = 60
 
@@ -41,7 +41,7 @@ class Machine:
         )
 
     def ok(self, *arguments: str, stdin: str = "", cwd: Path | None = None, **more: str) -> Any:
-        """The data of a command that must do it."""
+        """Run a command that must succeed, and return its JSON data."""
         run = self.run("--json", *arguments, stdin=stdin, cwd=cwd, **more)
         assert run.returncode == 0, run
         document = json.loads(run.stdout)
@@ -49,7 +49,7 @@ class Machine:
         return document["data"]
 
     def fails(self, code: int, *arguments: str, stdin: str = "", **more: str) -> dict[str, Any]:
-        """The error of a command that must fail so, said in one line with a remedy."""
+        """Run a command that must fail with *code* and a one-line error with a hint; return it."""
         run = self.run("--json", *arguments, stdin=stdin, **more)
         assert run.returncode == code, run
         assert run.stderr.startswith("mesh: ") and run.stderr.count("\n") == 1, run.stderr
@@ -60,27 +60,27 @@ class Machine:
 
     @property
     def pid(self) -> int | None:
-        """The process that holds, or last held, the home."""
+        """The pid of the process that holds or last held the home's lock."""
         with contextlib.suppress(OSError, ValueError):
             return int((self.home / "node.lock").read_text())
         return None
 
     def end(self) -> None:
-        """Whatever this machine's node does, it is gone afterwards."""
-        number = self.pid
-        if number is None or not _is_of(number, self.home):
+        """Stop this machine's node, whatever state it is in."""
+        pid = self.pid
+        if pid is None or not is_process_of(pid, self.home):
             return
-        if Path(f"/proc/{number}/task/{number}/children").read_text():
-            # It ends the processes that it looks after.
+        if Path(f"/proc/{pid}/task/{pid}/children").read_text():
+            # A clean shutdown also ends the processes that the node supervises.
             with contextlib.suppress(subprocess.TimeoutExpired):
                 self.run("down")
         with contextlib.suppress(ProcessLookupError):
-            os.kill(number, signal.SIGKILL)
+            os.kill(pid, signal.SIGKILL)
 
     def wait_for_sync(self, seconds: float = 20.0) -> dict[str, Any]:
-        """The status once somebody is in sync."""
-        until = time.monotonic() + seconds
-        while time.monotonic() < until:
+        """Wait until some peer is in sync, and return the status."""
+        deadline_s = time.monotonic() + seconds
+        while time.monotonic() < deadline_s:
             status: dict[str, Any] = self.ok("status")
             if any(peer["in_sync"] for peer in status["peers"]):
                 return status
@@ -88,9 +88,9 @@ class Machine:
         raise AssertionError(f"not in sync after {seconds} s: {status['peers']}")
 
 
-def _is_of(number: int, home: Path) -> bool:
-    """Whether a process runs that was told of *home*: another one may have its number by now."""
+def is_process_of(pid: int, home: Path) -> bool:
+    """Whether the process has *home* among its arguments; its pid may have been reused."""
     try:
-        return os.fsencode(home) in Path(f"/proc/{number}/cmdline").read_bytes()
+        return os.fsencode(home) in Path(f"/proc/{pid}/cmdline").read_bytes()
     except OSError:
         return False

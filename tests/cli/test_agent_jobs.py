@@ -14,7 +14,7 @@ from typing import Any
 
 from tests.cli.machine import APART, ROOT, Machine
 
-#: Works on the best task, decides, fails, finds out why, goes on, and is killed there.
+#: An agent that claims a task, records a decision, fails, records the fix, resumes, and hangs.
 WORKER = """
 import subprocess, sys, time
 def mesh(*words):
@@ -48,11 +48,11 @@ def test_another_machine_resumes_the_task_of_a_killed_agent(
     ) as worker:
         assert worker.stdout is not None and worker.stdout.readline() == b"working\n"
         worker.kill()
-    # What was written last, in the list of what is free again.
-    left = '"Read the configuration", 60 % done, branch read-config, last note "only the tests'
-    until = time.monotonic() + 20
-    while left not in (text := two.run("prime").stdout).partition("Ready tasks")[2]:
-        assert time.monotonic() < until, text
+    # The agent's last note must appear in the list of ready tasks.
+    expected = '"Read the configuration", 60 % done, branch read-config, last note "only the tests'
+    deadline_s = time.monotonic() + 20
+    while expected not in (text := two.run("prime").stdout).partition("Ready tasks")[2]:
+        assert time.monotonic() < deadline_s, text
         time.sleep(0.2)
     for fact in (
         '"Which parser?" "serde", because "it is known here"',
@@ -65,7 +65,7 @@ def test_another_machine_resumes_the_task_of_a_killed_agent(
 
 
 class Reader:
-    """An agent that takes its commands from the text, and puts its own words into them."""
+    """An agent that knows only the commands shown by `mesh prime`, and fills in their values."""
 
     def __init__(self, machine: Machine, name: str) -> None:
         self.machine = machine
@@ -73,19 +73,19 @@ class Reader:
         self.text = machine.run("--session", name, "prime").stdout
         self.calls = 0
 
-    def run(self, beginning: str, *said: str) -> subprocess.CompletedProcess[str]:
-        """The command of the text that begins so; ID and each "…" become what is *said*."""
+    def run(self, beginning: str, *values: str) -> subprocess.CompletedProcess[str]:
+        """Run the shown command with this *beginning*, replacing placeholders with *values*."""
         found = next(c for c in re.findall(r"`(mesh [^`]+)`", self.text) if c.startswith(beginning))
-        left = iter(said)
-        words = [
-            next(left) if w in {"ID", "…", "MESSAGE", "WORDS", "Question?"} else w
+        remaining = iter(values)
+        arguments = [
+            next(remaining) if w in {"ID", "…", "MESSAGE", "WORDS", "Question?"} else w
             for w in shlex.split(found)[1:]
         ]
         self.calls += 1
-        return self.machine.run("--session", self.name, *words)
+        return self.machine.run("--session", self.name, *arguments)
 
-    def does(self, beginning: str, *said: str) -> str:
-        done = self.run(beginning, *said)
+    def ok(self, beginning: str, *values: str) -> str:
+        done = self.run(beginning, *values)
         assert done.returncode == 0, done
         return done.stdout
 
@@ -103,36 +103,36 @@ def test_ten_jobs_complete_using_only_prime_output(running: Machine) -> None:
     def status(task: str) -> Any:
         return running.ok("show", task)["status"]
 
-    draw = ada.does("mesh ready").split("\n")[1].split()[0]
+    draw = ada.ok("mesh ready").split("\n")[1].split()[0]
     job("find")
-    assert "✓ claimed" in ada.does("mesh claim ID", draw)
+    assert "✓ claimed" in ada.ok("mesh claim ID", draw)
     job("take")
-    ada.does("mesh progress", draw, "half")
+    ada.ok("mesh progress", draw, "half")
     job("report")
-    ada.does("mesh done", draw, "logo.svg")
+    ada.ok("mesh done", draw, "logo.svg")
     assert status(draw) == "completed"
     job("finish")
-    write = ada.does("mesh ready --claim").split()[2]
+    write = ada.ok("mesh ready --claim").split()[2]
     running.ok("--session", "boss", "update", write, "--set", "status=pending")
     lost = ada.run("mesh progress", write, "half")
     assert lost.returncode == 4 and "has ended: freed" in lost.stderr
     job("lose a claim")
-    ada.does("mesh decide", "Which colour?", "blue", "it is calm")
+    ada.ok("mesh decide", "Which colour?", "blue", "it is calm")
     assert "Which colour?" in Reader(running, "bob").text
     job("record a decision")
-    assert "buy ink" in ada.does("mesh error find", "error: no ink in /dev/lp1:99")
+    assert "buy ink" in ada.ok("mesh error find", "error: no ink in /dev/lp1:99")
     job("find an old error")
-    ada.does("mesh claim ID", write)
-    ada.does("mesh release", write, "the second half is left")
+    ada.ok("mesh claim ID", write)
+    ada.ok("mesh release", write, "the second half is left")
     assert "the second half is left" in Reader(running, "bob").text
     job("hand over")
     running.ok("down")
-    ada.does("mesh claim ID --offline", write)
-    ada.does("mesh done", write, "written")
+    ada.ok("mesh claim ID --offline", write)
+    ada.ok("mesh done", write, "written")
     assert status(write) == "completed"
     job("work off line")
-    last = ada.does("mesh ready --claim").split()[2]
-    ada.does("mesh release", last, "bye")
+    last = ada.ok("mesh ready --claim").split()[2]
+    ada.ok("mesh release", last, "bye")
     assert status(last) == "pending"
     job("leave")
     assert len(counts) == 10 and max(counts.values()) <= 2, counts

@@ -42,20 +42,20 @@ def test_every_command_is_listed_with_its_own_summary(name: str) -> None:
 
 
 def test_global_options_are_accepted_before_and_after_any_command(founded: Machine) -> None:
-    for words in (["--json", "import", "beads"], ["import", "--json", "beads"]):
-        run = founded.run(*words, "-", stdin="")
+    for argv in (["--json", "import", "beads"], ["import", "--json", "beads"]):
+        run = founded.run(*argv, "-", stdin="")
         assert json.loads(run.stdout)["data"]["created"] == 0, run
 
 
 def test_untrusted_text_cannot_control_the_terminal(shared: Machine) -> None:
-    made = shared.ok(
+    created = shared.ok(
         "create", "red \x1b[31m and \x9b2J and a bell \x07", "--set", "remark=a\n\x1b]0;b"
     )
-    assert made["title"] == "red \x1b[31m and \x9b2J and a bell \x07"
-    for words in (["show", made["id"]], ["list"], ["tree"], ["history", made["id"]]):
-        text = shared.run(*words).stdout
+    assert created["title"] == "red \x1b[31m and \x9b2J and a bell \x07"
+    for argv in (["show", created["id"]], ["list"], ["tree"], ["history", created["id"]]):
+        text = shared.run(*argv).stdout
         assert not {c for c in text if ord(c) < 32 or 127 <= ord(c) < 160} - {"\n"}, text
-    assert "red \ufffd[31m" in shared.run("show", made["id"]).stdout
+    assert "red \ufffd[31m" in shared.run("show", created["id"]).stdout
 
 
 def test_the_exit_codes_are_those_of_the_errors() -> None:
@@ -78,7 +78,7 @@ def test_the_version_is_that_of_the_distribution() -> None:
 
 
 @pytest.mark.parametrize(
-    ("code", "words"),
+    ("code", "argv"),
     [
         (2, ["create"]),
         (2, ["create", "x", "--no-such-option"]),
@@ -110,14 +110,14 @@ def test_the_version_is_that_of_the_distribution() -> None:
     ],
 )
 def test_usage_error_has_its_exit_code_and_a_one_line_hint(
-    shared: Machine, code: int, words: list[str]
+    shared: Machine, code: int, argv: list[str]
 ) -> None:
-    shared.fails(code, *words)
+    shared.fails(code, *argv)
 
 
 def test_command_that_needs_a_running_node_reports_it(founded: Machine) -> None:
-    for words in (["invite"], ["sync"], ["watch"]):
-        assert "mesh up" in founded.fails(5, *words)["hint"]
+    for argv in (["invite"], ["sync"], ["watch"]):
+        assert "mesh up" in founded.fails(5, *argv)["hint"]
 
 
 def test_the_hint_for_a_priority_lists_the_values(shared: Machine) -> None:
@@ -126,8 +126,8 @@ def test_the_hint_for_a_priority_lists_the_values(shared: Machine) -> None:
 
 def test_a_home_without_a_node_is_not_found(tmp_path: Path) -> None:
     nobody = Machine(tmp_path / "nobody")
-    for words in (["status"], ["list"], ["up"], ["down"], ["doctor"], ["create", "x"]):
-        error = nobody.fails(3, *words)
+    for argv in (["status"], ["list"], ["up"], ["down"], ["doctor"], ["create", "x"]):
+        error = nobody.fails(3, *argv)
         assert error["code"] == "no_home" and "mesh init" in error["hint"]
     assert not nobody.home.exists()
 
@@ -135,16 +135,16 @@ def test_a_home_without_a_node_is_not_found(tmp_path: Path) -> None:
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
     """A running node for commands that change nothing."""
-    made = Machine(tmp_path_factory.mktemp("shared") / "one")
-    made.ok("init", "--name", "acme")
-    made.ok("up", *APART)
-    made.ok("create", "Something")
-    yield made
-    made.end()
+    created = Machine(tmp_path_factory.mktemp("shared") / "one")
+    created.ok("init", "--name", "acme")
+    created.ok("up", *APART)
+    created.ok("create", "Something")
+    yield created
+    created.end()
 
 
 @pytest.mark.parametrize(
-    "words",
+    "argv",
     [
         ["status"],
         ["peers"],
@@ -160,46 +160,46 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
         ["help"],
     ],
 )
-def test_json_is_one_document_and_nothing_else(shared: Machine, words: list[str]) -> None:
-    before = shared.run("--json", *words)
-    after = shared.run(*words, "--json")
+def test_json_is_one_document_and_nothing_else(shared: Machine, argv: list[str]) -> None:
+    before = shared.run("--json", *argv)
+    after = shared.run(*argv, "--json")
     assert before.returncode == after.returncode == 0, (before, after)
     for run in (before, after):
         for line in run.stdout.splitlines():
             document: dict[str, Any] = json.loads(line)
             assert document["schema_version"] == 1 and "data" in document
-    assert words[0] == "watch" or len(before.stdout.splitlines()) == 1
+    assert argv[0] == "watch" or len(before.stdout.splitlines()) == 1
 
 
 def test_unique_prefixes_resolve_and_ambiguous_ones_are_reported(shared: Machine) -> None:
-    made = [shared.ok("create", "Same name")["id"] for _ in range(2)]
-    assert shared.ok("show", made[0][:10])["id"] == made[0]
+    created = [shared.ok("create", "Same name")["id"] for _ in range(2)]
+    assert shared.ok("show", created[0][:10])["id"] == created[0]
     error = shared.fails(2, "show", "/Same name")
-    assert all(node[:8] in error["message"] for node in made)
+    assert all(node[:8] in error["message"] for node in created)
 
 
 def test_lists_are_filtered_and_bounded(shared: Machine) -> None:
 
-    place = shared.ok("create", "A place", "--kind", "folder")["id"]
-    inside = shared.ok("create", "Inside", "--under", place, "--set", "description=Hidden WORD")
+    folder = shared.ok("create", "A place", "--kind", "folder")["id"]
+    inside = shared.ok("create", "Inside", "--under", folder, "--set", "description=Hidden WORD")
     inside.pop("existed")
-    assert shared.ok("list", "--kind", "folder")[0]["id"] == place
-    assert shared.ok("list", "--under", place) == [inside] == shared.ok("search", "hidden word")
-    assert shared.ok("list", "--under", place, "--status", "completed") == []
+    assert shared.ok("list", "--kind", "folder")[0]["id"] == folder
+    assert shared.ok("list", "--under", folder) == [inside] == shared.ok("search", "hidden word")
+    assert shared.ok("list", "--under", folder, "--status", "completed") == []
     shared.ok("update", inside["id"], "--set", "status=In-Progress")
     for spelling in ("In-Progress", "in progress", "in_progress"):
-        (found,) = shared.ok("list", "--under", place, "--status", spelling)
+        (found,) = shared.ok("list", "--under", folder, "--status", spelling)
         assert (found["id"], found["status"]) == (inside["id"], "in_progress")
     assert len(shared.ok("list", "--limit", "1")) == 1
     assert shared.ok("list", "--limit", "0") == []
-    every = [item["id"] for item in shared.ok("list")]
+    all_ids = [item["id"] for item in shared.ok("list")]
     first, second = (item["id"] for item in shared.ok("list", "--limit", "2"))
     rest = [item["id"] for item in shared.ok("list", "--past", second)]
-    assert [first, second, *rest] == every
-    assert [item["id"] for item in shared.ok("search", "", "--past", first)] == every[1:]
-    shared.fails(5, "list", "--under", place, "--past", first)
+    assert [first, second, *rest] == all_ids
+    assert [item["id"] for item in shared.ok("search", "", "--past", first)] == all_ids[1:]
+    shared.fails(5, "list", "--under", folder, "--past", first)
     shared.fails(2, "list", "--limit", str(WORKNODES_MAX + 1))
-    assert [item["depth"] for item in shared.ok("tree", place)] == [0, 1]
+    assert [item["depth"] for item in shared.ok("tree", folder)] == [0, 1]
     assert [item["depth"] for item in shared.ok("tree", "--depth", "0")] == [0]
 
 
@@ -207,11 +207,14 @@ def test_multiple_targets_are_processed_individually(shared: Machine) -> None:
     first, second = (shared.ok("create", "Old")["id"] for _ in range(2))
     run = shared.run("--json", "archive", first, "nonsense", second)
     done, refused, also = json.loads(run.stdout)["data"]
-    assert [(one["id"], one["archived"]) for one in (done, also)] == [(first, True), (second, True)]
+    assert [(result["id"], result["archived"]) for result in (done, also)] == [
+        (first, True),
+        (second, True),
+    ]
     assert (refused["node"], refused["error"]["code"]) == ("nonsense", "not_found")
     assert run.returncode == 3 and run.stderr.startswith("mesh: no item matches 'nonsense'")
     assert shared.run("archive", first, second).stdout.count("✓ archived") == 2
-    # One is answered by itself.
+    # A single target gives a single result, not a list.
     assert shared.ok("archive", first)["id"] == first
 
 
@@ -222,7 +225,7 @@ def test_unknown_command_is_refused_with_a_suggestion(shared: Machine) -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "instead"),
+    ("argv", "instead"),
     [
         ("add x", "`mesh create`"),
         ("rm x", "`mesh delete`"),
@@ -233,9 +236,9 @@ def test_unknown_command_is_refused_with_a_suggestion(shared: Machine) -> None:
     ],
 )
 def test_command_names_of_other_tools_point_to_the_equivalent(
-    shared: Machine, words: str, instead: str
+    shared: Machine, argv: str, instead: str
 ) -> None:
-    assert instead in shared.fails(2, *words.split())["hint"]
+    assert instead in shared.fails(2, *argv.split())["hint"]
 
 
 def test_a_key_names_the_same_worknode_again(shared: Machine) -> None:
@@ -246,8 +249,8 @@ def test_a_key_names_the_same_worknode_again(shared: Machine) -> None:
 
 
 def test_text_comes_from_standard_input(shared: Machine) -> None:
-    made = shared.ok("create", "Long", "--file", "-", stdin="one\ntwo\n")
-    assert made["fields"]["description"] == "one\ntwo\n"
+    created = shared.ok("create", "Long", "--file", "-", stdin="one\ntwo\n")
+    assert created["fields"]["description"] == "one\ntwo\n"
 
 
 def test_repeated_import_creates_no_duplicates(shared: Machine) -> None:
@@ -273,9 +276,9 @@ def test_a_client_command_loads_no_event_loop_and_no_server(running: Machine) ->
         "from cli.main import main\n"
         f"main(['--home', {str(running.home)!r}, *sys.argv[1:]])\n"
     )
-    for words in (["--help"], ["status"], ["create", "x"], ["list"], ["down"]):
+    for argv in (["--help"], ["status"], ["create", "x"], ["list"], ["down"]):
         run = subprocess.run(
-            [sys.executable, "-c", program, *words],
+            [sys.executable, "-c", program, *argv],
             capture_output=True,
             text=True,
             cwd=ROOT,
@@ -283,10 +286,10 @@ def test_a_client_command_loads_no_event_loop_and_no_server(running: Machine) ->
             check=False,
         )
         assert run.returncode == 0, run
-        assert run.stderr.splitlines()[-1] == "[]", words
+        assert run.stderr.splitlines()[-1] == "[]", argv
 
 
-#: What takes longer to load than the node to answer.
+#: Modules that take longer to import than the node takes to respond.
 SLOW = "{'attr', 'click', 'hashlib', 'msgpack', 'shutil', 'socket', 'subprocess', 'traceback'}"
 
 
@@ -297,11 +300,11 @@ def test_frequent_agent_commands_import_almost_nothing(running: Machine) -> None
         "from cli.main import main\n"
         f"main(['--home', {str(running.home)!r}, *sys.argv[1:]])\n"
     )
-    for words in (["create", "x"], ["list"], ["ready", "--claim"], ["show", "/acme/x"]):
-        # Without `site`, and what an environment adds to each Python.
+    for argv in (["create", "x"], ["list"], ["ready", "--claim"], ["show", "/acme/x"]):
+        # Skip `site`, which may import modules that the environment has installed.
         folders = os.pathsep.join(path for path in sys.path if path)
         run = subprocess.run(
-            [sys.executable, "-S", "-c", program, *words],
+            [sys.executable, "-S", "-c", program, *argv],
             capture_output=True,
             text=True,
             cwd=ROOT,
@@ -310,7 +313,7 @@ def test_frequent_agent_commands_import_almost_nothing(running: Machine) -> None
             check=False,
         )
         assert run.returncode == 0, run
-        assert run.stderr.splitlines()[-1] == "[]", words
+        assert run.stderr.splitlines()[-1] == "[]", argv
 
 
 def test_broken_pipe_is_not_an_error(shared: Machine) -> None:

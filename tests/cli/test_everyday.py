@@ -1,4 +1,4 @@
-"""First guesses at the command line."""
+"""Commands and options that users of other trackers try first."""
 
 import pytest
 

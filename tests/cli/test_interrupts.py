@@ -19,17 +19,17 @@ from cli.daemon.main import Options
 from mesh.core.errors import LocalError
 from tests.cli.machine import APART, ROOT, Machine
 
-#: What is promised.
+#: The guaranteed time from Ctrl-C to exit.
 END_S_MAX = 1.0
-PATIENCE_S = 30.0
+TIMEOUT_S = 30.0
 
 
 def begin(
-    home: Path, *arguments: str, how: Sequence[str] = ("-m", "cli"), **more: Any
+    home: Path, *arguments: str, launcher: Sequence[str] = ("-m", "cli"), **more: Any
 ) -> subprocess.Popen[str]:
     environment = {k: v for k, v in os.environ.items() if not k.startswith("MESH_")}
     return subprocess.Popen(
-        [sys.executable, *how, "--home", str(home), *arguments],
+        [sys.executable, *launcher, "--home", str(home), *arguments],
         env=environment | {"PYTHONPATH": str(ROOT)},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
@@ -40,15 +40,15 @@ def begin(
 
 
 def interrupt(process: subprocess.Popen[str]) -> tuple[int, str, float]:
-    """Exit code, what it said on standard error, and how many seconds of the clock it took."""
-    begun = time.monotonic()
+    """Send SIGINT; return the exit code, standard error, and the seconds until the exit."""
+    began_s = time.monotonic()
     process.send_signal(signal.SIGINT)
-    _, err = process.communicate(timeout=PATIENCE_S)
-    return process.returncode, err, time.monotonic() - begun
+    _, err = process.communicate(timeout=TIMEOUT_S)
+    return process.returncode, err, time.monotonic() - began_s
 
 
-def soon(attempt: Callable[[], float]) -> None:
-    """One of three attempts is within the second: others may use this machine, too."""
+def assert_prompt(attempt: Callable[[], float]) -> None:
+    """Require that one of three attempts is fast enough, since the machine may be busy."""
     took = [attempt()]
     while took[-1] > END_S_MAX and len(took) < 3:
         took.append(attempt())
@@ -64,12 +64,12 @@ def test_interrupt_stops_a_foreground_node(founded: Machine) -> None:
         assert (code, err) == (0, "")
         return took_s
 
-    soon(attempt)
+    assert_prompt(attempt)
     assert founded.ok("down")["was_running"] is False
 
 
 def test_interrupt_stops_a_foreground_node_with_a_watcher(founded: Machine) -> None:
-    """A stream has no end of its own for which a stop would have to wait."""
+    """A stop must not wait for a stream, which never ends by itself."""
 
     def attempt() -> float:
         node = begin(founded.home, "up", "--foreground", *APART)
@@ -81,12 +81,12 @@ def test_interrupt_stops_a_foreground_node_with_a_watcher(founded: Machine) -> N
         watch.stdout.readline()
         code, err, took_s = interrupt(node)
         assert (code, err) == (0, "")
-        _, said = watch.communicate(timeout=PATIENCE_S)
+        _, stderr = watch.communicate(timeout=TIMEOUT_S)
         assert watch.returncode == 7
-        assert said.startswith("mesh: the node has stopped")
+        assert stderr.startswith("mesh: the node has stopped")
         return took_s
 
-    soon(attempt)
+    assert_prompt(attempt)
 
 
 def test_interrupt_ends_a_watch(running: Machine) -> None:
@@ -100,36 +100,36 @@ def test_interrupt_ends_a_watch(running: Machine) -> None:
         assert (code, err.strip()) == (0, "")
         return took_s
 
-    soon(attempt)
+    assert_prompt(attempt)
 
 
-#: What the installed script does; it says when the loading begins.
+#: The installed `mesh` script, modified to print a line when loading begins.
 SCRIPT = """
 import sys
 from cli.start import main
 
-class Told:
+class Announcer:
     def find_spec(name, *_):
         if name == "cli.main":
             print(flush=True)
 
-sys.meta_path.insert(0, Told)
+sys.meta_path.insert(0, Announcer)
 main()
 """
 
 
 @pytest.mark.parametrize("words", [("up", "--foreground", *APART), ("watch",), ("list",)])
 def test_interrupt_during_command_loading(founded: Machine, words: Sequence[str]) -> None:
-    """Python's own start is not ours; from then on nothing else is ever said."""
+    """After Python's own start-up, an interrupt prints at most our one line."""
     expected = [(0, ""), (1, "mesh: interrupted")]
     if words[0] != "up":
-        # A fast machine is done before the interrupt comes.
-        whole = begin(founded.home, *words)
-        _, said = whole.communicate(timeout=PATIENCE_S)
-        expected.append((whole.returncode, said.strip()))
+        # A fast machine finishes the command before the interrupt arrives.
+        uninterrupted = begin(founded.home, *words)
+        _, stderr = uninterrupted.communicate(timeout=TIMEOUT_S)
+        expected.append((uninterrupted.returncode, stderr.strip()))
     codes = set()
     for delay_ms in range(2, 402, 25):
-        process = begin(founded.home, *words, how=("-c", SCRIPT))
+        process = begin(founded.home, *words, launcher=("-c", SCRIPT))
         assert process.stdout is not None
         process.stdout.readline()
         time.sleep(delay_ms / 1_000)
@@ -143,22 +143,22 @@ def test_interrupt_during_command_loading(founded: Machine, words: Sequence[str]
 INTERRUPT = "os.kill(os.getpid(), signal.SIGINT)"
 BEGIN = "import os, signal, sys, weakref\nfrom cli import interrupts\n"
 INSTALL = BEGIN + "interrupts.install()\n"
-SAID = "mesh: interrupted\n"
+MESSAGE = "mesh: interrupted\n"
 
 
 @pytest.mark.parametrize(
     ("program", "code", "out", "err"),
     [
-        pytest.param(INTERRUPT, 1, "", SAID, id="anywhere"),
+        pytest.param(INTERRUPT, 1, "", MESSAGE, id="anywhere"),
         pytest.param(
             f"class A: pass\na = A()\nw = weakref.ref(a, lambda _: {INTERRUPT})\ndel a",
             1,
             "",
-            SAID,
+            MESSAGE,
             id="where Python would swallow an exception",
         ),
         pytest.param(
-            f"import trio\nasync def f(): {INTERRUPT}\ntrio.run(f)", 1, "", SAID, id="in trio"
+            f"import trio\nasync def f(): {INTERRUPT}\ntrio.run(f)", 1, "", MESSAGE, id="in trio"
         ),
         pytest.param(
             f"with interrupts.exiting(3, 'said', '{{}}'): {INTERRUPT}",
@@ -168,7 +168,11 @@ SAID = "mesh: interrupted\n"
             id="ending",
         ),
         pytest.param(
-            f"with interrupts.exiting(3, 'said'): pass\n{INTERRUPT}", 1, "", SAID, id="after ending"
+            f"with interrupts.exiting(3, 'said'): pass\n{INTERRUPT}",
+            1,
+            "",
+            MESSAGE,
+            id="after ending",
         ),
         pytest.param(
             f"with interrupts.exiting(3, 'said'): interrupts.set_exit_code(5)\n{INTERRUPT}",
@@ -198,7 +202,7 @@ SAID = "mesh: interrupted\n"
             " print('whole', flush=True)\nprint('more')",
             1,
             "whole\n",
-            SAID,
+            MESSAGE,
             id="held",
         ),
     ],
@@ -231,14 +235,14 @@ def execute(program: str, **more: Any) -> subprocess.CompletedProcess[str]:
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
-        timeout=PATIENCE_S,
+        timeout=TIMEOUT_S,
         check=False,
         **more,
     )
 
 
 def test_interrupted_json_output_is_one_document(founded: Machine) -> None:
-    """It is asked for at the start of the work, and never begun to be given."""
+    """The interrupt arrives when the call starts, before any output."""
     slow = (
         "import os, signal\nfrom cli import interrupts\n"
         "from cli.client import dispatch\ninterrupts.install()\n"
@@ -246,7 +250,7 @@ def test_interrupted_json_output_is_one_document(founded: Machine) -> None:
         f"from cli.main import main\nmain(['--home', {str(founded.home)!r}, '--json', 'list'])"
     )
     run = execute(slow)
-    assert (run.returncode, run.stderr) == (1, SAID)
+    assert (run.returncode, run.stderr) == (1, MESSAGE)
     assert json.loads(run.stdout)["error"]["message"] == "interrupted"
 
 
@@ -256,7 +260,7 @@ def test_interrupted_json_output_is_one_document(founded: Machine) -> None:
 def test_interrupt_after_the_response_keeps_the_exit_code(
     founded: Machine, name: str, code: int
 ) -> None:
-    """And nothing follows the one document: what was answered has happened."""
+    """Nothing follows the JSON document, because the reported result has taken effect."""
     words = [name, "Seen"] if name == "create" else [name]
     program = (
         "import os, signal\nfrom cli import app, interrupts\ninterrupts.install()\n"
@@ -286,7 +290,7 @@ def test_interrupt_reports_a_node_still_starting_in_background(founded: Machine)
 def test_node_that_exits_during_startup_is_reported(
     founded: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """And not to be slow: its end of the pipe closes a moment before the system has its code."""
+    """It is not reported as slow, although the pipe closes just before the exit code is known."""
     monkeypatch.setattr(sys, "executable", "/bin/false")
     for _ in range(5):
         with pytest.raises(LocalError, match=r"the node exited during its start \(exit 1\)"):
@@ -294,7 +298,7 @@ def test_node_that_exits_during_startup_is_reported(
 
 
 def test_ignored_sigint_stays_ignored(running: Machine) -> None:
-    """As a shell asks of what it starts in the background."""
+    """A shell starts background commands with SIGINT ignored."""
     running.ok("create", "Seen")
     watch = begin(running.home, "watch", "--cursor", "0", preexec_fn=ignore_interrupts)
     assert watch.stdout is not None
@@ -304,7 +308,7 @@ def test_ignored_sigint_stays_ignored(running: Machine) -> None:
     while "More" not in (line := watch.stdout.readline()):
         assert line, "it has ended"
     watch.send_signal(signal.SIGTERM)
-    watch.communicate(timeout=PATIENCE_S)
+    watch.communicate(timeout=TIMEOUT_S)
 
 
 def ignore_interrupts() -> None:

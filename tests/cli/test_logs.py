@@ -17,7 +17,7 @@ def lines_of(machine: Machine) -> list[dict[str, Any]]:
 
 
 def spellings(secret: bytes) -> Iterator[str]:
-    """How bytes may stand in a text, less what may be cut off at either end."""
+    """Yield the text encodings of *secret*, without the ends, which may be truncated."""
     yield secret.hex()[4:-4]
     yield base64.b64encode(secret).decode()[4:-6]
     yield base64.urlsafe_b64encode(secret).decode()[4:-6]
@@ -34,12 +34,12 @@ def test_logs_of_two_nodes_correlate_by_link_and_contain_no_secret(
     ticket = running.ok("invite")["ticket"]
     other.ok("join", ticket, *APART)
     other.wait_for_sync()
-    # A ticket that is used again is refused: the words of errors are in the logs, too.
+    # A reused ticket is refused, so that the logs contain error messages too.
     machine("three").run("join", ticket, *APART)
     peer = running.ok("status")["peers"][0]
-    for one in (other, running):
-        one.ok("down")
-    logs = [lines_of(one) for one in (running, other)]
+    for member in (other, running):
+        member.ok("down")
+    logs = [lines_of(member) for member in (running, other)]
     links = [{line["link"] for line in log if line["event"] == "link.opened"} for log in logs]
     assert peer["link"] in links[0] & links[1]
     both = [line for log in logs for line in log]
@@ -52,8 +52,8 @@ def test_logs_of_two_nodes_correlate_by_link_and_contain_no_secret(
         (*nodes[1], *nodes[0]),
     }
     assert {line["level"] for line in both} <= {"info", "warning", "error"}
-    text = "".join((one.home / "node.log").read_text() for one in (running, other))
-    seeds = [Home(one.home).seed() for one in (running, other)]
+    text = "".join((member.home / "node.log").read_text() for member in (running, other))
+    seeds = [Home(member.home).seed() for member in (running, other)]
     secrets = [ticket[8:-8], title]
     for seed in (*seeds, decode_ticket(ticket).seed):
         secrets += spellings(seed)

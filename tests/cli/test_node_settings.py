@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.machine import APART
-from tests.cli.test_watching import until
+from tests.cli.test_status_watch import until
 
 pytestmark = pytest.mark.integration
 

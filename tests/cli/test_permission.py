@@ -14,7 +14,7 @@ import pytest
 
 from tests.cli.machine import APART, ROOT, Machine
 
-#: Root may do everything, unless it is deprived of that.
+#: Root ignores file permissions unless it drops these capabilities.
 AS_USER = ("setpriv", "--bounding-set", "-dac_override,-dac_read_search") if not os.getuid() else ()
 COMMANDS = [
     ("up", *APART),
@@ -65,15 +65,15 @@ def ticket(tmp_path_factory: pytest.TempPathFactory) -> str:
 def test_unreadable_home_is_reported(
     locked: Path, ticket: str, words: Sequence[str], below: str
 ) -> None:
-    """It is not said that no node is there: nobody can say."""
+    """The error does not claim that no node exists, since that cannot be known."""
     home = locked / below
     done = run(home, [ticket if word == "TICKET" else word for word in words])
     assert done.returncode == 5, done
     assert done.stdout == ""
     assert done.stderr.count("\n") == 1
     where = f"{home}, nor {locked}" if below else str(home)
-    said = f"mesh: user {os.getuid()} may not access {where}: Permission denied — run as "
-    assert done.stderr.startswith(said), done.stderr
+    expected = f"mesh: user {os.getuid()} may not access {where}: Permission denied — run as "
+    assert done.stderr.startswith(expected), done.stderr
     assert f"its owner, user {os.getuid()}, or choose another --home" in done.stderr
 
 
@@ -108,7 +108,7 @@ def test_inaccessible_file_is_reported(founded: Machine, name: str) -> None:
 def test_doctor_does_not_report_an_unreadable_database_as_corrupt(founded: Machine) -> None:
     (founded.home / "mesh.db").chmod(0o000)
     done = run(founded.home, ["--json", "doctor"])
-    checks = {each["check"]: each for each in json.loads(done.stdout)["data"]}
+    checks = {row["check"]: row for row in json.loads(done.stdout)["data"]}
     assert checks["integrity"]["ok"] is False
     assert "is not readable by this user" in checks["integrity"]["found"]
     assert "--repair" not in checks["integrity"]["remedy"]
@@ -118,6 +118,6 @@ def test_doctor_does_not_report_a_read_only_home_as_corrupt(founded: Machine) ->
     founded.home.chmod(0o500)
     done = run(founded.home, ["--json", "doctor"])
     founded.home.chmod(0o700)
-    checks = {each["check"]: each for each in json.loads(done.stdout)["data"]}
+    checks = {row["check"]: row for row in json.loads(done.stdout)["data"]}
     assert checks["integrity"]["ok"] is False
     assert f"{founded.home} is writable" in checks["integrity"]["remedy"]

@@ -16,7 +16,7 @@ __all__ = ["git", "repository"]
 PATCH = (
     "*** Begin Patch\n*** Update File: src/a.py\n*** Move to: src/b.py\n@@\n-x\n+y\n*** End Patch"
 )
-#: How each agent says that it is about to change a file.
+#: Each agent's hook payload for an edit of a file.
 EDITS = {
     "claude": {"tool_name": "Edit", "tool_input": {"file_path": "src/a.py", "new_string": "x"}},
     "codex": {"tool_name": "apply_patch", "tool_input": {"command": PATCH}},
@@ -31,8 +31,8 @@ def test_only_tools_that_change_files_name_files() -> None:
     assert files_of(EDITS["codex"]) == ["src/a.py", "src/b.py"]
     assert files_of({"tool_name": "Read", "tool_input": {"file_path": "a"}}) == []
     assert files_of({"tool_name": "Bash", "tool_input": {"command": PATCH}}) == []
-    for told in ({}, {"tool_name": "Edit"}, {"tool_name": 1, "tool_input": [1]}):
-        assert files_of(told) == []
+    for payload in ({}, {"tool_name": "Edit"}, {"tool_name": 1, "tool_input": [1]}):
+        assert files_of(payload) == []
 
 
 def test_an_edit_outside_of_the_plan_is_refused_by_every_agents_hook(
@@ -40,14 +40,14 @@ def test_an_edit_outside_of_the_plan_is_refused_by_every_agents_hook(
 ) -> None:
     running.ok("plan", "add", "--phase", "design: docs/**")
     for agent in TOOLS:
-        told = json.dumps({"cwd": str(repository), "session_id": "s", **EDITS[agent]})
+        payload = json.dumps({"cwd": str(repository), "session_id": "s", **EDITS[agent]})
         event = EVENTS.get(agent, "PreToolUse")
-        run = running.run("hook", event, "--for", agent, stdin=told, cwd=repository)
+        run = running.run("hook", event, "--for", agent, stdin=payload, cwd=repository)
         assert run.returncode == 0
         assert "plan_violation: src/a.py is outside of the phase design" in run.stdout
         if agent != "opencode":
             assert read(agent, event, run.stdout) and '"deny"' in run.stdout
-        allowed = told.replace("src/", "docs/")
+        allowed = payload.replace("src/", "docs/")
         run = running.run("hook", event, "--for", agent, stdin=allowed, cwd=repository)
         assert "plan_violation" not in run.stdout
 
@@ -75,7 +75,7 @@ def test_commit_outside_the_plan_is_refused_and_a_bypass_is_caught_at_done(
     error = json.loads(run.stdout)["error"]
     assert error["code"] == "plan_violation" and "src/a.txt" in error["message"]
     broken = running.ok("--session", "boss", "prime")["broken"]
-    assert any("ada" in one and "src/a.txt" in one for one in broken)
+    assert any("ada" in line and "src/a.txt" in line for line in broken)
 
     running.ok("plan", "phase", "build")
     assert running.ok("--session", "ada", "done", task, cwd=repository)["status"] == "completed"

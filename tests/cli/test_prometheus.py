@@ -29,14 +29,14 @@ scrape_configs:
 """
 
 
-def _asked(port: int, query: str) -> dict[str, float]:
-    """What Prometheus has of a query: the value of each series by its name."""
+def _query(port: int, query: str) -> dict[str, float]:
+    """Run a Prometheus query, and return the value of each series by name."""
     path = f"/api/v1/query?{urllib.parse.urlencode({'query': query})}"
     try:
         found: Any = json.loads(_get(port, path))["data"]["result"]
     except OSError:
         return {}
-    return {one["metric"]["__name__"]: float(one["value"][1]) for one in found}
+    return {series["metric"]["__name__"]: float(series["value"][1]) for series in found}
 
 
 def test_prometheus_scrapes_node_metrics(founded: Machine, tmp_path: Path) -> None:
@@ -51,7 +51,7 @@ def test_prometheus_scrapes_node_metrics(founded: Machine, tmp_path: Path) -> No
     assert checked.returncode == 0, checked
     config = tmp_path / "prometheus.yml"
     config.write_text(_CONFIG.format(port=node_port))
-    told = {line.split("{")[0].split(" ")[0] for line in lines.splitlines() if line[0] != "#"}
+    exported = {line.split("{")[0].split(" ")[0] for line in lines.splitlines() if line[0] != "#"}
     program = [
         "prometheus",
         f"--config.file={config}",
@@ -60,11 +60,11 @@ def test_prometheus_scrapes_node_metrics(founded: Machine, tmp_path: Path) -> No
     ]
     with subprocess.Popen(program, stderr=subprocess.DEVNULL) as server:
         try:
-            until_s = time.monotonic() + 60
-            while not (found := _asked(port, '{job="mesh"}')).get("mesh_worknodes"):
-                assert time.monotonic() < until_s, found
+            deadline_s = time.monotonic() + 60
+            while not (found := _query(port, '{job="mesh"}')).get("mesh_worknodes"):
+                assert time.monotonic() < deadline_s, found
                 time.sleep(0.2)
         finally:
             server.terminate()
     assert found["up"] == 1 and found["mesh_worknodes"] == founded.ok("stats")["mesh"]["worknodes"]
-    assert told <= found.keys()
+    assert exported <= found.keys()

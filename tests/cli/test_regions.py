@@ -14,7 +14,7 @@ def test_the_region_is_remembered(tmp_path: Path) -> None:
     try:
         for option in ((), ("--region", "us-east"), ()):
             machine.ok("up", *APART, *option)
-            found = [one["region"] for one in machine.ok("regions") if one["nodes"]]
+            found = [region["region"] for region in machine.ok("regions") if region["nodes"]]
             machine.ok("down")
             assert found == ["us-east" if option or found != ["eu"] else "eu"]
         assert found == ["us-east"]

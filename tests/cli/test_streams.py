@@ -35,7 +35,7 @@ def in_shell(machine: Machine, command: str) -> subprocess.CompletedProcess[str]
 
 def test_closed_stdin_is_treated_as_empty(founded: Machine) -> None:
     run = in_shell(founded, "mesh join - --home /nowhere <&-; echo $?")
-    assert run.stdout == "2\n" and run.stderr.startswith("mesh: no ticket")
+    assert run.stdout == "2\n" and run.stderr.startswith("mesh: no invitation ticket")
     run = in_shell(founded, "mesh import beads - <&-; mesh create Empty --file - <&-")
     assert run.returncode == 0 and "0 created" in run.stdout and "Empty" in run.stdout, run
 
@@ -69,10 +69,10 @@ def test_progress_stays_in_one_line_of_a_narrow_terminal(monkeypatch: pytest.Mon
     with os.fdopen(far, "w") as terminal, os.fdopen(near, "rb", buffering=0) as screen:
         monkeypatch.setattr(sys, "stderr", terminal)
         monkeypatch.setattr(app, "PROGRESS_AFTER_S", 0.0)
-        speaking = app.App()
-        speaking.progress("longer than ten")
+        application = app.App()
+        application.progress("longer than ten")
         assert screen.read(100) == b"\rlonger th"
-        speaking.clear_progress()
+        application.clear_progress()
         assert screen.read(100) == b"\r" + b" " * 9 + b"\r"
 
 

@@ -1,8 +1,8 @@
 """
-Promises broken on purpose: what is planted in the code, and the tests that must then fail.
+Deliberate violations of the guarantees, and the tests that must fail for each.
 
-One line of the code is exchanged for a mistake that somebody could make; the place is part of the
-list, so a change of the code that moves it shows here at once.
+Each replaces one line of the source with a plausible bug. The original text is part of the list, so
+a change to that code is noticed at once.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from attrs import frozen
 @frozen
 class Break:
     """
-    One planted mistake.
+    One seeded bug.
 
     Attributes:
-        promise: P1–P7 of docs/internals/testing.md, or "one link" for what must stay in it.
-        tests: Arguments for pytest; at least one of the tests fails.
+        guarantee: P1–P7 of docs/internals/testing.md, or "one link" for fault isolation.
+        tests: Arguments for pytest; at least one of the tests must fail.
     """
 
-    promise: str
+    guarantee: str
     name: str
     path: str
     good: str
@@ -39,7 +39,7 @@ _ORDER: Final = "tests/mesh/replica/test_order.py"
 BREAKS: Final = (
     Break(
         "P1",
-        "of equal stamps the first to arrive stands",
+        "the first to arrive wins a timestamp tie",
         "crdt/cells.py",
         "and not later((hlc, at), (self.hlc, self.dot), order)",
         "",
@@ -47,7 +47,7 @@ BREAKS: Final = (
     ),
     Break(
         "P1",
-        "an operation before its Worknode's birth is dropped",
+        "an operation before its Worknode's creation is dropped",
         "mesh/replica/state/fold.py",
         "            self.waiting.setdefault(found.missing, {})[(facts.n, index)] = None\n",
         "",
@@ -87,7 +87,7 @@ BREAKS: Final = (
     ),
     Break(
         "P2",
-        "the disk need not have it",
+        "commits are not synced to disk",
         "mesh/storage/schema.py",
         '"synchronous = FULL"',
         '"synchronous = OFF"',
@@ -95,7 +95,7 @@ BREAKS: Final = (
     ),
     Break(
         "P2",
-        "a restart forgets what waits to be sealed",
+        "a restart loses pending writes",
         "mesh/replica/write/pending.py",
         "            self._put(slot, decode_row(data))\n",
         "            decode_row(data)\n",
@@ -103,7 +103,7 @@ BREAKS: Final = (
     ),
     Break(
         "P3",
-        "signatures are not looked at",
+        "signatures are not verified",
         "capability/entry.py",
         "if not by(entry.header.author, signed, entry.signature):",
         "if not signed:",
@@ -127,7 +127,7 @@ BREAKS: Final = (
     ),
     Break(
         "P3",
-        "somebody else's grant will do",
+        "another member's grant is accepted",
         "capability/ledger.py",
         "return act.passes if act.passes.audience == author else None",
         "return act.passes",
@@ -135,7 +135,7 @@ BREAKS: Final = (
     ),
     Break(
         "P3",
-        "equals may put each other out",
+        "members of equal rank can revoke each other",
         "capability/forks.py",
         "    if by.rank >= target.rank:\n",
         "    if by.rank > target.rank:\n",
@@ -143,7 +143,7 @@ BREAKS: Final = (
     ),
     Break(
         "P3",
-        "what was revoked counts if it is dated back",
+        "backdated writes survive a revocation",
         "capability/judging.py",
         "header.seq > self._cutoff(cuts, authority, key, lane):",
         "header.hlc > cuts[0].header.hlc:",
@@ -151,7 +151,7 @@ BREAKS: Final = (
     ),
     Break(
         "P3",
-        "a stolen founder's key goes on",
+        "a replaced founder's key stays valid",
         "capability/judging.py",
         "        if self.rotation.is_beyond(key, header.seq):\n",
         "        if False:\n",
@@ -159,7 +159,7 @@ BREAKS: Final = (
     ),
     Break(
         "P3",
-        "a grant holds outside its scope",
+        "a grant applies outside its scope",
         "mesh/replica/state/authorize.py",
         '        return _void("outside the grant\'s scope")\n',
         "        return COUNTS\n",
@@ -167,7 +167,7 @@ BREAKS: Final = (
     ),
     Break(
         "P3",
-        "a move changes whose a Worknode is",
+        "a move changes which grants cover a Worknode",
         "mesh/worknode/store.py",
         "            self._moves_due.append(item)\n",
         "            self._moves_due.append(item)\n"
@@ -177,7 +177,7 @@ BREAKS: Final = (
     ),
     Break(
         "P4",
-        "a room for entries that wait grows",
+        "a pending buffer grows",
         "mesh/replica/waiting_rooms.py",
         "while len(self.entries) > self.entries_max or self.size > self.bytes_max:",
         "while False:",
@@ -185,7 +185,7 @@ BREAKS: Final = (
     ),
     Break(
         "P4",
-        "a peer may announce without end",
+        "a peer may announce without limit",
         "mesh/gossip/announcements.py",
         "if lane not in lanes and len(lanes) >= AWAITED_MAX:",
         "if False:",
@@ -193,7 +193,7 @@ BREAKS: Final = (
     ),
     Break(
         "P4",
-        "a peer that never answers is asked for ever",
+        "a peer that never answers is asked forever",
         "mesh/gossip/broadcast.py",
         "if is_missing and state.unanswered < UNANSWERED_MAX:",
         "if is_missing:",
@@ -233,7 +233,7 @@ BREAKS: Final = (
     ),
     Break(
         "P4",
-        "values nest without end",
+        "values nest without limit",
         "crdt/codec.py",
         '    raise CodecError(f"nested deeper than {depth_max}")',
         "    return",
@@ -241,7 +241,7 @@ BREAKS: Final = (
     ),
     Break(
         "P4",
-        "a peer's message has no end",
+        "a peer's message has no size limit",
         "mesh/channel/frames.py",
         "if size > MESSAGE_BYTES_MAX:",
         "if False:",
@@ -268,7 +268,7 @@ BREAKS: Final = (
     ),
     Break(
         "P6",
-        "whoever is linked is in sync",
+        "every linked peer is in sync",
         "mesh/gossip/session.py",
         "equal = self.equal_version is not None and self.equal_version == version",
         "equal = True",
@@ -276,7 +276,7 @@ BREAKS: Final = (
     ),
     Break(
         "P6",
-        "a peer's word is enough",
+        "a peer's hashes are not compared",
         "mesh/gossip/comparison.py",
         "equal = roots == (message.auth_root, message.data_root)",
         "equal = True",
@@ -284,7 +284,7 @@ BREAKS: Final = (
     ),
     Break(
         "P6",
-        "no answer in time is said to be a failure",
+        "a timeout is reported as a failure",
         "mesh/node/requests.py",
         "        if waiter.is_accepted:\n            raise Unknown(",
         "        if waiter.is_accepted:\n            raise BackPressure(",
@@ -292,7 +292,7 @@ BREAKS: Final = (
     ),
     Break(
         "P6",
-        "what was not measured is said to be so",
+        "an unmeasured value is reported",
         "mesh/engine/status.py",
         "if sync is not None and sync.compared_ms is not None else None",
         "if sync is not None else None",
@@ -300,7 +300,7 @@ BREAKS: Final = (
     ),
     Break(
         "P7",
-        "a machine rolls dice of its own",
+        "a state machine creates its own randomness",
         "mesh/gossip/membership.py",
         "        self.random = random\n",
         "        self.random = Random()\n",
@@ -308,7 +308,7 @@ BREAKS: Final = (
     ),
     Break(
         "P7",
-        "a machine looks at the clock",
+        "a state machine reads the clock",
         "mesh/replica/write/writer.py",
         "            hlc = self.held.clock.tick(now.wall_ms)\n            slot",
         "            hlc = self.held.clock.tick(__import__('time').time_ns() // 1_000_000)\n"
@@ -317,7 +317,7 @@ BREAKS: Final = (
     ),
     Break(
         "one link",
-        "bad bytes leave their link",
+        "a channel error escapes its link",
         "mesh/node/link.py",
         "        except ChannelError as error:\n            self._end(str(error))\n",
         "        except ChannelError:\n            raise\n",
@@ -325,7 +325,7 @@ BREAKS: Final = (
     ),
     Break(
         "one link",
-        "a mistake of ours leaves its link",
+        "an internal error escapes its link",
         "mesh/node/link.py",
         "        except Exception as error:  # noqa: BLE001 - one link's trouble, even our own",
         "        except ZeroDivisionError as error:  # one link's trouble, even our own",
@@ -357,10 +357,10 @@ BREAKS: Final = (
     ),
     Break(
         "one link",
-        "a mistake in one call ends the node",
+        "an error in one call ends the node",
         "mesh/api/calls.py",
-        "        except Exception as error:  # noqa: BLE001 - one call's mistake",
-        "        except ZeroDivisionError as error:  # one call's mistake",
+        "        except Exception as error:  # noqa: BLE001 - one failed call",
+        "        except ZeroDivisionError as error:  # one failed call",
         ("tests/mesh/api/http/test_app.py",),
     ),
     Break(

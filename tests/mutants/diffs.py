@@ -1,7 +1,7 @@
 """
-What each mutant changes, read from the code that mutmut has generated.
+The diff of each mutant, read from the code that mutmut has generated.
 
-`mutmut show` says the same, but takes a second for each: minutes, where hundreds are looked at.
+`mutmut show` gives the same, but takes a second per mutant, which is minutes for hundreds.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ _ORIGINAL = "__mutmut_orig"
 
 
 def metas(folder: Path) -> list[Path]:
-    """The verdicts of mutmut, one file beside each module that it has mutated."""
+    """Return mutmut's result files, one beside each mutated module."""
     return sorted(folder.rglob("*.meta"))
 
 
 def diffs_of(folder: Path) -> dict[str, str]:
-    """Mutant → the lines taken and the lines given, without their surroundings."""
+    """Map each mutant to its removed and added lines, without context."""
     found: dict[str, str] = {}
     for path in metas(folder):
         keys = json.loads(path.read_text())["exit_code_by_key"]
@@ -36,7 +36,7 @@ def diffs_of(folder: Path) -> dict[str, str]:
         for key in keys:
             name = key.rpartition(".")[2]
             original = name.rpartition("__mutmut_")[0] + _ORIGINAL
-            before, after = (_plain(functions[one], one) for one in (original, name))
+            before, after = (_plain(functions[function], function) for function in (original, name))
             found[key] = "\n".join(
                 line
                 for line in unified_diff(before, after, lineterm="", n=0)
@@ -46,7 +46,7 @@ def diffs_of(folder: Path) -> dict[str, str]:
 
 
 def _plain(lines: list[str], name: str) -> list[str]:
-    """A generated function under its own name: `observe` of `xǁClockǁobserve__mutmut_1`."""
+    """Restore a generated function's name: `observe` for `xǁClockǁobserve__mutmut_1`."""
     plain = name.rpartition("__mutmut_")[0]
     plain = plain.rpartition("ǁ")[2] if "ǁ" in plain else plain.removeprefix("x_")
     return [lines[0].replace(name, plain), *lines[1:]]

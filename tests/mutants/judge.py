@@ -1,4 +1,4 @@
-"""What came of the mutants, and which of the survivors a person has judged."""
+"""The results of mutation testing, and which surviving mutants have been accepted."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.mutants import work
 from tests.mutants.stage import Stage
 
 JUDGED: Final = Path(__file__).with_name("judged.toml")
-_MEANT: Final = {
+_STATUS_OF_CODE: Final = {
     None: "to do",
     0: "survived",
     33: "survived",
@@ -28,12 +28,12 @@ _MEANT: Final = {
 @frozen
 class Rule:
     """
-    A judgement of survivors.
+    A rule that accepts matching surviving mutants.
 
     Attributes:
         where: Module and function, with wildcards.
-        change: A pattern that is found in the lines taken and given.
-        verdict: "equivalent", nothing that can be seen differs; or "cosmetic", words for people.
+        change: A regular expression to search for in the mutant's diff.
+        verdict: "equivalent" if no behaviour differs, or "cosmetic" if only messages do.
     """
 
     where: str
@@ -43,42 +43,42 @@ class Rule:
 
     def covers(self, mutant: Mutant) -> bool:
         found = re.search(self.change, mutant.diff, re.DOTALL)
-        return fnmatch(mutant.place, self.where) and found is not None
+        return fnmatch(mutant.function, self.where) and found is not None
 
 
 @frozen
 class Mutant:
-    """One that survived even the whole of its package's tests."""
+    """A mutant that survived all of its package's tests."""
 
     key: str
     diff: str
 
     @property
-    def place(self) -> str:
-        """`crdt.hlc.Clock.observe` of `crdt.hlc.xǁClockǁobserve__mutmut_2`."""
+    def function(self) -> str:
+        """The function: `crdt.hlc.Clock.observe` for `crdt.hlc.xǁClockǁobserve__mutmut_2`."""
         module, _, name = self.key.rpartition(".")
         name = name.rpartition("__mutmut_")[0]
         name = name.removeprefix("x").strip("ǁ") if "ǁ" in name else name.removeprefix("x_")
         return f"{module}.{name.replace('ǁ', '.')}"
 
-    def shown(self) -> str:
+    def describe(self) -> str:
         return f"## {self.key}\n{self.diff}"
 
 
 def read_rules() -> tuple[Rule, ...]:
-    """All judgements."""
+    """Return the rules of `judged.toml`."""
     with JUDGED.open("rb") as file:
         return tuple(Rule(**row) for row in tomllib.load(file).get("rule", ()))
 
 
 def is_judged(key: str, diff: str) -> bool:
-    """Whether a mutant was looked at before."""
+    """Whether a rule accepts this mutant."""
     return any(rule.covers(Mutant(key, diff)) for rule in read_rules())
 
 
 @frozen
 class Verdicts:
-    """The state of one stage."""
+    """The results of mutation testing for one package."""
 
     package: str
     counts: Counter[str]
@@ -91,16 +91,16 @@ class Verdicts:
         counts: Counter[str] = Counter()
         survivors = []
         for key, code in work.verdicts(stage).items():
-            meant = _MEANT.get(code, "killed")
-            if meant == "survived":
+            status = _STATUS_OF_CODE.get(code, "killed")
+            if status == "survived":
                 row = known.get(key)
                 if row is None:
-                    meant = "unconfirmed"
+                    status = "unconfirmed"
                 elif row["killed"]:
-                    meant = "killed"
+                    status = "killed"
                 else:
                     survivors.append(Mutant(key, row["diff"]))
-            counts[meant] += 1
+            counts[status] += 1
         return cls(stage.package, counts, tuple(survivors), read_rules())
 
     def judged(self) -> Counter[str]:

@@ -1,4 +1,4 @@
-"""Planting one mistake into a copy of the code, and running tests there."""
+"""Seeding one bug into a copy of the code, and running tests there."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from tests.mutants.stage import COPIED, ROOT
 
 #: The names of failed tests in pytest's summary, without their parameters.
 _FAILED: Final = re.compile(r"^(?:FAILED|ERROR) (\S+?)(?:\[.*)?(?: - .*)?$", re.MULTILINE)
-#: Tests that hang on the mistake have noticed it, too.
+#: The time limit for the tests of one seeded bug.
 _RUN_S_MAX: Final = 900
 
 
-def has_its_place(broken: Break) -> bool:
-    """Whether the code has the one line that is exchanged."""
+def still_applies(broken: Break) -> bool:
+    """Whether the text to replace occurs exactly once in the source."""
     return (ROOT / broken.path).read_text().count(broken.good) == 1
 
 
 def plant(folder: Path, broken: Break) -> None:
     """Copy the code into *folder* and break it there."""
-    assert has_its_place(broken)
+    assert still_applies(broken)
     for name in COPIED:
         shutil.copytree(ROOT / name, folder / name, ignore=shutil.ignore_patterns("__pycache__"))
     shutil.copyfile(ROOT / "pyproject.toml", folder / "pyproject.toml")
@@ -34,7 +34,7 @@ def plant(folder: Path, broken: Break) -> None:
 
 
 def caught_by(folder: Path, broken: Break) -> list[str]:
-    """The first test that fails on what was planted; empty if none does."""
+    """Return the first test that fails on the seeded bug; empty if none does."""
     command = [sys.executable, "-B", "-m", "pytest", "-q", "-x", "-p", "no:cacheprovider"]
     done = subprocess.run(
         [*command, *broken.tests],

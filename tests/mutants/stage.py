@@ -1,4 +1,4 @@
-"""Where one package is mutated: a copy of the code beside the settings of mutmut."""
+"""The staging folder for mutating one package: a copy of the code with mutmut's settings."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Final
 from attrs import frozen
 
 ROOT: Final = Path(__file__).resolve().parents[2]
-#: Ignored by git, kept by `make clean`: what is in it took hours.
+#: Ignored by git but kept by `make clean`, because its contents take hours to compute.
 STAGES: Final = ROOT / ".mutants"
 COPIED: Final = ("crdt", "capability", "mesh", "cli", "simulations", "tests")
 
@@ -19,9 +19,10 @@ COPIED: Final = ("crdt", "capability", "mesh", "cli", "simulations", "tests")
 @frozen
 class Stage:
     """
-    A package, and the tests that answer for it.
+    A package, and the tests that must kill its mutants.
 
-    Only the package's own tests: what the tests of a node would notice days later is still a gap.
+    Only the package's own tests count: a bug that only node-level tests would notice is still a
+    gap.
     """
 
     package: str
@@ -32,7 +33,7 @@ class Stage:
         return STAGES / self.package.replace("/", "-")
 
 
-STAGES_OF: Final = {
+STAGE_BY_PACKAGE: Final = {
     stage.package: stage
     for stage in (
         Stage("crdt", ("tests/crdt",)),
@@ -41,8 +42,8 @@ STAGES_OF: Final = {
     )
 }
 
-# What a `raise` says is for people: its words are read in review, not compared by tests.
-# On a busy machine a quick test takes seconds, and what takes too long is said to be noticed.
+# `raise` statements are not mutated: their messages are reviewed, not compared by tests. Timeouts
+# are generous, because a quick test takes seconds on a busy machine and a timeout counts as a kill.
 _SETTINGS: Final = """
 [tool.mutmut]
 source_paths = ["crdt", "capability", "mesh", "cli", "simulations"]
@@ -60,7 +61,7 @@ use_git_change_detection = false
 on_dependency_change = "ignore"
 """
 
-# The project's own, but for the rules that the generated code itself breaks.
+# The project's mypy settings, except the rules that the generated code itself breaks.
 _TYPES: Final = """
 [mypy]
 strict = true
@@ -71,29 +72,29 @@ enable_error_code = redundant-expr, truthy-bool
 
 
 def prepare(stage: Stage) -> None:
-    """Bring the stage up to the code as it is; verdicts on functions that are the same stay."""
+    """Update the staging copy to the current code, keeping the results of unchanged functions."""
     stage.folder.mkdir(parents=True, exist_ok=True)
     differ = [_copy(ROOT / name, stage.folder / name) for name in COPIED]
     if any(differ):
-        # Of tests that it knows mutmut does not look again at what they call.
-        reached(stage).unlink(missing_ok=True)
+        # mutmut does not re-examine what the tests that it already knows call.
+        call_stats(stage).unlink(missing_ok=True)
     tests = ", ".join(f'"{test}"' for test in stage.tests)
     settings = _SETTINGS.format(package=stage.package, tests=tests, python=sys.executable)
     _write(stage.folder / "pyproject.toml", (ROOT / "pyproject.toml").read_text() + settings)
     _write(stage.folder / "mypy.ini", _TYPES)
 
 
-def reached(stage: Stage) -> Path:
-    """Which functions each test calls, as mutmut has seen it."""
+def call_stats(stage: Stage) -> Path:
+    """Return the file in which mutmut records the functions that each test calls."""
     return stage.folder / "mutants" / "mutmut-stats.json"
 
 
 def _copy(source: Path, target: Path) -> bool:
     """
-    Copy what differs: mutmut makes mutants anew of files that are newer than these.
+    Copy only the files that differ, because mutmut regenerates mutants for newer files.
 
     Returns:
-        Whether anything did.
+        Whether any file differed.
     """
     kept, differs = set(), False
     for path in sorted(source.rglob("*")):

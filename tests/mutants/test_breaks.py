@@ -7,23 +7,23 @@ from pathlib import Path
 import pytest
 
 from tests.mutants.breaks import BREAKS, Break
-from tests.mutants.planting import caught_by, has_its_place, plant
+from tests.mutants.planting import caught_by, plant, still_applies
 
-PROMISES = {"P1", "P2", "P3", "P4", "P5", "P6", "P7", "one link"}
+GUARANTEES = {"P1", "P2", "P3", "P4", "P5", "P6", "P7", "one link"}
 
 
 def test_every_guarantee_has_a_mutation() -> None:
-    assert {broken.promise for broken in BREAKS} == PROMISES
+    assert {broken.guarantee for broken in BREAKS} == GUARANTEES
 
 
-@pytest.mark.parametrize("broken", BREAKS, ids=lambda broken: f"{broken.promise} {broken.name}")
+@pytest.mark.parametrize("broken", BREAKS, ids=lambda broken: f"{broken.guarantee} {broken.name}")
 def test_mutation_still_applies_to_the_source(broken: Break) -> None:
-    assert has_its_place(broken), f"{broken.path} changed: plant the mistake where it belongs now"
+    assert still_applies(broken), f"{broken.path} changed: update the seeded bug"
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(1_000)
-@pytest.mark.parametrize("broken", BREAKS, ids=lambda broken: f"{broken.promise} {broken.name}")
+@pytest.mark.parametrize("broken", BREAKS, ids=lambda broken: f"{broken.guarantee} {broken.name}")
 def test_mutation_is_detected(
     broken: Break, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -31,4 +31,4 @@ def test_mutation_is_detected(
     tests = caught_by(tmp_path, broken)
     assert tests, f"no test noticed: {broken.name}"
     with capsys.disabled():
-        print(f"\n{broken.promise} {broken.name}: {tests[0]}")
+        print(f"\n{broken.guarantee} {broken.name}: {tests[0]}")

@@ -1,4 +1,4 @@
-"""Running the mutants of one stage: quickly at first, then the survivors one by one in earnest."""
+"""Running one package's mutants: a quick pass over all, then a thorough one over the survivors."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from pathlib import Path
 from typing import Any, Final, TypeAlias
 
 from tests.mutants.diffs import diffs_of, metas
-from tests.mutants.stage import Stage, reached
+from tests.mutants.stage import Stage, call_stats
 
-#: (mutant, what it changes) → whether a person has judged it.
+#: (mutant, its diff) → whether a rule in `judged.toml` accepts it.
 IsJudged: TypeAlias = Callable[[str, str], bool]
 
 SURVIVED: Final = 0
 #: A mutant of a function that no test calls while it runs: it may run while a module is loaded.
 UNTESTED: Final = 33
-#: Of one run of a stage's tests; what takes longer is stuck, so it was noticed.
+#: The time limit for one run of a package's tests; a timeout counts as a kill.
 CONFIRM_S_MAX: Final = 1_800
 _MUTMUT: Final = Path(sys.executable).with_name("mutmut")
 
 
 def run(stage: Stage, *, again: bool, is_judged: IsJudged) -> None:
-    """Have mutmut decide what is not decided, or show the unjudged survivors to today's tests."""
+    """Run mutmut on the untested mutants or, with *again*, on the unjudged survivors."""
     names: list[str] = []
     if again:
         diffs = diffs_of(_generated(stage))
@@ -40,7 +40,7 @@ def run(stage: Stage, *, again: bool, is_judged: IsJudged) -> None:
 
 
 def verdicts(stage: Stage) -> dict[str, int | None]:
-    """Mutant → the exit code of the tests under it; None while it has not been tried."""
+    """Map each mutant to the exit code of its tests; None if it has not been run."""
     found: dict[str, int | None] = {}
     for path in metas(_generated(stage)):
         found |= json.loads(path.read_text())["exit_code_by_key"]
@@ -49,10 +49,10 @@ def verdicts(stage: Stage) -> dict[str, int | None]:
 
 def confirm(stage: Stage, *, is_judged: IsJudged) -> None:
     """
-    Write each survivor into the source; run its module's and all tests that reach it in earnest.
+    Apply each survivor to the source, and run its module's tests and all that reach it.
 
-    This is slow, and fair: mutmut switches mutants on only after all is imported, which what runs
-    at import does not feel, and its runs try few examples. Those that were judged are spared it.
+    This is slow but accurate. mutmut enables mutants only after the imports, which misses code that
+    runs at import time, and its runs try few examples. Accepted survivors are skipped.
     """
     known, reaching = read_confirmed(stage), _reaching(stage)
     diffs = diffs_of(_generated(stage))
@@ -66,9 +66,11 @@ def confirm(stage: Stage, *, is_judged: IsJudged) -> None:
         killed = False
         if not is_judged(key, diff):
             with _applied(stage, key):
-                # All cases of a test, even those that were not among the few of the first run.
+                # Run all cases of each test, not only the few of the first pass.
                 tests = {name.partition("[")[0] for name in reaching.get(_function(key), ())}
-                killed = _fails(stage, [*_own(stage, key), *sorted(tests)] if reaching else ())
+                killed = _fails(
+                    stage, [*_own_tests(stage, key), *sorted(tests)] if reaching else ()
+                )
         known[key] = {"diff": diff, "killed": killed}
         confirmed(stage).write_text(json.dumps(known, indent=1))
 
@@ -109,16 +111,16 @@ def _source(stage: Stage, key: str) -> Path:
 
 
 def _reaching(stage: Stage) -> dict[str, list[str]]:
-    """Function → the tests during which it is called, as mutmut saw them; empty if it has not."""
-    path = reached(stage)
+    """Map each function to the tests that call it; empty if mutmut has not recorded that."""
+    path = call_stats(stage)
     known: dict[str, list[str]] = (
         json.loads(path.read_text())["tests_by_mangled_function_name"] if path.exists() else {}
     )
     return known
 
 
-def _own(stage: Stage, key: str) -> list[str]:
-    """The module's own tests, where the tree of the tests mirrors the code's."""
+def _own_tests(stage: Stage, key: str) -> list[str]:
+    """Return the module's own test file, if the test tree mirrors it."""
     source = _source(stage, key).relative_to(stage.folder)
     mirrored = Path("tests", source.parent, f"test_{source.name}")
     return [str(mirrored)] if (stage.folder / mirrored).exists() else []

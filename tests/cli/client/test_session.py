@@ -16,7 +16,7 @@ from mesh.core import sessions
 from mesh.observe.processes import lives, look
 from tests.cli.machine import ROOT, Machine
 
-#: An agent: claims the best task by a command line of its own, then works for long.
+#: An agent that claims the best task through a shell command, then works for a long time.
 AGENT = """
 import subprocess, sys, time
 mesh = [sys.executable, "-m", "cli", "--home", sys.argv[1]]
@@ -47,13 +47,13 @@ def test_agents_get_separate_sessions_and_a_dead_agents_claim_is_released(runnin
     running.ok("create", "one")
     running.ok("create", "other")
     with agent(running) as first, agent(running):
-        held = running.ok("agents")
-        assert len({one["agent"] for one in held}) == 2
+        agents = running.ok("agents")
+        assert len({agent["agent"] for agent in agents}) == 2
         assert running.ok("ready") == []
         first.kill()
         first.wait()
-        until = time.monotonic() + 10
-        while not (ready := running.ok("ready")) and time.monotonic() < until:
+        deadline_s = time.monotonic() + 10
+        while not (ready := running.ok("ready")) and time.monotonic() < deadline_s:
             time.sleep(0.1)
         (free,) = ready
         assert free["title"] in {"one", "other"}
@@ -63,7 +63,7 @@ def test_next_command_detects_a_dead_session_without_a_node(founded: Machine) ->
     founded.ok("create", "one")
     with agent(founded):
         assert founded.ok("ready") == []
-    assert [one["title"] for one in founded.ok("ready")] == ["one"]
+    assert [task["title"] for task in founded.ok("ready")] == ["one"]
 
 
 def test_agent_session_uses_the_agents_id(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -20,15 +20,15 @@ from mesh.operations.version import LINES_TYPE, VERSION, VERSION_HEADER
 Serve = Callable[..., Path]
 
 
-#: What a node that speaks HTTP alone says to a line of JSON.
+#: The response of an HTTP-only node to a line of JSON.
 BAD_REQUEST = b"HTTP/1.1 400 \r\nConnection: close\r\n\r\n"
 
 
 @pytest.fixture
 def serve(tmp_path: Path) -> Serve:
-    """A socket that reads one request, sends these bytes and hangs up, or first refuses a line."""
+    """Return a factory for a socket that answers one request; an old node first rejects JSON."""
 
-    def start(answer: bytes, *, after_s: float = 0.0, is_old: bool = False) -> Path:
+    def start(response: bytes, *, after_s: float = 0.0, is_old: bool = False) -> Path:
         path = tmp_path / "s"
         listener = socket.socket(socket.AF_UNIX)
         listener.bind(str(path))
@@ -36,12 +36,12 @@ def serve(tmp_path: Path) -> Serve:
 
         def run() -> None:
             with listener:
-                for said in (BAD_REQUEST, answer) if is_old else (answer,):
+                for reply in (BAD_REQUEST, response) if is_old else (response,):
                     with listener.accept()[0] as connection:
-                        asked = connection.recv(65_536)
-                        assert asked.startswith(b"{") == (said is not answer or not is_old)
+                        request = connection.recv(65_536)
+                        assert request.startswith(b"{") == (reply is not response or not is_old)
                         time.sleep(after_s)
-                        connection.sendall(said)
+                        connection.sendall(reply)
 
         threading.Thread(target=run, daemon=True).start()
         return path
@@ -53,7 +53,7 @@ def line(document: Any) -> bytes:
     return json.dumps(document).encode() + b"\n"
 
 
-def by_http(
+def http_response(
     document: Any, *, version: str = VERSION, status: str = "200 OK", more: str = ""
 ) -> bytes:
     body = json.dumps(document).encode()
@@ -61,22 +61,22 @@ def by_http(
     return f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body
 
 
-def nobody_warns(text: str) -> None:
+def fail_on_warning(text: str) -> None:
     raise AssertionError(text)
 
 
 def test_result_follows_notifications(serve: Serve) -> None:
-    told: list[Any] = []
+    items: list[Any] = []
     path = serve(line({"told": 1}) + line({"told": 2}) + line({"data": [3], "version": VERSION}))
-    assert client.call(path, "sync", {}, on_item=told.append, warn=nobody_warns) == [3]
-    assert told == [1, 2]
+    assert client.call(path, "sync", {}, on_item=items.append, warn=fail_on_warning) == [3]
+    assert items == [1, 2]
 
 
 def test_client_falls_back_to_http(serve: Serve) -> None:
-    said: list[str] = []
-    path = serve(by_http({"schema_version": 1, "data": 1}, version="0.0.9"), is_old=True)
-    assert client.call(path, "status", {}, warn=said.append) == 1
-    assert "0.0.9" in said[0] and VERSION in said[0] and "mesh down" in said[0]
+    warnings: list[str] = []
+    path = serve(http_response({"schema_version": 1, "data": 1}, version="0.0.9"), is_old=True)
+    assert client.call(path, "status", {}, warn=warnings.append) == 1
+    assert "0.0.9" in warnings[0] and VERSION in warnings[0] and "mesh down" in warnings[0]
 
 
 ERROR = {"code": "no_such", "message": "m", "hint": "h", "retryable": False}
@@ -84,11 +84,11 @@ ERROR = {"code": "no_such", "message": "m", "hint": "h", "retryable": False}
 
 @pytest.mark.parametrize("is_old", [False, True])
 def test_an_error_keeps_its_code_and_gets_its_exit_code(serve: Serve, is_old: bool) -> None:
-    answer = line({"error": ERROR, "status": 404, "version": VERSION})
+    response = line({"error": ERROR, "status": 404, "version": VERSION})
     if is_old:
-        answer = by_http({"schema_version": 1, "error": ERROR}, status="404 Not Found")
+        response = http_response({"schema_version": 1, "error": ERROR}, status="404 Not Found")
     with pytest.raises(client.NodeError) as caught:
-        client.call(serve(answer, is_old=is_old), "show", {}, warn=nobody_warns)
+        client.call(serve(response, is_old=is_old), "show", {}, warn=fail_on_warning)
     assert (caught.value.code, caught.value.exit_code) == ("no_such", 3)
 
 
@@ -101,8 +101,8 @@ def test_an_error_keeps_its_code_and_gets_its_exit_code(serve: Serve, is_old: bo
         (line({"told": 1}), False),
         (b"", True),
         (b"nonsense\r\n\r\n", True),
-        (by_http({"schema_version": 1, "data": 1})[:-3], True),
-        (by_http({"told": 1}, more=f"Content-Type: {LINES_TYPE}\r\n"), True),
+        (http_response({"schema_version": 1, "data": 1})[:-3], True),
+        (http_response({"told": 1}, more=f"Content-Type: {LINES_TYPE}\r\n"), True),
     ],
 )
 def test_truncated_response_is_an_unknown_outcome(
@@ -119,23 +119,23 @@ def test_timeout_is_an_unknown_outcome(tmp_path: Path) -> None:
         listener.bind(str(tmp_path / "s"))
         listener.listen(1)
         with pytest.raises(Unknown):
-            client.call(tmp_path / "s", "create", {}, timeout_s=0.2, warn=nobody_warns)
+            client.call(tmp_path / "s", "create", {}, timeout_s=0.2, warn=fail_on_warning)
 
 
 def test_long_timeout_does_not_overflow(serve: Serve) -> None:
-    """In milliseconds 2**32 are 0 to the kernel: a quiet `mesh watch` ended after 18 days."""
+    """A timeout of 2**32 ms wraps to 0, which once ended a quiet `mesh watch` after 18 days."""
     path = serve(line({"data": "late", "version": VERSION}), after_s=0.5)
-    found = client.call(path, "watch", {}, timeout_s=2**32 / 1_000 + 0.1, warn=nobody_warns)
+    found = client.call(path, "watch", {}, timeout_s=2**32 / 1_000 + 0.1, warn=fail_on_warning)
     assert found == "late"
 
 
 def test_socket_without_a_listener_is_distinguished(tmp_path: Path) -> None:
     with pytest.raises(client.NotRunning):
-        client.call(tmp_path / "none", "create", {}, warn=nobody_warns)
+        client.call(tmp_path / "none", "create", {}, warn=fail_on_warning)
     with socket.socket(socket.AF_UNIX) as dead:
         dead.bind(str(tmp_path / "dead"))
     with pytest.raises(client.NotRunning):
-        client.call(tmp_path / "dead", "create", {}, warn=nobody_warns)
+        client.call(tmp_path / "dead", "create", {}, warn=fail_on_warning)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere a full queue refuses connections")

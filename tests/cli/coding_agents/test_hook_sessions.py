@@ -15,14 +15,14 @@ PRINTED: Final = "make: *** [all] Error 1\n{}: error: no ink\n"
 
 
 class Agent(NamedTuple):
-    """Its events with what it says of each, and how its commands know the session."""
+    """A coding agent's hook events with their payloads, and where it passes its session id."""
 
     start: tuple[str, dict[str, Any]]
     use: tuple[str, dict[str, Any]]
     used: tuple[str, dict[str, Any]] | None
     stop: tuple[str, dict[str, Any]]
-    #: What is said beside at a stop at which it is to be left alone.
-    left_alone: tuple[dict[str, Any], ...]
+    #: Extra payload fields of the stop events at which the agent must not be continued.
+    quiet_stops: tuple[dict[str, Any], ...]
     end: tuple[str, dict[str, Any]]
     id_key: str
     variable: str
@@ -85,7 +85,7 @@ AGENTS: Final = {
 
 @pytest.fixture(scope="module")
 def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
-    """One for all of them: no session sees another's."""
+    """One node for all tests, since sessions do not see each other's state."""
     machine = Machine(tmp_path_factory.mktemp("agents") / "one")
     machine.ok("init", "--name", "acme")
     machine.ok("up", *APART)
@@ -97,40 +97,40 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
 def test_session_receives_context_in_its_agents_format(running: Machine, tool: str) -> None:
     agent = AGENTS[tool]
 
-    def told(event: tuple[str, dict[str, Any]], **more: Any) -> str:
-        name, says = event
-        sent = {agent.id_key: "s1", "hook_event_name": name, "cwd": "/srv", **says, **more}
+    def hook(event: tuple[str, dict[str, Any]], **more: Any) -> str:
+        name, payload = event
+        sent = {agent.id_key: "s1", "hook_event_name": name, "cwd": "/srv", **payload, **more}
         run = running.run("hook", name, "--for", tool, stdin=json.dumps(sent))
         assert (run.returncode, run.stderr) == (0, "")
         return text_in(read(tool, name, run.stdout))
 
     running.ok("error", "add", "lib/x.c:99: error: no ink", "--fix", "buy some")
     task = running.ok("create", "Print it")["short"]
-    assert f'{task} "Print it"' in told(agent.start)
+    assert f'{task} "Print it"' in hook(agent.start)
     running.ok("claim", task, **{agent.variable: "s1"})
-    assert told(agent.use) == ""
-    for beside in agent.left_alone:
-        assert told(agent.stop, **beside) == ""
+    assert hook(agent.use) == ""
+    for extra in agent.quiet_stops:
+        assert hook(agent.stop, **extra) == ""
     assert f'This session still has claims, so no one else can take: {task} "Print it"' in (
-        told(agent.stop)
+        hook(agent.stop)
     )
-    assert told(agent.stop) == ""
+    assert hook(agent.stop) == ""
     if agent.used:
-        assert told(agent.used).endswith('"buy some"')
+        assert hook(agent.used).endswith('"buy some"')
     running.ok("--session", "boss", "update", task, "--set", "status=cancelled")
-    assert f'Your claim on {task} "Print it" has ended: cancelled.' in told(agent.use)
-    assert told(agent.use) == ""
-    assert told(agent.end) == ""
+    assert f'Your claim on {task} "Print it" has ended: cancelled.' in hook(agent.use)
+    assert hook(agent.use) == ""
+    assert hook(agent.end) == ""
 
 
 def test_forked_session_receives_context_at_its_first_tool_use(running: Machine) -> None:
-    """Claude Code drops what a hook says at the start of one."""
+    """Claude Code drops the start hook's output for a forked session."""
 
-    def told(event: str, **more: str) -> str:
+    def hook(event: str, **more: str) -> str:
         sent = json.dumps({"session_id": "s2", **more})
         run = running.run("hook", event, "--for", "claude", stdin=sent)
         return text_in(read("claude", event, run.stdout))
 
-    assert told("SessionStart", source="fork") == ""
-    assert "You are claude-code s2 at" in told("PreToolUse")
-    assert told("PreToolUse") == ""
+    assert hook("SessionStart", source="fork") == ""
+    assert "You are claude-code s2 at" in hook("PreToolUse")
+    assert hook("PreToolUse") == ""

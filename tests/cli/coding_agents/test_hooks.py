@@ -24,8 +24,8 @@ OTHERS = {
     "model": "opus",
     "hooks": {"Stop": [{"hooks": [{"type": "command", "command": "say done"}]}]},
 }
-#: As people and formatters write it, with what is short on one line.
-BY_HAND = """{
+#: Formatted as people and formatters do, with short values on one line.
+HANDWRITTEN = """{
   "permissions": { "allow": ["Bash(ls:*)", "Read"] },
   "hooks": { "Stop": [{ "hooks": [{ "type": "command", "command": "say done" }] }] }
 }
@@ -47,7 +47,7 @@ def files(folder: Path) -> dict[str, str]:
 def test_setup_preserves_other_file_content(founded: Machine, project: Path, agent: str) -> None:
     texts = {
         "AGENTS.md": "# Rules\n\nBe kind.",
-        ".claude/settings.json": BY_HAND,
+        ".claude/settings.json": HANDWRITTEN,
         ".codex/hooks.json": json.dumps(OTHERS, indent=2) + "\n",
         ".gemini/settings.json": json.dumps({"theme": "ä"}, ensure_ascii=False, indent="\t"),
         ".cursor/hooks.json": json.dumps({"version": 1, "hooks": {"stop": [{"command": "x"}]}}),
@@ -81,7 +81,7 @@ def test_setup_preserves_other_file_content(founded: Machine, project: Path, age
 
 @pytest.mark.parametrize("agent", [tool for tool in TOOLS if tool != "opencode"])
 def test_hooks_are_silent_without_a_mesh(founded: Machine, project: Path, agent: str) -> None:
-    """The settings go with the project to everybody."""
+    """The settings are committed with the project, and reach people without `mesh`."""
     founded.ok("setup", agent, cwd=project)
     text = "".join(t for name, t in files(project).items() if name.endswith(".json"))
     calls = re.findall(r'"command": ("mesh .*?[^\\]")', text)
@@ -116,8 +116,10 @@ def test_a_hook_never_fails(tmp_path: Path, founded: Machine, stdin: str) -> Non
 
 
 def test_mistyped_hook_blocks_nothing(founded: Machine) -> None:
-    for words in (["hook"], ["hook", "Stop"], ["hook", "Stop", "--for", "nobody"]):
-        assert founded.run(*words).returncode == 1, "2 would refuse what the agent is about to do"
+    for arguments in (["hook"], ["hook", "Stop"], ["hook", "Stop", "--for", "nobody"]):
+        assert founded.run(*arguments).returncode == 1, (
+            "2 would refuse what the agent is about to do"
+        )
     assert founded.run("create").returncode == 2
 
 
@@ -125,9 +127,9 @@ def test_hook_does_not_wait_for_stdin_to_close(running: Machine) -> None:
     reader, writer = os.pipe()
     os.write(writer, b'{"session_id": "1f0c"}')
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
-    words = ["hook", "SessionStart", "--for", "claude"]
+    arguments = ["hook", "SessionStart", "--for", "claude"]
     run = subprocess.run(
-        [sys.executable, "-m", "cli", "--home", str(running.home), *words],
+        [sys.executable, "-m", "cli", "--home", str(running.home), *arguments],
         stdin=reader,
         capture_output=True,
         text=True,
@@ -154,8 +156,8 @@ def test_unresponsive_node_is_awaited_only_once(running: Machine) -> None:
         assert min(wait_s() for _ in range(3)) < RESPONSE_TIMEOUT_S
     finally:
         os.kill(running.pid, signal.SIGCONT)
-    said = running.run("hook", "SessionStart", "--for", "claude", stdin="{}").stdout
-    assert "You are" in said, "at the start it is asked all the same"
+    output = running.run("hook", "SessionStart", "--for", "claude", stdin="{}").stdout
+    assert "You are" in output, "the start hook always calls the node"
 
 
 def test_agent_is_notified_when_no_node_runs(founded: Machine) -> None:
@@ -168,14 +170,14 @@ def test_agent_is_notified_when_no_node_runs(founded: Machine) -> None:
 def test_doctor_reports_which_hooks_are_active(running: Machine, project: Path) -> None:
     def finding() -> dict[str, object]:
         found = json.loads(running.run("--json", "doctor").stdout)["data"]
-        (hooks,) = (one for one in found if one["check"] == "hooks")
+        (hooks,) = (item for item in found if item["check"] == "hooks")
         return dict(hooks)
 
     running.ok("setup", "claude", cwd=project)
     assert finding()["ok"] and "not called yet" in str(finding()["found"])
     session = json.dumps({"session_id": "1f0c"})
-    said = running.run("hook", "SessionStart", "--for", "claude", stdin=session).stdout
-    assert "You are claude-code 1f0c at" in said
+    output = running.run("hook", "SessionStart", "--for", "claude", stdin=session).stdout
+    assert "You are claude-code 1f0c at" in output
     running.run("hook", "Stop", "--for", "claude", stdin=session)
     assert "SessionStart" in str(finding()["found"]) and "Stop never" not in str(finding()["found"])
     long_ago_s = time.time() - 12 * 86_400
@@ -183,7 +185,7 @@ def test_doctor_reports_which_hooks_are_active(running: Machine, project: Path) 
     assert not finding()["ok"] and "SessionStart 12 days ago" in str(finding()["found"])
 
 
-#: What OpenCode does with a plugin, of both its versions.
+#: A script that drives a plugin as both versions of OpenCode do.
 HOST = """
 const { default: plugin } = await import(process.argv[2])
 const hooks = {}, prompts = []
@@ -227,4 +229,4 @@ def test_opencode_plugin_supports_both_versions(
     found = json.loads(run.stdout)
     assert found["system"] == [{"type": "text", "text": "told"}] * 2
     assert found["old"] == ["told"]
-    assert [one.get("text") for one in found["prompts"]] == ["told", None]
+    assert [prompt.get("text") for prompt in found["prompts"]] == ["told", None]

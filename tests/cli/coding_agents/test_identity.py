@@ -35,7 +35,10 @@ def finish(task: str, **meta: object) -> str:
 
 
 def test_codex_sessions_that_start_together_have_different_names():
-    assert len({sessions.label(sessions.of_program("codex", each)) for each in CODEX_IDS}) == 2
+    assert (
+        len({sessions.label(sessions.of_program("codex", session_id)) for session_id in CODEX_IDS})
+        == 2
+    )
 
 
 async def test_a_claim_from_a_sandbox_is_not_reaped(tmp_path: Path):
@@ -95,8 +98,8 @@ def test_the_finish_tool_checks_the_commits_in_the_agents_folder(running: Machin
     (repository / "main.py").write_text("")
     git = ["git", "-c", "user.name=t", "-c", "user.email=t@example.com"]
     later = {**os.environ, "GIT_COMMITTER_DATE": "2090-01-01T00:00:00Z"}
-    for words in (["init", "-q"], ["add", "."], ["commit", "-qm", "code"]):
-        subprocess.run([*git, *words], cwd=repository, env=later, check=True)
+    for arguments in (["init", "-q"], ["add", "."], ["commit", "-qm", "code"]):
+        subprocess.run([*git, *arguments], cwd=repository, env=later, check=True)
     run = running.run("--session", "ada", "mcp", stdin=finish(task), cwd=repository)
     result = json.loads(run.stdout)["result"]
     assert result["isError"] and "main.py" in result["content"][0]["text"]
@@ -106,8 +109,8 @@ async def test_a_subagent_does_not_swallow_the_news_of_a_lost_claim(tmp_path: Pa
     async with mesh_of(tmp_path) as mesh:
 
         async def halts(**more: str) -> bool:
-            said = await mesh.anna.do("hook", "a", event="PreToolUse", tool="claude", **more)
-            return said["halts"] and "cancelled" in said["text"]
+            response = await mesh.anna.do("hook", "a", event="PreToolUse", tool="claude", **more)
+            return response["halts"] and "cancelled" in response["text"]
 
         task = await mesh.anna.new("One")
         await mesh.anna.do("claim", "a", node=task)

@@ -30,8 +30,8 @@ FORMS: tuple[dict[str, Any], ...] = (
 def test_edited_document_has_the_new_value(old: Any, new: Any, form: dict[str, Any]) -> None:
     text = f" {json.dumps(old, **form)}\n"
     assert rewritten(text, old) == text
-    says = json.loads(rewritten(text, new))
-    assert json.dumps(says, sort_keys=True) == json.dumps(new, sort_keys=True)
+    edited = json.loads(rewritten(text, new))
+    assert json.dumps(edited, sort_keys=True) == json.dumps(new, sort_keys=True)
 
 
 @given(st.dictionaries(st.text(max_size=3), VALUES, min_size=1), VALUES, st.sampled_from(FORMS[:3]))

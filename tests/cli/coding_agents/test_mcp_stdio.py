@@ -54,14 +54,14 @@ def test_the_official_client_calls_every_tool(running: Machine, mode: str) -> No
             listed = (await session.list_tools()).tools
             assert [tool.name for tool in listed] == list(TOOLS)
 
-            async def call(tool: str, **given: Any) -> str:
-                found = await session.call_tool(tool, given)
+            async def call(tool: str, **arguments: Any) -> str:
+                found = await session.call_tool(tool, arguments)
                 assert not found.is_error, found
                 return str(found.content[0].text)
 
             task = (await call("ready", claim=True)).split()[0]
             await call("update", id=task, progress=10)
-            # Found, taken, reported and finished by three calls.
+            # Three calls find, claim, report on and finish a task.
             assert "[completed]" in await call("finish", id=task, outcome="done")
             assert "Draw the logo" in await call("prime")
             await call("create", title="next")

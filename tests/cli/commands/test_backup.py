@@ -11,7 +11,7 @@ from tests.cli.machine import APART, Machine
 def test_a_running_node_is_backed_up_and_restored(
     running: Machine, machine: Callable[[str], Machine], tmp_path: Path
 ) -> None:
-    made = running.ok("create", "Kept")
+    created = running.ok("create", "Kept")
     data = running.ok("backup", "here.backup", cwd=tmp_path)
     file = tmp_path / "here.backup"
     assert data["file"] == str(file) and data["bytes"] == file.stat().st_size
@@ -21,7 +21,7 @@ def test_a_running_node_is_backed_up_and_restored(
     restored = other.ok("restore", str(file))
     assert restored["entries"] == data["entries"] and not restored["waits"]
     other.ok("up", *APART)
-    assert other.ok("show", made["id"])["title"] == "Kept"
+    assert other.ok("show", created["id"])["title"] == "Kept"
     other.ok("create", "New")
 
 

@@ -19,12 +19,12 @@ from tests.cli import legacy_agent
 from tests.cli.machine import APART, ROOT, Machine
 
 TASKS = 200
-#: Only that a test which hangs ends: it takes 40 s on a busy machine.
-LONGEST_S = 240
+#: Only ends a hanging test; a run takes 40 s on a busy machine.
+TIMEOUT_S = 240
 
 
 def hive(project: Path, count: int) -> Path:
-    """A `hive.db` as version 2 makes it, with pending tasks."""
+    """Create a `hive.db` of Claude Flow version 2, with pending tasks."""
     path = project / ".hive-mind/hive.db"
     path.parent.mkdir(parents=True)
     with closing(sqlite3.connect(path)) as database:
@@ -48,7 +48,7 @@ def hive(project: Path, count: int) -> Path:
 
 
 def store(project: Path, count: int) -> Path:
-    """A `tasks/store.json` as version 3 makes it."""
+    """Create a `tasks/store.json` of Claude Flow version 3."""
     path = project / ".claude-flow/tasks/store.json"
     path.parent.mkdir(parents=True)
     tasks = {
@@ -70,7 +70,7 @@ def store(project: Path, count: int) -> Path:
 
 
 def states(project: Path) -> Counter[str]:
-    """What Claude Flow says of all tasks."""
+    """Count the tasks in Claude Flow's stores by status."""
     with closing(sqlite3.connect(project / ".hive-mind/hive.db", timeout=30)) as database:
         found = Counter(row[0] for row in database.execute("SELECT status FROM tasks"))
     tasks = json.loads((project / ".claude-flow/tasks/store.json").read_text())["tasks"]
@@ -78,10 +78,10 @@ def states(project: Path) -> Counter[str]:
 
 
 @contextmanager
-def command(machine: Machine, *words: str, log: Path) -> Iterator[subprocess.Popen[bytes]]:
+def command(machine: Machine, *arguments: str, log: Path) -> Iterator[subprocess.Popen[bytes]]:
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "LOG": str(log)}
     process = subprocess.Popen(
-        [sys.executable, "-m", "cli", "--home", str(machine.home), *words],
+        [sys.executable, "-m", "cli", "--home", str(machine.home), *arguments],
         env=environment,
         stdout=subprocess.DEVNULL,
     )
@@ -92,49 +92,49 @@ def command(machine: Machine, *words: str, log: Path) -> Iterator[subprocess.Pop
         process.wait(30)
 
 
-@pytest.mark.timeout(LONGEST_S + 60)
+@pytest.mark.timeout(TIMEOUT_S + 60)
 def test_twenty_agents_do_each_task_once_despite_bridge_faults(
     running: Machine, tmp_path: Path
 ) -> None:
     project, log = tmp_path / "lamp", tmp_path / "log"
-    places = [hive(project, TASKS // 2), store(project, TASKS // 2)]
+    stores = [hive(project, TASKS // 2), store(project, TASKS // 2)]
     log.touch()
     running.ok("bridge", "claude-flow", str(project), "--once")
-    said = 'echo "${MESH_TASK_TITLE#Task } mesh" >> "$LOG"; sleep 0.6; echo "done here"'
+    script = 'echo "${MESH_TASK_TITLE#Task } mesh" >> "$LOG"; sleep 0.6; echo "done here"'
     with ExitStack() as stack:
         for number in range(10):
-            words = [legacy_agent.__file__, f"old-{number}", str(places[number % 2]), str(log)]
-            agent = subprocess.Popen([sys.executable, "-S", *words])
+            arguments = [legacy_agent.__file__, f"old-{number}", str(stores[number % 2]), str(log)]
+            agent = subprocess.Popen([sys.executable, "-S", *arguments])
             stack.callback(agent.wait, 30)
             stack.callback(agent.kill)
         for _ in range(2):
-            work = ("work", "--jobs", "5", "--", "sh", "-c", said)
+            work = ("work", "--jobs", "5", "--", "sh", "-c", script)
             stack.enter_context(command(running, *work, log=log))
-        # Killed wherever it is in its work.
+        # Kill the bridge at arbitrary points.
         for lives_s in (1.5, 2.0, 2.5, 3.0):
             with command(running, "bridge", "claude-flow", str(project), log=log) as bridge:
                 time.sleep(lives_s)
                 bridge.kill()
-        until_s, is_restarted = time.monotonic() + LONGEST_S, False
+        deadline_s, is_restarted = time.monotonic() + TIMEOUT_S, False
         while states(project) != {"completed": TASKS}:
-            # It gives up where no node runs as it starts; then whoever looks after it tries again.
+            # The bridge exits if no node runs when it starts; restart it as a supervisor would.
             with command(running, "bridge", "claude-flow", str(project), log=log) as bridge:
                 if not is_restarted:
                     running.ok("down")
                     running.ok("up", *APART)
                     is_restarted = True
                 while bridge.poll() is None and states(project) != {"completed": TASKS}:
-                    assert time.monotonic() < until_s, (states(project), log.read_text()[-500:])
+                    assert time.monotonic() < deadline_s, (states(project), log.read_text()[-500:])
                     time.sleep(0.2)
     lines = [line.split() for line in log.read_text().splitlines()]
     done = Counter(task for task, _ in lines)
     assert set(done.values()) == {1} and len(done) == TASKS, done.most_common(5)
-    # The agents of each store, and those of the mesh, have had their part.
+    # The agents of both stores and those of the mesh have all done some tasks.
     sides = {who if who == "mesh" else int(who[-1]) % 2 for _, who in lines}
     assert sides == {"mesh", 0, 1}
     running.ok("bridge", "claude-flow", str(project), "--once")
     found = running.ok("list", "--kind", "task")
-    assert Counter(one["status"] for one in found) == {"completed": TASKS}
-    with closing(sqlite3.connect(places[0])) as database:
+    assert Counter(item["status"] for item in found) == {"completed": TASKS}
+    with closing(sqlite3.connect(stores[0])) as database:
         results = {row[0] for row in database.execute("SELECT result FROM tasks")}
     assert "done here" in results and len(results) > 1

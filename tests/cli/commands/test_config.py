@@ -21,7 +21,7 @@ def test_up_options_and_config_set_share_one_file(founded: Machine) -> None:
     founded.ok("config", "set", "listen", "127.0.0.2:0", "127.0.0.3:0")
     assert file.read_text().startswith("# for the office\n")
     founded.ok("up")
-    assert [one.rpartition(":")[0] for one in founded.ok("status")["listen"]] == [
+    assert [row.rpartition(":")[0] for row in founded.ok("status")["listen"]] == [
         "127.0.0.2",
         "127.0.0.3",
     ]
@@ -35,7 +35,7 @@ def test_environment_overrides_the_file_and_is_not_saved(founded: Machine) -> No
     founded.ok("up", *APART, MESH_REGION="eu", MESH_ADVERTISE="a.example:1,b.example:2")
     assert founded.ok("status")["advertised"] == ["a.example:1", "b.example:2"]
     founded.ok("down")
-    by = {one["name"]: one["from"] for one in founded.ok("config", "get", MESH_REGION="eu")}
+    by = {row["name"]: row["from"] for row in founded.ok("config", "get", MESH_REGION="eu")}
     assert (by["region"], by["listen"], by["advertise"]) == ("environment", "file", "default")
     assert "MESH_BEAT_S" in founded.fails(2, "up", MESH_BEAT_S="often")["message"]
 
@@ -54,8 +54,8 @@ def test_development_profile_keeps_the_node_local(founded: Machine) -> None:
 def test_production_profile_requires_backups(founded: Machine, tmp_path: Path) -> None:
     assert founded.ok("config", "get", "alerts", MESH_PROFILE="production")["value"] == ["console"]
     assert "127.0.0.1:9464" in founded.run("config", "set", "profile", "production").stdout
-    for words in (["config", "check"], ["doctor"]):
-        run = founded.run(*words)
+    for arguments in (["config", "check"], ["doctor"]):
+        run = founded.run(*arguments)
         assert run.returncode == 1 and "mesh config set backup_folder" in run.stdout
     founded.ok("config", "set", "backup_folder", str(tmp_path))
     assert founded.ok("config", "check") == []
@@ -83,13 +83,13 @@ def test_invalid_setting_is_reported_with_a_suggestion(founded: Machine) -> None
 
 
 def test_settings_of_an_earlier_version_still_apply(founded: Machine) -> None:
-    former = founded.home / "up.json"
-    former.write_text('{"listen": [["127.0.0.1", 0]], "mdns": false, "advertise": []}')
+    legacy = founded.home / "up.json"
+    legacy.write_text('{"listen": [["127.0.0.1", 0]], "mdns": false, "advertise": []}')
     founded.ok("up")
     status = founded.ok("status")
     assert (status["mdns"], status["advertised"]) == ("off", [])
     founded.ok("down")
-    assert not former.exists()
+    assert not legacy.exists()
     assert founded.ok("config", "get", "advertise")["value"] == []
 
 
@@ -100,19 +100,19 @@ def test_backup_is_made_when_none_is_from_the_last_hour(founded: Machine, tmp_pa
     founded.ok("config", "set", "backup_folder", str(folder))
     for _ in range(2):
         founded.ok("up", *APART)
-        until = time.monotonic() + 20
-        while not list(folder.glob("*.backup")) and time.monotonic() < until:
+        deadline_s = time.monotonic() + 20
+        while not list(folder.glob("*.backup")) and time.monotonic() < deadline_s:
             time.sleep(0.05)
         founded.ok("down")
     (file,) = folder.glob("*.backup")
     findings = {
-        one["check"]: one for one in json.loads(founded.run("--json", "doctor").stdout)["data"]
+        row["check"]: row for row in json.loads(founded.run("--json", "doctor").stdout)["data"]
     }
     assert findings["backups"]["ok"]
     other = Machine(tmp_path / "other")
     assert other.ok("restore", str(file))["entries"] == 1
     assert other.ok("config", "get", "backup_folder")["value"] == str(folder)
-    # A disk that is away is a finding, and no reason not to start.
+    # A missing backup disk is reported, but does not prevent the start.
     folder.rename(tmp_path / "away")
     assert "is not a folder" in founded.run("config", "check").stdout
     founded.ok("up")

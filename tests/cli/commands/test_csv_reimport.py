@@ -17,7 +17,7 @@ from tests.mesh.node.test_node import founded
 
 
 def edited(text: str, changes: dict[str, dict[str, str]], *new: dict[str, str]) -> bytes:
-    """The table as an old spreadsheet saves it, with other cells in the rows of these titles."""
+    """Return the table as an old spreadsheet saves it, with *changes* by row title."""
     rows = list(csv.DictReader(StringIO(text)))
     out = StringIO()
     writer = csv.DictWriter(out, rows[0], delimiter=";")
@@ -27,7 +27,7 @@ def edited(text: str, changes: dict[str, dict[str, str]], *new: dict[str, str]) 
 
 
 def test_only_edited_cells_are_written(tmp_path: Path) -> None:
-    app, where = App(), {"dry_run": False, "under": None}
+    app, options = App(), {"dry_run": False, "under": None}
     app.set_home(founded(tmp_path / "a"))
 
     def table() -> Any:
@@ -41,14 +41,16 @@ def test_only_edited_cells_are_written(tmp_path: Path) -> None:
         {"title": "Drei", "path": "/acme/Zwei", "labels": "b, a"},
     )
     app.call("update", {"node": one["id"], "set": [["priority", "0"]]})
-    found = apply_edits(app, exported_rows(data), where)
+    found = apply_edits(app, exported_rows(data), options)
     assert found is not None and found.keys() >= {"root", "superseded", "absent", "skipped"}
     assert [found[name] for name in ("created", "updated", "unchanged")] == [1, 2, 1]
-    assert ["priority was changed here" in one["reason"] for one in found["warnings"]] == [True]
+    assert ["priority was changed here" in warning["reason"] for warning in found["warnings"]] == [
+        True
+    ]
     now = {row["path"]: row for row in csv.DictReader(StringIO(table()))}
     assert now["/acme/Maß"]["priority"] == "0" and now["/acme/Zwei"]["status"] == "completed"
     assert now["/acme/Drei"]["labels"] == "a, b", "beside the task whose path it has"
-    again = apply_edits(app, exported_rows(data), where)
+    again = apply_edits(app, exported_rows(data), options)
     assert again is not None and (again["created"], again["updated"]) == (0, 0)
 
 
@@ -65,8 +67,8 @@ def test_export_imports_completely_into_another_mesh(tmp_path: Path) -> None:
     app.set_home(founded(tmp_path / "a"))
     book = app.call("create", {"title": "Book", "kind": "project"})["id"]
     one = app.call("create", {"title": "=1", "under": book, "due": "2026-12-24T18:00Z"})["id"]
-    given = {"title": "Two", "under": book, "after": [one], "set": [["status", "doing"]]}
-    app.call("create", given)
+    arguments = {"title": "Two", "under": book, "after": [one], "set": [["status", "doing"]]}
+    app.call("create", arguments)
     app.call("create", {"title": "ada", "kind": "agent"})
     lines = app.call("export", {"format": "jsonl"})["text"].encode()
     table = exported_rows(app.call("export", {"format": "csv"})["text"].encode())
@@ -80,7 +82,7 @@ def test_export_imports_completely_into_another_mesh(tmp_path: Path) -> None:
         ]
         assert [item.parent for item in items] == ["", book, book]
         assert items[1].fields["due"] == 1_798_135_200_000
-        assert items[2].fields["status"] == "pending", "nobody there holds it"
+        assert items[2].fields["status"] == "pending", "claims are not imported"
     assert read_list(lines, "all.jsonl").items[2].links == [("blocks", one)]
     with pytest.raises(UsageError, match="line 2 is not valid"):
         read_list(lines.splitlines()[0] + b'\n{"id": 1', "all.jsonl")

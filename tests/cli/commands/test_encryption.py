@@ -16,7 +16,7 @@ from tests.cli.machine import APART, ROOT, Machine
 from tests.worst.test_disk import _mount
 
 PIPED = ("--passphrase-file", "-")
-WORDS = "grüne Wiese"
+PASSPHRASE = "grüne Wiese"
 
 
 @pytest.fixture
@@ -25,15 +25,15 @@ def machine(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Machine]
         pytest.skip("a file system of its own needs Linux, root and mkfs.ext4")
     if not Path("/sys/fs/ext4/features/encryption").exists():
         pytest.skip("this kernel does not encrypt folders")
-    image, place = tmp_path / "image", tmp_path / "disk"
-    place.mkdir()
+    image, mount_point = tmp_path / "image", tmp_path / "disk"
+    mount_point.mkdir()
     feature = getattr(request, "param", "encrypt")
     subprocess.run(["mkfs.ext4", "-q", "-b", "4096", "-O", feature, image, "16M"], check=True)
-    _mount("-o", "loop", str(image), str(place))
-    made = Machine(place / "home")
-    yield made
-    made.end()
-    subprocess.run(["umount", "--lazy", place], check=True)
+    _mount("-o", "loop", str(image), str(mount_point))
+    created = Machine(mount_point / "home")
+    yield created
+    created.end()
+    subprocess.run(["umount", "--lazy", mount_point], check=True)
 
 
 def titles(machine: Machine) -> list[str]:
@@ -43,8 +43,8 @@ def titles(machine: Machine) -> list[str]:
 def test_disk_has_no_plaintext_and_the_passphrase_unlocks_it(
     machine: Machine, tmp_path: Path
 ) -> None:
-    assert machine.ok("encryption", "on", *PIPED, stdin=WORDS)["state"] == "unlocked"
-    # A join that fails takes away what it has made, and not the encrypted folder.
+    assert machine.ok("encryption", "on", *PIPED, stdin=PASSPHRASE)["state"] == "unlocked"
+    # A failed join removes its own files, but not the encrypted folder.
     machine.fails(2, "join", "no-ticket")
     machine.ok("init", "--name", "acme")
     machine.ok("up", *APART)
@@ -57,12 +57,12 @@ def test_disk_has_no_plaintext_and_the_passphrase_unlocks_it(
     image = (tmp_path / "image").read_bytes()
     assert b"anybody may read this" in image
     assert not any(plain in image for plain in (seed, b"competitor", b"node.started", b"mesh.db"))
-    # Somebody has taken the disk.
+    # Simulate a stolen disk.
     (tmp_path / "taken").write_bytes(image)
     subprocess.run(["umount", "--lazy", machine.home.parent], check=True)
     _mount("-o", "loop", str(tmp_path / "taken"), str(machine.home.parent))
-    for words in (["list"], ["up"], ["init", "--name", "other"]):
-        assert "mesh encryption unlock" in machine.fails(5, *words)["hint"]
+    for arguments in (["list"], ["up"], ["init", "--name", "other"]):
+        assert "mesh encryption unlock" in machine.fails(5, *arguments)["hint"]
     machine.fails(6, "encryption", "unlock", *PIPED, stdin="a guess")
     machine.fails(2, "encryption", "unlock")
     saved = tmp_path / "passphrase.txt"
@@ -82,21 +82,23 @@ def test_existing_home_is_encrypted_locked_and_given_a_new_passphrase(
     machine.ok("init", "--name", "acme")
     machine.ok("up", *APART)
     machine.ok("create", "Kept")
-    assert machine.fails(4, "encryption", "on", *PIPED, stdin=WORDS)["code"] == "home_in_use"
+    assert machine.fails(4, "encryption", "on", *PIPED, stdin=PASSPHRASE)["code"] == "home_in_use"
     machine.end()
     machine.fails(5, "encryption", "lock")
-    assert machine.ok("encryption", "on", *PIPED, stdin=WORDS)["leftover"] is None
+    assert machine.ok("encryption", "on", *PIPED, stdin=PASSPHRASE)["leftover"] is None
     machine.fails(4, "encryption", "on", *PIPED, stdin="another")
     (new := tmp_path / "new").write_text("another\n")
-    machine.ok("encryption", "passphrase", *PIPED, "--new-passphrase-file", str(new), stdin=WORDS)
+    machine.ok(
+        "encryption", "passphrase", *PIPED, "--new-passphrase-file", str(new), stdin=PASSPHRASE
+    )
     with (machine.home / "node.log").open():
         assert "has it open" in machine.fails(4, "encryption", "lock")["message"]
     assert machine.ok("encryption", "lock")["state"] == "locked"
-    machine.fails(6, "encryption", "unlock", *PIPED, stdin=WORDS)
+    machine.fails(6, "encryption", "unlock", *PIPED, stdin=PASSPHRASE)
     machine.ok("encryption", "unlock", *PIPED, stdin="another")
     machine.ok("backup", str(tmp_path / "backup"))
     other = Machine(machine.home.with_name("restored"))
-    other.ok("encryption", "on", *PIPED, stdin=WORDS)
+    other.ok("encryption", "on", *PIPED, stdin=PASSPHRASE)
     other.ok("restore", str(tmp_path / "backup"))
     assert titles(other) == ["Kept"] and other.ok("encryption", "lock")["state"] == "locked"
 
@@ -118,5 +120,5 @@ def test_home_survives_a_kill_during_encryption(machine: Machine, step: str) -> 
 @pytest.mark.parametrize("machine", ["^encrypt"], indirect=True)
 def test_unsupported_file_system_is_reported_with_a_hint(machine: Machine) -> None:
     machine.ok("init", "--name", "acme")
-    assert "tune2fs" in machine.fails(5, "encryption", "on", *PIPED, stdin=WORDS)["hint"]
+    assert "tune2fs" in machine.fails(5, "encryption", "on", *PIPED, stdin=PASSPHRASE)["hint"]
     assert titles(machine) == [] and not encryption.leftover(Home(machine.home)).exists()

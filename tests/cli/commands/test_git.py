@@ -19,16 +19,16 @@ Git = Callable[..., subprocess.CompletedProcess[str]]
 
 @pytest.fixture
 def repository(tmp_path: Path) -> Path:
-    """One whose checks are a script `check` in it, with a `mesh` on the path of its hooks."""
+    """A repository whose check is the script `check`, with `mesh` on its hooks' PATH."""
     mesh = tmp_path / "bin" / "mesh"
     mesh.parent.mkdir()
     mesh.write_text(f'#!/bin/sh\nPYTHONPATH={ROOT} exec {sys.executable} -m cli "$@"\n')
     mesh.chmod(0o755)
-    place = tmp_path / "shop"
-    subprocess.run(["git", "init", "-q", "-b", "main", str(place)], check=True)
-    (place / "check").write_text("#!/bin/sh\n[ ! -e broken ] || { cat broken; exit 3; }\n")
-    (place / "check").chmod(0o755)
-    return place
+    folder = tmp_path / "shop"
+    subprocess.run(["git", "init", "-q", "-b", "main", str(folder)], check=True)
+    (folder / "check").write_text("#!/bin/sh\n[ ! -e broken ] || { cat broken; exit 3; }\n")
+    (folder / "check").chmod(0o755)
+    return folder
 
 
 @pytest.fixture
@@ -38,9 +38,9 @@ def git(repository: Path) -> Git:
     }
     path = f"{repository.parent / 'bin'}:{os.environ['PATH']}"
 
-    def run(*words: str) -> subprocess.CompletedProcess[str]:
+    def run(*arguments: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            ["git", *words],
+            ["git", *arguments],
             cwd=repository,
             capture_output=True,
             text=True,

@@ -39,9 +39,9 @@ def test_prometheus_metrics_match_stats(founded: Machine) -> None:
     data = founded.ok("stats")
     assert (data["node"]["writing"], data["storage"]["failures"]) == (True, 0)
     assert data["disk"]["by"]["entries"] > 0 < data["disk"]["free_bytes"]
-    assert [(one["name"], one["completed"]) for one in data["agents"]] == [("ada at acme", 1)]
+    assert [(row["name"], row["completed"]) for row in data["agents"]] == [("ada at acme", 1)]
     families = {
-        one.name: one for one in parser.text_string_to_metric_families(_get(port, "/metrics"))
+        row.name: row for row in parser.text_string_to_metric_families(_get(port, "/metrics"))
     }
     assert families["mesh_worknodes"].samples[0].value == data["mesh"]["worknodes"]
     took = {
@@ -50,7 +50,7 @@ def test_prometheus_metrics_match_stats(founded: Machine) -> None:
         if sample.name.endswith("_count")
     }
     assert took["create"] == took["done"] == 1
-    # A page of the web that has its name lead here learns nothing.
+    # DNS rebinding: a web page whose host name points here gets nothing.
     with pytest.raises(urllib.error.HTTPError, match="400"):
         _get(port, "/metrics", host="evil.example")
     assert json.loads(_get(port, "/health"))["healthy"]
@@ -66,14 +66,14 @@ def test_alert_recipient_is_notified_with_a_hint(founded: Machine, tmp_path: Pat
     founded.ok("config", "set", "alerts", f"file:{file}")
     founded.ok("config", "set", "programs", "false")
     founded.ok("spawn", "--name", "builder", "--restart", "never", "--", "false")
-    until = time.monotonic() + 30
-    while not file.exists() and time.monotonic() < until:
+    deadline_s = time.monotonic() + 30
+    while not file.exists() and time.monotonic() < deadline_s:
         time.sleep(0.05)
     (line,) = file.read_text().splitlines()
-    told = json.loads(line)
-    assert (told["check"], told["severity"], told["state"]) == ("processes", "high", "raised")
-    assert told["found"] == "the process builder has failed with exit code 1"
-    assert "mesh restart builder" in told["remedy"]
-    # It is no critical one, so the node is healthy.
+    alert = json.loads(line)
+    assert (alert["check"], alert["severity"], alert["state"]) == ("processes", "high", "raised")
+    assert alert["found"] == "the process builder has failed with exit code 1"
+    assert "mesh restart builder" in alert["remedy"]
+    # The check is not critical, so the node is healthy.
     run = founded.run("health")
     assert run.returncode == 0 and "BAD  processes" in run.stdout

@@ -28,9 +28,9 @@ def test_second_home_joins_and_converges(running: Machine, machine: Make) -> Non
     assert joined["worknodes"] == 1
 
     assert two.ok("show", task["id"])["title"] == "Known to all"
-    made = two.ok("create", "Made by two")
+    created = two.ok("create", "Made by two")
     assert two.ok("sync", "--wait")["in_sync"] is True
-    assert running.ok("show", made["id"])["created"]["by"].startswith("two (")
+    assert running.ok("show", created["id"])["created"]["by"].startswith("two (")
     assert running.ok("status")["state_hash"] == two.ok("status")["state_hash"]
     peer = running.ok("peers")[0]
     assert (peer["node_id"], peer["name"], peer["state"]) == (joined["node_id"], "two", "connected")
@@ -44,18 +44,18 @@ def test_offline_writes_replicate_when_the_node_starts(running: Machine, machine
     two = machine("two")
     two.ok("join", running.ok("invite")["ticket"], *APART)
     two.ok("down")
-    made = two.ok("create", "Made off line")
+    created = two.ok("create", "Made off line")
     running.ok("create", "Made meanwhile")
     two.ok("up", *APART)
     two.wait_for_sync()
     running.wait_for_sync()
-    assert running.ok("show", made["id"])["title"] == "Made off line"
+    assert running.ok("show", created["id"])["title"] == "Made off line"
     assert running.ok("status")["state_hash"] == two.ok("status")["state_hash"]
 
 
 @pytest.mark.parametrize("mode", [0o700, 0o755])
 def test_refused_join_preserves_existing_state(running: Machine, machine: Make, mode: int) -> None:
-    """As of a back-up that was put back without the key, which is kept elsewhere."""
+    """A home restored from a backup without its key, which is kept elsewhere."""
     two = machine("two")
     two.ok("join", running.ok("invite")["ticket"], *APART)
     two.ok("down")
@@ -170,22 +170,22 @@ def test_join_without_reachable_peers_is_unavailable_and_continues_in_background
 def test_interrupted_join_reports_what_continues(running: Machine, machine: Make) -> None:
     ticket = running.ok("invite", "--no-address")["ticket"]
     two, three = machine("two"), machine("three")
-    code, said = interrupted(two, "join", ticket, *APART)
-    assert code == 1 and "in the background" in said and "mesh down" in said
+    code, stderr = interrupted(two, "join", ticket, *APART)
+    assert code == 1 and "in the background" in stderr and "mesh down" in stderr
     assert two.ok("status")["running"] is True
-    code, said = interrupted(three, "join", ticket, "--foreground", *APART)
-    assert code == 1 and "mesh up" in said
+    code, stderr = interrupted(three, "join", ticket, "--foreground", *APART)
+    assert code == 1 and "mesh up" in stderr
     assert three.ok("status")["running"] is False
 
 
 def test_foreground_join_exits_on_timeout(running: Machine, machine: Make) -> None:
-    """It was said as an error, and goes on; Ctrl-C makes it neither a success nor another error."""
+    """The timeout is reported and the node keeps running; Ctrl-C keeps that exit code."""
     ticket = running.ok("invite", "--no-address")["ticket"]
-    words = ("--json", "join", ticket, "--foreground", "--timeout", "1.5", *APART)
-    with node_of(machine("two"), *words) as process:
+    arguments = ("--json", "join", ticket, "--foreground", "--timeout", "1.5", *APART)
+    with start_command(machine("two"), *arguments) as process:
         assert process.stderr is not None
-        said = process.stderr.readline()
-        assert "no member could be reached within 1.5 s" in said
+        stderr = process.stderr.readline()
+        assert "no member could be reached within 1.5 s" in stderr
         _wait_until_it_runs(machine("two"))
         process.send_signal(signal.SIGINT)
         out, more = process.communicate(timeout=30)
@@ -193,9 +193,9 @@ def test_foreground_join_exits_on_timeout(running: Machine, machine: Make) -> No
     assert out.count("\n") == 1 and "within 1.5 s" in out
 
 
-def node_of(machine: Machine, *words: str) -> subprocess.Popen[str]:
+def start_command(machine: Machine, *arguments: str) -> subprocess.Popen[str]:
     return subprocess.Popen(
-        [sys.executable, "-m", "cli", "--home", str(machine.home), *words],
+        [sys.executable, "-m", "cli", "--home", str(machine.home), *arguments],
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
@@ -204,20 +204,20 @@ def node_of(machine: Machine, *words: str) -> subprocess.Popen[str]:
 
 
 def _wait_until_it_runs(machine: Machine) -> None:
-    """On a busy machine the node is slower than what it is given."""
-    until = time.monotonic() + 30
-    while not (machine.home / "run" / "node.sock").exists() and time.monotonic() < until:
+    """Wait for the node's socket, which may appear after the timeout on a busy machine."""
+    deadline_s = time.monotonic() + 30
+    while not (machine.home / "run" / "node.sock").exists() and time.monotonic() < deadline_s:
         time.sleep(0.05)
     time.sleep(0.5)
 
 
-def interrupted(machine: Machine, *words: str) -> tuple[int, str]:
-    """The exit code and what was said, after Ctrl-C once the node runs."""
-    with node_of(machine, *words) as process:
+def interrupted(machine: Machine, *arguments: str) -> tuple[int, str]:
+    """Send Ctrl-C once the node runs; return the exit code and standard error."""
+    with start_command(machine, *arguments) as process:
         _wait_until_it_runs(machine)
         process.send_signal(signal.SIGINT)
-        _, said = process.communicate(timeout=30)
-        return process.returncode, said
+        _, stderr = process.communicate(timeout=30)
+        return process.returncode, stderr
 
 
 def test_peer_of_another_mesh_is_reported_and_harmless(running: Machine, machine: Make) -> None:
@@ -238,9 +238,9 @@ def test_foreground_join_reports_the_copy_and_keeps_running(
 
     ticket = running.ok("invite")["ticket"]
     two = machine("two")
-    words = ["join", ticket, "--foreground", *APART]
+    arguments = ["join", ticket, "--foreground", *APART]
     with subprocess.Popen(
-        [sys.executable, "-m", "cli", "--home", str(two.home), "--json", *words],
+        [sys.executable, "-m", "cli", "--home", str(two.home), "--json", *arguments],
         stdout=subprocess.PIPE,
         text=True,
         cwd=ROOT,

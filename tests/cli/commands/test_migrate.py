@@ -31,7 +31,9 @@ def test_task_file_migrates_completely_and_refuses_further_work(
             mesh.create("too late")
         assert len(mesh.list()) == 4, "it can be read"
     assert founded.ok("migrate", str(file))["unchanged"] == 5
-    found = {one["title"]: one for one in founded.ok("list") if "/SQLite import/" in one["path"]}
+    found = {
+        item["title"]: item for item in founded.ok("list") if "/SQLite import/" in item["path"]
+    }
     assert set(found) == {"Plan", "first", "fine", "last", "waits"}
     assert found["fine"]["fields"]["body"] == "fine\nand long"
     assert found["fine"]["parent"] == found["first"]["id"]
@@ -40,10 +42,10 @@ def test_task_file_migrates_completely_and_refuses_further_work(
     assert found["waits"]["fields"]["related"] == [found["last"]["id"]]
     assert (found["first"]["status"], found["first"]["priority"]) == ("completed", 1)
     assert found["first"]["fields"]["due"] == "2026-12-24T18:00:00.000Z"
-    (said,) = found["first"]["fields"]["comments"]
-    assert (said["text"], said["author"]) == ("half of it", "ana")
-    assert re.match(r"20\d\d-", said["at"])
-    assert [one["title"] for one in founded.ok("ready")] == ["waits"], "its project blocks last"
+    (comment,) = found["first"]["fields"]["comments"]
+    assert (comment["text"], comment["author"]) == ("half of it", "ana")
+    assert re.match(r"20\d\d-", comment["at"])
+    assert [item["title"] for item in founded.ok("ready")] == ["waits"], "its project blocks last"
 
 
 def test_invalid_task_file_is_left_unchanged(founded: Machine, tmp_path: Path) -> None:

@@ -17,19 +17,19 @@ import pytest
 from mesh.observe.processes import look
 from tests.cli.machine import APART, ROOT, Machine
 
-#: Writes, and ends when it is asked to.
+#: Prints a line, and exits on SIGTERM.
 _WORKER = "import os, time; print('at work', os.environ['KEY'], flush=True); time.sleep(600)"
 
 
-def _until(holds: Callable[[], Any], seconds: float = 30.0) -> Any:
-    until = time.monotonic() + seconds
-    while not (found := holds()):
-        assert time.monotonic() < until, "it has not come to that"
+def _until(condition: Callable[[], Any], seconds: float = 30.0) -> Any:
+    deadline_s = time.monotonic() + seconds
+    while not (found := condition()):
+        assert time.monotonic() < deadline_s, "timed out"
         time.sleep(0.05)
     return found
 
 
-def _is_over(pid: int) -> bool:
+def _has_ended(pid: int) -> bool:
     found = look(pid)
     return found is None or found.is_over
 
@@ -54,22 +54,24 @@ def test_process_is_started_listed_read_and_stopped(ready: Machine, tmp_path: Pa
         "--token",
         "s3cr3t",
     )
-    told = ready.ok("spawn", *arguments, cwd=tmp_path, KEY="hunter2")
-    assert (told["name"], told["status"]) == ("one", "running")
-    assert os.getsid(told["pid"]) == told["pid"] and os.getpgid(told["pid"]) == told["pid"]
-    assert Path(f"/proc/{told['pid']}/cwd").readlink() == tmp_path
+    spawned = ready.ok("spawn", *arguments, cwd=tmp_path, KEY="hunter2")
+    assert (spawned["name"], spawned["status"]) == ("one", "running")
+    assert (
+        os.getsid(spawned["pid"]) == spawned["pid"] and os.getpgid(spawned["pid"]) == spawned["pid"]
+    )
+    assert Path(f"/proc/{spawned['pid']}/cwd").readlink() == tmp_path
     _until(lambda: "at work hunter2" in ready.ok("logs", "one")["text"])
     (shown,) = ready.ok("ps")
     assert shown["command"].endswith("--token (hidden)") and "KEY" in shown["environment"]
     ready.fails(4, "spawn", "--name", "one", "--", "sleep", "9")
     assert ready.ok("stop", "one")["status"] == "stopped"
-    assert _is_over(told["pid"]) and ready.ok("ps") == []
-    assert [one["name"] for one in ready.ok("ps", "--all")] == ["one"]
+    assert _has_ended(spawned["pid"]) and ready.ok("ps") == []
+    assert [process["name"] for process in ready.ok("ps", "--all")] == ["one"]
     again = ready.ok("restart", "one")
-    assert again["status"] == "running" and again["pid"] != told["pid"]
+    assert again["status"] == "running" and again["pid"] != spawned["pid"]
     ready.ok("down")
-    assert _is_over(again["pid"])
-    # What the log has is for ever and for all.
+    assert _has_ended(again["pid"])
+    # Secrets must not reach the log, which is permanent and replicated.
     for file in ready.home.glob("mesh.db*"):
         assert b"hunter2" not in file.read_bytes() and b"s3cr3t" not in file.read_bytes()
 
@@ -84,25 +86,25 @@ def test_only_allowlisted_commands_are_started(running: Machine) -> None:
 
 
 def test_stopping_a_process_ends_its_descendants(ready: Machine, tmp_path: Path) -> None:
-    # One that has left its group, and one that does not listen.
+    # One child leaves the process group, and one ignores SIGTERM.
     script = "setsid sleep 600 & trap '' TERM; sleep 601 & echo $! > pids; wait"
-    told = ready.ok("spawn", "--restart", "never", "--", "sh", "-c", script, cwd=tmp_path)
+    spawned = ready.ok("spawn", "--restart", "never", "--", "sh", "-c", script, cwd=tmp_path)
     _until(lambda: (tmp_path / "pids").exists() and (tmp_path / "pids").read_text())
-    mark = f"MESH_PROCESS={ready.ok('status')['node_id'][:16]}/{told['name']}".encode()
+    marker = f"MESH_PROCESS={ready.ok('status')['node_id'][:16]}/{spawned['name']}".encode()
 
-    def left() -> list[int]:
+    def survivors() -> list[int]:
         found = []
         for path in Path("/proc").glob("[0-9]*/environ"):
             try:
-                if mark in path.read_bytes():
+                if marker in path.read_bytes():
                     found.append(int(path.parent.name))
             except OSError:
                 continue
         return found
 
-    _until(lambda: len(left()) >= 3)
-    ready.ok("stop", told["name"])
-    assert left() == []
+    _until(lambda: len(survivors()) >= 3)
+    ready.ok("stop", spawned["name"])
+    assert survivors() == []
 
 
 def test_failure_is_retried_and_clean_exit_is_not(ready: Machine, tmp_path: Path) -> None:
@@ -110,27 +112,31 @@ def test_failure_is_retried_and_clean_exit_is_not(ready: Machine, tmp_path: Path
     name = ready.ok("spawn", "--", "sh", "-c", script, cwd=tmp_path)["name"]
 
     def ended() -> Any:
-        (one,) = ready.ok("ps", "--all")
-        return one if one["status"] == "stopped" else None
+        (process,) = ready.ok("ps", "--all")
+        return process if process["status"] == "stopped" else None
 
-    one = _until(ended)
-    assert (one["exit_code"], one["restarts"], one["name"]) == (0, 1, name)
+    process = _until(ended)
+    assert (process["exit_code"], process["restarts"], process["name"]) == (0, 1, name)
     assert (tmp_path / "tries").read_text() == "x\nx\n"
 
 
 def test_process_is_ended_at_its_limits(ready: Machine) -> None:
     greedy = "x = bytearray(200_000_000); import time; time.sleep(600)"
-    words = ("--restart", "never", "--memory", "100M", "--", "python3", "-c", greedy)
-    ready.ok("spawn", "--name", "greedy", *words)
+    arguments = ("--restart", "never", "--memory", "100M", "--", "python3", "-c", greedy)
+    ready.ok("spawn", "--name", "greedy", *arguments)
     ready.ok("spawn", "--name", "slow", "--time", "1s", "--", "sleep", "600")
     ended = _until(
         lambda: (
-            (found := [one for one in ready.ok("ps", "--all") if one["status"] == "failed"])
+            (
+                found := [
+                    process for process in ready.ok("ps", "--all") if process["status"] == "failed"
+                ]
+            )
             and len(found) == 2
             and found
         )
     )
-    assert [one["reason"] for one in ended] == [
+    assert [process["reason"] for process in ended] == [
         "it used more than 100 MiB of memory",
         "it ran longer than 1 s",
     ]
@@ -142,17 +148,19 @@ def test_a_killed_node_finds_its_processes_again(ready: Machine) -> None:
     assert ready.pid is not None
     os.kill(ready.pid, signal.SIGKILL)
     os.kill(lost["pid"], signal.SIGKILL)
-    # Without the node one can still see what is there.
-    assert [one["name"] for one in ready.ok("ps")] == ["kept"]
+    # `ps` works without the node.
+    assert [process["name"] for process in ready.ok("ps")] == ["kept"]
     ready.ok("up", *APART)
     found = _until(
         lambda: (
-            (now := {one["name"]: one["pid"] for one in ready.ok("ps")}) and len(now) == 2 and now
+            (now := {process["name"]: process["pid"] for process in ready.ok("ps")})
+            and len(now) == 2
+            and now
         )
     )
     assert found["kept"] == kept["pid"] and found["lost"] not in {None, lost["pid"]}
     ready.ok("stop", "kept")
-    assert _is_over(kept["pid"])
+    assert _has_ended(kept["pid"])
 
 
 def test_externally_started_process_is_listed_and_can_be_stopped(running: Machine) -> None:
@@ -161,11 +169,11 @@ def test_externally_started_process_is_listed_and_can_be_stopped(running: Machin
         assert running.ok("register", str(pid), "--name", "mine")["pid"] == pid
         running.fails(5, "restart", "mine")
         running.ok("down")
-        assert not _is_over(pid)
+        assert not _has_ended(pid)
         running.ok("up", *APART)
-        assert [one["name"] for one in _until(lambda: running.ok("ps"))] == ["mine"]
+        assert [process["name"] for process in _until(lambda: running.ok("ps"))] == ["mine"]
         assert running.ok("stop", "mine")["status"] == "stopped"
-        assert _is_over(pid)
+        assert _has_ended(pid)
     finally:
         os.kill(pid, signal.SIGKILL)
         os.waitpid(pid, 0)
@@ -179,24 +187,29 @@ def test_unresponsive_process_is_marked_failed(ready: Machine) -> None:
         health = ("--health", f"{port}/health", "--every", "1s", "--restart", "never")
         ready.ok("spawn", "--name", "deaf", *health, "--", "sleep", "600")
         _until(lambda: ready.ok("ps")[0]["healthy"] is False)
-        one = _until(lambda: [one for one in ready.ok("ps", "--all") if one["ended_at"]])[0]
-    assert (one["status"], one["reason"]) == ("failed", "it failed 3 health checks in a row")
+        process = _until(
+            lambda: [process for process in ready.ok("ps", "--all") if process["ended_at"]]
+        )[0]
+    assert (process["status"], process["reason"]) == (
+        "failed",
+        "it failed 3 health checks in a row",
+    )
 
 
 @pytest.mark.skipif(shutil.which("bwrap") is None, reason="needs bubblewrap")
 def test_sandbox_has_no_key_and_one_writable_folder(ready: Machine, tmp_path: Path) -> None:
-    place = tmp_path / "place"
-    place.mkdir()
+    folder = tmp_path / "place"
+    folder.mkdir()
     script = """
         echo here > inside; echo there > ../outside; echo there > "$MESH_HOME/outside"
         cat "$MESH_HOME/identity.key" | wc -c; ls "$MESH_HOME/processes" | wc -l
         "$PROGRAM" -m cli create 'Made in a sandbox'; sleep 600
     """
     environment = ("--env", f"PROGRAM={sys.executable}", "--env", f"PYTHONPATH={ROOT}")
-    ready.ok("spawn", "--sandbox", *environment, "--", "sh", "-c", script, cwd=place)
+    ready.ok("spawn", "--sandbox", *environment, "--", "sh", "-c", script, cwd=folder)
     text = _until(lambda: "sandbox" in (text := ready.ok("logs", "sh")["text"]) and text)
     assert "Read-only file system" in text and "\n0\n0\n" in text and "✓ created" in text
-    assert (place / "inside").exists() and not (tmp_path / "outside").exists()
+    assert (folder / "inside").exists() and not (tmp_path / "outside").exists()
 
 
 def test_other_nodes_see_a_process_but_cannot_control_it(
@@ -208,12 +221,12 @@ def test_other_nodes_see_a_process_but_cannot_control_it(
     ticket = ready.ok("invite")["ticket"]
     other.ok("join", ticket, "--name", "second", *APART, "--beat", "0.2")
     ready.ok("spawn", "--", "sleep", "600")
-    (one,) = _until(lambda: other.ok("ps"))
-    assert (one["name"], one["node"], one["memory_bytes"]) == ("sleep", "acme", None)
+    (process,) = _until(lambda: other.ok("ps"))
+    assert (process["name"], process["node"], process["memory_bytes"]) == ("sleep", "acme", None)
     assert "acme" in other.fails(5, "stop", "sleep")["message"]
     assert ready.pid is not None
     os.kill(ready.pid, signal.SIGKILL)
-    # Nobody answers for it any more, though it runs.
+    # The process still runs, but its node is gone, so its status is unknown.
     _until(lambda: other.ok("ps") == [])
     assert other.ok("ps", "--all")[0]["status"] == "unknown"
-    os.killpg(one["pid"], signal.SIGKILL)
+    os.killpg(process["pid"], signal.SIGKILL)

@@ -19,7 +19,7 @@ def test_renamed_list_is_recognized_by_its_content(
 ) -> None:
     home = founded(tmp_path / "a")
 
-    def bring(path: Path, *more: str) -> Any:
+    def run_import(path: Path, *more: str) -> Any:
         with pytest.raises(SystemExit, match="0"):
             main(["--home", str(home), "--json", "import", str(path), *more])
         done = json.loads(capsys.readouterr().out)["data"]
@@ -27,12 +27,12 @@ def test_renamed_list_is_recognized_by_its_content(
 
     first = tmp_path / "house.csv"
     first.write_text(LINES)
-    assert bring(first) == (3, 0)
+    assert run_import(first) == (3, 0)
     copy = tmp_path / "garden.csv"
     copy.write_text(f"{LINES}Sell it,open\n")
-    assert bring(copy, "--dry-run") == (4, 0), "a list like it, beside it"
+    assert run_import(copy, "--dry-run") == (4, 0), "a list like it, beside it"
     first.unlink()
-    assert bring(copy) == (1, 3)
+    assert run_import(copy) == (1, 3)
     other = tmp_path / "other.csv"
     other.write_text("title\nDraw it\nSing\nDance\n")
-    assert bring(other, "--dry-run") == (3, 0)
+    assert run_import(other, "--dry-run") == (3, 0)

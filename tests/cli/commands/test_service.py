@@ -16,7 +16,7 @@ import pytest
 from cli.daemon.service_files import service_of
 from tests.cli.machine import APART, ROOT, Machine
 
-#: Stands for systemctl: notes how it is called, and fails at what FAIL names.
+#: A fake systemctl that logs its calls, and fails for those that contain $FAIL.
 _MANAGER = """#!/bin/sh
 echo "$@" >> "{calls}"
 case "$*" in *"${{FAIL:-nothing}}"*) echo "Failed to connect to bus" >&2; exit 1;; esac
@@ -25,7 +25,7 @@ case "$*" in *"${{FAIL:-nothing}}"*) echo "Failed to connect to bus" >&2; exit 1
 
 @pytest.fixture
 def manager(tmp_path: Path) -> tuple[dict[str, str], Path]:
-    """The environment in which that one is found, and its notes."""
+    """Return the environment that selects the fake systemctl, and its log file."""
     calls, program = tmp_path / "calls", tmp_path / "bin" / "systemctl"
     program.parent.mkdir()
     program.write_text(_MANAGER.format(calls=calls))
@@ -106,17 +106,17 @@ def test_node_notifies_ready_watchdog_and_stopping(founded: Machine, tmp_path: P
             [*program, *APART], cwd=ROOT, env=os.environ | environment, stdout=subprocess.DEVNULL
         ) as node:
             try:
-                told = [manager.recv(4096).decode() for _ in range(4)]
+                notifications = [manager.recv(4096).decode() for _ in range(4)]
                 founded.ok("create", "Ready means that it answers")
                 node.send_signal(signal.SIGTERM)
-                while told[-1] != "STOPPING=1":
-                    told.append(manager.recv(4096).decode())
+                while notifications[-1] != "STOPPING=1":
+                    notifications.append(manager.recv(4096).decode())
                 assert node.wait(30) == 0
             finally:
                 node.kill()
-    (ready,) = (text for text in told if "READY=1" in text)
+    (ready,) = (text for text in notifications if "READY=1" in text)
     assert ready.splitlines()[1].startswith("STATUS=node ")
-    assert told.count("WATCHDOG=1") >= 3
+    assert notifications.count("WATCHDOG=1") >= 3
 
 
 def test_a_loaded_but_stopped_launchd_job_is_not_running(tmp_path: Path) -> None:

@@ -351,7 +351,7 @@ def test_every_view_is_readable_and_fits_a_phone(driver: Browser, running: Machi
     ):
         page.go(view)
         page.one(selector)
-        assert not page.pale("light") + page.pale("dark"), view
+        assert not page.low_contrast("light") + page.low_contrast("dark"), view
         scrolled = "document.querySelector('dialog[open]') ?? document.querySelector('main')"
         assert page.run(f"const one = {scrolled}; return one.scrollWidth <= one.clientWidth"), view
 

@@ -49,11 +49,11 @@ def test_command_and_service_manager_get_progress_and_the_next_start_is_fast(
         manager.settimeout(30)
         monkeypatch.setenv("NOTIFY_SOCKET", manager.getsockname())
         shown = start_and_kill()
-        told = [manager.recv(4096).decode().removeprefix("STATUS=") for _ in range(4)]
-    assert [text.partition(": 4,096 of ")[0] for text in told[:3]] == PASSES
-    assert told[3].startswith("saving the state")
-    # Of lines that come at once the command shows the last.
-    assert shown and set(shown) <= set(told)
+        notifications = [manager.recv(4096).decode().removeprefix("STATUS=") for _ in range(4)]
+    assert [text.partition(": 4,096 of ")[0] for text in notifications[:3]] == PASSES
+    assert notifications[3].startswith("saving the state")
+    # Of lines that arrive together, the command shows only the last.
+    assert shown and set(shown) <= set(notifications)
     assert start_and_kill() == []
 
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 from cli.daemon.prefork import launch
-from tests.cli.machine import APART, Machine, _is_of
+from tests.cli.machine import APART, Machine, is_process_of
 
 
 def test_preforked_process_exits_with_a_killed_command_and_changes_nothing(tmp_path: Path) -> None:
-    process, line = launch(str(tmp_path))
-    line.close()
+    process, channel = launch(str(tmp_path))
+    channel.close()
     assert process.wait(60) == 0
     assert list(tmp_path.iterdir()) == []
 
@@ -18,4 +18,4 @@ def test_preforked_process_exits_with_a_killed_command_and_changes_nothing(tmp_p
 def test_a_command_that_fails_leaves_no_process(tmp_path: Path) -> None:
     home = tmp_path / "nobody"
     Machine(home).fails(3, "up", *APART)
-    assert not any(_is_of(int(path.name), home) for path in Path("/proc").glob("[0-9]*"))
+    assert not any(is_process_of(int(path.name), home) for path in Path("/proc").glob("[0-9]*"))

@@ -17,7 +17,7 @@ Workers = Callable[..., Worker]
 
 
 @pytest.fixture(autouse=True)
-def _isolated_and_impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+def _isolated_without_retry_delays(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in ENVIRONMENT.items():
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(lander, "RETRY_S", 0.0)

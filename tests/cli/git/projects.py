@@ -28,7 +28,7 @@ from mesh.node.node import open_node
 from mesh.operations.context import Context
 from tests.mesh.features.members import Member, Members, mesh_of
 
-#: Git without the settings of whoever runs the tests.
+#: Environment variables that isolate git from the user's own settings.
 ENVIRONMENT = {
     "GIT_CONFIG_GLOBAL": os.devnull,
     "GIT_CONFIG_NOSYSTEM": "1",

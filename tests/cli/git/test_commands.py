@@ -20,8 +20,8 @@ pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
 MESH = f"{shlex.quote(sys.executable)} -m cli"
 
 
-def succeeds(machine: Machine, folder: Path, *words: str) -> str:
-    run = machine.run(*words, cwd=folder)
+def succeeds(machine: Machine, folder: Path, *arguments: str) -> str:
+    run = machine.run(*arguments, cwd=folder)
     assert run.returncode == 0, run
     return run.stdout
 
@@ -81,9 +81,9 @@ def test_a_worker_killed_during_the_check_leaves_no_process_and_costs_no_attempt
     folder, started = clone(origin, "clone"), tmp_path / "started"
     task = running.ok("create", "Task", "--set", "max_retries=0")["id"]
     check = f"echo $$ > {started}.new; mv {started}.new {started}; exec sleep 600"
-    words = ["work", "--land", "main", "--check", check, "--", "touch", "made"]
+    arguments = ["work", "--land", "main", "--check", check, "--", "touch", "made"]
     with subprocess.Popen(
-        [*shlex.split(MESH), "--home", str(running.home), *words],
+        [*shlex.split(MESH), "--home", str(running.home), *arguments],
         cwd=folder,
         env={**os.environ, "PYTHONPATH": str(ROOT)},
         stdout=subprocess.DEVNULL,

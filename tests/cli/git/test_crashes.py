@@ -49,14 +49,23 @@ def test_each_step_can_be_the_last(
             # With no retries, any attempt that the crash costs would fail the task.
             task = client.call("create", {"title": titles[-1], "set": [["max_retries", 0]]})["id"]
             agent.do(task, f"echo {step} >> shared")
-            words = ["--home", str(running.home), "land", "main", "--via", via, "--check", "true"]
+            arguments = [
+                "--home",
+                str(running.home),
+                "land",
+                "main",
+                "--via",
+                via,
+                "--check",
+                "true",
+            ]
             run = subprocess.run(
                 [
                     sys.executable,
                     "-m",
                     "tests.cli.git.dying_lander",
                     str(step),
-                    *words,
+                    *arguments,
                     "--until-empty",
                 ],
                 cwd=lander.clone,

@@ -34,8 +34,8 @@ def test_a_task_is_done_only_when_it_has_landed(worker: Workers, origin: Path) -
     assert (one.client.stage(first), one.client.stage(second)) == ("landing", "waiting")
     two.land()
     two.do(second, "cp first second")
-    for each in (one, two):
-        each.workspace.between_tasks(each.client)
+    for member in (one, two):
+        member.workspace.between_tasks(member.client)
     assert landed_titles(origin) == ["First", "Second"]
     assert one.client.stage(second) == "done"
     for repository in (origin, one.clone, two.clone):
@@ -91,9 +91,9 @@ def test_a_check_that_cannot_run_or_is_absent_costs_no_attempt(
     )
     task = broken.client.new("Task")
     broken.do(task, "touch made")
-    for each, reason in ((broken, "cannot run on this machine"), (lax, "this command has none")):
-        each.land()
-        assert reason in each.lander.obstacles[task].message
+    for member, reason in ((broken, "cannot run on this machine"), (lax, "this command has none")):
+        member.land()
+        assert reason in member.lander.obstacles[task].message
     assert (broken.client.stage(task), failure_of(nodes, task)) == ("landing", None)
 
 
@@ -215,9 +215,9 @@ def test_two_agents_that_did_one_task_during_a_partition_land_one_result(
         ben.land()
     assert landed_titles(origin) == ["Task"]
     assert sh(origin, "git ls-tree --name-only main | grep by-") == "by-anna"
-    for each in (anna, ben):
-        assert each.client.stage(task) == "done"
-        assert "by-ben" not in (each.client.call("diff", {"node": task})["patch"] or "")
+    for member in (anna, ben):
+        assert member.client.stage(task) == "done"
+        assert "by-ben" not in (member.client.call("diff", {"node": task})["patch"] or "")
     assert ".saved-" in sh(origin, "git branch"), "the duplicate is kept"
 
 

@@ -18,9 +18,9 @@ from mesh.worknode.text import parse_duration
 
 
 def test_every_command_has_a_renderer() -> None:
-    by_hand = {name for section in HANDWRITTEN.values() for name in section}
+    handwritten = {name for section in HANDWRITTEN.values() for name in section}
     for operation in OPERATIONS.values():
-        if operation.is_command and operation.name not in {*by_hand, *RUNNERS}:
+        if operation.is_command and operation.name not in {*handwritten, *RUNNERS}:
             assert callable(renderer_of(operation))
 
 
@@ -36,9 +36,9 @@ def test_list_shows_work_items_and_counts_the_rest() -> None:
 
 
 def test_unreplicated_writes_are_reported() -> None:
-    made = {"short": "abcd", "title": "x", "existed": False}
-    assert "\n" not in worknodes.create({**made, "updated": {"at": "2026-01-01T00:00:00.000Z"}})
-    assert "mesh doctor" in worknodes.create({**made, "updated": {"at": "2999-01-01T00:00:00Z"}})
+    created = {"short": "abcd", "title": "x", "existed": False}
+    assert "\n" not in worknodes.create({**created, "updated": {"at": "2026-01-01T00:00:00.000Z"}})
+    assert "mesh doctor" in worknodes.create({**created, "updated": {"at": "2999-01-01T00:00:00Z"}})
 
 
 @given(st.integers(0, 10**9))
@@ -125,11 +125,11 @@ def test_narrow_history_still_shows_written_values(
         {**WRITE, "by": "Anna's laptop (12657814)", "field": "title", "value": "Write the plan"},
         {**WRITE, "by": "Anna's laptop (12657814)", "field": "notes", "value": {"text": "hm"}},
     ]
-    every = [
+    history = [
         {"counts": True, "reason": None, **row, "at": "2026-12-18T17:34:42.509Z"} for row in rows
     ]
     monkeypatch.setenv("COLUMNS", "60")
-    assert worknodes.history(every).splitlines() == [
+    assert worknodes.history(history).splitlines() == [
         "2026-12-18T17:34:42.509Z  Anna's laptop (12657814)",
         "  set  title  Write the plan",
         "  set  notes  hm",

@@ -50,11 +50,11 @@ def peer(name: str, **more: Any) -> dict[str, Any]:
     return found | more
 
 
-def words(text: str) -> str:
+def unwrapped(text: str) -> str:
     return " ".join(text.split())
 
 
-def of_clocks(*skews_ms: int) -> dict[str, Any]:
+def status_with_skews(*skews_ms: int) -> dict[str, Any]:
     peers = [peer(f"peer{i}", skew_ms=skew) for i, skew in enumerate(skews_ms)]
     return STATUS | {"peers": peers, "clock": {"skew_ms": sorted(skews_ms)[len(skews_ms) // 2]}}
 
@@ -70,10 +70,14 @@ def test_unreachable_address_is_reported_once() -> None:
 
 
 def test_bootstrap_address_is_not_a_problem_once_a_member_is_connected() -> None:
-    """A ticket names all networks of its machine, and most lead nowhere from elsewhere."""
+    """A ticket lists all addresses of its machine, most of them unreachable from elsewhere."""
     dial = {"address": "172.18.0.1:7340", "state": "waiting", "last_error": "No route to host"}
-    for asked, met, is_wrong in ((False, True, False), (False, False, True), (True, True, True)):
-        peers = [peer("ann")] if met else []
+    for asked, is_connected, is_wrong in (
+        (False, True, False),
+        (False, False, True),
+        (True, True, True),
+    ):
+        peers = [peer("ann")] if is_connected else []
         text = screen.status(STATUS | {"dials": [dial | {"asked": asked}], "peers": peers})
         assert ("PROBLEM  172.18.0.1:7340" in text) is is_wrong
 
@@ -82,8 +86,8 @@ def test_status_lists_provisional_members() -> None:
     assert "provisional" in screen.status(STATUS | {"member": True, "provisional": True})
     text = screen.status(STATUS | {"member": False, "provisional": None})
     assert "PROBLEM  no member has admitted this node yet" in text
-    whole = screen.status(STATUS | {"member": True, "provisional": False})
-    assert "member" not in whole and "provisional" not in whole
+    admitted = screen.status(STATUS | {"member": True, "provisional": False})
+    assert "member" not in admitted and "provisional" not in admitted
 
 
 def test_members_that_see_no_claims_are_named_in_one_line() -> None:
@@ -92,7 +96,7 @@ def test_members_that_see_no_claims_are_named_in_one_line() -> None:
     crowd = screen.status(STATUS | {"outdated": [peer(f"bob{n}") for n in range(20)]})
     assert len(crowd.splitlines()) == len(shown.splitlines())
     assert "older" not in screen.status(STATUS | {"outdated": []})
-    assert "older" not in screen.status(STATUS), "what an older node answers"
+    assert "older" not in screen.status(STATUS), "an older node omits the key"
 
 
 def test_problems_have_hints_and_empty_states_are_explicit() -> None:
@@ -101,8 +105,8 @@ def test_problems_have_hints_and_empty_states_are_explicit() -> None:
     text = screen.status(STATUS | {"forks": [fork], "writing": "the disk is full", "parked": 2})
     assert "pending  2 entries stamped in the future" in text
     assert "PROBLEM  writing: the disk is full\n         → free space" in text
-    told = "two machines have written as eve (abababab), from a copied home"
-    assert f"{told} or a stolen key: 3 entries are invalid" in words(text)
+    expected = "two machines have written as eve (abababab), from a copied home"
+    assert f"{expected} or a stolen key: 3 entries are invalid" in unwrapped(text)
     assert "nothing" not in text
 
 
@@ -116,48 +120,48 @@ def test_problems_have_hints_and_empty_states_are_explicit() -> None:
 def test_hint_for_an_unusable_own_key_is_never_truncated(
     more: dict[str, Any],
 ) -> None:
-    text = words(screen.status(STATUS | more))
+    text = unwrapped(screen.status(STATUS | more))
     assert text.endswith("then: mesh down, mesh doctor --repair --ticket TICKET, mesh up")
 
 
 def test_join_request_is_listed_with_the_approve_command() -> None:
-    asking = [{"name": f"carl's laptop {n}", "address": "192.0.2.7:4711"} for n in range(2)]
-    text = words(screen.status(STATUS | {"requests": asking}))
+    requests = [{"name": f"carl's laptop {n}", "address": "192.0.2.7:4711"} for n in range(2)]
+    text = unwrapped(screen.status(STATUS | {"requests": requests}))
     assert "request carl's laptop 0 at 192.0.2.7:4711 wants to join, and 1 more" in text
     assert """mesh approve 'carl'"'"'s laptop 0'""" in text
 
 
 def test_revoked_member_is_listed_with_next_steps() -> None:
-    out = {"node_id": "ab" * 32, "name": "carl", "by": "cd" * 32, "by_name": "anna"}
-    out |= {"at": "2026-12-24T18:00:00.000Z", "reason": "stolen laptop"}
-    text = words(screen.status(STATUS | {"revocations": [out] * 5}))
-    told = "revoked carl (abababab), revoked by anna (cdcdcdcd) 2026-12-24T18:00: stolen laptop"
-    assert text.count(told) == 2
+    revoked = {"node_id": "ab" * 32, "name": "carl", "by": "cd" * 32, "by_name": "anna"}
+    revoked |= {"at": "2026-12-24T18:00:00.000Z", "reason": "stolen laptop"}
+    text = unwrapped(screen.status(STATUS | {"revocations": [revoked] * 5}))
+    expected = "revoked carl (abababab), revoked by anna (cdcdcdcd) 2026-12-24T18:00: stolen laptop"
+    assert text.count(expected) == 2
     assert "are rejected" in text and "mesh adopt NAME" in text and "mesh invite" in text
-    founder = out | {"node_id": "ef" * 32, "by_name": "the recovery code", "was_founder": True}
-    text = words(screen.status(STATUS | {"revocations": [founder]}))
+    founder = revoked | {"node_id": "ef" * 32, "by_name": "the recovery code", "was_founder": True}
+    text = unwrapped(screen.status(STATUS | {"revocations": [founder]}))
     assert "are rejected" in text and "mesh adopt" not in text and "mesh invite" in text
-    text = words(screen.status(STATUS | {"revocations": [founder, out]}))
+    text = unwrapped(screen.status(STATUS | {"revocations": [founder, revoked]}))
     assert "mesh adopt abababab;" in text
 
 
 def test_peer_fork_is_a_problem_while_that_key_is_connected() -> None:
     eve = peer("eve")
     fork = {"node_id": eve["node_id"], "name": "eve", "lane": 1, "seq": 7, "void": 3}
-    text = words(screen.status(STATUS | {"peers": [eve], "forks": [fork]}))
+    text = unwrapped(screen.status(STATUS | {"peers": [eve], "forks": [fork]}))
     assert text.endswith("stop both copies; `mesh doctor` on each explains how to get a new key")
-    # Its home has a new key by now, or says itself what is wrong when it is back.
+    # A disconnected fork has a new key by now, or reports the problem itself when it returns.
     old = STATUS | {"peers": [eve | {"state": "waiting"}, peer("new")], "forks": [fork]}
     assert screen.status(old).endswith("problems none")
-    every = [*diagnostics.check_node(old), *diagnostics.check_network(old)]
-    assert all(found.ok for found in every)
-    assert any("entries are invalid; that key is not connected" in f.found for f in every)
+    findings = [*diagnostics.check_node(old), *diagnostics.check_network(old)]
+    assert all(found.ok for found in findings)
+    assert any("entries are invalid; that key is not connected" in f.found for f in findings)
 
 
 def test_stopped_node_gets_a_start_hint() -> None:
     text = screen.status(STATUS | {"running": False, "listen": []})
     assert "PROBLEM  the node is not running\n         → start it: mesh up" in text
-    assert "no peers known" not in text, "nobody was asked"
+    assert "no peers known" not in text, "peers are unknown while stopped"
 
 
 @pytest.mark.parametrize(("columns", "lines"), [(80, 24), (40, 24), (200, 60)])
@@ -191,7 +195,7 @@ def test_status_fits_one_screen_with_any_problems(
     ],
 )
 def test_clock_skew_is_blamed_only_by_a_majority(skews_ms: tuple[int, ...], accused: str) -> None:
-    status = of_clocks(*skews_ms)
+    status = status_with_skews(*skews_ms)
     found = diagnostics.clock(status)
     assert found is not None and not found.ok
     assert accused in found.found and found.remedy
@@ -199,7 +203,7 @@ def test_clock_skew_is_blamed_only_by_a_majority(skews_ms: tuple[int, ...], accu
 
 
 def test_agreeing_clocks_give_a_metric_and_no_clocks_give_none() -> None:
-    assert "clock    +40 ms against its peers" in screen.status(of_clocks(40))
+    assert "clock    +40 ms against its peers" in screen.status(status_with_skews(40))
     assert diagnostics.clock(STATUS) is None
     assert "clock" not in screen.status(STATUS)
 
@@ -212,7 +216,7 @@ def test_peer_self_report_is_not_attributed_to_this_node() -> None:
             peer("gone", state="waiting", last_error="refused"),
         ]
     }
-    text = words(screen.status(there))
+    text = unwrapped(screen.status(there))
     assert (
         f'2 peers not connected: old (6f6c6400) says: "{old}" → run mesh doctor on that machine'
         in text
@@ -226,29 +230,29 @@ def test_peer_self_report_is_not_attributed_to_this_node() -> None:
 @pytest.mark.parametrize("reason", ["No route to host", "closed by the peer: the node stops", ""])
 def test_sleeping_laptop_is_away_and_not_a_problem(reason: str) -> None:
     status = STATUS | {"peers": [peer("ann"), peer("bob", state="waiting", last_error=reason)]}
-    text = words(screen.status(status))
+    text = unwrapped(screen.status(status))
     assert "offline 1 of 2 peers: bob (626f6200)" in text and text.endswith("problems none")
     (found,) = (found for found in diagnostics.check_network(status) if found.check == "peer")
     assert found.ok and "bob" in found.found and "mesh forget" in found.found
 
 
 def test_copy_of_this_home_is_a_problem_regardless_of_other_peers() -> None:
-    told = "a copy of this home runs there"
-    dial = {"address": "192.0.2.7:7340", "state": "waiting", "last_error": told, "asked": False}
-    text = words(screen.status(STATUS | {"peers": [peer("ann")], "dials": [dial]}))
-    assert f"PROBLEM 192.0.2.7:7340: {told} → stop one of the two" in text
+    expected = "a copy of this home runs there"
+    dial = {"address": "192.0.2.7:7340", "state": "waiting", "last_error": expected, "asked": False}
+    text = unwrapped(screen.status(STATUS | {"peers": [peer("ann")], "dials": [dial]}))
+    assert f"PROBLEM 192.0.2.7:7340: {expected} → stop one of the two" in text
 
 
 def test_repair_waiting_for_a_lost_member_has_a_hint() -> None:
     waits = f"{diagnostics.RECOVERING}: before it writes again it waits for gone"
-    text = words(screen.status(STATUS | {"blocked": waits}))
+    text = unwrapped(screen.status(STATUS | {"blocked": waits}))
     assert "if they never return: mesh down, mesh doctor --repair --accept-absent" in text
     assert text.endswith("(--alone if none is left), mesh up")
 
 
 def test_every_unhealthy_finding_has_a_hint() -> None:
     fork = {"node_id": "ab" * 32, "name": "", "lane": 0, "seq": 1, "void": 1}
-    status = of_clocks(90_000, 90_000) | {
+    status = status_with_skews(90_000, 90_000) | {
         "blocked": "restored",
         "writing": "full",
         "member": False,
@@ -259,8 +263,8 @@ def test_every_unhealthy_finding_has_a_hint() -> None:
     }
     old = peer("old", state="waiting", skew_ms=None, last_error="too old", refused=True)
     status["peers"].append(old)
-    every = [*diagnostics.check_node(status), *diagnostics.check_network(status)]
-    assert {found.check for found in every if not found.ok} == {
+    findings = [*diagnostics.check_node(status), *diagnostics.check_network(status)]
+    assert {found.check for found in findings if not found.ok} == {
         "log",
         "disk",
         "member",
@@ -271,7 +275,7 @@ def test_every_unhealthy_finding_has_a_hint() -> None:
         "address",
         "mdns",
     }
-    assert all(found.remedy for found in every if not found.ok)
+    assert all(found.remedy for found in findings if not found.ok)
 
 
 @pytest.mark.parametrize("sentence", [PARTED, ENDED])

@@ -15,52 +15,56 @@ from mesh.core.errors import UsageError
 from mesh.operations.spec import Argument, Operation
 from mesh.operations.specs import OPERATIONS
 
-ROWS = [row for row in OPERATIONS.values() if row.is_command and not row.is_by_hand]
+GENERATED = [
+    operation
+    for operation in OPERATIONS.values()
+    if operation.is_command and not operation.is_by_hand
+]
 VALUES = ["a", "a=b", "=b", "1", "07", "-1", "--json", "", "x y", "node.created", "é", "99999"]
 
 
-def by_click(row: Operation, words: list[str]) -> tuple[dict[str, Any], str, bool]:
+def parse_with_click(operation: Operation, argv: list[str]) -> tuple[dict[str, Any], str, bool]:
     found = []
     app = App()
 
-    def run(_: App, __: Operation, given: dict[str, Any]) -> int:
-        found.append(given)
+    def run(_: App, __: Operation, args: dict[str, Any]) -> int:
+        found.append(args)
         return 0
 
-    command_of(row, run).main(words, standalone_mode=False, obj=app)
+    command_of(operation, run).main(argv, standalone_mode=False, obj=app)
     return found[0], app.session, app.is_json
 
 
 @st.composite
 def lines(draw: st.DrawFn) -> tuple[Operation, list[str]]:
-    row = draw(st.sampled_from(ROWS))
-    options = [option for argument in row.arguments for option in argument.options]
-    words: list[str] = []
+    operation = draw(st.sampled_from(GENERATED))
+    options = [option for argument in operation.arguments for option in argument.options]
+    argv: list[str] = []
     for _ in range(draw(st.integers(0, 5))):
         value = draw(st.sampled_from(VALUES))
         option = draw(st.sampled_from([*options, "--session", "--json", "--", "--nonsense"]))
         forms = [[value], [option], [option, value], [f"{option}={value}"], [f"{option}{value}"]]
-        words += draw(st.sampled_from(forms))
-    return row, words
+        argv += draw(st.sampled_from(forms))
+    return operation, argv
 
 
 @given(lines())
 def test_fast_path_matches_click(line: tuple[Operation, list[str]]) -> None:
-    row, words = line
+    operation, argv = line
     app = App()
     try:
-        found = fast_path.parse(app, [*row.words, *words])
+        found = fast_path.parse(app, [*operation.words, *argv])
     except UsageError:
         with pytest.raises(UsageError, match="is not"):
-            by_click(row, words)
+            parse_with_click(operation, argv)
         return
     if found is not None:
-        assert found[0] is row
-        assert (found[1], app.session, "--json" in words) == by_click(row, words)
+        assert found[0] is operation
+        assert (found[1], app.session, "--json" in argv) == parse_with_click(operation, argv)
 
 
 @pytest.mark.parametrize(
-    "words",
+    "argv",
     [
         ["list", "--limit", "5"],
         ["--json", "--session", "ada", "create", "A title", "-p", "1", "--set", "a=b", "--set=c=d"],
@@ -69,12 +73,12 @@ def test_fast_path_matches_click(line: tuple[Operation, list[str]]) -> None:
         ["status"],
     ],
 )
-def test_common_agent_commands_take_the_fast_path(words: list[str]) -> None:
-    assert fast_path.parse(App(), words) is not None
+def test_common_agent_commands_take_the_fast_path(argv: list[str]) -> None:
+    assert fast_path.parse(App(), argv) is not None
 
 
 @pytest.mark.parametrize(
-    "words",
+    "argv",
     [
         [],
         ["--help"],
@@ -86,8 +90,8 @@ def test_common_agent_commands_take_the_fast_path(words: list[str]) -> None:
         ["list", "x"],
     ],
 )
-def test_other_commands_fall_back_to_click(words: list[str]) -> None:
-    assert fast_path.parse(App(), words) is None
+def test_other_commands_fall_back_to_click(argv: list[str]) -> None:
+    assert fast_path.parse(App(), argv) is None
 
 
 def test_argument_lists_its_option_spellings() -> None:

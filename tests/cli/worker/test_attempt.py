@@ -108,6 +108,6 @@ def test_terminated_command_never_completes_its_task(
     assert call is None or call.operation != "done" or not attempt.claim.accepts("done")
 
 
-@pytest.mark.parametrize("outcome", [each for each in Outcome if each is not Outcome.LOST])
+@pytest.mark.parametrize("outcome", [outcome for outcome in Outcome if outcome is not Outcome.LOST])
 def test_every_outcome_of_a_held_claim_ends_it(outcome: Outcome) -> None:
     assert final_call("t", Report(outcome), folder="/", has_run=False) is not None

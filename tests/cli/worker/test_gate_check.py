@@ -27,7 +27,7 @@ def discount(price):
     return price * 0.9
 '''
 TEST = "import shop\nassert shop.total([1, 2]) == 3\n"
-#: Runs the tests, and says in the form of lcov which lines they have run.
+#: Runs the tests and writes an lcov report.
 MEASURE = f"""#!/bin/sh
 {sys.executable} -m coverage run --data-file=.data --include=shop.py test.py &&
 {sys.executable} -m coverage lcov -q --data-file=.data -o covered.lcov
@@ -52,13 +52,13 @@ def test_uncovered_function_is_rejected_by_name_and_the_fix_completes(
     def deliver(message: str) -> str:
         git("add", "-A")
         assert git("commit", "-m", message).returncode == 0
-        made = running.ok("--session", "ada", "done", task, "--result", message, cwd=repository)
-        assert made["status"] == "pending", "it is delivered, and not completed"
+        result = running.ok("--session", "ada", "done", task, "--result", message, cwd=repository)
+        assert result["status"] == "pending", "it is delivered, and not completed"
         assert running.ok("ready", "--skills", "code") == [], "it waits for the one who checks"
-        return str(made["checked_by"]["id"])
+        return str(result["checked_by"]["id"])
 
     check = deliver("the shop")
-    # What is there and not committed is not what was delivered.
+    # Uncommitted changes are not part of the delivered commit.
     (repository / "test.py").write_text(f"{TEST}assert shop.discount(10) == 9\n")
     found = running.ok("--session", "val", "gate", "check", check, cwd=repository)
     assert found["findings"] == [
@@ -120,7 +120,7 @@ def test_other_languages_are_measured_alike(tmp_path: Path) -> None:
     (tmp_path / "notes.txt").write_text("if if if")
     (tmp_path.parent / "secret.c").write_text(C)
     files = ["a.c", "notes.txt", "gone.c", "../secret.c", str(tmp_path.parent / "secret.c")]
-    assert [one.name for one in functions_of(tmp_path, files)] == ["add", "choose"]
+    assert [item.name for item in functions_of(tmp_path, files)] == ["add", "choose"]
     gate = {"name": "c", "complexity": 3, "lines": 3, "documented": True}
     assert list(findings(tmp_path, [gate], files)) == [
         "c: choose (a.c:5) has a complexity of 5; the limit is 3",
@@ -146,23 +146,23 @@ def test_malformed_report_does_not_crash(text: str, tmp_path: Path) -> None:
 def test_a_role_names_the_model_of_its_workers(running: Machine) -> None:
     running.ok("role", "validation", "--model", "opus 9")
     running.ok("create", "x")
-    words = ("work", "--until-empty", "--role", "validation", "--", "sh", "-c")
-    assert running.run(*words, 'echo "$MESH_ROLE on $MESH_MODEL"').returncode == 0
+    arguments = ("work", "--until-empty", "--role", "validation", "--", "sh", "-c")
+    assert running.run(*arguments, 'echo "$MESH_ROLE on $MESH_MODEL"').returncode == 0
     (task,) = running.ok("list", "--kind", "task")
     assert running.ok("show", task["id"])["result"]["text"] == "validation on opus 9"
-    agents = [one["fields"] for one in running.ok("list", "--kind", "agent")]
-    assert ("validation", "opus 9") in {(one.get("role"), one.get("model")) for one in agents}
+    agents = [item["fields"] for item in running.ok("list", "--kind", "agent")]
+    assert ("validation", "opus 9") in {(item.get("role"), item.get("model")) for item in agents}
     assert running.run("work", "--role", "boss", "--", "true").returncode == 2
 
 
 def test_worker_requests_a_check_of_its_work(running: Machine, repository: Path) -> None:
     running.ok("gate", "add", "lint", "--run", "./check")
     running.ok("create", "x", "--set", "skills=code")
-    made = running.run("work", "--until-empty", "--skills", "code", "--", "true", cwd=repository)
-    assert "delivered" in made.stdout and "done" not in made.stdout
-    words = ("work", "--until-empty", "--skills", "validate", "--")
+    result = running.run("work", "--until-empty", "--skills", "code", "--", "true", cwd=repository)
+    assert "delivered" in result.stdout and "done" not in result.stdout
+    arguments = ("work", "--until-empty", "--skills", "validate", "--")
     mesh = [sys.executable, "-m", "cli", "--home", str(running.home), "gate", "check"]
-    checked = running.run(*words, *mesh, cwd=repository)
+    checked = running.run(*arguments, *mesh, cwd=repository)
     assert "✓ done" in checked.stdout, checked
     (task,) = running.ok("list", "--where", "title = x")
     assert task["status"] == "completed"

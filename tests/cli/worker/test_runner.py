@@ -20,11 +20,11 @@ from tests.cli.machine import APART, ROOT, Machine
 
 
 @contextmanager
-def worker(machine: Machine, *words: str) -> Iterator[subprocess.Popen[str]]:
+def worker(machine: Machine, *arguments: str) -> Iterator[subprocess.Popen[str]]:
     """`mesh work` in the background."""
     environment = {k: v for k, v in os.environ.items() if not k.startswith("MESH_")}
     with subprocess.Popen(
-        [sys.executable, "-m", "cli", "--home", str(machine.home), "work", *words],
+        [sys.executable, "-m", "cli", "--home", str(machine.home), "work", *arguments],
         stdout=subprocess.PIPE,
         text=True,
         cwd=machine.home.parent,
@@ -37,9 +37,9 @@ def worker(machine: Machine, *words: str) -> Iterator[subprocess.Popen[str]]:
 
 
 def wait_for(machine: Machine, title: str, status: str) -> None:
-    until = time.monotonic() + 15
+    deadline_s = time.monotonic() + 15
     while machine.ok("show", f"/acme/{title}")["status"] != status:
-        assert time.monotonic() < until, f"{title} is not {status}"
+        assert time.monotonic() < deadline_s, f"{title} is not {status}"
         time.sleep(0.1)
 
 
@@ -54,9 +54,9 @@ def test_each_task_is_done_once_with_its_output_as_the_result(running: Machine) 
     )
     assert done.returncode == 0, done
     assert done.stdout.count("✓ done") == 4
-    given = [json.loads(path.read_text()) for path in out.iterdir()]
-    assert sorted(task["title"] for task in given) == [f"job {n}" for n in range(4)]
-    for task in given:
+    received = [json.loads(path.read_text()) for path in out.iterdir()]
+    assert sorted(task["title"] for task in received) == [f"job {n}" for n in range(4)]
+    for task in received:
         shown = running.ok("show", task["id"])
         assert shown["status"] == "completed" and shown["alternates"] == []
         assert shown["fields"]["progress"] == 40
@@ -90,13 +90,13 @@ def test_one_screen_shows_workers_and_remaining_tasks(running: Machine) -> None:
         wait_for(running, "long", "claimed")
         shown = running.run("agents").stdout
         assert "1 ready, 1 claimed" in shown and "worker-1" in shown
-        assert [one["task"]["title"] for one in running.ok("agents")] == ["long"]
+        assert [agent["task"]["title"] for agent in running.ok("agents")] == ["long"]
 
 
 def wait_until(condition: Callable[[], object]) -> None:
-    until = time.monotonic() + 30
+    deadline_s = time.monotonic() + 30
     while not condition():
-        assert time.monotonic() < until
+        assert time.monotonic() < deadline_s
         time.sleep(0.05)
 
 
@@ -171,8 +171,8 @@ def test_a_command_may_report_itself_and_its_log_is_masked(running: Machine) -> 
         'echo "key $MY_KEY"; $MESH done $MESH_TASK_ID --result "used $MY_KEY" > /dev/null; '
         "sleep 1.5; echo pushed >&2; exit 1"
     )
-    words = ("work", "--until-empty", "--", "sh", "-c", script)
-    counts = running.run(*words, MESH=f"{sys.executable} -m cli", MY_KEY="made-up-0123").stdout
+    arguments = ("work", "--until-empty", "--", "sh", "-c", script)
+    counts = running.run(*arguments, MESH=f"{sys.executable} -m cli", MY_KEY="made-up-0123").stdout
     assert counts.endswith("\n1 done\n")
     assert running.ok("show", task)["result"]["text"] == "used (hidden)"
     assert running.run("logs", task, "--follow").stdout == "key (hidden)\npushed\n"
@@ -216,9 +216,9 @@ def test_each_task_has_files_of_its_own(running: Machine, tmp_path: Path) -> Non
         running.ok("create", title)
     me = "-c user.name=t -c user.email=t@example.org"
     script = f"echo $MESH_TASK_TITLE > it && git add it && git {me} commit -qm x"
-    words = ("work", "--jobs", "2", "--worktree", "--until-empty", "--", "sh", "-c", script)
+    arguments = ("work", "--jobs", "2", "--worktree", "--until-empty", "--", "sh", "-c", script)
     done = subprocess.run(
-        [sys.executable, "-m", "cli", "--home", str(running.home), *words],
+        [sys.executable, "-m", "cli", "--home", str(running.home), *arguments],
         cwd=repository,
         env={**os.environ, "PYTHONPATH": str(ROOT)},
         capture_output=True,
@@ -233,5 +233,5 @@ def test_each_task_has_files_of_its_own(running: Machine, tmp_path: Path) -> Non
         shown = subprocess.run([*git, "show", f"{branch}:it"], capture_output=True, check=True)
         assert shown.stdout.decode().strip() == task["title"]
     assert list((repository / ".worktrees").iterdir()) == []
-    left = subprocess.run([*git, "status", "--short"], capture_output=True, check=True)
-    assert left.stdout == b"", "the repository itself is untouched"
+    status = subprocess.run([*git, "status", "--short"], capture_output=True, check=True)
+    assert status.stdout == b"", "the repository itself is untouched"

@@ -44,7 +44,7 @@ def recorded(agent: str, case: str) -> str:
     return (RECORDED / f"{agent}-{case}.jsonl").read_text(encoding="utf-8")
 
 
-def saying(answer: str, **more: object) -> str:
+def result_event(answer: str, **more: object) -> str:
     return json.dumps({"type": "result", "session_id": "s", "result": answer, **more})
 
 
@@ -113,7 +113,7 @@ def test_codex_names_only_the_time_of_a_reset_today():
     ],
 )
 def test_other_errors_are_blamed_by_their_cause(message: str, status: int, outcome: Outcome):
-    output = saying(message, is_error=True, api_error_status=status)
+    output = result_event(message, is_error=True, api_error_status=status)
     assert conclude("claude", output, 1).outcome is outcome
 
 
@@ -136,18 +136,20 @@ def test_an_agent_that_does_not_start_costs_no_attempt():
     ],
 )
 def test_the_last_verdict_of_the_answer_decides(answer: str, outcome: Outcome, text: str):
-    report = conclude("claude", saying(answer))
+    report = conclude("claude", result_event(answer))
     assert (report.outcome, report.text) == (outcome, text)
 
 
 def test_an_agent_may_finish_despite_a_refusal_if_it_says_so():
-    output = saying("DONE: used the local copy", permission_denials=[{"tool_name": "WebFetch"}])
+    output = result_event(
+        "DONE: used the local copy", permission_denials=[{"tool_name": "WebFetch"}]
+    )
     assert conclude("claude", output).outcome is Outcome.DONE
 
 
 def test_an_overlong_line_is_skipped(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(driver, "LINE_CHARACTERS_MAX", 200)
-    output = f"{saying('short')}\n{saying('x' * 500)}\n"
+    output = f"{result_event('short')}\n{result_event('x' * 500)}\n"
     assert conclude("claude", output).text == "short"
 
 

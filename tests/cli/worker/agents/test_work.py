@@ -36,9 +36,9 @@ def script(folder: Path, *answers: str, **more: object) -> None:
         (folder / f"output-{attempt}").write_text(json.dumps(result))
 
 
-def work(machine: Machine, folder: Path, *words: str):
+def work(machine: Machine, folder: Path, *arguments: str):
     path = f"{folder}{os.pathsep}{os.environ['PATH']}"
-    return machine.run("work", "--until-empty", *words, cwd=folder, PATH=path)
+    return machine.run("work", "--until-empty", *arguments, cwd=folder, PATH=path)
 
 
 @pytest.mark.integration
@@ -53,7 +53,7 @@ def test_a_question_a_failure_and_a_result_each_reach_what_follows(running: Mach
     prompt = (folder / "prompt-3").read_text()
     assert all(text in prompt for text in ("Are guests allowed?", "Read-only", "no libfoo"))
     shown = running.ok("show", task)
-    assert [(one["outcome"], one["agent_session"]) for one in shown["attempts"]] == [
+    assert [(attempt["outcome"], attempt["agent_session"]) for attempt in shown["attempts"]] == [
         ("asked", "s1"),
         ("failed", "s2"),
         ("done", "s3"),

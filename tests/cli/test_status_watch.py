@@ -20,7 +20,7 @@ from cli.app import App
 from cli.repeating import _redraw
 from tests.cli.machine import APART, ROOT, Machine
 
-PATIENCE_S = 30.0
+TIMEOUT_S = 30.0
 WATCH = ("status", "--watch", "--interval", "0.1")
 
 
@@ -31,9 +31,9 @@ def start(machine: Machine, *arguments: str, **more: Any) -> subprocess.Popen[st
 
 
 def until(read: Callable[[], str], pattern: str) -> str:
-    """What is read until *pattern* is in it."""
-    seen, until_s = "", time.monotonic() + PATIENCE_S
-    while time.monotonic() < until_s:
+    """Read until the output matches *pattern*, and return the output."""
+    seen, deadline_s = "", time.monotonic() + TIMEOUT_S
+    while time.monotonic() < deadline_s:
         seen += read()
         if re.search(pattern, seen):
             return seen
@@ -46,7 +46,7 @@ def test_json_is_one_document_per_line_and_continues_across_a_stop(running: Mach
         try:
             until(out.readline, '"running": true')
             running.ok("down")
-            # While it ends it may not answer, which is another error.
+            # A stopping node may not respond, which is a different error.
             line = until(out.readline, '"hint": ".*mesh up').splitlines()[-1]
             error = json.loads(line)["error"]
             assert (error["code"], error["retryable"]) == ("unavailable", True)
@@ -55,7 +55,7 @@ def test_json_is_one_document_per_line_and_continues_across_a_stop(running: Mach
             assert json.loads(line)["data"]["running"] is True
         finally:
             watch.send_signal(signal.SIGINT)
-        assert watch.wait(PATIENCE_S) == 0
+        assert watch.wait(TIMEOUT_S) == 0
 
 
 def test_each_refresh_is_a_block_without_a_terminal(running: Machine) -> None:
@@ -63,7 +63,7 @@ def test_each_refresh_is_a_block_without_a_terminal(running: Machine) -> None:
         out: IO[str] = watch.stdout  # type: ignore[assignment]
         seen = until(out.readline, r"(?s)problems none.*problems none")
         watch.send_signal(signal.SIGINT)
-        assert watch.wait(PATIENCE_S) == 0
+        assert watch.wait(TIMEOUT_S) == 0
         assert "\x1b" not in seen
         assert len(re.findall(r"^\d\d:\d\d:\d\d$", seen, re.MULTILINE)) == 2
         assert watch.stderr is not None and watch.stderr.read() == ""
@@ -85,7 +85,7 @@ def test_terminal_is_redrawn_and_ctrl_c_is_not_an_error(running: Machine) -> Non
             until(read, "the node is not running")
         finally:
             watch.send_signal(signal.SIGINT)
-        assert watch.wait(PATIENCE_S) == 0
+        assert watch.wait(TIMEOUT_S) == 0
         assert "Traceback" not in until(read, "")
     os.close(near)
     os.close(far)

@@ -48,8 +48,10 @@ def test_a_terminal_is_the_users_and_a_script_is_its_own(tmp_path: Path) -> None
     assert agents.startswith("@sh:") and script.startswith("@sh:") and agents != script
 
 
-def above(monkeypatch: pytest.MonkeyPatch, *commands: str, first: int = 70, user: int = 0) -> str:
-    """The session below these *commands*, the nearest first, if each shell has a terminal."""
+def session_under(
+    monkeypatch: pytest.MonkeyPatch, *commands: str, first: int = 70, user: int = 0
+) -> str:
+    """Return the session detected under these ancestor *commands* (nearest first) at a terminal."""
     for name in (*session._IDS, *session._AGENT_MARKERS, "SUDO_USER"):
         monkeypatch.delenv(name, raising=False)
     chain = {
@@ -64,43 +66,44 @@ def above(monkeypatch: pytest.MonkeyPatch, *commands: str, first: int = 70, user
 
 
 def test_caller_identity_is_resolved_in_every_context(monkeypatch: pytest.MonkeyPatch) -> None:
-    root = above(monkeypatch, "-bash", "login")
+    root = session_under(monkeypatch, "-bash", "login")
     assert sessions.label(root) == "root"
-    # By `ssh HOST mesh …`, with or without a shell: that process ends with the command.
+    # `ssh HOST mesh …`, with or without a shell: that process ends with the command.
     assert (
-        above(monkeypatch, "bash_-c_mesh claim x", "sshd: root@notty", "/usr/sbin/sshd_-D") == root
+        session_under(monkeypatch, "bash_-c_mesh claim x", "sshd: root@notty", "/usr/sbin/sshd_-D")
+        == root
     )
-    assert above(monkeypatch, "sshd-session: root@pts/0") == root
-    assert above(monkeypatch, "sudo_mesh", "zsh_-l", "tmux: server") == root
-    assert above(monkeypatch, "fish_--init-command_source x", "code") == root
-    # A hook of git, which asks for the plan.
-    assert above(monkeypatch, "git_commit", "bash") == root
-    # A container: its first process, its user without a name, and what comes in from outside.
-    assert above(monkeypatch, "sh", first=1) == root
-    assert above(monkeypatch, "bash", first=1, user=2**31 - 7) == "@user-2147483641"
-    assert above(monkeypatch, "sh_-c_mesh claim x", first=1) == ""
-    assert above(monkeypatch, "bash_deploy.sh", "bash").startswith("@bash:70")
-    above(monkeypatch, "bash")
+    assert session_under(monkeypatch, "sshd-session: root@pts/0") == root
+    assert session_under(monkeypatch, "sudo_mesh", "zsh_-l", "tmux: server") == root
+    assert session_under(monkeypatch, "fish_--init-command_source x", "code") == root
+    # A git hook that checks the plan.
+    assert session_under(monkeypatch, "git_commit", "bash") == root
+    # In a container: PID 1, a user without a name, and a command from outside.
+    assert session_under(monkeypatch, "sh", first=1) == root
+    assert session_under(monkeypatch, "bash", first=1, user=2**31 - 7) == "@user-2147483641"
+    assert session_under(monkeypatch, "sh_-c_mesh claim x", first=1) == ""
+    assert session_under(monkeypatch, "bash_deploy.sh", "bash").startswith("@bash:70")
+    session_under(monkeypatch, "bash")
     monkeypatch.setenv("SUDO_USER", "ana")
     assert find_session() == ("@ana", "")
 
 
 def test_user_keeps_claims_that_an_earlier_version_gave_to_the_shell() -> None:
-    app, asked = App(), []
+    app, calls = App(), []
     app.session = "@ana"
 
-    def ask(given: dict[str, Any]) -> Any:
-        asked.append((app.session, given["node"]))
-        if app.session == "@ana" and given["node"] == "old":
+    def send(args: dict[str, Any]) -> Any:
+        calls.append((app.session, args["node"]))
+        if app.session == "@ana" and args["node"] == "old":
             raise NodeError({"code": "conflict", "message": "held by bash 4711"}, 409)
-        if isinstance(given["node"], list):
+        if isinstance(args["node"], list):
             return [{"id": "new"}, {"node": "old", "error": {"code": "conflict"}, "status": 409}]
-        return {"id": given["node"]}
+        return {"id": args["node"]}
 
     shell = find_session(is_by_process=True)[0]
-    assert legacy_claims.call(app, ask, {"node": "old", "claim_next": True}) == {"id": "old"}
-    assert legacy_claims.call(app, ask, {"node": ["new", "old"]}) == [{"id": "new"}, {"id": "old"}]
-    assert asked == [("@ana", "old"), (shell, "old"), ("@ana", ["new", "old"]), (shell, "old")]
+    assert legacy_claims.call(app, send, {"node": "old", "claim_next": True}) == {"id": "old"}
+    assert legacy_claims.call(app, send, {"node": ["new", "old"]}) == [{"id": "new"}, {"id": "old"}]
+    assert calls == [("@ana", "old"), (shell, "old"), ("@ana", ["new", "old"]), (shell, "old")]
     assert app.session == "@ana"
 
     def refuse(_: dict[str, Any]) -> Any:
@@ -109,9 +112,9 @@ def test_user_keeps_claims_that_an_earlier_version_gave_to_the_shell() -> None:
     with pytest.raises(MeshError, match="refused to @ana"):
         legacy_claims.call(app, refuse, {"node": "other"})
 
-    def give(_: dict[str, Any]) -> Any:
+    def accept_named(_: dict[str, Any]) -> Any:
         return {"by": app.session} if app.session == "ana" else refuse({})
 
-    assert legacy_claims.call(app, give, {"node": "mine"}) == {"by": "ana"}, (
+    assert legacy_claims.call(app, accept_named, {"node": "mine"}) == {"by": "ana"}, (
         "by MESH_SESSION, until then"
     )

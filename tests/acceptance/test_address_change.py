@@ -8,20 +8,20 @@ import pytest
 
 from capability.ticket import decode_ticket
 from tests.acceptance.conftest import Networks
-from tests.acceptance.machine import brief, wait_equal, wait_until
+from tests.acceptance.machine import describe, wait_equal, wait_until
 from tests.acceptance.netns import INTERFACE, NETWORK, run
 
 pytestmark = pytest.mark.netns
 
 NEW_ADDRESS = f"{NETWORK}.200"
 MOVE_S_MAX = 20.0
-#: Longer than the silence after which a link is given up.
+#: Longer than the keepalive timeout.
 AWAY_S = 6.0
 
 
 @pytest.mark.parametrize("away_s", [0.0, AWAY_S], ids=["at once", "after a while"])
 def test_a_machine_with_a_new_address_is_found_again(network: Networks, away_s: float) -> None:
-    """Its interface goes away, and comes back with another address; both sides write meanwhile."""
+    """The interface goes down and returns with another address, while both sides write."""
     a, b = network("ab")
     a.mesh("init", "--name", "a")
     a.up()
@@ -34,19 +34,19 @@ def test_a_machine_with_a_new_address_is_found_again(network: Networks, away_s: 
     b.call("create", title="by b, moving")
     if away_s:
         time.sleep(away_s)
-        assert [peer["state"] for peer in a.status()["peers"]] != ["connected"], brief([a, b])
+        assert [peer["state"] for peer in a.status()["peers"]] != ["connected"], describe([a, b])
     run("ip", "-n", b.namespace, "addr", "add", f"{NEW_ADDRESS}/24", *device)
     if away_s:
         b.plug_in()
     took_s = wait_equal([a, b], within_s=MOVE_S_MAX)
     print(f"equal {took_s:.2f} s after the move")
     assert {row["title"] for row in a.call("list")} == {"while b moved", "by b, moving"}
-    # A dials it by mDNS, or it dials A.
+    # Either `a` finds `b` by mDNS, or `b` dials `a`.
     wait_until(
         "linked",
         lambda: [peer["state"] for peer in a.status()["peers"]] == ["connected"],
         within_s=MOVE_S_MAX,
-        on_failure=lambda: brief([a, b]),
+        on_failure=lambda: describe([a, b]),
     )
     assert [host for host, _ in decode_ticket(b.mesh("invite")["ticket"]).addresses] == [
         NEW_ADDRESS

@@ -28,17 +28,17 @@ def test_title_is_accepted_at_a_terminal(
     def claim(title: str, code: int) -> str:
         with pytest.raises(SystemExit, match=str(code)):
             main(["--home", str(app.home.path), "claim", title])
-        said = capsys.readouterr()
-        return said.out + said.err
+        output = capsys.readouterr()
+        return output.out + output.err
 
     assert "use its id" in claim("build it", 3), "a program's next title may mean two"
     monkeypatch.setattr(sys.stdin, "isatty", lambda: True, raising=False)
     assert "Build it" in claim("build it", 0)
     assert "did you mean" in claim("paint", 3)
-    given = {"title": "House", "under": "house", "after": ["Paint it", "build it"]}
-    invoke.execute(app, OPERATIONS["create"], given)
-    (made,) = app.call("search", {"text": "House", "kind": "task"})
-    assert made["path"].endswith("/House/House") and len(made["fields"]["depends_on"]) == 2
+    arguments = {"title": "House", "under": "house", "after": ["Paint it", "build it"]}
+    invoke.execute(app, OPERATIONS["create"], arguments)
+    (created,) = app.call("search", {"text": "House", "kind": "task"})
+    assert created["path"].endswith("/House/House") and len(created["fields"]["depends_on"]) == 2
 
 
 def test_returning_user_sees_their_current_work(
@@ -51,6 +51,6 @@ def test_returning_user_sees_their_current_work(
         app.call("create", {"title": title})
     app.call("claim", {"node": "Build it"})
     assert overview.show(app) == 0
-    held, _, free = capsys.readouterr().out.partition("ready, most urgent first")
-    assert held.startswith("ana at ") and "Build it  for " in held
+    claimed, _, free = capsys.readouterr().out.partition("ready, most urgent first")
+    assert claimed.startswith("ana at ") and "Build it  for " in claimed
     assert "Paint it" in free and "Build it" not in free

@@ -14,7 +14,7 @@ from tests.cli.machine import APART, ROOT, Machine
 
 @pytest.fixture
 def two(machine: Callable[[str], Machine]) -> tuple[Machine, Machine]:
-    """Anna, who has founded the mesh, and Carl."""
+    """Anna, the founder, and Carl, a member."""
     anna, carl = machine("anna"), machine("carl")
     anna.ok("init", "--name", "acme", "--node-name", "anna")
     anna.ok("up", *APART)
@@ -30,18 +30,18 @@ def test_one_command_revokes_a_node(two: tuple[Machine, Machine]) -> None:
     assert "pass --yes" in anna.fails(2, "revoke", "carl")["hint"]
     shown = anna.ok("revoke", "Carl", "--dry-run")
     assert (shown["done"], shown["entries"]) == (False, 0)
-    assert [each["name"] for each in shown["out"]] == ["carl"]
+    assert [item["name"] for item in shown["out"]] == ["carl"]
     run = anna.run("revoke", "carl", "--yes", "--reason", "stolen laptop")
     assert (run.returncode, run.stdout[:14]) == (0, "✓ revoked carl")
-    until = time.monotonic() + 20
-    while not carl.ok("status")["revoked"] and time.monotonic() < until:
+    deadline_s = time.monotonic() + 20
+    while not carl.ok("status")["revoked"] and time.monotonic() < deadline_s:
         time.sleep(0.1)
     error = carl.fails(6, "create", "After")
     assert "took back" in error["message"] and "stolen laptop" in error["message"]
     status = carl.run("status").stdout
     assert "stolen laptop" in status and "mesh doctor --repair --ticket" in status
     assert "revoked  carl" in anna.run("status").stdout
-    assert [each["id"] for each in anna.ok("list")] == [node]
+    assert [item["id"] for item in anna.ok("list")] == [node]
     assert "took back" in anna.fails(5, "revoke", "carl", "--yes")["message"]
 
 
@@ -52,9 +52,9 @@ def test_invalidated_writes_stay_in_the_history(two: tuple[Machine, Machine]) ->
     anna.wait_for_sync()
     carl.ok("update", node, "--set", "title=Defaced")
     carl.wait_for_sync()
-    made = anna.ok("revoke", "carl", "--since", "1h", "--reason", "not Carl", "--yes")
-    assert made["done"] and made["entries"] and len(made["revocations"]) == 1
-    assert node in [each["id"] for each in made["named"]]
+    result = anna.ok("revoke", "carl", "--since", "1h", "--reason", "not Carl", "--yes")
+    assert result["done"] and result["entries"] and len(result["revocations"]) == 1
+    assert node in [item["id"] for item in result["named"]]
     assert anna.ok("show", node)["title"] == "Plan"
     (row,) = [row for row in anna.ok("history", node) if row["value"] == "Defaced"]
     assert not row["counts"] and row["reason"].endswith(": not Carl")
@@ -84,8 +84,8 @@ def test_adopt_restores_honest_writes(two: tuple[Machine, Machine]) -> None:
     assert anna.fails(5, "adopt", "carl", "--yes")["hint"]
     anna.ok("revoke", "carl", "--since", "1h", "--yes")
     assert "pass --yes" in anna.fails(2, "adopt", "carl")["hint"]
-    made = anna.ok("adopt", "carl", "--on", plan, "--yes")
-    assert made["done"] and [each["id"] for each in made["named"]] == [plan]
+    result = anna.ok("adopt", "carl", "--on", plan, "--yes")
+    assert result["done"] and [item["id"] for item in result["named"]] == [plan]
     assert anna.ok("show", plan)["title"] == "By Carl"
     assert anna.ok("show", other)["title"] == "Other"
     (row,) = [row for row in anna.ok("history", plan) if row["value"] == "By Carl"]
@@ -103,9 +103,9 @@ def test_leaving_keeps_the_work_in_the_mesh_and_removes_the_key(
     assert (shown.returncode, shown.stdout) == (0, "✓ carl has left acme\n")
     assert "1 member keeps what was written here" in shown.stderr
     assert not (carl.home / "identity.key").exists() and not (carl.home / "mesh.db").exists()
-    assert [each["id"] for each in anna.ok("list", "--kind", "task")] == [node]
-    until = time.monotonic() + 20
-    while anna.ok("peers") and time.monotonic() < until:
+    assert [item["id"] for item in anna.ok("list", "--kind", "task")] == [node]
+    deadline_s = time.monotonic() + 20
+    while anna.ok("peers") and time.monotonic() < deadline_s:
         time.sleep(0.1)
     assert anna.ok("peers") == []
     carl.fails(3, "status")
@@ -128,8 +128,8 @@ def test_grant_for_one_task_is_revoked_individually(two: tuple[Machine, Machine]
     task = anna.ok("create", "Offer")["id"]
     anna.ok("grant", "carl", task)
     assert "--on" in anna.fails(5, "revoke", "carl", "--on", "/acme", "--yes")["hint"]
-    made = anna.ok("revoke", "carl", "--on", task, "--yes")
-    assert (made["out"], made["on"]["title"], len(made["revocations"])) == ([], "Offer", 1)
+    result = anna.ok("revoke", "carl", "--on", task, "--yes")
+    assert (result["out"], result["on"]["title"], len(result["revocations"])) == ([], "Offer", 1)
     anna.wait_for_sync()
     assert anna.ok("status")["revocations"] == []
     carl.ok("create", "Still in")

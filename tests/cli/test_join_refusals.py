@@ -14,8 +14,8 @@ REFUSED = [{"node_id": "ab" * 32, "code": 3, "text": "this ticket has expired"}]
 KEYS = {"mesh_id": "m", "node_id": "n", "entries": 1, "worknodes": 0, "state_hash": "h"}
 
 
-class Scripted(App):
-    """Answers with one status after the other, the last one for ever."""
+class ScriptedApp(App):
+    """Returns the given statuses in turn, and then repeats the last."""
 
     def __init__(self, *found: dict[str, Any]) -> None:
         super().__init__()
@@ -30,12 +30,12 @@ def peer(state: str, *, in_sync: bool | None = None) -> dict[str, Any]:
 
 
 def test_refusal_is_not_final_while_another_member_is_being_dialled() -> None:
-    asked = {**KEYS, "peers": [peer("waiting")], "dials": [peer("dialing")], "goodbyes": REFUSED}
-    let_in = {**KEYS, "peers": [peer("connected", in_sync=True)], "goodbyes": REFUSED}
-    assert wait_for_copy(Scripted(asked, asked, let_in), 30.0) == KEYS
+    dialing = {**KEYS, "peers": [peer("waiting")], "dials": [peer("dialing")], "goodbyes": REFUSED}
+    admitted = {**KEYS, "peers": [peer("connected", in_sync=True)], "goodbyes": REFUSED}
+    assert wait_for_copy(ScriptedApp(dialing, dialing, admitted), 30.0) == KEYS
 
 
 def test_refusal_is_reported_at_once_when_no_other_member_is_being_dialled() -> None:
     refused = {**KEYS, "peers": [peer("waiting")], "dials": [peer("waiting")], "goodbyes": REFUSED}
     with pytest.raises(Denied, match="has expired"):
-        wait_for_copy(Scripted(refused), 30.0)
+        wait_for_copy(ScriptedApp(refused), 30.0)

@@ -11,21 +11,21 @@ import pytest
 
 from mesh.storage import Home
 from tests.acceptance.conftest import Networks
-from tests.acceptance.machine import brief, wait_equal, wait_until
+from tests.acceptance.machine import describe, wait_equal, wait_until
 from tests.acceptance.netns import INTERFACE, Host
 
 pytestmark = pytest.mark.netns
 
 WRITES = 10_000
 CUTS = 10
-#: All that goes through the cable against the entries that were missing: with the headers of TCP,
-#: IP and Ethernet, encryption, heart-beats and comparisons.
+#: The limit for traffic relative to the missing entries, including TCP, IP and Ethernet headers,
+#: encryption, heartbeats and comparisons.
 BYTES_FACTOR = 1.2
-#: A window for each cut and direction may be under way, and be lost.
+#: Each cut may lose one window in flight per direction.
 WINDOW_BYTES = 256 * 1024
-#: What a node may need more than before, in memory: the entries themselves and what is folded.
+#: The limit for a node's memory growth: the new entries and the state built from them.
 MEMORY_FACTOR = 2.0
-REUNION_S_MAX = 120.0
+CONVERGE_S_MAX = 120.0
 
 
 def _write(host: Host, node: str) -> None:
@@ -44,7 +44,7 @@ def _work_apart(hosts: list[Host], node: str) -> None:
 
 
 def _entries_bytes(host: Host) -> int:
-    """Bytes of all entries on disk, read beside the running node."""
+    """Return the size of all entries on disk, read while the node runs."""
     uri = f"file:{Home(host.path).database_path}?mode=ro"
     with closing(sqlite3.connect(uri, uri=True)) as connection:
         query = "SELECT sum(length(header) + length(sig) + length(body)) FROM log"
@@ -52,15 +52,15 @@ def _entries_bytes(host: Host) -> int:
     return int(found)
 
 
-def _cable_bytes(host: Host) -> int:
-    """Bytes that went through the machine's cable so far, both ways."""
+def _link_bytes(host: Host) -> int:
+    """Return the bytes sent and received on the host's interface so far."""
     lines = Path(f"/proc/{host.process}/net/dev").read_text().splitlines()
     fields = next(line for line in lines if INTERFACE in line).split(":")[1].split()
     return int(fields[0]) + int(fields[8])
 
 
 def _memory_bytes(host: Host) -> int:
-    """The most that the node's process has had in memory."""
+    """Return the peak memory of the node's process."""
     lines = Path(f"/proc/{host.process}/status").read_text().splitlines()
     return next(int(line.split()[1]) * 1024 for line in lines if line.startswith("VmHWM"))
 
@@ -84,21 +84,21 @@ def test_nodes_converge_after_a_long_partition(network: Networks, cuts: int) -> 
     _work_apart(hosts, node)
     missing = sum(_entries_bytes(host) - before for host in hosts)
     memory = {host: _memory_bytes(host) for host in hosts}
-    whole = _entries(a) + WRITES
-    cable, held = _cable_bytes(a), _entries(a)
+    total = _entries(a) + WRITES
+    link_bytes, stored = _link_bytes(a), _entries(a)
     a.plug_in()
     for _ in range(cuts):
-        step = held + WRITES // (cuts + 1)
-        wait_until("it goes on", lambda: _entries(a) >= step, within_s=60, poll_s=0.0)  # noqa: B023
+        step = stored + WRITES // (cuts + 1)
+        wait_until("the sync progresses", lambda: _entries(a) >= step, within_s=60, poll_s=0.0)  # noqa: B023
         a.unplug()
-        assert _entries(a) >= held, "nothing is begun anew"
-        held = _entries(a)
+        assert _entries(a) >= stored, "no progress is lost"
+        stored = _entries(a)
         a.plug_in()
-    took_s = wait_equal(hosts, within_s=REUNION_S_MAX)
-    used = _cable_bytes(a) - cable
-    assert _entries(a) == _entries(b) == whole, brief(hosts)
+    took_s = wait_equal(hosts, within_s=CONVERGE_S_MAX)
+    used = _link_bytes(a) - link_bytes
+    assert _entries(a) == _entries(b) == total, describe(hosts)
     print(
-        f"{WRITES} writes each, {cuts} cuts: {used:,} bytes through the cable for {missing:,} that "
+        f"{WRITES} writes each, {cuts} cuts: {used:,} bytes on the link for {missing:,} that "
         f"were missing (×{used / missing:.3f}); equal {took_s:.2f} s after the last cut; memory "
         + ", ".join(f"{memory[h] >> 20} → {_memory_bytes(h) >> 20} MiB" for h in hosts)
     )

@@ -58,9 +58,9 @@ def test_program_that_cannot_run_is_reported_with_the_cause(
         find_program("./check.sh")
     script.chmod(0o755)
     assert find_program("./check.sh") == "./check.sh"
-    with pytest.raises(NotFound) as told:
+    with pytest.raises(NotFound) as caught:
         find_program("check.sh")
-    assert "./check.sh" in (told.value.hint or "")
+    assert "./check.sh" in (caught.value.hint or "")
 
 
 @pytest.mark.parametrize(

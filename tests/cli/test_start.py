@@ -19,7 +19,7 @@ Make = Callable[[str], Machine]
 
 
 def started(machine: Machine, *options: str) -> dict[str, object]:
-    """What the node was told at a start: nothing of it is tried on a network."""
+    """Start and stop the node, and return its network settings."""
     machine.ok("up", *options)
     status = machine.ok("status")
     machine.ok("down")
@@ -27,7 +27,7 @@ def started(machine: Machine, *options: str) -> dict[str, object]:
 
 
 def test_up_reuses_options_of_earlier_starts(founded: Machine) -> None:
-    """Who was told to listen on loopback never listens on every interface by itself."""
+    """A node once started on loopback never falls back to listening on every interface."""
     first = started(founded, "--listen", "127.0.0.1:0", "--no-mdns", "--advertise", "none")
     (where,) = first.pop("listen")  # type: ignore[misc]
     assert where.startswith("127.0.0.1:") and first == {"advertised": [], "mdns": "off"}
@@ -35,8 +35,8 @@ def test_up_reuses_options_of_earlier_starts(founded: Machine) -> None:
     changed = started(founded, "--listen", "127.0.0.2:0", "--advertise", "host.example:1")
     assert changed["listen"][0].startswith("127.0.0.2:")  # type: ignore[index]
     assert (changed["advertised"], changed["mdns"]) == (["host.example:1"], "off")
-    anew = started(founded, "--reset", *APART)
-    assert anew["advertised"] == anew["listen"] != changed["listen"]
+    reset = started(founded, "--reset", *APART)
+    assert reset["advertised"] == reset["listen"] != changed["listen"]
 
 
 def test_options_of_a_failed_start_are_not_saved(founded: Machine) -> None:
@@ -56,7 +56,7 @@ def test_invalid_options_file_is_reported(founded: Machine) -> None:
 def test_join_replaces_a_mesh_that_is_still_empty(
     running: Machine, machine: Make, has_run: bool
 ) -> None:
-    """As with other tools, people begin with `init` on each machine."""
+    """People often start with `init` on each machine, as with other tools."""
     two = machine("two")
     two.ok("init", "--name", "mine")
     if has_run:
@@ -88,7 +88,7 @@ def test_permanently_gone_peer_is_removed_from_the_list(running: Machine, machin
     assert running.ok("forget", "old")["name"] == "old"
     assert running.ok("peers") == []
     running.fails(3, "forget", "old")
-    # Its rights are as they were.
+    # Forgetting a peer does not change its permissions.
     two.ok("up", "--peer", running.ok("status")["listen"][0])
     two.ok("sync", "--wait")
     assert [peer["name"] for peer in running.ok("peers")] == ["old"]
@@ -111,13 +111,13 @@ def test_a_node_that_is_starting_is_stopped_when_it_is_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     home = Home.create(tmp_path / "home")
-    lock, looks = home.lock(), iter((None, None, Path("socket")))
+    lock, sockets = home.lock(), iter((None, None, Path("socket")))
 
     def stop(*_: object, **__: object) -> dict[str, bool]:
         lock.release()
         return {"was_running": True}
 
-    monkeypatch.setattr(Home, "find_socket", lambda _: next(looks))
+    monkeypatch.setattr(Home, "find_socket", lambda _: next(sockets))
     monkeypatch.setattr(client, "call", stop)
     with pytest.raises(SystemExit, match="0"):
         main(["--home", str(home.path), "down"])
@@ -138,7 +138,7 @@ def test_start_waits_for_a_command_that_has_locked_the_home(
 
 def test_waiting_for_a_stop_is_reported_and_then_continues(tmp_path: Path) -> None:
     home = Home.create(tmp_path / "home")
-    lock, told = home.lock(), []
-    assert not spawn.wait_until_stopped(home, 0.05, told.append)
-    assert told and told == sorted(told) and told[-1] < 0.05
+    lock, polls = home.lock(), []
+    assert not spawn.wait_until_stopped(home, 0.05, polls.append)
+    assert polls and polls == sorted(polls) and polls[-1] < 0.05
     assert spawn.wait_until_stopped(home, 60, lambda _: lock.release())

@@ -19,43 +19,43 @@ STATUS_KEYS = {
 
 
 def test_init_up_create_show_down(machine: Callable[[str], Machine]) -> None:
-    one = machine("one")
-    made = one.ok("init", "--name", "acme")
-    assert set(made) >= {"mesh_id", "node_id", "name"} and made["name"] == "acme"
+    node = machine("one")
+    created = node.ok("init", "--name", "acme")
+    assert set(created) >= {"mesh_id", "node_id", "name"} and created["name"] == "acme"
 
-    up = one.ok("up", *APART)
-    assert up["node_id"] == made["node_id"]
+    up = node.ok("up", *APART)
+    assert up["node_id"] == created["node_id"]
     assert up["listen"][0].startswith("127.0.0.1:")
 
-    status = one.ok("status")
+    status = node.ok("status")
     assert set(status) >= STATUS_KEYS
     assert status["running"] is True
-    assert status["mesh_id"] == made["mesh_id"] and status["listen"] == up["listen"]
+    assert status["mesh_id"] == created["mesh_id"] and status["listen"] == up["listen"]
     assert status["peers"] == [] and status["clock"] == {"skew_ms": None, "ahead_ms": 0}
 
-    task = one.ok("create", "First task", "-p", "1", "--set", "labels=a,b")
+    task = node.ok("create", "First task", "-p", "1", "--set", "labels=a,b")
     assert set(task) >= WORKNODE_KEYS
     assert (task["title"], task["kind"], task["priority"]) == ("First task", "task", 1)
     assert task["path"] == "/acme/First task"
 
     assert task.pop("existed") is False
-    shown = one.ok("show", task["id"][:8])
-    assert shown == one.ok("show", "/acme/First task") == {**shown, **task}
-    assert one.ok("list") == [task]
+    shown = node.ok("show", task["id"][:8])
+    assert shown == node.ok("show", "/acme/First task") == {**shown, **task}
+    assert node.ok("list") == [task]
 
-    down = one.ok("down")
+    down = node.ok("down")
     assert down["was_running"] is True
-    assert not (one.home / "run" / "node.sock").exists()
-    after = one.ok("status")
+    assert not (node.home / "run" / "node.sock").exists()
+    after = node.ok("status")
     assert after["running"] is False and after["listen"] == []
-    assert after["state_hash"] == one.ok("status")["state_hash"]
-    assert one.ok("show", task["id"]) == shown
-    assert one.ok("down")["was_running"] is False
+    assert after["state_hash"] == node.ok("status")["state_hash"]
+    assert node.ok("show", task["id"]) == shown
+    assert node.ok("down")["was_running"] is False
 
 
 def test_the_same_commands_work_without_a_running_node(founded: Machine) -> None:
-    place = founded.ok("create", "Place", "--kind", "folder")
-    run = founded.run("create", "Task", "--under", place["id"])
+    folder = founded.ok("create", "Place", "--kind", "folder")
+    run = founded.run("create", "Task", "--under", folder["id"])
     assert run.returncode == 0
     assert run.stdout.startswith("✓ created ")
     assert "not running" in run.stderr
@@ -72,7 +72,7 @@ def test_the_same_commands_work_without_a_running_node(founded: Machine) -> None
         *("create", "set", "set", "add", "move", "archive")
     ]
     assert [item["depth"] for item in founded.ok("tree")] == [0, 1]
-    assert founded.ok("search", "PLA")[0]["id"] == place["id"]
+    assert founded.ok("search", "PLA")[0]["id"] == folder["id"]
 
 
 def test_socket_is_accessible_only_to_the_owner(running: Machine) -> None:
@@ -131,7 +131,7 @@ def test_down_ends_a_running_watch(running: Machine) -> None:
         cwd=ROOT,
     ) as watch:
         assert watch.stdout is not None
-        # The subscription may be later than the first of these, not than all.
+        # The watch may subscribe after the first few of these writes, but not after all.
         for number in range(20):
             running.ok("create", f"Seen {number}")
             if running.ok("status")["subscribers"]:
@@ -143,8 +143,8 @@ def test_down_ends_a_running_watch(running: Machine) -> None:
                 assert event["type"] == "node.created" and event["title"] == "Certainly seen"
                 break
         running.ok("down")
-        _, said = watch.communicate(timeout=20)
-        assert watch.returncode == 7 and "the node has stopped" in said and "--cursor" in said
+        _, stderr = watch.communicate(timeout=20)
+        assert watch.returncode == 7 and "the node has stopped" in stderr and "--cursor" in stderr
 
 
 def test_node_without_an_address_is_not_reported_as_stopped(founded: Machine) -> None:

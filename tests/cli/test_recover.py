@@ -15,7 +15,7 @@ Named = Callable[[str], Machine]
 
 @pytest.fixture
 def founded_by_anna(machine: Named) -> tuple[Machine, Machine, Machine, str]:
-    """Anna, who has founded the mesh and let in Ben and Carl; and what she wrote on paper."""
+    """Anna, the founder, the members Ben and Carl, and the recovery code."""
     anna = machine("anna")
     code = anna.ok("init", "--name", "acme", "--node-name", "anna")["recovery_code"]
     anna.ok("up", *APART)
@@ -27,16 +27,16 @@ def founded_by_anna(machine: Named) -> tuple[Machine, Machine, Machine, str]:
     return anna, *others, code  # type: ignore[return-value]
 
 
-def wait_for(what: Callable[[], Any], seconds: float = 20.0) -> Any:
-    until = time.monotonic() + seconds
-    while not (found := what()):
-        assert time.monotonic() < until
+def wait_for(condition: Callable[[], Any], seconds: float = 20.0) -> Any:
+    deadline_s = time.monotonic() + seconds
+    while not (found := condition()):
+        assert time.monotonic() < deadline_s
         time.sleep(0.1)
     return found
 
 
 def titles(machine: Machine) -> set[str]:
-    return {each["title"] for each in machine.ok("list")}
+    return {item["title"] for item in machine.ok("list")}
 
 
 def test_stolen_founder_key_is_superseded(
@@ -50,14 +50,14 @@ def test_stolen_founder_key_is_superseded(
     assert "mistyped" in ben.fails(2, "recover", "--yes", stdin="abcd\n")["message"]
     assert "pass --yes" in ben.fails(2, "recover", code)["hint"]
     plan = ben.ok("recover", code, "--dry-run")
-    assert ([each["name"] for each in plan["out"]], plan["entries"]) == (["anna"], 0)
+    assert ([item["name"] for item in plan["out"]], plan["entries"]) == (["anna"], 0)
     assert ben.ok("recover", "--yes", stdin=f"{code}\n")["done"]
     assert "leads" in ben.fails(5, "recover", code, "--yes")["message"]
-    # The thief, who has Anna's key, is told, and does no more harm.
+    # The thief with Anna's key is notified of the revocation and can no longer write.
     wait_for(lambda: anna.ok("status")["revoked"])
     assert "recovery code" in anna.fails(6, "create", "By the thief")["message"]
     assert anna.fails(6, "invite")
-    # Those whom Anna had let in work on, and Ben leads: he puts out and lets in.
+    # The members that Anna admitted keep working, and Ben can now revoke and admit.
     carl.ok("create", "Carl goes on")
     wait_for(lambda: titles(ben) == {"By Anna", "By Carl", "Carl goes on"})
     assert ben.ok("revoke", "carl", "--yes")["done"]
@@ -79,7 +79,7 @@ def test_member_joining_after_a_takeover_sees_the_same_state(
     dora.ok("join", "--name", "dora", *APART, MESH_TICKET=ben.ok("invite")["ticket"])
     dora.ok("create", "By Dora")
     wait_for(lambda: titles(carl) == titles(ben) == titles(dora) == {"By Anna", "By Dora"})
-    states = {each.ok("status")["state_hash"] for each in (ben, dora)}
+    states = {item.ok("status")["state_hash"] for item in (ben, dora)}
     assert len(states) == 1
     ben.ok("down")
     ben.ok("up", *APART)

@@ -27,13 +27,13 @@ AGENT = re.compile(r"^`(\w+)` [^\n]*:\n\n```sh\n(#!/bin/sh\n.*?)^```", re.MULTIL
 
 
 @define
-class Place:
-    """A folder in which people type, with `mesh` on their path."""
+class Terminal:
+    """A folder in which shell commands run with `mesh` on the PATH."""
 
     folder: Path
 
     async def type(self, text: str, session: str = "") -> str:
-        """What a shell prints that is given *text*."""
+        """Run *text* in a shell and return its output."""
         path = f"{self.folder / 'bin'}:{os.environ['PATH']}"
         environment = {**os.environ, "PATH": path, "MESH_HOME": str(self.folder / "home")}
         environment["COLUMNS"] = "200"
@@ -52,24 +52,24 @@ class Place:
         return done.stdout
 
 
-def placed(folder: Path, page: str) -> Place:
-    """The agents of the page are there, and may be run."""
+def set_up_terminal(folder: Path, page: str) -> Terminal:
+    """Write the page's agent scripts and a `mesh` wrapper into *folder*, as executables."""
     mesh = f'#!/bin/sh\nPYTHONPATH={ROOT} exec {sys.executable} -m cli "$@"\n'
     (folder / "bin").mkdir()
     for name, text in {"bin/mesh": mesh, **dict(AGENT.findall(page))}.items():
         (folder / name).write_text(text)
         (folder / name).chmod(0o755)
-    return Place(folder)
+    return Terminal(folder)
 
 
 async def test_unattended_run_works_as_documented(tmp_path: Path, clock: Clock) -> None:
     page = PAGE.read_text()
-    place, stop = placed(tmp_path, page), trio.Event()
+    terminal, stop = set_up_terminal(tmp_path, page), trio.Event()
     once, work, *_, morning = (text for text in BLOCK.findall(page) if "#!" not in text)
     agents = dict(re.findall(r"(mesh work --skills (\w+) .*)", work))
     assert len(agents) == 3
     async with open_node(founded(tmp_path / "home"), listen=(), mdns=False) as node:
-        # What is written that night has its time, however far away the night is now.
+        # Use the test's clock, so that writes carry the simulated night's time.
         node._parts.driver._clock = clock.now
         with bind_socket(node.home) as listener:
             async with trio.open_nursery() as nursery:
@@ -77,16 +77,16 @@ async def test_unattended_run_works_as_documented(tmp_path: Path, clock: Clock) 
                 runner = Runner(node)
 
                 async def agent_works(skill: str) -> None:
-                    (line,) = (line for line, asks in agents.items() if asks == skill)
-                    await place.type(line.replace("mesh work", "mesh work --until-empty"))
+                    (line,) = (line for line, needed in agents.items() if needed == skill)
+                    await terminal.type(line.replace("mesh work", "mesh work --until-empty"))
                     await look(runner)
                     await look(runner)
 
-                await place.type(once)
+                await terminal.type(once)
                 await look(runner)
-                assert await place.type("mesh list --kind task") == "nothing found\n"
+                assert await terminal.type("mesh list --kind task") == "nothing found\n"
 
-                listed = await place.type("mesh trigger list")
+                listed = await terminal.type("mesh trigger list")
                 found = re.search(r"(\S+ \S+)  Review", listed)
                 assert found is not None, listed
                 due = datetime.fromisoformat(f"{found[1]}+00:00").timestamp()
@@ -94,16 +94,16 @@ async def test_unattended_run_works_as_documented(tmp_path: Path, clock: Clock) 
                 await look(runner)
                 for skill in ("review", "build", "debug"):
                     await agent_works(skill)
-                asked = "mesh list --kind task --fields title,status"
-                tasks = " ".join((await place.type(asked)).split())
+                query = "mesh list --kind task --fields title,status"
+                tasks = " ".join((await terminal.type(query)).split())
                 assert re.search(r"Review of \d{4}-\d\d-\d\d completed", tasks)
                 assert "Build the release failed" in tasks
                 assert "Find out why Build the release fails completed" in tasks
 
-                told = await place.type("mesh inbox --keep", "anna")
-                assert told.count("Failed permanently: Build the release") == 1
-                await place.type(morning, "anna")
+                inbox = await terminal.type("mesh inbox --keep", "anna")
+                assert inbox.count("Failed permanently: Build the release") == 1
+                await terminal.type(morning, "anna")
                 await agent_works("build")
-                assert "completed" in await place.type("mesh show '/Build the release'")
-                assert "since" not in await place.type("mesh escalation show")
+                assert "completed" in await terminal.type("mesh show '/Build the release'")
+                assert "since" not in await terminal.type("mesh escalation show")
                 stop.set()
