@@ -144,8 +144,8 @@ def calls_of(caller: str) -> Iterator[tuple[str, Call]]:
 
 
 async def check_gated(scenario: Scenario, call: Call, task: str) -> None:
-    shown = await scenario.node.do("show", node=task)
-    if shown["status"] == "completed":
+    view = await scenario.node.do("show", node=task)
+    if view["status"] == "completed":
         assert scenario.has(permissions.APPROVE) and call.args.get("override"), (
             "completed unchecked"
         )
@@ -163,9 +163,9 @@ async def check_gated(scenario: Scenario, call: Call, task: str) -> None:
 
 
 async def check_exclusive(scenario: Scenario, call: Call, task: str) -> None:
-    shown = await scenario.anna.do("show", node=task)
-    holder = (shown["claim"] or {}).get("session")
-    if shown["status"] == "completed":
+    view = await scenario.anna.do("show", node=task)
+    holder = (view["claim"] or {}).get("session")
+    if view["status"] == "completed":
         assert scenario.has(permissions.APPROVE) and call.args.get("override"), "not by its holder"
     elif holder != "holder":
         assert holder is None, "a second holder"

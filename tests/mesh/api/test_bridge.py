@@ -50,7 +50,7 @@ class BridgeSetup:
             database.execute(statement)
 
     async def tasks(self) -> dict[str, str | None]:
-        return {one.title: one.status for one in await self.mesh.list(kind="task")}
+        return {task.title: task.status for task in await self.mesh.list(kind="task")}
 
 
 @asynccontextmanager
@@ -65,7 +65,7 @@ async def test_each_side_gets_its_share_and_the_others_updates(tmp_path: Path) -
         await setup.step()
         taken = {row for row, (_, agent, _) in setup.rows().items() if agent == "mesh"}
         offered = await setup.mesh.ready()
-        assert {one.title.removeprefix("Task ") for one in offered} == taken and len(taken) == 2
+        assert {task.title.removeprefix("Task ") for task in offered} == taken and len(taken) == 2
         # One task is finished in the mesh, and one in Claude Flow.
         await setup.mesh.done(offered[0], result="a\nlong one")
         setup.write(
@@ -76,7 +76,9 @@ async def test_each_side_gets_its_share_and_the_others_updates(tmp_path: Path) -
         ended = [row for row in setup.rows().values() if row[0] == "completed"]
         assert sorted(ended) == [("completed", "mesh", "a\nlong one"), ("completed", "w", "theirs")]
         assert list((await setup.tasks()).values()).count("completed") == 2
-        theirs = next(one for one in await setup.mesh.list(kind="result") if one.title == "theirs")
+        theirs = next(
+            result for result in await setup.mesh.list(kind="result") if result.title == "theirs"
+        )
         assert theirs.fields["body"] == "theirs"
         assert await setup.step() == {"there": 0, "here": 0}
         assert setup.messages == []
@@ -108,7 +110,7 @@ async def test_externally_claimed_task_cannot_be_claimed_in_the_mesh(tmp_path: P
         # The Claude Flow agent releases it.
         setup.write("UPDATE tasks SET status = 'pending', agent_id = NULL")
         await setup.step()
-        assert [one.id for one in await setup.mesh.ready()] == [task.id]
+        assert [task.id for task in await setup.mesh.ready()] == [task.id]
         # A task that is worked on by both sides regardless is reported.
         setup.write("UPDATE tasks SET status = 'in_progress', agent_id = 'w'")
         await setup.mesh.done(task)
@@ -123,7 +125,7 @@ async def test_restart_preserves_active_claims(
     monkeypatch.setattr(bridge, "_PAGE_SIZE", 1)
     async with bridge_setup(tmp_path) as setup:
         await setup.step(100)
-        held = [await setup.mesh.ask("claim", node=one.id) for one in await setup.mesh.ready()]
+        held = [await setup.mesh.ask("claim", node=task.id) for task in await setup.mesh.ready()]
         for _ in range(2):
             await setup.step()
         for task in held:
@@ -162,14 +164,16 @@ async def test_mesh_task_is_visible_and_completable_externally(
     async with bridge_setup(tmp_path, 1) as setup:
         await setup.step(100)
         folder = (await setup.mesh.list(kind="folder"))[0]
-        made = await setup.mesh.create("New", under=folder, priority=0, set={"description": "all"})
+        created = await setup.mesh.create(
+            "New", under=folder, priority=0, set={"description": "all"}
+        )
         await setup.mesh.create("Elsewhere")
         await setup.step()
-        assert setup.rows()[f"mesh-{made.id}"] == ("in_progress", "mesh", None)
+        assert setup.rows()[f"mesh-{created.id}"] == ("in_progress", "mesh", None)
         assert len(setup.rows()) == 2
         await setup.step(0)
-        assert setup.rows()[f"mesh-{made.id}"] == ("pending", None, None)
-        assert [one.title for one in await setup.mesh.ready()] == ["Elsewhere"]
+        assert setup.rows()[f"mesh-{created.id}"] == ("pending", None, None)
+        assert [task.title for task in await setup.mesh.ready()] == ["Elsewhere"]
         setup.write(
             "UPDATE tasks SET status = 'completed', agent_id = 'w', result = 'x'"
             " WHERE id LIKE 'mesh-%'"
@@ -180,14 +184,14 @@ async def test_mesh_task_is_visible_and_completable_externally(
             "New": "completed",
             "Elsewhere": "pending",
         }
-        assert (await setup.mesh.show(made))["result"]["text"] == "x"
+        assert (await setup.mesh.show(created))["result"]["text"] == "x"
 
 
 async def test_failed_or_cancelled_mesh_task_is_failed_externally(tmp_path: Path) -> None:
     async with bridge_setup(tmp_path, 2) as setup:
         await setup.step(100)
-        one, other = await setup.mesh.ready()
-        await setup.mesh.update(one, set={"status": "cancelled"})
+        first, other = await setup.mesh.ready()
+        await setup.mesh.update(first, set={"status": "cancelled"})
         await setup.mesh.update(other, set={"max_retries": 0})
         await setup.mesh.ask("claim", node=other.id)
         await setup.mesh.fail(other, reason="no disk")
@@ -202,7 +206,7 @@ async def test_tasks_claimed_by_other_means_keep_their_holder(tmp_path: Path) ->
         queue.write_text(json.dumps([{"id": "q1", "description": "Old", "status": "queued"}]))
         await setup.step(100)
         assert "stays with them" in setup.messages[0]
-        assert [one.title for one in await setup.mesh.ready()] == ["Task row-0"]
+        assert [task.title for task in await setup.mesh.ready()] == ["Task row-0"]
         assert json.loads(queue.read_text())[0]["status"] == "queued"
 
 

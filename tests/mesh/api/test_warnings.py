@@ -17,25 +17,27 @@ SUGGESTION = "did you mean labels?"
 
 
 async def test_http_rest_mcp_and_the_socket_return_warnings(tmp_path: Path) -> None:
-    async with open_site(tmp_path) as at:
-        quiet = await at.ask("POST", "/v1/op/create", {"title": "task"})
+    async with open_site(tmp_path) as site:
+        quiet = await site.ask("POST", "/v1/op/create", {"title": "task"})
         assert "warnings" not in json.loads(quiet.body)
 
-        response = await at.ask("POST", "/v1/op/update", {"node": "/task", "add": {"tags": "blue"}})
+        response = await site.ask(
+            "POST", "/v1/op/update", {"node": "/task", "add": {"tags": "blue"}}
+        )
         assert response.data["fields"]["tags"] == ["blue"]
         assert SUGGESTION in json.loads(response.body)["warnings"][0]
 
-        response = await at.ask("POST", "/api/tasks", {"name": "rest", "labéls": "x"})
+        response = await site.ask("POST", "/api/tasks", {"name": "rest", "labéls": "x"})
         assert SUGGESTION in json.loads(response.headers["mesh-warning"])
 
         params = {"name": "update", "arguments": {"id": "/task", "fields": {"label": "x"}}}
         call = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params}
-        result = json.loads((await at.ask("POST", "/mcp", call)).body)["result"]
+        result = json.loads((await site.ask("POST", "/mcp", call)).body)["result"]
         assert not result["isError"]
         assert SUGGESTION in result["content"][0]["text"]
 
         warnings: list[str] = []
-        path, arguments = at.node.home.find_socket(), {"title": "cli", "set": {"tags": "x"}}
+        path, arguments = site.node.home.find_socket(), {"title": "cli", "set": {"tags": "x"}}
         assert path is not None
         await trio.to_thread.run_sync(
             lambda: client.call(path, "create", arguments, warn=warnings.append)
@@ -44,7 +46,7 @@ async def test_http_rest_mcp_and_the_socket_return_warnings(tmp_path: Path) -> N
 
 
 async def test_the_sdk_logs_warnings(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    async with open_site(tmp_path) as at, connect(home=at.node.home.path) as mesh:
+    async with open_site(tmp_path) as site, connect(home=site.node.home.path) as mesh:
         await mesh.create("connected", set={"tags": "x"})
     async with connect(f"sqlite:{tmp_path / 'tasks.db'}") as mesh:
         await mesh.create("file", set={"tags": "x"})

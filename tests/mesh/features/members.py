@@ -31,13 +31,13 @@ class Member:
     def node(self) -> Node:
         return self.context.node
 
-    async def do(self, operation: str, /, session: str = "", **given: Any) -> Any:
+    async def do(self, operation: str, /, session: str = "", **args: Any) -> Any:
         await self.node.settled()
         spec = OPERATIONS[operation]
-        return await perform(self.context, spec, {"session": session or None, **given})
+        return await perform(self.context, spec, {"session": session or None, **args})
 
-    async def new(self, title: str, **given: Any) -> str:
-        return str((await self.do("create", title=title, **given))["id"])
+    async def new(self, title: str, **args: Any) -> str:
+        return str((await self.do("create", title=title, **args))["id"])
 
     async def with_token(self, **options: Any) -> Member:
         """Return the same node, called with a new HTTP token."""
@@ -46,7 +46,7 @@ class Member:
         return Member(evolve(self.context, token=token))
 
     async def titles(self) -> set[str]:
-        return {each["title"] for each in await self.do("list")}
+        return {task["title"] for task in await self.do("list")}
 
 
 @define

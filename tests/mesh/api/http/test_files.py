@@ -19,38 +19,38 @@ PNG = b"\x89PNG\r\n\x1a\n" + bytes(20)
 SCRIPT = b"<svg xmlns='http://www.w3.org/2000/svg'><script>alert(1)</script></svg>"
 
 
-async def upload(at: Site, query: str, content: bytes) -> Any:
-    return (await at.ask("POST", f"/v1/files?{query}", content)).data
+async def upload(site: Site, query: str, content: bytes) -> Any:
+    return (await site.ask("POST", f"/v1/files?{query}", content)).data
 
 
 async def test_an_upload_is_downloaded_whole_or_from_an_offset(tmp_path: Path) -> None:
     content = os.urandom(3_000_000)
-    async with open_site(tmp_path) as at:
-        file = await upload(at, "node=/&name=na%C3%AFve%22.bin&meta=a=b=c&pin=true", content)
+    async with open_site(tmp_path) as site:
+        file = await upload(site, "node=/&name=na%C3%AFve%22.bin&meta=a=b=c&pin=true", content)
         assert (file["name"], file["meta"], file["pinned"]) == ('naïve".bin', {"a": "b=c"}, True)
-        full = await at.ask("GET", f"/v1/files/{file['id']}")
+        full = await site.ask("GET", f"/v1/files/{file['id']}")
         assert full.body == content
         assert full.headers["etag"] == f'"{file["sha256"]}"'
         assert full.headers["content-disposition"].endswith("na%C3%AFve%22.bin")
-        rest = await at.ask("GET", f"/v1/files/{file['sha256']}", Range="bytes=2999990-")
+        rest = await site.ask("GET", f"/v1/files/{file['sha256']}", Range="bytes=2999990-")
         assert (rest.status, rest.body) == (206, content[-10:])
         small = {"node": "/", "name": "s", "content": base64.b64encode(b"small").decode()}
-        file = (await at.ask("POST", "/v1/op/file_upload", small)).data
-        assert (await at.ask("GET", f"/v1/files/{file['id']}")).body == b"small"
-        await at.ask("POST", "/v1/op/file_delete", {"file": file["id"]})
-        assert (await at.ask("GET", f"/v1/files/{file['id']}")).status == 404
+        file = (await site.ask("POST", "/v1/op/file_upload", small)).data
+        assert (await site.ask("GET", f"/v1/files/{file['id']}")).body == b"small"
+        await site.ask("POST", "/v1/op/file_delete", {"file": file["id"]})
+        assert (await site.ask("GET", f"/v1/files/{file['id']}")).status == 404
 
 
 async def test_no_download_has_a_type_that_a_browser_executes(tmp_path: Path) -> None:
-    async with open_site(tmp_path) as at:
+    async with open_site(tmp_path) as site:
         for name, content, served in (
             ("a.png", PNG, "image/png"),
             ("b.png", SCRIPT, "application/octet-stream"),
             ("c.svg", SCRIPT, "application/octet-stream"),
             ("d.html", SCRIPT, "text/plain; charset=utf-8"),
         ):
-            file = await upload(at, f"node=/&name={name}", content)
-            headers = (await at.ask("GET", f"/v1/files/{file['id']}")).headers
+            file = await upload(site, f"node=/&name={name}", content)
+            headers = (await site.ask("GET", f"/v1/files/{file['id']}")).headers
             assert headers["content-type"] == served
             assert headers["content-disposition"].startswith("attachment")
             assert headers["content-security-policy"] == "default-src 'none'; sandbox"
@@ -58,11 +58,11 @@ async def test_no_download_has_a_type_that_a_browser_executes(tmp_path: Path) ->
 
 
 async def test_a_token_reaches_only_the_files_of_its_subtree(tmp_path: Path) -> None:
-    async with open_site(tmp_path) as at:
-        inside, outside = [(await at.do("create", title=title))["id"] for title in ("in", "out")]
-        secret = await upload(at, f"node={outside}&name=secret", b"secret")
-        confined = at._replace(token=(await at.do("token_create", under=inside))["token"])
-        reader = at._replace(token=(await at.do("token_create", may=["read"]))["token"])
+    async with open_site(tmp_path) as site:
+        inside, outside = [(await site.do("create", title=title))["id"] for title in ("in", "out")]
+        secret = await upload(site, f"node={outside}&name=secret", b"secret")
+        confined = site._replace(token=(await site.do("token_create", under=inside))["token"])
+        reader = site._replace(token=(await site.do("token_create", may=["read"]))["token"])
         own = await upload(confined, f"node={inside}&name=own", b"own")
         for caller, method, path, status in (
             (confined, "GET", f"/v1/files/{own['id']}", 200),
@@ -71,7 +71,7 @@ async def test_a_token_reaches_only_the_files_of_its_subtree(tmp_path: Path) -> 
             (confined, "POST", f"/v1/files?node={outside}&name=x", 403),
             (reader, "GET", f"/v1/files/{secret['id']}", 200),
             (reader, "POST", f"/v1/files?node={inside}&name=x", 403),
-            (at._replace(token=""), "GET", f"/v1/files/{own['id']}", 401),
+            (site._replace(token=""), "GET", f"/v1/files/{own['id']}", 401),
         ):
             assert (await caller.ask(method, path)).status == status, path
         # No token below `all` can name a path on the node's machine.
@@ -81,21 +81,23 @@ async def test_a_token_reaches_only_the_files_of_its_subtree(tmp_path: Path) -> 
             ("file_get", {"file": own["id"], "to": str(tmp_path / "written")}),
             ("artifacts", {"node": inside, "save": str(tmp_path / "written")}),
         ):
-            assert (await at.ask("POST", f"/v1/op/{name}", args)).status == 403, name
+            assert (await site.ask("POST", f"/v1/op/{name}", args)).status == 403, name
         assert not (tmp_path / "written").exists()
 
 
 async def test_a_bad_or_broken_upload_leaves_nothing(tmp_path: Path) -> None:
-    async with open_site(tmp_path) as at:
+    async with open_site(tmp_path) as site:
         for query in ("node=/", "node=/&name=a/b", "node=/&name=a&media_type=x", "name=a&pin=2"):
-            assert (await at.ask("POST", f"/v1/files?{query}")).status == 400, query
+            assert (await site.ask("POST", f"/v1/files?{query}")).status == 400, query
         huge = str(FILE_BYTES_MAX + 1)
-        assert (await at.ask("POST", "/v1/files?node=/&name=a", Content_Length=huge)).status == 400
+        assert (
+            await site.ask("POST", "/v1/files?node=/&name=a", Content_Length=huge)
+        ).status == 400
         partial = tmp_path / "home" / "blobs" / "partial"
-        async with await trio.open_tcp_stream("127.0.0.1", at.port) as stream:
-            head = f"Host: 127.0.0.1:{at.port}\r\nAuthorization: Bearer {at.token}"
+        async with await trio.open_tcp_stream("127.0.0.1", site.port) as stream:
+            head = f"Host: 127.0.0.1:{site.port}\r\nAuthorization: Bearer {site.token}"
             request = f"POST /v1/files?node=/&name=cut HTTP/1.1\r\n{head}\r\nContent-Length: 9\r\n"
             await stream.send_all(f"{request}\r\nhalf".encode())
             await until(lambda: bool(list(partial.glob("*"))))
         await until(lambda: not list(partial.glob("*")))
-        assert await at.do("file_list", node="/") == []
+        assert await site.do("file_list", node="/") == []

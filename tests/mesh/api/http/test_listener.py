@@ -55,8 +55,8 @@ class Site(NamedTuple):
         finally:
             connection.close()
 
-    async def do(self, name: str, /, **given: Any) -> Any:
-        return await perform(Context(self.node, is_running=True), OPERATIONS[name], given)
+    async def do(self, name: str, /, **args: Any) -> Any:
+        return await perform(Context(self.node, is_running=True), OPERATIONS[name], args)
 
 
 @asynccontextmanager
@@ -69,33 +69,33 @@ async def open_site(path: Path, **token: Any) -> AsyncIterator[Site]:
         with bind_socket(node.home) as listener:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(serve, node, listener, stop, web)
-                made = await perform(
+                created = await perform(
                     Context(node, is_running=True), OPERATIONS["token_create"], token
                 )
-                yield Site(node, port, made["token"])
+                yield Site(node, port, created["token"])
                 stop.set()
 
 
 async def test_token_authenticates_and_its_session_is_the_caller(tmp_path: Path) -> None:
-    async with open_site(tmp_path, name="builder") as at:
-        made = (await at.ask("POST", "/v1/op/create", {"title": "x", "session": "boss"})).data
-        held = (await at.ask("POST", "/v1/op/claim", {"node": made["id"]})).data
+    async with open_site(tmp_path, name="builder") as site:
+        created = (await site.ask("POST", "/v1/op/create", {"title": "x", "session": "boss"})).data
+        held = (await site.ask("POST", "/v1/op/claim", {"node": created["id"]})).data
         assert held["claim"]["session"] == "builder"
-        response = await at.ask("POST", "/v1/op/status")
+        response = await site.ask("POST", "/v1/op/status")
         assert "default-src 'self'" in response.headers["content-security-policy"]
         assert response.headers["cache-control"] == "no-store"
-        secret = at.token.encode()
+        secret = site.token.encode()
         assert secret not in (tmp_path / "home" / "tokens.json").read_bytes()
         assert (tmp_path / "home" / "tokens.json").stat().st_mode & 0o77 == 0
 
 
 async def test_authentication_failure_gives_the_reason(tmp_path: Path) -> None:
-    async with open_site(tmp_path, name="x", may=["read"]) as at:
-        address = f"127.0.0.1:{at.port}"
+    async with open_site(tmp_path, name="x", may=["read"]) as site:
+        address = f"127.0.0.1:{site.port}"
         for status, headers in (
             (200, {}),
             (200, {"Origin": f"http://{address}"}),
-            (200, {"Host": f"127.0.0.1:{at.port}"}),
+            (200, {"Host": f"127.0.0.1:{site.port}"}),
             (401, {"Authorization": ""}),
             (401, {"Authorization": "Bearer mesh_nonsense"}),
             (403, {"Host": "evil.example"}),
@@ -103,24 +103,24 @@ async def test_authentication_failure_gives_the_reason(tmp_path: Path) -> None:
             (403, {"Origin": "http://evil.example"}),
             (403, {"Origin": "null"}),
         ):
-            response = await at.ask("POST", "/v1/op/status", {}, **headers)
+            response = await site.ask("POST", "/v1/op/status", {}, **headers)
             assert response.status == status, headers
             if status != 200:
                 error = json.loads(response.body)["error"]
                 assert error["code"] == "denied" and error["hint"]
         for name in ("create", "redrive", "down", "token_list", "invite"):
-            assert (await at.ask("POST", f"/v1/op/{name}", {"title": "x"})).status == 403
-        assert (await at.ask("POST", "/v1/op/ready", {"claim": True})).status == 403
-        assert (await at.ask("POST", "/v1/op/ready", {})).status == 200
-        await at.do("token_revoke", name="x")
-        assert (await at.ask("POST", "/v1/op/status")).status == 401
+            assert (await site.ask("POST", f"/v1/op/{name}", {"title": "x"})).status == 403
+        assert (await site.ask("POST", "/v1/op/ready", {"claim": True})).status == 403
+        assert (await site.ask("POST", "/v1/op/ready", {})).status == 200
+        await site.do("token_revoke", name="x")
+        assert (await site.ask("POST", "/v1/op/status")).status == 401
 
 
 async def test_ended_token_is_rejected(tmp_path: Path) -> None:
-    async with open_site(tmp_path, ttl="1s") as at:
-        assert (await at.ask("POST", "/v1/op/status")).status == 200
+    async with open_site(tmp_path, ttl="1s") as site:
+        assert (await site.ask("POST", "/v1/op/status")).status == 200
         await trio.sleep(1.1)
-        assert (await at.ask("POST", "/v1/op/status")).status == 401
+        assert (await site.ask("POST", "/v1/op/status")).status == 401
 
 
 def read_events(port: int, token: str, path: str, count: int, **headers: str) -> list[list[str]]:
@@ -143,14 +143,14 @@ def read_events(port: int, token: str, path: str, count: int, **headers: str) ->
 
 
 async def test_events_are_streamed_and_resumed(tmp_path: Path) -> None:
-    async with open_site(tmp_path) as at:
-        project = await at.do("create", title="project", kind="project")
-        part = await at.do("create", title="part\r\ndata: x", under=project["id"])
-        await at.do("create", title="elsewhere")
+    async with open_site(tmp_path) as site:
+        project = await site.do("create", title="project", kind="project")
+        part = await site.do("create", title="part\r\ndata: x", under=project["id"])
+        await site.do("create", title="elsewhere")
 
         async def read(path: str, count: int, **headers: str) -> list[list[str]]:
             return await trio.to_thread.run_sync(
-                lambda: read_events(at.port, at.token, path, count, **headers)
+                lambda: read_events(site.port, site.token, path, count, **headers)
             )
 
         under = f"/v1/events?after=0&under={project['id']}&type=node.created"
@@ -163,21 +163,21 @@ async def test_events_are_streamed_and_resumed(tmp_path: Path) -> None:
         # A cursor that this home never issued resets the stream, since events may have been missed.
         ((_, kind, _),) = await read("/v1/events?after=999999", 1)
         assert kind == "event: reset"
-        assert (await at.ask("GET", "/v1/events?under=nonsense")).status == 404
-        assert (await at.ask("GET", "/v1/events?after=x")).status == 400
+        assert (await site.ask("GET", "/v1/events?under=nonsense")).status == 404
+        assert (await site.ask("GET", "/v1/events?after=x")).status == 400
 
 
 async def test_hundred_stalled_readers_do_not_affect_others(tmp_path: Path) -> None:
-    async with open_site(tmp_path) as at:
+    async with open_site(tmp_path) as site:
 
         def open_all() -> list[tuple[socket.socket, bytes]]:
             """Open readers that receive the response headers and then stop reading."""
             readers = []
             for _ in range(100):
-                reader = socket.create_connection(("127.0.0.1", at.port), timeout=20)
+                reader = socket.create_connection(("127.0.0.1", site.port), timeout=20)
                 reader.sendall(
-                    f"GET /v1/events HTTP/1.1\r\nHost: 127.0.0.1:{at.port}\r\n"
-                    f"Authorization: Bearer {at.token}\r\n\r\n".encode()
+                    f"GET /v1/events HTTP/1.1\r\nHost: 127.0.0.1:{site.port}\r\n"
+                    f"Authorization: Bearer {site.token}\r\n\r\n".encode()
                 )
                 readers.append((reader, reader.recv(1_000)))
             return readers
@@ -188,8 +188,8 @@ async def test_hundred_stalled_readers_do_not_affect_others(tmp_path: Path) -> N
         assert status_lines.count(b"HTTP/1.1 503 ") == 100 - STREAMS_AT_ONCE_MAX
         assert all(b"retry-after" in head for _, head in readers if b" 503 " in head)
         for n in range(40):
-            await at.do("create", title=f"{n}" * 300)
-        assert (await at.ask("POST", "/v1/op/status")).status == 200
+            await site.do("create", title=f"{n}" * 300)
+        assert (await site.ask("POST", "/v1/op/status")).status == 200
         started = trio.current_time()
     # Stalled readers do not delay shutdown either.
     assert trio.current_time() - started < 8
@@ -201,12 +201,12 @@ async def test_connections_over_the_limit_are_closed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(entrance, "CONNECTIONS_MAX", 2)
-    async with open_site(tmp_path) as at:
+    async with open_site(tmp_path) as site:
 
         def count() -> int:
             """Open three connections, and return how many of them stay open."""
             sockets = [
-                socket.create_connection(("127.0.0.1", at.port), timeout=20) for _ in range(3)
+                socket.create_connection(("127.0.0.1", site.port), timeout=20) for _ in range(3)
             ]
             assert sockets[2].recv(1) == b""
             for connection in sockets:
@@ -217,14 +217,14 @@ async def test_connections_over_the_limit_are_closed(
 
 
 async def test_huge_body_is_refused_and_the_node_continues(tmp_path: Path) -> None:
-    async with open_site(tmp_path) as at:
+    async with open_site(tmp_path) as site:
 
         def flood() -> bytes:
-            with socket.create_connection(("127.0.0.1", at.port), timeout=20) as connection:
+            with socket.create_connection(("127.0.0.1", site.port), timeout=20) as connection:
                 size = 100 * 1024 * 1024
                 connection.sendall(
-                    f"POST /v1/op/create HTTP/1.1\r\nHost: 127.0.0.1:{at.port}\r\n"
-                    f"Authorization: Bearer {at.token}\r\nContent-Length: {size}\r\n\r\n".encode()
+                    f"POST /v1/op/create HTTP/1.1\r\nHost: 127.0.0.1:{site.port}\r\n"
+                    f"Authorization: Bearer {site.token}\r\nContent-Length: {size}\r\n\r\n".encode()
                 )
                 sent = 0
                 try:
@@ -239,4 +239,4 @@ async def test_huge_body_is_refused_and_the_node_continues(tmp_path: Path) -> No
 
         response = await trio.to_thread.run_sync(flood)
         assert response.startswith(b"HTTP/1.1 400") or not response
-        assert (await at.ask("POST", "/v1/op/status")).status == 200
+        assert (await site.ask("POST", "/v1/op/status")).status == 200

@@ -34,8 +34,8 @@ with AuthenticatedClient(base_url=sys.argv[1], token=sys.argv[2]) as client:
 
 async def test_generated_client_works(tmp_path: Path) -> None:
     validator = pytest.importorskip("openapi_spec_validator")
-    async with open_site(tmp_path) as at:
-        document = await at.ask("GET", "/v1/openapi.json", Authorization="")
+    async with open_site(tmp_path) as site:
+        document = await site.ask("GET", "/v1/openapi.json", Authorization="")
         assert not list(validator.OpenAPIV31SpecValidator(json.loads(document.body)).iter_errors())
         paths = json.loads(document.body)["paths"]
         streams = {"/v1/events", "/v1/files", "/v1/files/{file}"}
@@ -58,4 +58,4 @@ async def test_generated_client_works(tmp_path: Path) -> None:
 
         output_options = ("--output-path", str(tmp_path / "made"), "--config", str(settings))
         await run("-m", "openapi_python_client", "generate", "--path", str(file), *output_options)
-        await run("-c", PROGRAM, f"http://127.0.0.1:{at.port}", at.token)
+        await run("-c", PROGRAM, f"http://127.0.0.1:{site.port}", site.token)

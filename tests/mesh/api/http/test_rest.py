@@ -12,81 +12,87 @@ from mesh.api.mcp.protocol import TOOLS
 from tests.mesh.api.http.test_listener import Site, open_site
 
 
-async def ask(at: Site, method: str, path: str, body: Any = None, status: int = 200) -> Any:
+async def ask(site: Site, method: str, path: str, body: Any = None, status: int = 200) -> Any:
     """Call a REST route, check the status, and return the parsed body."""
-    response = await at.ask(method, f"/api{path}", body)
+    response = await site.ask(method, f"/api{path}", body)
     assert response.status == status, response.body
     return json.loads(response.body)
 
 
 async def test_task_lifecycle_through_rest_paths(tmp_path: Path) -> None:
-    async with open_site(tmp_path, name="builder") as at:
-        made = await ask(
-            at, "POST", "/tasks", {"name": "Build", "priority": 1, "assigned_to": ["ada"]}, 201
+    async with open_site(tmp_path, name="builder") as site:
+        created = await ask(
+            site, "POST", "/tasks", {"name": "Build", "priority": 1, "assigned_to": ["ada"]}, 201
         )
-        assert (made["name"], made["title"], made["priority"]) == ("Build", "Build", 1)
-        url = f"/tasks/{made['id']}"
-        other = await ask(at, "POST", "/tasks", {"name": "Test", "parent_id": made["id"]}, 201)
-        assert other["parent_id"] == made["id"]
-        await ask(at, "POST", "/tasks", {"description": "nameless"}, 400)
+        assert (created["name"], created["title"], created["priority"]) == ("Build", "Build", 1)
+        url = f"/tasks/{created['id']}"
+        other = await ask(site, "POST", "/tasks", {"name": "Test", "parent_id": created["id"]}, 201)
+        assert other["parent_id"] == created["id"]
+        await ask(site, "POST", "/tasks", {"description": "nameless"}, 400)
 
-        assert [one["name"] for one in await ask(at, "GET", "/tasks")] == ["Build", "Test"]
-        assert [one["name"] for one in await ask(at, "GET", "/tasks?assigned_to=ada")] == ["Build"]
-        assert len(await ask(at, "GET", "/tasks?limit=1")) == 1
-        await ask(at, "GET", "/tasks?limit=x", status=400)
+        assert [task["name"] for task in await ask(site, "GET", "/tasks")] == ["Build", "Test"]
+        assert [task["name"] for task in await ask(site, "GET", "/tasks?assigned_to=ada")] == [
+            "Build"
+        ]
+        assert len(await ask(site, "GET", "/tasks?limit=1")) == 1
+        await ask(site, "GET", "/tasks?limit=x", status=400)
 
         # A client that sends back the whole object changes only the values that differ.
-        changed = await ask(at, "PUT", url, {**made, "name": "Build it", "description": "soon"})
+        changed = await ask(
+            site, "PUT", url, {**created, "name": "Build it", "description": "soon"}
+        )
         assert (changed["name"], changed["description"]) == ("Build it", "soon")
         assert changed["assigned_to"] == ["ada"]
-        done = await ask(at, "PUT", f"/tasks/{other['id']}", {"status": "COMPLETE"})
+        done = await ask(site, "PUT", f"/tasks/{other['id']}", {"status": "COMPLETE"})
         assert done["status"] == "completed"
-        assert len(await ask(at, "GET", "/tasks?status=COMPLETE")) == 1
+        assert len(await ask(site, "GET", "/tasks?status=COMPLETE")) == 1
 
-        await at.do("claim", node=made["id"], session="builder")
-        assert [one["id"] for one in await ask(at, "GET", "/agents/builder/tasks")] == [made["id"]]
-        assert len(await ask(at, "POST", "/agents/ada/query", {"priority": 1})) == 1
-        assert await ask(at, "POST", "/agents/ada/query", {"priority": 3}) == []
-        completed = await ask(at, "POST", f"{url}/complete", {"result": {"passed": 3}})
+        await site.do("claim", node=created["id"], session="builder")
+        assert [task["id"] for task in await ask(site, "GET", "/agents/builder/tasks")] == [
+            created["id"]
+        ]
+        assert len(await ask(site, "POST", "/agents/ada/query", {"priority": 1})) == 1
+        assert await ask(site, "POST", "/agents/ada/query", {"priority": 3}) == []
+        completed = await ask(site, "POST", f"{url}/complete", {"result": {"passed": 3}})
         assert completed["result"]["text"] == '{"passed": 3}'
 
-        progress = await ask(at, "GET", "/analytics/progress")
+        progress = await ask(site, "GET", "/analytics/progress")
         assert (progress["total"], progress["completed"], progress["percent"]) == (2, 2, 100.0)
-        assert (await ask(at, "DELETE", url))["archived"]
-        assert await ask(at, "GET", "/tasks") == []
-        await ask(at, "GET", "/tasks/nothing", status=404)
+        assert (await ask(site, "DELETE", url))["archived"]
+        assert await ask(site, "GET", "/tasks") == []
+        await ask(site, "GET", "/tasks/nothing", status=404)
 
 
 async def test_same_key_creates_one_task(tmp_path: Path) -> None:
-    async with open_site(tmp_path) as at:
+    async with open_site(tmp_path) as site:
         sent = {"Idempotency-Key": "order-17"}
-        one = json.loads((await at.ask("POST", "/api/tasks", {"name": "x"}, **sent)).body)
-        other = (await at.ask("POST", "/v1/op/create", {"title": "x"}, **sent)).data
-        assert one["id"] == other["id"] and other["existed"]
+        task = json.loads((await site.ask("POST", "/api/tasks", {"name": "x"}, **sent)).body)
+        other = (await site.ask("POST", "/v1/op/create", {"title": "x"}, **sent)).data
+        assert task["id"] == other["id"] and other["existed"]
 
 
 async def test_events_are_published_and_queried_by_time(tmp_path: Path) -> None:
-    async with open_site(tmp_path) as at:
-        first = await ask(at, "POST", "/tasks", {"name": "first"}, 201)
-        event = (await ask(at, "GET", "/events"))[-1]
+    async with open_site(tmp_path) as site:
+        first = await ask(site, "POST", "/tasks", {"name": "first"}, 201)
+        event = (await ask(site, "GET", "/events"))[-1]
         assert event["node"] == first["id"]
         sent = {"type": "review.done", "data": {"passed": 12}, "source_id": first["id"]}
-        emitted = await ask(at, "POST", "/events", sent, 201)
+        emitted = await ask(site, "POST", "/events", sent, 201)
         assert json.loads(emitted["fields"]["body"]) == {"passed": 12}
         assert emitted["fields"]["related"] == [first["id"]]
         for since in (event["cursor"], event["hlc"]):
-            found = await ask(at, "GET", f"/events?since={since}")
-            assert "review.done" in [one["title"] for one in found]
-            assert first["id"] not in [one["node"] for one in found]
+            result = await ask(site, "GET", f"/events?since={since}")
+            assert "review.done" in [task["title"] for task in result]
+            assert first["id"] not in [task["node"] for task in result]
 
 
 async def test_deals_add_up_by_stage(tmp_path: Path) -> None:
-    async with open_site(tmp_path) as at:
+    async with open_site(tmp_path) as site:
         for amount in ("12.50", "7.50"):
             fields = [["amount", amount], ["currency", "EUR"], ["status", "proposal"]]
-            await at.do("create", title="x", kind="deal", set=fields)
-        found = await ask(at, "GET", "/analytics/pipeline")
-        assert found == {"proposal": {"count": 2, "value": {"EUR": "20.0"}}}
+            await site.do("create", title="x", kind="deal", set=fields)
+        result = await ask(site, "GET", "/analytics/pipeline")
+        assert result == {"proposal": {"count": 2, "value": {"EUR": "20.0"}}}
 
 
 @pytest.mark.parametrize("mode", ["legacy", "auto"])
@@ -96,23 +102,23 @@ async def test_official_mcp_client_calls_tools(tmp_path: Path, mode: str) -> Non
     from mcp.client.client import Client
     from mcp.client.streamable_http import streamable_http_client
 
-    async with open_site(tmp_path, name="fixer") as at:
-        await at.do("create", title="Draw the logo")
-        headers = {"Authorization": f"Bearer {at.token}"}
+    async with open_site(tmp_path, name="fixer") as site:
+        await site.do("create", title="Draw the logo")
+        headers = {"Authorization": f"Bearer {site.token}"}
         async with httpx2.AsyncClient(headers=headers) as http_client:
             transport = streamable_http_client(
-                f"http://127.0.0.1:{at.port}/mcp", http_client=http_client
+                f"http://127.0.0.1:{site.port}/mcp", http_client=http_client
             )
             async with Client(transport, mode=mode) as client:
                 assert [tool.name for tool in (await client.list_tools()).tools] == list(TOOLS)
-                found = await client.call_tool("ready", {"claim": True})
-                assert "Draw the logo" in found.content[0].text
-        (working,) = await at.do("agents")
+                result = await client.call_tool("ready", {"claim": True})
+                assert "Draw the logo" in result.content[0].text
+        (working,) = await site.do("agents")
         assert working["session"] == "fixer"
 
 
 async def test_mismatched_headers_are_refused(tmp_path: Path) -> None:
-    async with open_site(tmp_path) as at:
+    async with open_site(tmp_path) as site:
         message = {"jsonrpc": "2.0", "id": 1, "method": "tools/list", "params": {}}
         for status, headers in (
             (200, {"MCP-Protocol-Version": "2026-07-28", "Mcp-Method": "tools/list"}),
@@ -120,10 +126,10 @@ async def test_mismatched_headers_are_refused(tmp_path: Path) -> None:
             (400, {"MCP-Protocol-Version": "1999-01-01"}),
             (401, {"Authorization": ""}),
         ):
-            assert (await at.ask("POST", "/mcp", message, **headers)).status == status, headers
+            assert (await site.ask("POST", "/mcp", message, **headers)).status == status, headers
         del message["id"]
-        assert (await at.ask("POST", "/mcp", message)).status == 202
-        assert (await at.ask("GET", "/mcp")).status == 405
+        assert (await site.ask("POST", "/mcp", message)).status == 202
+        assert (await site.ask("GET", "/mcp")).status == 405
 
 
 @pytest.mark.parametrize(
@@ -143,8 +149,8 @@ async def test_mcp_errors_have_the_status_of_their_revision(
 ) -> None:
     meta = {"io.modelcontextprotocol/protocolVersion": body}
     message = {"jsonrpc": "2.0", "id": 1, "method": method, "params": {"_meta": meta}}
-    async with open_site(tmp_path) as at:
-        reply = await at.ask(
+    async with open_site(tmp_path) as site:
+        reply = await site.ask(
             "POST", "/mcp", message, MCP_Protocol_Version=header, Mcp_Method=method
         )
     error = json.loads(reply.body)["error"]
@@ -156,10 +162,10 @@ async def test_mcp_errors_have_the_status_of_their_revision(
 async def test_mcp_batches_are_answered_in_the_revision_that_has_them(tmp_path: Path) -> None:
     notification = {"jsonrpc": "2.0", "method": "notifications/initialized"}
     batch = [{"id": 1, "method": "ping"}, notification, {"id": 2, "method": "tools/list"}]
-    async with open_site(tmp_path) as at:
-        replies = json.loads((await at.ask("POST", "/mcp", batch)).body)
-        assert [(one["id"], "result" in one) for one in replies] == [(1, True), (2, True)]
-        assert (await at.ask("POST", "/mcp", [notification])).status == 202
-        assert (await at.ask("POST", "/mcp", batch * 34)).status == 400
-        newer = await at.ask("POST", "/mcp", batch, MCP_Protocol_Version="2025-06-18")
+    async with open_site(tmp_path) as site:
+        replies = json.loads((await site.ask("POST", "/mcp", batch)).body)
+        assert [(reply["id"], "result" in reply) for reply in replies] == [(1, True), (2, True)]
+        assert (await site.ask("POST", "/mcp", [notification])).status == 202
+        assert (await site.ask("POST", "/mcp", batch * 34)).status == 400
+        newer = await site.ask("POST", "/mcp", batch, MCP_Protocol_Version="2025-06-18")
         assert newer.status == 400

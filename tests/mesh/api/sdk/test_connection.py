@@ -57,7 +57,7 @@ async def run_four_tasks(mesh: Session) -> dict[str, str | None]:
     with pytest.raises(NotFound) as caught:
         await mesh.show("nonsense")
     assert caught.value.hint and not caught.value.retryable
-    return {one.title: one.status for one in await mesh.list(kind="task")}
+    return {task.title: task.status for task in await mesh.list(kind="task")}
 
 
 EXPECTED = {"good": "completed", "bad": "failed", "later": "pending", "lost": "pending"}
@@ -80,7 +80,7 @@ async def test_on_asyncio(tmp_path: Path) -> None:
 async def test_without_an_event_loop(tmp_path: Path) -> None:
     def main(home: Path) -> None:
         with connect("fixer", home=home) as mesh:
-            made = mesh.create("good")
+            created = mesh.create("good")
             mesh.create("bad", set={"max_retries": "0"})
             for task in mesh.work(until_empty=True):
                 with task:
@@ -88,12 +88,12 @@ async def test_without_an_event_loop(tmp_path: Path) -> None:
                     task.result = {"lines": 3}
                     if task.title == "bad":
                         raise ValueError("no such file")
-            assert [one.status for one in mesh.list(kind="task")] == ["completed", "failed"]
-            assert mesh.show(made)["result"]["text"] == '{"lines": 3}'
+            assert [task.status for task in mesh.list(kind="task")] == ["completed", "failed"]
+            assert mesh.show(created)["result"]["text"] == '{"lines": 3}'
             with mesh.events(cursor=0) as events:
                 assert next(events).type == "node.created"
             with pytest.raises(UsageError):
-                mesh.update(made)
+                mesh.update(created)
 
     async with served(tmp_path / "a") as home:
         await trio.to_thread.run_sync(main, home)
@@ -102,14 +102,14 @@ async def test_without_an_event_loop(tmp_path: Path) -> None:
 async def test_anonymous_claims_end_with_the_connection(tmp_path: Path) -> None:
     async with served(tmp_path / "a") as home:
         async with connect(home=home) as mesh, connect(home=home) as other:
-            made = await mesh.create("x")
-            await mesh.claim(made)
+            created = await mesh.create("x")
+            await mesh.claim(created)
             with pytest.raises(Conflict):
-                await other.claim(made)
+                await other.claim(created)
         async with connect("named", home=home) as mesh:
-            await mesh.claim(made)
+            await mesh.claim(created)
         async with connect(home=home) as mesh:
-            assert (await mesh.show(made)).status == "claimed"
+            assert (await mesh.show(created)).status == "claimed"
 
 
 async def test_client_waits_for_a_node_restart(tmp_path: Path) -> None:

@@ -32,8 +32,8 @@ async def test_worknodes_are_created_queried_and_updated(tmp_path: Path) -> None
         assert (await node.create("again", kind="project", key="ship")).id == plan.id
         part = await node.create("part", under=plan, priority=1)
         last = await node.create("last", under="/acme/Ship 2.0", after=[part])
-        assert [one.title for one in await node.list(under=plan)] == ["part", "last"]
-        assert [one.id for one in await node.ready(under=plan)] == [part.id]
+        assert [task.title for task in await node.list(under=plan)] == ["part", "last"]
+        assert [task.id for task in await node.ready(under=plan)] == [part.id]
         assert (await node.show(last))["waits_for"] == [part.id]
         changed = await node.update(
             plan, set={"description": "x"}, add={"labels": ["c", "d"]}, remove={"labels": "a"}
@@ -42,7 +42,7 @@ async def test_worknodes_are_created_queried_and_updated(tmp_path: Path) -> None
         assert "description" not in (await node.update(plan, set={"description": None})).fields
         assert (await node.move(last, under="/"))["parent"] == plan["parent"]
         assert (await node.archive(last))["archived"]
-        assert [one.title for one in await node.list(archived=True)] == ["last"]
+        assert [task.title for task in await node.list(archived=True)] == ["last"]
         assert (await node.history(part))[0]["did"] == "create"
         assert json.loads(json.dumps(part)) == part
         assert node.status()["running"], "the released API still works"
@@ -71,8 +71,8 @@ async def test_leaving_the_block_completes_and_an_exception_fails(
                         task.result = "as planned"
             if len(seen) == 4:
                 break
-        by_title = {one.title: await node.show(one) for one in await node.list(kind="task")}
-        assert {title: one.status for title, one in by_title.items()} == {
+        by_title = {task.title: await node.show(task) for task in await node.list(kind="task")}
+        assert {title: task.status for title, task in by_title.items()} == {
             "good": "completed",
             "bad": "failed",
             "later": "pending",
@@ -87,35 +87,35 @@ async def test_leaving_the_block_completes_and_an_exception_fails(
 
 async def test_a_lost_task_cancels_its_block(tmp_path: Path) -> None:
     async with running(tmp_path) as node:
-        made = await node.create("x")
+        created = await node.create("x")
         with trio.fail_after(10):
-            async with await node.claim(made) as task:
-                await node.agent("boss").update(made, set={"status": "pending"})
+            async with await node.claim(created) as task:
+                await node.agent("boss").update(created, set={"status": "pending"})
                 await trio.sleep_forever()
         assert task.is_lost
-        assert (await node.show(made)).status == "pending"
+        assert (await node.show(created)).status == "pending"
 
 
 async def test_outcome_set_inside_the_block_is_kept(tmp_path: Path) -> None:
     async with running(tmp_path) as node:
-        made = await node.create("x")
-        async with await node.claim(made) as task:
+        created = await node.create("x")
+        async with await node.claim(created) as task:
             await node.done(task, result="mine")
             await trio.sleep(0.1)
         assert not task.is_lost
-        assert (await node.show(made))["alternates"] == []
+        assert (await node.show(created))["alternates"] == []
 
 
 async def test_cancelled_block_releases_its_task(tmp_path: Path) -> None:
     async with running(tmp_path) as node:
-        made = await node.create("x")
+        created = await node.create("x")
         with trio.move_on_after(0.2):
-            async with await node.claim(made):
+            async with await node.claim(created):
                 await trio.sleep_forever()
-        assert [one.id for one in await node.ready()] == [made.id]
-        await node.claim(made)
+        assert [task.id for task in await node.ready()] == [created.id]
+        await node.claim(created)
     async with running(tmp_path) as node:
-        assert [one.id for one in await node.ready()] == [made.id], (
+        assert [task.id for task in await node.ready()] == [created.id], (
             "an unfinished claim ends with the node"
         )
 
@@ -175,7 +175,7 @@ async def test_events_resume_from_the_cursor(tmp_path: Path) -> None:
 
 async def test_errors_are_the_documented_ones(tmp_path: Path) -> None:
     async with running(tmp_path) as node:
-        for expected, name, given in (
+        for expected, name, args in (
             (NotFound, "show", {"node": "nonsense"}),
             (NotFound, "nonsense", {}),
             (UsageError, "watch", {}),
@@ -183,7 +183,7 @@ async def test_errors_are_the_documented_ones(tmp_path: Path) -> None:
             (Precondition, "down", {}),
         ):
             with pytest.raises(expected) as caught:
-                await node.ask(name, **given)
+                await node.ask(name, **args)
             assert caught.value.code and caught.value.hint and not caught.value.retryable
         with pytest.raises(Unavailable, match="no peer is connected"):
             await node.wait_synced(0.1)

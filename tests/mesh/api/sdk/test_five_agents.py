@@ -27,7 +27,7 @@ async def test_each_task_starts_after_its_dependencies(
         async with connect() as session:
             tasks = await session.list(kind="task")
             results = [(await session.show(task))["result"] for task in tasks]
-    texts = {one["by"].partition(" at ")[0]: one["text"] for one in results}
+    texts = {result["by"].partition(" at ")[0]: result["text"] for result in results}
     assert texts == {
         "architect": "architect has read: nothing",
         "back-end": "back-end has read: architect.md",

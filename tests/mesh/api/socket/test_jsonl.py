@@ -74,21 +74,21 @@ def registry(monkeypatch: pytest.MonkeyPatch) -> dict[str, Operation]:
 async def test_connection_serves_consecutive_requests(tmp_path: Path) -> None:
     async with served(tmp_path / "home") as connect:
         caller = await connect()
-        made = await caller.ask({"op": "create", "arguments": {"title": "x"}})
-        assert (made["schema_version"], made["version"]) == (1, VERSION)
+        created = await caller.ask({"op": "create", "arguments": {"title": "x"}})
+        assert (created["schema_version"], created["version"]) == (1, VERSION)
         # Two requests in one packet, separated by an empty line; the second is split in two.
-        ask = json.dumps({"op": "show", "arguments": {"node": made["data"]["id"]}}).encode()
-        shown = await caller.ask(ask + b"\n\n" + ask[:9], is_complete=False)
+        ask = json.dumps({"op": "show", "arguments": {"node": created["data"]["id"]}}).encode()
+        view = await caller.ask(ask + b"\n\n" + ask[:9], is_complete=False)
         await trio.testing.wait_all_tasks_blocked(0.01)
-        assert shown["data"]["title"] == (await caller.ask(ask[9:]))["data"]["title"] == "x"
+        assert view["data"]["title"] == (await caller.ask(ask[9:]))["data"]["title"] == "x"
 
 
 async def test_brief_response_identifies_the_worknode(tmp_path: Path) -> None:
     async with served(tmp_path / "home") as connect:
         caller = await connect()
         arguments = {"title": "x", "answer": "short"}
-        made = (await caller.ask({"op": "create", "arguments": arguments}))["data"]
-    assert set(made) == {"id", "short", "kind", "title", "status", "existed"}
+        created = (await caller.ask({"op": "create", "arguments": arguments}))["data"]
+    assert set(created) == {"id", "short", "kind", "title", "status", "existed"}
 
 
 async def test_errors_have_a_status_and_the_next_request_is_served(tmp_path: Path) -> None:
@@ -125,8 +125,8 @@ async def test_long_lines_are_accepted_only_for_operations_that_need_them(tmp_pa
 async def test_streamed_lines_precede_the_response(
     tmp_path: Path, registry: dict[str, Operation]
 ) -> None:
-    async def counting(context: Context, given: dict[str, Any]) -> Any:
-        for number in range(given["to"]):
+    async def counting(context: Context, args: dict[str, Any]) -> Any:
+        for number in range(args["to"]):
             await context.emit(number)
         return "done"
 

@@ -50,20 +50,20 @@ async def test_audit_lists_actors_actions_chains_and_refusals(tmp_path: Path) ->
         latest = await mesh.anna.do("audit", limit=3)
         assert (latest["what"], len(latest["entries"])) == ("mesh", 3)
         assert latest["entries"] == sorted(latest["entries"], key=lambda entry: entry["at"])
-        found = await mesh.anna.do("audit", what="carl")
-        assert (found["what"], found["name"][:4]) == ("node", "carl")
-        rows = {row["did"][0]["value"]: row for row in found["entries"]}
+        result = await mesh.anna.do("audit", what="carl")
+        assert (result["what"], result["name"][:4]) == ("node", "carl")
+        rows = {row["did"][0]["value"]: row for row in result["entries"]}
         assert (rows["honest"]["counts"], rows["honest"]["reason"]) == (True, "adopted")
         assert not rows["defaced"]["counts"] and rows["defaced"]["reason"].endswith(": stolen")
-        chain = found["chains"][rows["honest"]["grant"]]
+        chain = result["chains"][rows["honest"]["grant"]]
         assert [(link["by_name"], link["kind"]) for link in chain] == [
             ("anna", "ticket"),
             ("", "member"),
         ]
         assert chain[-1]["to_name"] == "carl" and "write" in chain[-1]["allows"]
         assert "stolen" in chain[0]["revoked"][0]
-        (one,) = (await mesh.anna.do("audit", what=rows["honest"]["entry"][:12]))["entries"]
-        assert one["did"][0]["worknode"]["id"] == plan
+        (entry,) = (await mesh.anna.do("audit", what=rows["honest"]["entry"][:12]))["entries"]
+        assert entry["did"][0]["worknode"]["id"] == plan
         touched = await mesh.anna.do("audit", what=other)
         assert [row["by"][:4] for row in touched["entries"]] == ["anna", "carl"]
         with pytest.raises(NotFound):
@@ -75,10 +75,10 @@ async def test_agents_of_one_node_are_distinguished(tmp_path: Path) -> None:
         await mesh.anna.new("first")
         await mesh.anna.do("ready", "coder", claim=True)
         await mesh.anna.new("by the node")
-        found = await mesh.anna.do("audit", what="coder")
-        assert found["what"] == "agent"
-        assert {row["session_name"] for row in found["entries"]} == {"coder"}
-        assert {each["did"] for row in found["entries"] for each in row["did"]} >= {"claim"}
+        result = await mesh.anna.do("audit", what="coder")
+        assert result["what"] == "agent"
+        assert {row["session_name"] for row in result["entries"]} == {"coder"}
+        assert {entry["did"] for row in result["entries"] for entry in row["did"]} >= {"claim"}
 
 
 async def test_refused_operation_has_a_reason(tmp_path: Path) -> None:
@@ -130,15 +130,15 @@ async def test_export_is_independently_verifiable(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         await revoke_and_adopt(mesh)
         target = tmp_path / "carl.json"
-        found = await mesh.anna.do("audit", what="carl", export=str(target))
-        assert found["file"] == str(target)
+        result = await mesh.anna.do("audit", what="carl", export=str(target))
+        assert result["file"] == str(target)
         with pytest.raises(Conflict, match="exists"):
             await mesh.anna.do("audit", what="carl", export=str(target))
         with pytest.raises(UsageError, match="must be absolute"):
             await mesh.anna.do("audit", what="carl", export="carl.json")
         text = target.read_text()
         assert verifier.verify(json.loads(text)) == []
-        assert any(not each["counts"] for each in json.loads(text)["entries"])
+        assert any(not entry["counts"] for entry in json.loads(text)["entries"])
         for name, change in FORGERIES.items():
             forged = json.loads(text)
             change(forged)
@@ -154,8 +154,8 @@ def verification_errors(export: dict[str, Any]) -> list[str]:
 
 
 def _mark_all_valid(export: dict[str, Any]) -> None:
-    for each in export["entries"]:
-        each |= {"counts": True, "operations": [True] * len(each["operations"])}
+    for entry in export["entries"]:
+        entry |= {"counts": True, "operations": [True] * len(entry["operations"])}
 
 
 def _flip(export: dict[str, Any]) -> None:

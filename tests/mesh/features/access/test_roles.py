@@ -14,9 +14,9 @@ from tests.mesh.features.members import Member, mesh_of
 HOUR_MS = 3_600_000
 
 
-async def may(member: Member, operation: str, /, **given: object) -> bool:
+async def may(member: Member, operation: str, /, **args: object) -> bool:
     try:
-        await member.do(operation, **given)
+        await member.do(operation, **args)
     except Denied:
         return False
     return True
@@ -72,7 +72,7 @@ async def test_roles_are_read_and_changed_for_the_whole_mesh(tmp_path: Path) -> 
         await mesh.anna.do("role", name="Reviewer", allow="read, comment", about="reads plans")
         await mesh.anna.do("role", name="worker", allow="read,write")
         await mesh.agree(mesh.anna, bob)
-        roles = {each["name"]: each for each in await bob.do("roles")}
+        roles = {role["name"]: role for role in await bob.do("roles")}
         assert roles["reviewer"] == {
             "name": "reviewer",
             "help": "reads plans",

@@ -19,8 +19,8 @@ async def notified(mesh: SingleNode) -> list[str]:
     """Return the recipients that have been notified, in order."""
     return [
         recipient
-        for one in (await mesh.do("escalation_show"))["open"]
-        for recipient in one["called"]
+        for escalation in (await mesh.do("escalation_show"))["open"]
+        for recipient in escalation["called"]
     ]
 
 
@@ -36,7 +36,9 @@ async def test_each_step_is_notified_once_ending_with_a_person(
             await look(runner)
             await look(Runner(mesh.context.node))
             assert await notified(mesh) == ["all", "@Anna", "@board"][:whom]
-        (message,) = (one for one in await mesh.do("inbox", "anna") if "@anna" in one["to"])
+        (message,) = (
+            message for message in await mesh.do("inbox", "anna") if "@anna" in message["to"]
+        )
         assert message["text"].startswith("Which colour?\nmesh show ")
 
 
@@ -51,7 +53,10 @@ async def test_escalation_ends_with_its_cause_or_manually(tmp_path: Path, clock:
             await fail(mesh, title, 1)
         await look(runner)
         await look(runner)
-        alerts = {one["title"]: one["id"] for one in (await mesh.do("escalation_show"))["open"]}
+        alerts = {
+            escalation["title"]: escalation["id"]
+            for escalation in (await mesh.do("escalation_show"))["open"]
+        }
         assert set(alerts) == {
             f"Failed for good: {title}" for title in ("redriven", "cancelled", "ended")
         }
@@ -63,7 +68,7 @@ async def test_escalation_ends_with_its_cause_or_manually(tmp_path: Path, clock:
         await look(runner)
         assert await notified(mesh) == []
         messages = await mesh.do("list", kind="message")
-        assert {one["fields"]["recipients"][0] for one in messages} == {"all"}
+        assert {message["fields"]["recipients"][0] for message in messages} == {"all"}
 
 
 async def test_nearest_path_applies_and_ends_with_a_person(tmp_path: Path) -> None:
@@ -76,8 +81,8 @@ async def test_nearest_path_applies_and_ends_with_a_person(tmp_path: Path) -> No
             await mesh.do("escalation_set", whom=["@anna", "all"])
         await mesh.do("escalation_set", whom=["@anna"])
         await mesh.do("escalation_set", whom=["@bob"], on=project)
-        shown = await mesh.do("escalation_show", node=task)
-        assert [one["whom"] for one in shown["path"]] == ["@bob"]
+        view = await mesh.do("escalation_show", node=task)
+        assert [step["whom"] for step in view["path"]] == ["@bob"]
         assert (await mesh.do("escalation_show"))["path"][0]["whom"] == "@anna"
 
 
@@ -86,14 +91,14 @@ async def test_nearest_path_applies_and_ends_with_a_person(tmp_path: Path) -> No
 )
 async def test_every_template_is_usable(tmp_path: Path, name: str) -> None:
     async with single_node(tmp_path) as mesh:
-        made: Any = await mesh.do("trigger_add", template=name)
-        assert len(made) == len(await mesh.do("trigger_list")) > 0
+        created: Any = await mesh.do("trigger_add", template=name)
+        assert len(created) == len(await mesh.do("trigger_list")) > 0
 
 
 async def test_explicit_options_override_the_template(tmp_path: Path) -> None:
     async with single_node(tmp_path) as mesh:
-        (made,) = await mesh.do("trigger_add", template="review", when="0 7 * * *", zone="UTC")
-        assert made["when"] == "0 7 * * *"
+        (created,) = await mesh.do("trigger_add", template="review", when="0 7 * * *", zone="UTC")
+        assert created["when"] == "0 7 * * *"
         with pytest.raises(UsageError, match="makes 3 triggers"):
             await mesh.do("trigger_add", template="stuck", when="2h")
         with pytest.raises(UsageError, match="no template"):
@@ -135,4 +140,6 @@ async def test_escalation_stops_when_work_resumes(tmp_path: Path, clock: Clock) 
         clock.ahead_s = 90 * HOUR_S
         await look(runner)
         await look(runner)
-        assert alert["id"] not in {one["id"] for one in (await mesh.do("escalation_show"))["open"]}
+        assert alert["id"] not in {
+            escalation["id"] for escalation in (await mesh.do("escalation_show"))["open"]
+        }

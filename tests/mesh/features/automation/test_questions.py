@@ -33,7 +33,7 @@ async def test_a_question_parks_the_task_until_it_is_answered_on_another_node(tm
         brief = await anna.do("brief", node=task)
         (question,) = brief["questions"]
         assert (question["attempt"], question["answer"]["text"]) == (1, "Read-only")
-        assert [(one["outcome"], one["reason"]) for one in brief["attempts"]] == [
+        assert [(attempt["outcome"], attempt["reason"]) for attempt in brief["attempts"]] == [
             ("asked", "Are guests allowed?"),
             ("running", None),
         ]
@@ -84,7 +84,7 @@ async def test_open_escalations_show_on_the_task(tmp_path: Path):
         task = await anna.new("Task")
         await anna.do("escalation_set", whom=["@anna"])
         alert = await anna.do("escalate", node=task, reason="Are guests allowed?")
-        (shown,) = (await anna.do("show", node=task))["escalations"]
-        assert shown["title"] == "Are guests allowed?"
+        (view,) = (await anna.do("show", node=task))["escalations"]
+        assert view["title"] == "Are guests allowed?"
         await anna.do("escalation_end", alert=alert["id"])
         assert (await anna.do("show", node=task))["escalations"] == []

@@ -20,6 +20,6 @@ async def test_a_brief_has_parents_and_the_results_of_prerequisites(tmp_path: Pa
 
         brief = await anna.do("brief", node=task)
         assert [(p["title"], p["description"]) for p in brief["parents"]] == [("Shop", "Sells tea")]
-        long, short = (one["result"] for one in brief["prerequisites"])
+        long, short = (task["result"] for task in brief["prerequisites"])
         assert long.startswith("Tables:\nxx") and len(long) == TEXT_CHARACTERS_MAX + 1
         assert short == "Cart is in cart.py"

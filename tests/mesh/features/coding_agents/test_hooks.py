@@ -35,9 +35,9 @@ def test_event_name_spellings_are_normalized() -> None:
     assert moment_of("../../etc") == ""
 
 
-async def hook_text(mesh: SingleNode, event: str, session: str = "a", **given: Any) -> str:
-    found = await mesh.do("hook", session, event=event, tool="claude", **given)
-    return str(found["text"])
+async def hook_text(mesh: SingleNode, event: str, session: str = "a", **args: Any) -> str:
+    result = await mesh.do("hook", session, event=event, tool="claude", **args)
+    return str(result["text"])
 
 
 async def test_agent_with_a_lost_claim_is_halted_once(tmp_path: Path) -> None:
@@ -91,8 +91,8 @@ async def test_context_is_repeated_at_tool_use_for_agents_that_read_it_there(
     async with single_node(tmp_path) as mesh:
         await hook_text(mesh, "compact")
         assert (await mesh.do("hook", event="BeforeTool", tool="gemini"))["text"] == ""
-        found = await mesh.do("hook", event="PreToolUse", tool="claude")
-        assert "You are a at" in found["text"] and not found["halts"]
+        result = await mesh.do("hook", event="PreToolUse", tool="claude")
+        assert "You are a at" in result["text"] and not result["halts"]
         assert await hook_text(mesh, "PreToolUse") == ""
 
 
@@ -112,9 +112,9 @@ async def test_long_task_list_is_truncated(tmp_path: Path) -> None:
 async def test_messages_are_delivered_once_and_block_nothing(tmp_path: Path) -> None:
     async with single_node(tmp_path) as mesh:
         await mesh.do("tell", "boss", to="all", text='Stop "now"')
-        found = await mesh.do("hook", event="PreToolUse", tool="claude")
-        assert found["text"].endswith("says: \"Stop 'now'\". `mesh inbox` marks it as read.")
-        assert not found["halts"]
+        result = await mesh.do("hook", event="PreToolUse", tool="claude")
+        assert result["text"].endswith("says: \"Stop 'now'\". `mesh inbox` marks it as read.")
+        assert not result["halts"]
         assert await hook_text(mesh, "PreToolUse") == ""
         assert "Stop" in (await mesh.do("hook", "b", event="stop", tool="cursor"))["text"]
 

@@ -21,12 +21,12 @@ async def test_resuming_agent_gets_the_previous_state(tmp_path: Path) -> None:
         await mesh.do("decide", question="Which hash?", choice="argon2", why="it is slow")
         await mesh.do("error_add", text="error: no salt at 0x1f", fix="set SALT")
         briefing = await mesh.do("prime")
-        assert [one["short"] for one in briefing["claims"]] == [task[:8]]
+        assert [claim["short"] for claim in briefing["claims"]] == [task[:8]]
         assert briefing["agent"].startswith("a at ")
         await mesh.do("fail", node=task, reason="the server was down")
         await mesh.do("done", "b", node=await mesh.new("other"), result="as planned")
 
-        assert task not in [one["id"] for one in (await mesh.do("prime", "b"))["ready"]]
+        assert task not in [task["id"] for task in (await mesh.do("prime", "b"))["ready"]]
         await mesh.do("claim", "b", node=task)
         text = text_of(await mesh.do("prime", "b"))
         for fact in (
@@ -47,7 +47,7 @@ async def test_notes_on_the_work_come_first(tmp_path: Path) -> None:
         await mesh.do("decide", question="Near?", choice="yes")
         for number in range(9):
             await mesh.do("decide", "b", question=f"Far {number}?", choice="yes")
-        questions = [one["question"] for one in (await mesh.do("prime"))["decisions"]]
+        questions = [decision["question"] for decision in (await mesh.do("prime"))["decisions"]]
         assert questions == ["Near?", "Far 8?", "Far 7?", "Far 6?"]
 
 

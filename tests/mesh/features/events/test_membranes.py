@@ -16,9 +16,9 @@ from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 async def event_types(mesh: SingleNode, cursor: int, node: str | None = None) -> list[str]:
     """Return the types of all events since *cursor*, as a subscriber at *node* receives them."""
     await mesh.new("the last", under=node or "/")
-    asked = {"node": node, "cursor": cursor, "types": (), "marks": False, "outside": True}
+    args = {"node": node, "cursor": cursor, "types": (), "marks": False, "outside": True}
     types: list[str] = []
-    with closing(EventStream.begin(mesh.context, asked)) as stream:
+    with closing(EventStream.begin(mesh.context, args)) as stream:
         while (event := await stream.next())["title"] != "the last":
             types.append(event["type"])
     return types
@@ -36,7 +36,7 @@ async def test_swarm_exposes_its_task_outcomes(tmp_path: Path) -> None:
         task = await mesh.new("x", under=swarm)
         await mesh.do("claim", node=task)
         await mesh.do("done", node=task)
-        outside = [one for one in await event_types(mesh, cursor) if one.startswith("task.")]
+        outside = [event for event in await event_types(mesh, cursor) if event.startswith("task.")]
         assert outside == ["task.completed"]
         within = await event_types(mesh, cursor, node=swarm)
         assert "node.created" in within and "task.claimed" in within
@@ -59,8 +59,8 @@ async def test_events_are_filtered_and_renamed(tmp_path: Path) -> None:
         cursor, data = cursor_of(mesh), '{"host": "a", "version": 7}'
         for about in (low, high):
             await mesh.do("emit", type="build.done", about=about, data=data)
-        asked = {"node": None, "cursor": cursor, "types": (), "marks": False, "outside": True}
-        with closing(EventStream.begin(mesh.context, asked)) as stream:
+        args = {"node": None, "cursor": cursor, "types": (), "marks": False, "outside": True}
+        with closing(EventStream.begin(mesh.context, args)) as stream:
             event = await stream.next()
             while event["type"] != "release.ready":
                 event = await stream.next()
@@ -70,7 +70,7 @@ async def test_events_are_filtered_and_renamed(tmp_path: Path) -> None:
         with pytest.raises(Precondition, match="with host, version"):
             await mesh.do("emit", type="build.done", about=high, data='{"host": "a"}')
         await mesh.do("emit", type="x")
-        assert [one["version"] for one in await mesh.do("membrane_show", node=high)] == [1]
+        assert [rule["version"] for rule in await mesh.do("membrane_show", node=high)] == [1]
         await mesh.do("membrane_remove", node=project)
         await mesh.do("emit", type="x", about=high)
 

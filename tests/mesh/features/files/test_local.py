@@ -147,8 +147,12 @@ async def test_artifacts_saves_the_files_of_a_task_and_its_dependencies(tmp_path
         await anna.do("file_delete", file=(await attach(anna, build, b"gone", name="gone"))["id"])
         await attach(anna, build, b"internal", name="1.log", role="log")
         artifacts = await anna.do("artifacts", node=build, save=str(out))
-        assert [each["file"]["state"] for each in artifacts] == ["available"] * 4 + ["deleted"]
-        saved = {each["path"]: (out / each["path"]).read_bytes() for each in artifacts[:4]}
+        assert [artifact["file"]["state"] for artifact in artifacts] == ["available"] * 4 + [
+            "deleted"
+        ]
+        saved = {
+            artifact["path"]: (out / artifact["path"]).read_bytes() for artifact in artifacts[:4]
+        }
         assert saved == {
             f"{out}/{design['short']}/report.txt": b"design",
             f"{out}/{old['short']}-report.txt": b"old",

@@ -111,7 +111,9 @@ def test_comments_with_equal_text_and_author_are_deduplicated() -> None:
     plan = import_lines(first, lines(issue("a", comments=[first_comment])))
     import_lines(second, lines(issue("a", comments=[other, comment("hm", LATER, "ben")])))
     synchronize(first, second)
-    comments = [(each["author"], each["text"]) for each in fields(first, plan, "a")["comments"]]
+    comments = [
+        (comment["author"], comment["text"]) for comment in fields(first, plan, "a")["comments"]
+    ]
     assert sorted(comments) == [("ann", "hm"), ("ben", "hm")]
     assert import_counts(import_lines(first, lines(issue("a", comments=[other])))) == (0, 0, 1)
 

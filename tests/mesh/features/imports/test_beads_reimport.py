@@ -58,9 +58,9 @@ def test_interrupted_import_is_finished_by_the_next() -> None:
                 if done < batches - 1 or start < 40:
                     node.write(*batch[start : start + 20])
         import_lines(node, data)
-        for one in issues:
-            assert path_of(node, plan, one.id) == path_of(reference, plan, one.id)
-            assert fields(node, plan, one.id) == fields(reference, plan, one.id)
+        for record in issues:
+            assert path_of(node, plan, record.id) == path_of(reference, plan, record.id)
+            assert fields(node, plan, record.id) == fields(reference, plan, record.id)
 
 
 def test_source_changes_apply_and_local_changes_are_kept() -> None:
@@ -156,9 +156,9 @@ def test_concurrent_imports_create_no_duplicates() -> None:
     second.receive(ours[3:])
     assert first.replica.state_hash() == second.replica.state_hash()
     assert first.replica.counts()["worknodes"] == 21
-    for one in read_lines(data)[0]:
-        comments = fields(first, plan, one.id).get("comments", [])
-        assert len(comments) == len(one.comments)
+    for record in read_lines(data)[0]:
+        comments = fields(first, plan, record.id).get("comments", [])
+        assert len(comments) == len(record.comments)
     assert import_counts(import_lines(first, data)) == (0, 0, 20)
 
 

@@ -145,11 +145,11 @@ def test_live_project_is_imported_completely_and_unmodified(tmp_path: Path) -> N
         ]
         plan = import_items(node, contents.items)
         task = "lamp/.hive-mind/hive.db/tasks/s1/t1"
-        shown = worknode_view(node.replica, plan.node(task))
-        assert shown["path"].endswith("/Light/Draw")
-        assert (shown["status"], shown["priority"]) == ("in_progress", 0)
-        assert shown["fields"]["assignees"] == ["w1"]
-        row = shown["fields"]["legacy"]["row"]
+        view = worknode_view(node.replica, plan.node(task))
+        assert view["path"].endswith("/Light/Draw")
+        assert (view["status"], view["priority"]) == ("in_progress", 0)
+        assert view["fields"]["assignees"] == ["w1"]
+        row = view["fields"]["legacy"]["row"]
         assert row["extra"] == {"bytes": "00ff"}
         assert list(row) == sorted(
             ["id", "swarm_id", "agent_id", "description", "status", "priority", "result", "extra"]

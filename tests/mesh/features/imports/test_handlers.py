@@ -47,8 +47,8 @@ async def offline_context(path: Path) -> AsyncIterator[Context]:
 
 
 async def import_beads(context: Context, data: bytes) -> Any:
-    given = {"content": base64.b64encode(data).decode()}
-    return await perform(context, OPERATIONS["import_beads"], given)
+    args = {"content": base64.b64encode(data).decode()}
+    return await perform(context, OPERATIONS["import_beads"], args)
 
 
 def test_plan_without_changes_still_yields() -> None:

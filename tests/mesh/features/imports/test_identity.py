@@ -54,7 +54,7 @@ async def test_a_loose_match_with_finished_work_is_reported(tmp_path: Path) -> N
         await member.do("done", node=(await exported(member, root))[-1]["id"])
         report = await import_text(member, PAYMENT, "a.md")
     assert report["absent"] == ["login"]
-    assert ["which is completed" in one["reason"] for one in report["warnings"]] == [True]
+    assert ["which is completed" in warning["reason"] for warning in report["warnings"]] == [True]
 
 
 async def test_a_removed_row_is_reported_whatever_its_title(tmp_path: Path) -> None:

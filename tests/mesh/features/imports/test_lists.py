@@ -119,13 +119,13 @@ def test_fractional_progress_becomes_percent() -> None:
 def test_blocked_row_is_ready_after_its_dependency() -> None:
     text = "title,status,blocked by\na,open,\nb,Blocked,a\nc,Blocked,\nd,Blocked,the weather\n"
     items = items_of(text.encode(), "x.csv")
-    assert [one.fields["status"] for one in items] == ["pending", "pending", "blocked", "blocked"]
+    assert [item.fields["status"] for item in items] == ["pending", "pending", "blocked", "blocked"]
 
 
 def test_rows_that_only_have_a_number_are_left_out() -> None:
     text = "nr,title,status,notes\n1,a,open,\n2,,,\n3,,open,\n4,,,call Zoe\n"
     parsed = read_list(text.encode(), "x.csv")
-    assert [one.title for one in parsed.items] == ["a", "4"]
+    assert [item.title for item in parsed.items] == ["a", "4"]
     assert [remark.line for remark in parsed.skipped] == [3, 4]
 
 

@@ -185,7 +185,7 @@ def comparable(views: list[dict[str, Any]]) -> list[dict[str, Any]]:
     positions = dict(zip((view["id"] for view in views), count()))
 
     def canonical(value: Any) -> Any:
-        if isinstance(value, list) and all(isinstance(one, str) for one in value):
+        if isinstance(value, list) and all(isinstance(item, str) for item in value):
             return sorted(map(canonical, value), key=str)
         return positions.get(value, value) if isinstance(value, str) else value
 

@@ -43,7 +43,7 @@ def test_bad_line_is_reported_with_its_number_and_the_rest_is_imported(
 ) -> None:
     data = lines(issue("ok-1")) + b"\n" + line + b"\r\n" + lines(issue("ok-2"))
     issues, skipped = read_lines(data)
-    assert [one.id for one in issues] == ["ok-1", "ok-2"]
+    assert [issue.id for issue in issues] == ["ok-1", "ok-2"]
     assert [remark.line for remark in skipped] == [3]
     assert reason in skipped[0].reason
 
@@ -113,13 +113,15 @@ def test_a_file_is_read_however_it_was_saved(data: bytes) -> None:
     issues, skipped = read_lines(data)
     assert not skipped
     expected = read_lines(LINES.encode())[0]
-    assert [evolve(one, line=0) for one in issues] == [evolve(one, line=0) for one in expected]
+    assert [evolve(issue, line=0) for issue in issues] == [
+        evolve(issue, line=0) for issue in expected
+    ]
 
 
 def test_invalid_utf8_byte_loses_no_issue() -> None:
     data = lines(issue("a", title="caf#"), issue("b")).replace(b"#", b"\xe9")
     issues, skipped = read_lines(data)
-    assert not skipped and [one.id for one in issues] == ["a", "b"]
+    assert not skipped and [issue.id for issue in issues] == ["a", "b"]
     assert issues[0].registers["title"] == "café"
     assert "not UTF-8" in issues[0].warnings[0] and not issues[1].warnings
 
@@ -132,7 +134,7 @@ def test_lone_surrogate_loses_one_character() -> None:
 def test_broken_array_item_affects_only_itself() -> None:
     data = b'[\n  {"id":"a"},\n  {"id":,\n   "x":{}},\n  {"id":"c"}\n]'
     issues, skipped = read_lines(data)
-    assert [(one.line, one.id) for one in issues] == [(2, "a"), (5, "c")]
+    assert [(issue.line, issue.id) for issue in issues] == [(2, "a"), (5, "c")]
     assert [remark.line for remark in skipped] == [3]
 
 
@@ -186,4 +188,4 @@ def test_no_line_stops_an_import(document: dict[str, Any]) -> None:
 def test_the_sample_is_the_same_for_the_same_seed() -> None:
     assert sample_tracker(seed=1) == sample_tracker(seed=1) != sample_tracker(seed=2)
     issues, skipped = read_lines(sample_tracker())
-    assert not skipped and len({one.id for one in issues}) == 60 < len(issues)
+    assert not skipped and len({issue.id for issue in issues}) == 60 < len(issues)

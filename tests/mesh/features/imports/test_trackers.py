@@ -22,7 +22,7 @@ async def import_sample(home: Path, name: str) -> dict[str, dict[str, Any]]:
         views = await exported(member, report["root"])
     assert (again["created"], again["updated"], again["absent"]) == (0, 0, [])
     dump = json.dumps(
-        {one["title"]: one["fields"] | {"parent": one["parent"]} for one in views}
+        {view["title"]: view["fields"] | {"parent": view["parent"]} for view in views}
     ).replace(report["root"], "")
     for view in views:
         dump = dump.replace(view["id"], view["title"])
@@ -93,7 +93,7 @@ def test_github_issues_keep_their_ids_whichever_fields_were_exported() -> None:
 
 async def test_trello(tmp_path: Path) -> None:
     items = await import_sample(tmp_path, "trello.json")
-    assert [(title, one["parent"], one.get("status")) for title, one in items.items()] == [
+    assert [(title, item["parent"], item.get("status")) for title, item in items.items()] == [
         ("About", "", None),
         ("To do", "", None),
         ("Plaster", "To do", "pending"),
@@ -117,7 +117,7 @@ async def test_trello(tmp_path: Path) -> None:
 
 async def test_spec_kit(tmp_path: Path) -> None:
     items = await import_sample(tmp_path, "spec-kit.md")
-    tasks = {one["external_ref"]: one for one in items.values() if "external_ref" in one}
+    tasks = {item["external_ref"]: item for item in items.values() if "external_ref" in item}
     assert list(tasks) == ["T001", "T002", "T003", "T004"]
     assert tasks["T003"]["labels"] == ["US1", "parallel"]
     assert sorted(title[:4] for title in tasks["T004"]["depends_on"]) == ["T001", "T002", "T003"]
@@ -159,13 +159,13 @@ def test_a_total_is_not_a_task(row: str) -> None:
     text = f"id,title,status,hours\n1,Total,,2\n,Total,open,\n,Sum up the talk,,3\n{row}\n"
     parsed = read_list(text.encode(), "x.csv")
     assert [item.title for item in parsed.items] == ["Total", "Total", "Sum up the talk"]
-    assert [(one.line, "a total" in one.reason) for one in parsed.skipped] == [(5, True)]
+    assert [(entry.line, "a total" in entry.reason) for entry in parsed.skipped] == [(5, True)]
 
 
 def test_each_markdown_table_has_its_own_header() -> None:
     text = "Intro\n| Task | Owner |\n|-|-|\n| a | x |\n\n| Owner | Task |\n|-|-|\n| y | b |\nEnd\n"
     parsed = read_list(text.encode(), "x.md")
-    assert [(one.title, one.sets["assignees"]) for one in parsed.items] == [
+    assert [(item.title, item.sets["assignees"]) for item in parsed.items] == [
         ("a", ["x"]),
         ("b", ["y"]),
     ]

@@ -23,16 +23,16 @@ async def test_a_decision_is_found_and_superseded(tmp_path: Path) -> None:
             rejected=["Redis: a server"],
             confidence="0.8",
         )
-        shown = await mesh.do("show", node=old["id"])
-        assert shown["fields"]["alternatives"] == ["Redis: a server"]
-        assert shown["fields"]["confidence"] == "0.8"
-        assert shown["fields"]["related"] == [task]
+        view = await mesh.do("show", node=old["id"])
+        assert view["fields"]["alternatives"] == ["Redis: a server"]
+        assert view["fields"]["confidence"] == "0.8"
+        assert view["fields"]["related"] == [task]
         assert old["made_by"].startswith("a at ")
         for query in ("stores", "redis", "which file is it", "WHICH"):
-            assert [one["id"] for one in await mesh.do("recall", text=query)] == [old["id"]]
+            assert [record["id"] for record in await mesh.do("recall", text=query)] == [old["id"]]
         new = await mesh.do("decide", question="Store?", choice="LMDB", supersedes=old["id"])
         assert (await mesh.do("show", node=old["id"]))["status"] == "superseded"
-        assert [one["id"] for one in await mesh.do("recall", kind="decision")] == [
+        assert [decision["id"] for decision in await mesh.do("recall", kind="decision")] == [
             new["id"],
             old["id"],
         ]
@@ -51,13 +51,13 @@ async def test_an_error_is_kept_once_with_its_fix(tmp_path: Path) -> None:
         assert repeated["fix"] == "parse it", (
             "a repeated report returns the fix and changes nothing"
         )
-        (found,) = await mesh.do("error_find", text=f"x\n{text.format(77)}")
-        assert (found["fix"], found["likeness"]) == ("parse it", 1.0)
+        (result,) = await mesh.do("error_find", text=f"x\n{text.format(77)}")
+        assert (result["fix"], result["likeness"]) == ("parse it", 1.0)
         assert await mesh.do("error_find", text="error: no such host") == []
         task = await mesh.new("Build")
         await mesh.do("claim", node=task)
         failed = await mesh.do("fail", node=task, reason=text.format(4))
-        assert [one["fix"] for one in failed["known"]] == ["parse it"]
+        assert [record["fix"] for record in failed["known"]] == ["parse it"]
 
 
 async def test_errors_are_found_by_a_pattern(tmp_path: Path) -> None:
@@ -65,8 +65,8 @@ async def test_errors_are_found_by_a_pattern(tmp_path: Path) -> None:
     async with single_node(tmp_path) as mesh:
         await mesh.do("error_add", text="error[E0308]: mismatched types", fix="parse it")
         await mesh.do("error_add", text="error: " + "a" * 5_000)
-        (found,) = await mesh.do("error_find", matching=r"e\[E03\d\d\]|E03\d\d")
-        assert found["fix"] == "parse it"
+        (result,) = await mesh.do("error_find", matching=r"e\[E03\d\d\]|E03\d\d")
+        assert result["fix"] == "parse it"
         started = time.process_time()
         assert await mesh.do("error_find", matching="(a|a?)+$b") == []
         assert time.process_time() - started < 2, "the pattern does not backtrack"

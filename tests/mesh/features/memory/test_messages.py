@@ -12,8 +12,8 @@ from mesh.features.coding_agents.briefing import text_of
 from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 
 
-async def texts(mesh: SingleNode, session: str, **given: Any) -> list[str]:
-    return [one["text"] for one in await mesh.do("inbox", session, **given)]
+async def texts(mesh: SingleNode, session: str, **args: Any) -> list[str]:
+    return [message["text"] for message in await mesh.do("inbox", session, **args)]
 
 
 async def test_message_is_read_once_and_the_sender_sees_the_receipt(tmp_path: Path) -> None:

@@ -31,17 +31,17 @@ async def test_attempts_and_their_usage_are_summed_in_show_and_report(tmp_path: 
         await run(anna, task, cached_tokens=1, seconds=4)
         await run(anna, other, cost=1, seconds=1)
 
-        shown = await anna.do("show", node=task)
+        view = await anna.do("show", node=task)
         assert [
             (attempt["outcome"], attempt["reason"], attempt["agent_session"])
-            for attempt in shown["attempts"]
+            for attempt in view["attempts"]
         ] == [
             ("failed", "no libfoo", "s1"),
             ("released", None, None),
             ("done", None, None),
         ]
-        assert shown["failure"] == "no libfoo"
-        assert shown["usage"] == {
+        assert view["failure"] == "no libfoo"
+        assert view["usage"] == {
             "runs": 3,
             "seconds": 9,
             "tokens": 111,
@@ -84,9 +84,9 @@ async def test_concurrent_attempts_keep_their_own_usage(tmp_path: Path):
         anna = await mesh.open("anna")
         await ben.node.find_all(anna.node.listen_addresses, "ticket")
         await mesh.agree(anna, ben)
-        shown = await anna.do("show", node=task)
+        view = await anna.do("show", node=task)
         assert [
-            (attempt["outcome"], attempt["usage"]["cost_usd"]) for attempt in shown["attempts"]
+            (attempt["outcome"], attempt["usage"]["cost_usd"]) for attempt in view["attempts"]
         ] == [
             ("done", 1),
             ("duplicate", 2),
@@ -131,10 +131,10 @@ async def test_an_exhausted_budget_stops_claims_but_not_reviews(tmp_path: Path):
         with pytest.raises(MeshError, match="budget"):
             await anna.do("claim", "bot", node=later)
         await anna.do("review", "@anna", node=task, approve=True)
-        shown = await anna.do("show", node=task)
-        assert [one["outcome"] for one in shown["attempts"]] == ["rejected", "done"]
-        assert "Too slow" in shown["attempts"][0]["reason"]
-        assert shown["budgets"][0]["used"] == {"runs": 2, "tokens": 0, "cost_usd": 3}
+        view = await anna.do("show", node=task)
+        assert [attempt["outcome"] for attempt in view["attempts"]] == ["rejected", "done"]
+        assert "Too slow" in view["attempts"][0]["reason"]
+        assert view["budgets"][0]["used"] == {"runs": 2, "tokens": 0, "cost_usd": 3}
 
         await anna.do("budget_set", node=project, runs=3)
         assert (await anna.do("ready", "bot", claim=True))["id"] == later

@@ -20,7 +20,7 @@ async def submit_for_check(worker: Member, validator: Member, task: str) -> str:
     await worker.do("claim", "ada", node=task)
     submitted = await worker.do("done", "ada", node=task, result="made")
     check = str(submitted["checked_by"]["id"])
-    while check not in {one["id"] for one in await validator.do("list")}:
+    while check not in {task["id"] for task in await validator.do("list")}:
         await validator.node.settled()
     return check
 
@@ -33,12 +33,12 @@ async def test_worker_cannot_attest_its_own_work(tmp_path: Path) -> None:
         task = await anna.new("Build")
         await members.agree(anna, bob, val)
         check = await submit_for_check(bob, bob, task)
-        for operation, given in (
+        for operation, args in (
             ("gate_verdict", {"node": check}),
             ("gate_remove", {"name": "tests"}),
         ):
             with pytest.raises(Denied):
-                await bob.do(operation, "bob", **given)
+                await bob.do(operation, "bob", **args)
         await members.agree(anna, bob, val)
         assert (await val.do("claim", "val", node=check))["claim"]["won"]
         done = await val.do("gate_verdict", "val", node=check)
@@ -46,9 +46,9 @@ async def test_worker_cannot_attest_its_own_work(tmp_path: Path) -> None:
         assert (await val.do("done", "val", node=check))["status"] == "completed"
         assert (await val.do("gate_list"))["unattested"] == []
         await members.agree(anna, bob, val)
-        shown = await anna.do("show", node=task)
-        assert shown["result"]["text"] == "made"
-        assert shown["fields"]["delivered"]["by"].startswith("ada at")
+        view = await anna.do("show", node=task)
+        assert view["result"]["text"] == "made"
+        assert view["fields"]["delivered"]["by"].startswith("ada at")
 
 
 async def test_gate_bypass_is_reported(tmp_path: Path) -> None:
@@ -58,11 +58,11 @@ async def test_gate_bypass_is_reported(tmp_path: Path) -> None:
         await mesh.do("done", node=task)
         await mesh.do("gate_add", name="tests", run="make test", where="kind = task")
         listed = await mesh.do("gate_list")
-        assert [one["id"] for one in listed["unattested"]] == [task]
-        assert [one["name"] for one in listed["gates"]] == ["tests"]
+        assert [task["id"] for task in listed["unattested"]] == [task]
+        assert [gate["name"] for gate in listed["gates"]] == ["tests"]
         await mesh.do("gate_add", name="read", run="true", on=task)
         listed = await mesh.do("gate_list")
-        assert [one["name"] for one in listed["gates"]] == ["tests", "read"]
+        assert [gate["name"] for gate in listed["gates"]] == ["tests", "read"]
 
 
 async def test_findings_send_a_task_back_each_time(tmp_path: Path) -> None:
@@ -79,14 +79,17 @@ async def test_findings_send_a_task_back_each_time(tmp_path: Path) -> None:
             await mesh.do("done", "val", node=check)
         assert len(checks) == 2
         comments = (await mesh.do("show", node=task))["fields"]["comments"]
-        assert [one["text"].split("- ")[1] for one in comments] == ["finding 1", "finding 2"]
+        assert [comment["text"].split("- ")[1] for comment in comments] == [
+            "finding 1",
+            "finding 2",
+        ]
 
 
 async def test_invalid_gates_are_reported(tmp_path: Path) -> None:
     async with single_node(tmp_path) as mesh:
-        for given in ({}, {"where": "due"}, {"coverage": 95}, {"run": "x", "where": "sttus = x"}):
+        for args in ({}, {"where": "due"}, {"coverage": 95}, {"run": "x", "where": "sttus = x"}):
             with pytest.raises(UsageError):
-                await mesh.do("gate_add", name="tests", **given)
+                await mesh.do("gate_add", name="tests", **args)
         with pytest.raises(NotFound):
             await mesh.do("gate_remove", name="tests")
         with pytest.raises(Precondition, match="checks nothing"):

@@ -66,12 +66,12 @@ async def test_hook_refuses_each_time_and_the_planner_is_notified_once(tmp_path:
     async with single_node(tmp_path) as mesh:
         top = repository(tmp_path)
         await mesh.do("plan_add", phase=PHASES)
-        asked = {"event": "PreToolUse", "tool": "claude", "folder": str(top)}
+        args = {"event": "PreToolUse", "tool": "claude", "folder": str(top)}
         for _ in range(2):
-            response = await mesh.do("hook", "ada", **asked, paths=["src/a.py"])
+            response = await mesh.do("hook", "ada", **args, paths=["src/a.py"])
             assert response["halts"]
             assert response["text"].startswith("plan_violation: src/a.py is outside of the phase")
-        assert not (await mesh.do("hook", "ada", **asked, paths=["docs/a.md"]))["halts"]
+        assert not (await mesh.do("hook", "ada", **args, paths=["docs/a.md"]))["halts"]
         (violation,) = (await mesh.do("prime", "boss"))["broken"]
         assert violation.startswith("ada at") and "src/a.py" in violation
         assert "Violations of plans" in text_of(await mesh.do("prime", "boss"))
@@ -85,12 +85,12 @@ async def test_non_planner_cannot_change_or_remove_a_plan(tmp_path: Path) -> Non
         top = repository(tmp_path)
         plan = (await members.anna.do("plan_add", phase=PHASES))["id"]
         bob = await members.join("bob")
-        for operation, given in (
+        for operation, args in (
             ("plan_add", {"phase": ["all: **"]}),
             ("plan_phase", {"phase": "end"}),
         ):
             with pytest.raises(Denied):
-                await bob.do(operation, **given)
+                await bob.do(operation, **args)
         await bob.do("archive", node=plan)
         with pytest.raises(PlanViolation):
             await bob.do("plan_check", paths=["src/a.py"], folder=str(top))
@@ -104,9 +104,9 @@ async def test_invalid_plans_are_reported(tmp_path: Path) -> None:
     async with single_node(tmp_path) as mesh:
         with pytest.raises(NotFound, match="no plan"):
             await mesh.do("plan_phase", phase="x")
-        for given in ({}, {"phase": ["src/**"]}, {"phase": ["end: src/**"]}, {"phase": ["x: "]}):
+        for args in ({}, {"phase": ["src/**"]}, {"phase": ["end: src/**"]}, {"phase": ["x: "]}):
             with pytest.raises(UsageError):
-                await mesh.do("plan_add", **given)
+                await mesh.do("plan_add", **args)
         assert await mesh.do("plan_show") == []
         await mesh.do("plan_add", phase=PHASES)
         with pytest.raises(UsageError, match="no phase"):

@@ -24,7 +24,7 @@ async def test_each_task_has_the_right_column_and_reason(tmp_path: Path) -> None
 
         board = (await mesh.do("board"))["columns"]
         cards = {
-            name: {one["id"]: one for one in column["tasks"]} for name, column in board.items()
+            name: {task["id"]: task for task in column["tasks"]} for name, column in board.items()
         }
         assert {name: set(column_cards) for name, column_cards in cards.items()} == {
             "stuck": {failed},
@@ -40,12 +40,14 @@ async def test_each_task_has_the_right_column_and_reason(tmp_path: Path) -> None
         assert cards["ended"][done]["result"] == "merged"
         assert cards["waiting"][later]["assignees"] == ["ada"]
         assert (await mesh.do("show", node=first))["needed_by"] == [second]
-        (failure,) = [one for one in await mesh.do("history", node=failed) if one["did"] == "fail"]
+        (failure,) = [
+            change for change in await mesh.do("history", node=failed) if change["did"] == "fail"
+        ]
         assert failure["text"] == "no disk space"
 
         await mesh.do("claim", node=first)
         columns = (await mesh.do("board", under=project, state="claimed"))["columns"]
-        assert {name: one["count"] for name, one in columns.items()} == {
+        assert {name: column["count"] for name, column in columns.items()} == {
             "stuck": 0,
             "waiting": 1,
             "ready": 0,

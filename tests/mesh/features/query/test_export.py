@@ -21,8 +21,8 @@ MARKUP = "<img src=x onerror=alert(1)> [a](javascript:b) *c* & `d`"
 FORMULAS = ("=1+1", "+1", "-1", "@SUM(A1)", "\uff1d1+1")
 
 
-async def export(mesh: SingleNode, **given: Any) -> str:
-    return str((await mesh.do("export", **given))["text"])
+async def export(mesh: SingleNode, **args: Any) -> str:
+    return str((await mesh.do("export", **args))["text"])
 
 
 async def test_title_is_escaped_in_every_format(tmp_path: Path) -> None:
@@ -35,8 +35,8 @@ async def test_title_is_escaped_in_every_format(tmp_path: Path) -> None:
 
         lines = [json.loads(line) for line in (await export(mesh)).splitlines()]
         assert {*FORMULAS, MARKUP} < {line["title"] for line in lines}
-        shown = await mesh.do("show", node=project)
-        assert [line for line in lines if line.items() <= shown.items()] == [lines[1]]
+        view = await mesh.do("show", node=project)
+        assert [line for line in lines if line.items() <= view.items()] == [lines[1]]
 
         rows = list(csv.DictReader(io.StringIO(await export(mesh, format="csv"), newline="")))
         assert [row["id"] for row in rows] == [line["id"] for line in lines]
@@ -78,6 +78,6 @@ async def test_large_export_is_paginated_or_refused(
             parts.append(part["text"])
 
         listening = Context(mesh.context.node, is_running=True, emit=collect, has_listener=True)
-        found = await perform(listening, OPERATIONS["export"], {"format": "csv"})
-        assert found == {"count": 71, "text": None}
+        result = await perform(listening, OPERATIONS["export"], {"format": "csv"})
+        assert result == {"count": 71, "text": None}
         assert len(parts) == 2 and len("".join(parts).splitlines()) == 72

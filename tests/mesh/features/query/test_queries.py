@@ -31,15 +31,15 @@ async def test_list_filters_and_sorts(tmp_path: Path) -> None:
     async with single_node(tmp_path) as mesh:
         await create_project(mesh)
 
-        async def titles(**given: object) -> list[str]:
-            return [one["title"] for one in await mesh.do("list", under="/shop", **given)]
+        async def titles(**args: object) -> list[str]:
+            return [task["title"] for task in await mesh.do("list", under="/shop", **args)]
 
         assert await titles(where="kind = task", sort="priority") == ["=1+1", "ship", "pay"]
         assert await titles(where="kind = task", sort="-priority", limit=1) == ["pay"]
         assert await titles(label="web", priority="high") == ["ship"]
         assert await titles(where="status = done or title = '=1+1'", priority="0") == ["=1+1"]
-        (found,) = await mesh.do("list", label="pay", fields="title,priority")
-        assert set(found) == {"id", "short", "title", "priority"}
+        (result,) = await mesh.do("list", label="pay", fields="title,priority")
+        assert set(result) == {"id", "short", "title", "priority"}
         with pytest.raises(UsageError, match="has a field 'lable'"):
             await titles(where="lable = x")
 
@@ -47,15 +47,15 @@ async def test_list_filters_and_sorts(tmp_path: Path) -> None:
 async def test_a_report_agrees_with_sql(tmp_path: Path) -> None:
     async with single_node(tmp_path) as mesh:
         project = await create_project(mesh)
-        found = await mesh.do("report", node=project, since="this week")
-        assert (found["tasks"], found["finished"], found["percent"]) == (3, 2, 67)
-        assert found["sums"] == {"amount": 12.5}
-        assert sorted((one["is_agent"], one["finished"]) for one in found["by"]) == [
+        result = await mesh.do("report", node=project, since="this week")
+        assert (result["tasks"], result["finished"], result["percent"]) == (3, 2, 67)
+        assert result["sums"] == {"amount": 12.5}
+        assert sorted((group["is_agent"], group["finished"]) for group in result["by"]) == [
             (False, 1),
             (True, 1),
         ]
         query = "SELECT status, count(*) FROM tasks GROUP BY status"
-        assert dict((await mesh.do("sql", query=query))["rows"]) == found["by_status"]
+        assert dict((await mesh.do("sql", query=query))["rows"]) == result["by_status"]
 
 
 async def test_sql_is_read_only_and_terminates(

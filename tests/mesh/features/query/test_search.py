@@ -10,8 +10,8 @@ from mesh.core.errors import NotFound, UsageError
 from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 
 
-async def search_titles(mesh: SingleNode, text: str, **given: object) -> list[str]:
-    return [one["title"] for one in await mesh.do("search", text=text, **given)]
+async def search_titles(mesh: SingleNode, text: str, **args: object) -> list[str]:
+    return [task["title"] for task in await mesh.do("search", text=text, **args)]
 
 
 async def test_closest_title_match_ranks_first(tmp_path: Path) -> None:
@@ -75,11 +75,11 @@ async def test_saved_query_is_shared_with_all_members(tmp_path: Path) -> None:
         for priority, title in enumerate(("pay", "ship", "rest")):
             await mesh.new(title, set=[["priority", priority]])
         await mesh.do("view_save", name="Urgent", where="priority < high", sort="title")
-        assert [one["title"] for one in await mesh.do("view_show", name="urgent")] == ["pay"]
+        assert [task["title"] for task in await mesh.do("view_show", name="urgent")] == ["pay"]
         await mesh.do("view_save", name="URGENT", where="priority <= high", fields="title")
         (saved,) = await mesh.do("view_list")
         assert (saved["name"], saved["sort"], saved["fields"]) == ("Urgent", None, "title")
-        assert [one["title"] for one in await mesh.do("view_show", name="urgent")] == [
+        assert [task["title"] for task in await mesh.do("view_show", name="urgent")] == [
             "pay",
             "ship",
         ]

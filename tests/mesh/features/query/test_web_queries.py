@@ -13,10 +13,10 @@ from tests.mesh.features.members import Member, mesh_of, until
 
 
 async def columns(member: Member, **args: Any) -> dict[str, list[str]]:
-    found = (await member.do("board", **args))["columns"]
+    result = (await member.do("board", **args))["columns"]
     return {
         name: sorted(card["title"] for card in column["tasks"])
-        for name, column in found.items()
+        for name, column in result.items()
         if column["count"]
     }
 
@@ -62,15 +62,15 @@ async def test_a_summary_groups_restarted_workers_and_adds_up(tmp_path: Path) ->
             reason = {"reason": "broken"} if operation == "fail" else {}
             await anna.do(operation, session, node=task, **reason)
 
-        found = await anna.do("period_summary", under=project, steps=4)
-        assert [task["title"] for task in found["done"]["tasks"]] == ["done"]
-        assert [task["title"] for task in found["failed"]["tasks"]] == ["failed"]
-        assert found["duplicated"]["count"] == 0
-        (worker,), (machine,) = found["workers"], found["machines"]
+        result = await anna.do("period_summary", under=project, steps=4)
+        assert [task["title"] for task in result["done"]["tasks"]] == ["done"]
+        assert [task["title"] for task in result["failed"]["tasks"]] == ["failed"]
+        assert result["duplicated"]["count"] == 0
+        (worker,), (machine,) = result["workers"], result["machines"]
         assert (worker["worker"], worker["machine"]) == ("claude", "anna")
         assert (worker["done"], worker["failed"], worker["usage"]["runs"]) == (1, 1, 2)
-        assert machine["usage"] == found["usage"] and found["usage"]["cost_usd"] == 0.5
-        assert found["series"] == {
+        assert machine["usage"] == result["usage"] and result["usage"]["cost_usd"] == 0.5
+        assert result["series"] == {
             "step_s": 21_600,
             "done": [0, 0, 0, 1],
             "failures": [0, 0, 0, 1],
@@ -90,21 +90,21 @@ async def test_the_graph_ranks_blockers_and_drops_finished_work(tmp_path: Path) 
         await anna.new("top", after=[left, right, other])
         await anna.new("unrelated")
 
-        found = await anna.do("dependency_graph")
-        blocks = {task["title"]: task["blocks"] for task in found["tasks"]}
+        result = await anna.do("dependency_graph")
+        blocks = {task["title"]: task["blocks"] for task in result["tasks"]}
         assert blocks == {"base": 3, "left": 1, "right": 1, "other": 1, "top": 0}
-        assert found["blockers"] == [base, other]
+        assert result["blockers"] == [base, other]
 
         limited = await anna.do("dependency_graph", limit=3)
-        shown = {task["id"] for task in limited["tasks"]}
-        assert limited["count"] == 5 and len(shown) == 3 and base in shown
-        assert all(set(task["needs"]) <= shown for task in limited["tasks"])
+        view = {task["id"] for task in limited["tasks"]}
+        assert limited["count"] == 5 and len(view) == 3 and base in view
+        assert all(set(task["needs"]) <= view for task in limited["tasks"])
 
         for task in (base, left, right):
             await anna.do("done", node=task)
         assert (await anna.do("dependency_graph"))["count"] == 4
-        found = await anna.do("dependency_graph", finished=True)
-        assert found["count"] == 5 and found["blockers"] == [other]
+        result = await anna.do("dependency_graph", finished=True)
+        assert result["count"] == 5 and result["blockers"] == [other]
 
 
 async def test_a_member_is_still_listed_after_its_link_has_closed(tmp_path: Path) -> None:

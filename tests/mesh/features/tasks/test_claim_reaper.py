@@ -35,7 +35,7 @@ async def test_agents_whose_process_ended_long_ago_leave_the_tree(
         assert len(await mesh.do("list", kind="agent")) == 3, "they worked a moment ago"
         monkeypatch.setattr(claim_reaper, "ENDED_S", -1)
         await claim_reaper.tidy(node)
-        names = [one["title"].partition(" ")[0] for one in await mesh.do("list", kind="agent")]
+        names = [agent["title"].partition(" ")[0] for agent in await mesh.do("list", kind="agent")]
         assert names == ["here", "own"]
         assert (await mesh.do("show", node="/gone"))["result"]["by"].startswith("gone at ")
 
@@ -72,7 +72,7 @@ async def test_exclusive_task_with_an_unknown_outcome_waits_for_a_person(tmp_pat
         await anna.do("claim", JOB, node=task, process=DEAD.text())
         await claim_reaper.release_dead_claims(anna.node)
         assert await anna.do("ready") == []
-        assert [each["task"]["id"] for each in await anna.do("questions")] == [task]
+        assert [question["task"]["id"] for question in await anna.do("questions")] == [task]
         await anna.do("answer", node=task, text="Nothing was paid.")
         assert (await anna.do("ready", "b", claim=True))["id"] == task
         assert (await anna.do("worker_abandon", "b", node=task))["status"] == "blocked"
@@ -87,8 +87,8 @@ async def test_dead_worker_s_spooled_result_is_delivered_once(tmp_path: Path) ->
         for _ in range(2):
             spool.save(home, DEAD, entry).with_suffix(".partial").write_text('{"session')
             await claim_reaper.release_dead_claims(anna.node)
-            shown = await anna.do("show", node=task)
-            assert (shown["result"]["text"], shown["alternates"]) == ("kept", [])
+            view = await anna.do("show", node=task)
+            assert (view["result"]["text"], view["alternates"]) == ("kept", [])
             assert list(spool.files(home)) == []
 
 

@@ -28,13 +28,13 @@ EXTRA_ARGUMENTS = {"progress": {"percent": 50}, "handoff": {"to": "a"}}
 async def do(mesh: SingleNode, task: str, command: str) -> str:
     """Run one command on *task*, and return its new status or "refused"."""
     name, *options = command.split()
-    given = {"node": task, **EXTRA_ARGUMENTS.get(name, {})}
+    args = {"node": task, **EXTRA_ARGUMENTS.get(name, {})}
     if "--set" in options:
-        given["set"] = [options[-1].split("=")]
+        args["set"] = [options[-1].split("=")]
     if "--force" in options:
-        given["force"] = True
+        args["force"] = True
     try:
-        await mesh.do(name, **given)
+        await mesh.do(name, **args)
     except (Conflict, Precondition):
         return "refused"
     return str((await mesh.do("show", node=task))["status"])

@@ -23,7 +23,7 @@ async def test_scoped_member_is_offered_only_its_subtree(tmp_path):
         await anna.new("inside", under=project)
         ben = await members.join("ben", role="worker", under=project)
         assert await titles(ben) == ["inside"]
-        reasons = {one["title"]: one["reason"] for one in await ben.do("ready", explain=True)}
+        reasons = {task["title"]: task["reason"] for task in await ben.do("ready", explain=True)}
         assert reasons == {"inside": None, "urgent": "no_permission"}
         assert (await ben.do("backlog"))["ready"] == 1
         assert (await ben.do("ready", claim=True))["title"] == "inside"

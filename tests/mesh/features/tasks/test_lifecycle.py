@@ -26,14 +26,14 @@ class SingleNode:
     def __init__(self, context: Context) -> None:
         self.context = context
 
-    async def do(self, name: str, session: str = "a", /, **given: Any) -> Any:
-        return await perform(self.context, OPERATIONS[name], {"session": session, **given})
+    async def do(self, name: str, session: str = "a", /, **args: Any) -> Any:
+        return await perform(self.context, OPERATIONS[name], {"session": session, **args})
 
-    async def new(self, title: str = "x", **given: Any) -> str:
-        return str((await self.do("create", title=title, **given))["id"])
+    async def new(self, title: str = "x", **args: Any) -> str:
+        return str((await self.do("create", title=title, **args))["id"])
 
-    async def ready(self, **given: Any) -> list[str]:
-        return [one["title"] for one in await self.do("ready", **given)]
+    async def ready(self, **args: Any) -> list[str]:
+        return [task["title"] for task in await self.do("ready", **args)]
 
 
 @asynccontextmanager
@@ -72,8 +72,8 @@ async def test_ready_waits_for_dependencies(tmp_path: Path) -> None:
         with pytest.raises(Precondition, match="waits for") as caught:
             await mesh.do("claim", node=second)
         assert f"mesh dep waive {second[:8]} {first[:8]}" in caught.value.hint
-        found = await mesh.do("ready", explain=True)
-        assert {one["title"]: one["ready"] for one in found} == {
+        result = await mesh.do("ready", explain=True)
+        assert {task["title"]: task["ready"] for task in result} == {
             "first": True,
             "part": True,
             "second": False,
@@ -99,8 +99,8 @@ async def test_claiming_the_next_task_picks_an_unclaimed_one(tmp_path: Path) -> 
         for title in "abc":
             await mesh.new(title, set=[["skills", "c"]] if title == "c" else [])
         taken = [await mesh.do("ready", f"agent {n}", claim=True, skills="py") for n in range(3)]
-        assert [one and one["title"] for one in taken] == ["a", "b", None]
-        assert {one["name"] for one in await mesh.do("agents")} == {
+        assert [task and task["title"] for task in taken] == ["a", "b", None]
+        assert {agent["name"] for agent in await mesh.do("agents")} == {
             f"agent {n} at {mesh.context.node.name}" for n in range(2)
         }
 
@@ -135,7 +135,7 @@ async def test_people_comment_on_tasks_of_others(tmp_path: Path) -> None:
         task = await mesh.new("x")
         view = await mesh.do("comment", node=task, text="It was\nthe cookie")
         view = await mesh.do("comment", "@ana", node=task, text="Or the cake")
-        comments = [(one["author"], one["text"]) for one in view["fields"]["comments"]]
+        comments = [(comment["author"], comment["text"]) for comment in view["fields"]["comments"]]
         assert comments == [("a at alpha", "It was\nthe cookie"), ("ana at alpha", "Or the cake")]
         with pytest.raises(UsageError, match="comment is empty"):
             await mesh.do("comment", node=task, text=" ")
@@ -164,7 +164,7 @@ async def test_force_released_holder_is_notified_and_may_still_deliver(tmp_path:
         await mesh.do("claim", "b", node=task)
         assert (await mesh.do("done", node=task))["status"] == "completed"
         late = await mesh.do("done", "b", node=task, result="mine, too")
-        assert [one["text"] for one in late["alternates"]] == ["mine, too"]
+        assert [result["text"] for result in late["alternates"]] == ["mine, too"]
 
 
 async def test_a_long_result_is_a_document_and_a_huge_one_is_refused(tmp_path: Path) -> None:
@@ -237,9 +237,9 @@ async def _random_operation(mesh: SingleNode, rng: random.Random, tasks: list[st
         ("move", {"under": "/"}),
         ("archive", {}),
     ]
-    name, given = rng.choice(operations)
+    name, args = rng.choice(operations)
     with suppress(MeshError):  # Not every operation is valid in every state.
-        await mesh.do(name, node=task, **given)
+        await mesh.do(name, node=task, **args)
 
 
 @pytest.mark.parametrize("seed", range(6))

@@ -21,7 +21,7 @@ async def test_dependency_applies_until_it_is_waived(tmp_path: Path) -> None:
         assert "(failed)" in (await mesh.do("show", node=ship))["why"]
         assert (await mesh.do("dep_waive", node=ship, on=build))["why"] is None
         tree = await mesh.do("dep_tree", node=ship)
-        assert [(one["depth"], one["is_open"], one["waived"]) for one in tree] == [
+        assert [(task["depth"], task["is_open"], task["waived"]) for task in tree] == [
             (0, True, False),
             (1, True, True),
         ]
@@ -46,20 +46,20 @@ async def test_dependants_get_the_results_of_their_dependencies(tmp_path: Path) 
         text = "use SQLite\n" + "because " * 5_000
         await mesh.do("done", node=design, result=text)
         await mesh.new("sketch", kind="artefact", under=design, set=[["body", "boxes"]])
-        found = await mesh.do("artifacts", node=build)
-        assert {one["kind"]: one["text"] for one in found} == {
+        result = await mesh.do("artifacts", node=build)
+        assert {task["kind"]: task["text"] for task in result} == {
             "result": text,
             "artefact": "boxes",
         }
-        assert {one["task"]["title"] for one in found} == {"design"}
+        assert {task["task"]["title"] for task in result} == {"design"}
 
 
 async def test_assigning_to_me_uses_the_callers_name(tmp_path: Path) -> None:
     async with single_node(tmp_path) as mesh:
         task = await mesh.new("milk")
-        found = await mesh.do("assign", "@ana", node=task, who="me")
-        assert found["fields"]["assignees"] == ["ana"]
-        assert [one["id"] for one in await mesh.do("list", "@ana", mine=True)] == [task]
+        result = await mesh.do("assign", "@ana", node=task, who="me")
+        assert result["fields"]["assignees"] == ["ana"]
+        assert [task["id"] for task in await mesh.do("list", "@ana", mine=True)] == [task]
         assert await mesh.do("list", "@bert", mine=True) == []
 
 
@@ -71,8 +71,8 @@ async def test_permanently_failed_task_can_be_requeued(tmp_path: Path) -> None:
         await mesh.do("claim", node=task)
         await mesh.do("fail", node=task)
         assert await mesh.ready() == []
-        found = await mesh.do("redrive", node=project)
-        assert sorted(one["title"] for one in found) == ["flaky", "late"]
+        result = await mesh.do("redrive", node=project)
+        assert sorted(task["title"] for task in result) == ["flaky", "late"]
         assert sorted(await mesh.ready()) == ["flaky", "late"]
         assert await mesh.do("redrive") == []
         with pytest.raises(Precondition, match="neither failed nor expired"):
@@ -92,7 +92,7 @@ async def test_handover_notifies_the_recipient(tmp_path: Path) -> None:
         assert "see the branch" in message["text"]
         assert (await mesh.do("claim", "b", node=task))["claim"]["won"]
         mine = await mesh.do("list", "b", mine=True)
-        assert {one["title"] for one in mine} == {"draft", "other"}
+        assert {task["title"] for task in mine} == {"draft", "other"}
 
 
 async def test_a_coordinator_takes_a_task_from_its_holder(tmp_path: Path) -> None:
@@ -130,8 +130,8 @@ async def test_hung_agent_loses_its_task(tmp_path: Path) -> None:
         await mesh.do("claim", node=task)
         await trio.sleep(0.002)
         await release_dead_claims(mesh.context.node)
-        shown = await mesh.do("show", node=task)
-        assert (shown["claim"]["lease"], shown["claim"]["told"]) == ("over", "failed")
+        view = await mesh.do("show", node=task)
+        assert (view["claim"]["lease"], view["claim"]["told"]) == ("over", "failed")
 
 
 async def test_waiting_caller_gets_an_immediate_answer_or_reason(tmp_path: Path) -> None:
@@ -141,8 +141,8 @@ async def test_waiting_caller_gets_an_immediate_answer_or_reason(tmp_path: Path)
         assert not (await mesh.do("wait", node=first))["reached"]
         async with trio.open_nursery() as nursery:
             nursery.start_soon(lambda: mesh.do("done", node=first))
-            found = await mesh.do("wait", "b", node=second, seconds=20, **{"for": "ready"})
-        assert found["reached"]
+            result = await mesh.do("wait", "b", node=second, seconds=20, **{"for": "ready"})
+        assert result["reached"]
         with pytest.raises(Precondition, match="is completed"):
             await mesh.do("wait", node=first, **{"for": "cancelled"})
         with pytest.raises(UsageError, match="no status"):

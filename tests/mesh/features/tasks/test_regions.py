@@ -31,14 +31,14 @@ async def test_the_tasks_of_the_own_region_come_first(tmp_path: Path) -> None:
         moved = await mesh.new("own field", under=inner, set=[["region", "eu"]])
         await mesh.new("anywhere")
         assert await mesh.ready() == ["own field", "anywhere", "far"]
-        rows = {one["region"]: one["ready"] for one in await mesh.do("regions")}
+        rows = {region["region"]: region["ready"] for region in await mesh.do("regions")}
         assert rows == {"": 1, "eu": 1, "us-east": 1}
         await mesh.do("update", node=east, set=[["region", "eu"]])
         assert await mesh.ready() == ["far", "own field", "anywhere"]
         await mesh.do("update", node=moved, set=[["region", "asia"]])
         assert await mesh.ready() == ["far", "anywhere", "own field"]
         await mesh.do("ready", claim=True)
-        own = next(one for one in await mesh.do("regions") if one["region"] == "eu")
+        own = next(region for region in await mesh.do("regions") if region["region"] == "eu")
         assert own == {
             "region": "eu",
             "nodes": 1,
@@ -72,7 +72,7 @@ async def test_idle_agent_helps_a_region_with_surplus_work(tmp_path: Path) -> No
         await mesh.do("done", "idle", node=taken["id"])
         assert (await mesh.do("steal", "b"))["title"] in {"first", "second"}
         assert await mesh.do("steal", "c") is None
-        rows = {one["region"]: one for one in await mesh.do("regions")}
+        rows = {region["region"]: region for region in await mesh.do("regions")}
         assert rows["eu"]["helped"] == {"us-east": 1}
         assert (rows["eu"]["running"], rows["eu"]["idle"]) == (1, 1)
     async with open_node(home, listen=LOOPBACK, mdns=False) as node:
@@ -113,9 +113,9 @@ async def test_eu_helps_us_east_and_nobody_coordinates(tmp_path: Path) -> None:
                     nursery.start_soon(ask)
             await wait_until_converged([*nodes.values()])
         for caller in callers.values():
-            rows = {one["region"]: one for one in await caller.do("regions")}
+            rows = {region["region"]: region for region in await caller.do("regions")}
             running = {name: rows[name]["running"] for name in nodes}
             assert running == {"us-east": AGENTS, "us-west": AGENTS, "eu": 50}
-            assert sum(one["ready"] for one in rows.values()) == 0
+            assert sum(row["ready"] for row in rows.values()) == 0
             assert len(await caller.do("agents")) == 2 * AGENTS + 50, "each task is held by one"
         assert nodes["eu"].beats.idle == AGENTS - 50

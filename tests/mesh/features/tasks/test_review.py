@@ -43,7 +43,7 @@ async def test_person_rejects_then_approves_a_commit(tmp_path):
         [item] = await mesh.do("review")
         assert (item["awaits"], item["commit"], item["result"]) == (["person"], "a" * 40, "made")
         assert await mesh.ready() == []
-        assert [one["id"] for one in await mesh.do("list", where="stage = review")] == [task]
+        assert [task["id"] for task in await mesh.do("list", where="stage = review")] == [task]
 
         rejected = await mesh.do("review", "eve", node=task, reject="Handle the empty list")
         assert rejected["stage"] == "waiting"
@@ -214,11 +214,11 @@ async def test_bypassed_result_stays_in_review_on_every_replica(tmp_path, by_sta
         for member in (anna, ben):
             assert await member.do("ready") == []
             assert await stage(member, task) == "review"
-            assert [one["id"] for one in await member.do("review")] == [task]
+            assert [row["id"] for row in await member.do("review")] == [task]
             assert (await member.do("report"))["percent"] == 0
-        assert [one["id"] for one in (await anna.do("gate_list"))["unattested"]] == [task]
+        assert [task["id"] for task in (await anna.do("gate_list"))["unattested"]] == [task]
         assert (await anna.do("review", node=task, approve=True))["stage"] == "done"
-        assert [one["title"] for one in await anna.do("ready")] == ["next"]
+        assert [task["title"] for task in await anna.do("ready")] == ["next"]
 
 
 async def test_record_marked_as_finished_still_blocks_while_in_review(tmp_path, monkeypatch):
@@ -266,7 +266,7 @@ async def test_partition_results_concurrent_with_a_gate_stay_done_and_duplicates
         await members.agree(anna, ben)
         for member in (anna, ben):
             assert await stage(member, task) == "done"
-            assert task in [one["id"] for one in (await member.do("gate_list"))["unattested"]]
+            assert task in [task["id"] for task in (await member.do("gate_list"))["unattested"]]
             [duplicate] = (await member.do("report"))["duplicated"]
             assert (duplicate["id"], duplicate["why"]) == (twice, "finished twice")
             assert (await member.do("status"))["duplicates"] == 1

@@ -26,9 +26,9 @@ async def test_options_work_alike_on_create_update_and_list(tmp_path):
         assert created["fields"] | {"title": "b"} == updated["fields"]
         assert (created["fields"]["assignees"], updated["parent"]) == (["ada"], epic)
         for name, value in (options | {"label": "ui", "assignee": "me"}).items():
-            found = await mesh.do("list", "ada", **{name: value})
-            assert [one["title"] for one in found] == ["a", "b"], name
-        assert [one["title"] for one in await mesh.do("list", type="task")] == ["source"]
+            result = await mesh.do("list", "ada", **{name: value})
+            assert [task["title"] for task in result] == ["a", "b"], name
+        assert [task["title"] for task in await mesh.do("list", type="task")] == ["source"]
         changed = await mesh.do("update", node=created["id"], append="More", remove_label=["ui"])
         assert changed["fields"]["description"] == "Steps\n\nMore"
         assert changed["fields"]["labels"] == ["web"]
@@ -69,7 +69,7 @@ async def test_dependants_of_a_duplicate_wait_for_the_original(tmp_path):
         last = await mesh.new("last", after=[await mesh.new("next", after=[copy])])
         assert (await mesh.do("close", node=copy, duplicate_of=original))["stage"] == "cancelled"
         assert await mesh.ready() == ["original"]
-        causes = [(one["title"], one["depth"]) for one in await mesh.do("why", node=last)]
+        causes = [(reason["title"], reason["depth"]) for reason in await mesh.do("why", node=last)]
         assert causes == [("last", 0), ("next", 1), ("original", 2)]
 
 
@@ -134,7 +134,7 @@ async def test_batch_creates_a_plan_and_brief_counts_the_rest(tmp_path):
         assert await mesh.ready() == ["Schema"]
         await mesh.do("done", node=created[-1]["id"])
         brief = await mesh.do("ready", brief=True)
-        assert ([one["title"] for one in brief["items"]], brief["more"]) == (steps[:20], 5)
+        assert ([item["title"] for item in brief["items"]], brief["more"]) == (steps[:20], 5)
         listed = await mesh.do("list", brief=True, stage="ready", limit=3)
         assert (len(listed["items"]), listed["more"]) == (3, 22)
 

@@ -39,7 +39,7 @@ async def test_edits_merge_and_a_conflict_is_flagged_until_it_is_resolved(tmp_pa
             ben=[("port 1", "port 2"), ("port 2", "port 3")],
         ):
             assert await description(member, task) == "host zebra\nport 3\ntimeout 30"
-            assert [one["id"] for one in await member.do("list", text="zebra")] == [task]
+            assert [task["id"] for task in await member.do("list", text="zebra")] == [task]
             assert not member.context.warnings
 
         anna, ben = await edit_apart(mesh, task, anna=[("30", "60")], ben=[("30", "90")])

@@ -18,7 +18,7 @@ async def test_a_renamed_field_keeps_its_cell(tmp_path):
         for value, name in enumerate(("servings", "size"), 3):
             updated = await anna.do("update", node=soup, set=[[name, str(value)]])
             assert updated["fields"] == {"title": "Soup", "servings": value}
-        assert [one["id"] for one in await anna.do("list", where="servings = 4")] == [soup]
+        assert [task["id"] for task in await anna.do("list", where="servings = 4")] == [soup]
         # Older nodes know only the stored name.
         assert "servings" not in {row["field"] for row in await anna.do("history", node=soup)}
 

@@ -62,7 +62,7 @@ async def test_one_of_two_concurrent_writers_gets_a_conflict(tmp_path: Path) -> 
                 nursery.start_soon(change, member)
         assert len(won) == 1
         await mesh.agree(*voters)
-        assert [await live(one, release) for one in voters] == won * 3
+        assert [await live(member, release) for member in voters] == won * 3
         # With two of three voters gone, this field cannot change, but other fields can.
         await mesh.close("bert")
         await mesh.close("carl")
@@ -70,9 +70,9 @@ async def test_one_of_two_concurrent_writers_gets_a_conflict(tmp_path: Path) -> 
             await anna.do("update", node=release, set=[["live", "3.0"]])
         assert refused.value.exit_code == 7
         await anna.do("update", node=release, set=[["notes", "alone"]])
-        shown = await anna.do("show", node=release)
-        assert (shown["fields"]["live"], shown["fields"]["notes"]) == (won[0], "alone")
-        assert not shown["levels"]["live"]["can_decide"]
+        view = await anna.do("show", node=release)
+        assert (view["fields"]["live"], view["fields"]["notes"]) == (won[0], "alone")
+        assert not view["levels"]["live"]["can_decide"]
 
 
 @asynccontextmanager
@@ -110,10 +110,10 @@ async def test_decision_is_logged_even_if_its_requester_is_gone(
         shop, ask = await anna.new("shop", kind="project"), field_writes._request_decision
         with trio.CancelScope() as caller:
 
-            async def decide_then_cancel(*given: Any) -> Stands:
-                found = await ask(*given)
+            async def decide_then_cancel(*args: Any) -> Stands:
+                result = await ask(*args)
                 caller.cancel()
-                return found
+                return result
 
             monkeypatch.setattr(field_writes, "_request_decision", decide_then_cancel)
             await anna.do("update", node=shop, set=[["live", "2"]])

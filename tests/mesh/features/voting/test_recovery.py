@@ -75,7 +75,7 @@ async def test_a_voter_with_a_rebuilt_database_abstains(tmp_path: Path, rebuild:
             await anna.do("claim", node=second)
         for member in (anna, bert):
             listed = await member.do("voters_list")
-            assert [one["name"] for one in listed["voters"] if one["abstains"]] == ["bert"]
+            assert [voter["name"] for voter in listed["voters"] if voter["abstains"]] == ["bert"]
             assert not listed["can_decide"]
         swarm = await anna.new("crew", kind="swarm")
         with pytest.raises(Precondition, match="cannot vote"):
@@ -159,7 +159,7 @@ async def test_without_a_majority_a_successor_inherits_the_dependants(tmp_path: 
         # The new voters can decide, but not about a task that still belongs to the old ones.
         listed = await anna.do("voters_list")
         assert listed["can_decide"]
-        assert [(one["id"], one["cause"]) for one in listed["stuck"]] == [(other, "no_majority")]
+        assert [(task["id"], task["cause"]) for task in listed["stuck"]] == [(other, "no_majority")]
 
         await anna.do("done", node=subtask)
         assert await claimed(anna, successor["id"])

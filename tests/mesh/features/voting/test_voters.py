@@ -22,12 +22,14 @@ async def three_voters(mesh: Members) -> tuple[Member, Member, Member]:
     """Return three voting members that are all connected to each other."""
     bert, carl = await mesh.join("bert"), await mesh.join("carl")
     voters = (mesh.anna, bert, carl)
-    for one in voters:
-        await mesh.anna.do("voters_add", who=one.node.node_key.hex())
+    for member in voters:
+        await mesh.anna.do("voters_add", who=member.node.node_key.hex())
     await mesh.agree(*voters)
-    for one in voters:
+    for member in voters:
         await until(
-            lambda one=one: len(one.node.peers_gone()) == 0 and len(one.node.known_peers()) == 2
+            lambda voter=member: (
+                len(voter.node.peers_gone()) == 0 and len(voter.node.known_peers()) == 2
+            )
         )
     return voters
 
@@ -47,8 +49,8 @@ async def claimed(member: Member, task: str) -> bool:
 async def test_claimants_hold_the_task_one_after_another(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         anna, bert, carl = await three_voters(mesh)
-        found = await anna.do("voters_list")
-        assert (len(found["voters"]), found["can_decide"]) == (3, True)
+        result = await anna.do("voters_list")
+        assert (len(result["voters"]), result["can_decide"]) == (3, True)
         task = await anna.new("deploy", exclusive=True)
         await mesh.agree(anna, bert, carl)
         assert sorted((await bert.do("show", node=task))["decided_by"]) == ["anna", "bert", "carl"]
@@ -63,10 +65,10 @@ async def test_claimants_hold_the_task_one_after_another(tmp_path: Path) -> None
                 nursery.start_soon(claim, member)
         assert len(won) == 1
         await mesh.agree(anna, bert, carl)
-        holder = next(one for one in (anna, bert, carl) if one.node.name == won[0])
-        other = next(one for one in (anna, bert, carl) if one.node.name != won[0])
-        for one in (anna, bert, carl):
-            assert (await one.do("show", node=task))["claim"][
+        holder = next(member for member in (anna, bert, carl) if member.node.name == won[0])
+        other = next(member for member in (anna, bert, carl) if member.node.name != won[0])
+        for voter in (anna, bert, carl):
+            assert (await voter.do("show", node=task))["claim"][
                 "node_id"
             ] == holder.node.node_key.hex()
         await holder.do("fail", node=task, reason="the server was down")
@@ -109,8 +111,8 @@ async def test_claim_without_a_quorum_certificate_is_invalid_everywhere(tmp_path
         with pytest.raises(MeshError):
             await bert.node.submit([SetRegister(task, NS_SELF, VOTERS[1], mine)])
         await mesh.agree(anna, bert, carl)
-        for one in (anna, bert, carl):
-            assert one.node.replica.store.course(task).holder is None
+        for member in (anna, bert, carl):
+            assert member.node.replica.store.course(task).holder is None
 
 
 async def test_voters_must_be_configured_first(tmp_path: Path) -> None:
@@ -128,8 +130,8 @@ async def test_voters_must_be_configured_first(tmp_path: Path) -> None:
         # One voter is a majority of one.
         task = await anna.new("deploy", exclusive=True)
         assert (await anna.do("done", node=task))["status"] == "completed"
-        found = await anna.do("voters_remove", who=anna.node.node_key.hex())
-        assert found["voters"] == []
+        result = await anna.do("voters_remove", who=anna.node.node_key.hex())
+        assert result["voters"] == []
 
 
 async def test_failed_leader_is_replaced(tmp_path: Path) -> None:
@@ -139,10 +141,12 @@ async def test_failed_leader_is_replaced(tmp_path: Path) -> None:
         first, second = [await anna.new(title, exclusive=True) for title in ("pay", "ship")]
         await mesh.agree(*voters)
         assert await claimed(anna, first)
-        names = {one["name"]: one["leads"] for one in (await anna.do("voters_list"))["voters"]}
+        names = {
+            voter["name"]: voter["leads"] for voter in (await anna.do("voters_list"))["voters"]
+        }
         leader = next(name for name, leads in names.items() if leads)
         await mesh.close(leader)
-        survivor = next(one for one in voters if one.node.name != leader)
+        survivor = next(member for member in voters if member.node.name != leader)
 
         assert await claimed(survivor, second)
 
@@ -153,8 +157,8 @@ async def test_swarm_uses_voters_while_its_agents_contend(tmp_path: Path) -> Non
         swarm = await anna.new("crew", kind="swarm", set=[["exclusive", "auto"]])
         await anna.do("voters_add", who=anna.node.node_key.hex())
         for number in range(CONFLICTS_MIN):
-            shown = await anna.do("show", node=await anna.new("calm", under=swarm))
-            assert shown["decided_by"] is None, "there has been no contention yet"
+            result = await anna.do("show", node=await anna.new("calm", under=swarm))
+            assert result["decided_by"] is None, "there has been no contention yet"
             # Two claims of the same attempt, as from partitioned machines.
             task = id_bytes(await anna.new(f"task {number}", under=swarm))
             for session in ("one", "two"):
@@ -185,11 +189,11 @@ async def test_unauthorized_claimant_does_not_block_others(tmp_path: Path) -> No
 
 async def change_voters(member: Member, operation: str, who: str) -> Any:
     """Change the voters, retrying until every task that can be handed over has been."""
-    found = await member.do(operation, who=who)
+    result = await member.do(operation, who=who)
     with trio.fail_after(60):
-        while found["stay"] > 1:
-            found = await member.do("voters_add", who="anna")
-    return found
+        while result["stay"] > 1:
+            result = await member.do("voters_add", who="anna")
+    return result
 
 
 async def test_other_voters_take_over_the_open_tasks(tmp_path: Path) -> None:
@@ -203,14 +207,14 @@ async def test_other_voters_take_over_the_open_tasks(tmp_path: Path) -> None:
         await anna.do("levels_set", field="live", level="consensus")
         dora = await mesh.join("dora")
         assert (await change_voters(anna, "voters_add", "dora"))["stay"] == 1
-        found = await change_voters(anna, "voters_remove", "carl")
-        assert {one["name"] for one in found["voters"]} == {"anna", "bert", "dora"}
-        assert found["fields"] == [{"field": "live", "level": "consensus"}]
+        result = await change_voters(anna, "voters_remove", "carl")
+        assert {voter["name"] for voter in result["voters"]} == {"anna", "bert", "dora"}
+        assert result["fields"] == [{"field": "live", "level": "consensus"}]
         # Most of the task's original voters are gone.
         await mesh.agree(anna, bert, dora)
         await mesh.close("bert")
         await mesh.close("carl")
         assert await claimed(dora, task)
-        shown = await dora.do("show", node=task)
-        assert shown["claim"]["token"] > first
-        assert sorted(shown["decided_by"]) == ["anna", "bert", "dora"]
+        view = await dora.do("show", node=task)
+        assert view["claim"]["token"] > first
+        assert sorted(view["decided_by"]) == ["anna", "bert", "dora"]

@@ -22,8 +22,8 @@ from tests.mesh.replica.stage import Stage
 LISTEN_S = 0.5
 
 
-async def do(context: Context, name: str, **given: Any) -> dict[str, Any]:
-    result: dict[str, Any] = await perform(context, OPERATIONS[name], given)
+async def do(context: Context, name: str, **args: Any) -> dict[str, Any]:
+    result: dict[str, Any] = await perform(context, OPERATIONS[name], args)
     return result
 
 

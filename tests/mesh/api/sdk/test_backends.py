@@ -34,13 +34,13 @@ async def file_backend(path: Path) -> AsyncIterator[Connect]:
 
 @pytest.fixture(params=[node_backend, file_backend], ids=["node", "file"])
 def backend(request: pytest.FixtureRequest, tmp_path: Path) -> AbstractAsyncContextManager[Connect]:
-    made: AbstractAsyncContextManager[Connect] = request.param(tmp_path)
-    return made
+    created: AbstractAsyncContextManager[Connect] = request.param(tmp_path)
+    return created
 
 
-async def error_name(mesh: Session, operation: str, **given: Any) -> str:
+async def error_name(mesh: Session, operation: str, **args: Any) -> str:
     with pytest.raises(MeshError) as caught:
-        await mesh.ask(operation, **given)
+        await mesh.ask(operation, **args)
     assert caught.value.message and not caught.value.retryable
     assert "".join(getattr(caught.value, "__notes__", ())) == caught.value.hint
     return type(caught.value).__name__
@@ -65,12 +65,12 @@ async def test_worknodes_are_created_queried_and_updated(
         assert (part["priority"], part["parent"], part.status) == (1, plan.id, "pending")
         assert last["path"].endswith("/Ship 2.0/last")
         assert last.fields["due"] == "2026-12-24T18:00:00.000Z"
-        assert [one.title for one in await mesh.list(under=plan)] == ["part", "last"]
-        assert [one.title for one in await mesh.list(kind="task", status="open")] == [
+        assert [task.title for task in await mesh.list(under=plan)] == ["part", "last"]
+        assert [escalation.title for escalation in await mesh.list(kind="task", status="open")] == [
             "part",
             "last",
         ]
-        assert [one.id for one in await mesh.ready(under=plan)] == [part.id]
+        assert [task.id for task in await mesh.ready(under=plan)] == [part.id]
         seen = await mesh.show(last.id[:8])
         assert (seen["waits_for"], seen["claim"], seen["result"]) == ([part.id], None, None)
         assert part.id[:8] in seen["why"]
@@ -109,7 +109,7 @@ async def test_task_has_one_holder_and_completes_once(
         assert await error_name(ben, "done", node=task.id) == "Conflict"
         assert await error_name(ben, "release", node=task.id) == "Conflict"
         assert not (await ben.show(task))["claim"]["won"]
-        assert [one["session"] for one in await ben.agents()] == ["ana"]
+        assert [agent["session"] for agent in await ben.agents()] == ["ana"]
         assert (await ana.progress(task, 40, "reading")).fields["progress"] == 40
         assert (await ana.show(task)).fields["comments"][0]["text"] == "reading"
         done = await ana.done(task, result="as planned")
@@ -131,7 +131,7 @@ async def test_manually_started_task_can_be_completed(
         assert (await mesh.ask("claim", node=task.id))["claim"]["won"]
         task = await mesh.create("given up", set={"status": "doing"})
         assert (await mesh.release(task)).status == "pending"
-        assert [one.title for one in await mesh.ready()] == ["given up"]
+        assert [task.title for task in await mesh.ready()] == ["given up"]
 
 
 async def test_urgent_task_comes_first(backend: AbstractAsyncContextManager[Connect]) -> None:
@@ -139,8 +139,12 @@ async def test_urgent_task_comes_first(backend: AbstractAsyncContextManager[Conn
         for title, priority in (("ordinary", None), ("urgent", 1), ("later", "backlog")):
             await mesh.create(title, priority=priority)
         await mesh.create("hard", priority=0, set={"skills": ["c"]})
-        assert [one.title for one in await mesh.ready(skills=[])] == ["urgent", "ordinary", "later"]
-        assert [one.title for one in await mesh.ready(limit=1)] == ["hard"]
+        assert [task.title for task in await mesh.ready(skills=[])] == [
+            "urgent",
+            "ordinary",
+            "later",
+        ]
+        assert [task.title for task in await mesh.ready(limit=1)] == ["hard"]
         best = await mesh.ask("ready", claim=True, skills="py")
         assert (best["title"], best["claim"]["won"]) == ("urgent", True)
 
@@ -156,7 +160,7 @@ async def test_task_due_soon_comes_first(backend: AbstractAsyncContextManager[Co
             ("long ago", 4, "2019-05-01"),
         ):
             await mesh.create(title, priority=priority, due=due)
-        assert [one.title for one in await mesh.ready()] == [
+        assert [task.title for task in await mesh.ready()] == [
             "critical",
             "within hours",
             "long ago",
@@ -181,7 +185,7 @@ async def test_failed_task_backs_off_until_retries_run_out(
         assert (await mesh.backlog())["stuck"] == 1
         assert await error_name(mesh, "claim", node=task.id) == "Precondition"
         await mesh.update(task, set={"status": "pending"})
-        assert [one.id for one in await mesh.ready()] == [task.id]
+        assert [task.id for task in await mesh.ready()] == [task.id]
 
 
 async def test_holder_is_notified_of_a_lost_claim(
@@ -214,19 +218,19 @@ async def test_errors_are_the_documented_ones(
     backend: AbstractAsyncContextManager[Connect],
 ) -> None:
     async with backend as join, join() as mesh:
-        made = await mesh.create("x")
-        for expected, name, given in (
+        created = await mesh.create("x")
+        for expected, name, args in (
             (NotFound, "show", {"node": "nonsense"}),
             (UsageError, "create", {"title": "x", "colour": "red"}),
             (UsageError, "create", {"title": " "}),
             (UsageError, "create", {"title": "x", "kind": "tusk"}),
             (UsageError, "create", {"title": "x", "priority": "9"}),
             (UsageError, "create", {"title": "x", "set": [["_hidden", 1]]}),
-            (UsageError, "update", {"node": made.id}),
-            (UsageError, "progress", {"node": made.id, "percent": 101}),
+            (UsageError, "update", {"node": created.id}),
+            (UsageError, "progress", {"node": created.id, "percent": 101}),
         ):
-            assert await error_name(mesh, name, **given) == expected.__name__, (name, given)
-        assert [one.id for one in await mesh.list()] == [made.id]
+            assert await error_name(mesh, name, **args) == expected.__name__, (name, args)
+        assert [task.id for task in await mesh.list()] == [created.id]
 
 
 async def test_events_resume_from_the_cursor(
@@ -273,14 +277,14 @@ async def test_anonymous_claims_end_with_the_connection(
 ) -> None:
     async with backend as join:
         async with join() as mesh:
-            made = await mesh.create("x")
-            await mesh.claim(made)
+            created = await mesh.create("x")
+            await mesh.claim(created)
         async with join("named") as mesh:
-            await mesh.claim(made)
+            await mesh.claim(created)
         async with join() as mesh:
-            assert (await mesh.show(made)).status == "claimed"
+            assert (await mesh.show(created)).status == "claimed"
             with pytest.raises(Conflict):
-                await mesh.claim(made)
+                await mesh.claim(created)
 
 
 # -- task files only ---------------------------------------------------------------------------
@@ -297,7 +301,7 @@ def test_a_file_works_without_an_event_loop(tmp_path: Path) -> None:
                     raise Snooze(600)
             if task.title == "later":
                 break
-        assert [one.status for one in mesh.list()] == ["completed", "pending"]
+        assert [task.status for task in mesh.list()] == ["completed", "pending"]
 
 
 async def test_task_of_a_dead_process_is_offered_again(tmp_path: Path) -> None:
@@ -315,13 +319,13 @@ async def test_unsupported_operations_are_refused_with_a_hint(tmp_path: Path) ->
     path = tmp_path / "tasks.db"
     async with connect(f"sqlite:{path}") as mesh:
         task = await mesh.create("x")
-        for name, given in (
+        for name, args in (
             ("archive", {"node": task.id}),
             ("list", {"where": "due < now"}),
             ("update", {"node": task.id, "set": [["max_duration", "1h"]]}),
         ):
             with pytest.raises(Precondition) as caught:
-                await mesh.ask(name, **given)
+                await mesh.ask(name, **args)
             assert "mesh migrate" in caught.value.hint
         with pytest.raises(NotFound):
             await mesh.ask("nonsense")

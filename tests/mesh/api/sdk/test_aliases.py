@@ -14,8 +14,8 @@ async def test_aliases_behave_like_the_primary_methods(tmp_path: Path) -> None:
         assert agent.fields["capabilities"] == ["read:projects"]
         task = await mesh.create("Look at it", set={"assignees": ["reviewer"]})
         await mesh.create("Another")
-        found = await mesh.query_tasks(assigned_to=agent, status="pending")
-        assert [one.id for one in found] == [task.id]
+        result = await mesh.query_tasks(assigned_to=agent, status="pending")
+        assert [task.id for task in result] == [task.id]
         assert len(await mesh.query_tasks(status="pending")) == 2
 
         document = await mesh.create_document("Findings", "all is well")
