@@ -98,7 +98,7 @@ async def test_roles_are_read_and_changed_for_the_whole_mesh(tmp_path: Path) -> 
             await mesh.anna.do("role", name="ghost", allow="write")
         with pytest.raises(UsageError, match="unknown permission"):
             await mesh.anna.do("role", name="ghost", allow="fly")
-        with pytest.raises(UsageError, match="no role 'workr'") as refused:
+        with pytest.raises(UsageError, match="no role is named 'workr'") as refused:
             await mesh.anna.do("invite", role="workr")
         assert "worker" in refused.value.hint
         assert not await may(bob, "invite", role="steward"), "the role exceeds his own permissions"

@@ -56,7 +56,7 @@ async def test_program_starts_once_and_only_on_the_creating_machine(
             await look(Runner(member.node))
         await until(output.exists)
         (process,) = supervisor_of(anna.node).processes.values()
-        await process.over.wait()
+        await process.finished.wait()
         await look(Runner(anna.node))
         assert output.read_text() == "a fire; rm -rf x\n", (
             "the title is one argument, not a command"
