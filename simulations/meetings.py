@@ -98,7 +98,7 @@ def _spread(random: Random, kinds: list[str]) -> Iterator[Strike]:
     pause_us = _duration_us() // (len(kinds) + 1)
     for n, kind in enumerate(kinds, start=1):
         draws = [FAULTS[kind].draw(random, NODES) for _ in range(RATES_DRAWN)]
-        drawn = max(draws, key=lambda one: one.amount) if kind in _RATES else draws[0]
+        drawn = max(draws, key=lambda item: item.amount) if kind in _RATES else draws[0]
         # Shorten long faults, so that later ones find running hosts and intact paths.
         yield evolve(drawn, at_us=n * pause_us, for_us=min(drawn.for_us, 4 * pause_us), kind=kind)
 
@@ -165,7 +165,7 @@ def table(tally: dict[str, Any]) -> str:
     lines = [f"{'fault':<18} {'struck':>8} {'least':>6}  checker"]
     for fault in FAULTS:
         met = {name: tally["met"].get(key(fault, name), 0) for name in CHECKERS}
-        name = min(met, key=lambda one: met[one])
+        name = min(met, key=lambda item: met[item])
         lines.append(f"{fault:<18} {tally['faults'].get(fault, 0):>8} {met[name]:>6}  {name}")
     runs, cpu_s = tally["next_seed"], tally["cpu_s"]
     return "\n".join([*lines, f"{runs} runs, {cpu_s:.0f} s of CPU time"])

@@ -353,10 +353,10 @@ class Network:
 
     # -- latency --------------------------------------------------------------------------------
 
-    def _both_ways(self, one: Host, two: Host) -> bool:
+    def _both_ways(self, first: Host, second: Host) -> bool:
         conditions = self.conditions
-        return conditions.reaches(one.number, two.number) and conditions.reaches(
-            two.number, one.number
+        return conditions.reaches(first.number, second.number) and conditions.reaches(
+            second.number, first.number
         )
 
     def _delay(self, source: Host, target: Host) -> int:

@@ -27,7 +27,7 @@ BRIDGES: Final = 2
 
 def full(count: int, _random: Random) -> Edges:
     """Link every pair."""
-    return [(one, two) for one in range(count) for two in range(one)]
+    return [(first, second) for first in range(count) for second in range(first)]
 
 
 def sparse(count: int, random: Random, *, degree: int = DEGREE) -> Edges:
@@ -36,9 +36,9 @@ def sparse(count: int, random: Random, *, degree: int = DEGREE) -> Edges:
     edges = edges or dict.fromkeys(full(count, random))
     wanted = min(count * degree // 2, count * (count - 1) // 2)
     while len(edges) < wanted:
-        one, two = random.randrange(count), random.randrange(count)
-        if one != two and (one, two) not in edges and (two, one) not in edges:
-            edges[one, two] = None
+        first, second = random.randrange(count), random.randrange(count)
+        if first != second and (first, second) not in edges and (second, first) not in edges:
+            edges[first, second] = None
     return list(edges)
 
 
@@ -50,7 +50,13 @@ def tree(count: int, random: Random) -> Edges:
 def clusters(count: int, random: Random) -> Edges:
     """Build a ring of fully linked clusters, with a few bridges between neighbours."""
     groups = [list(range(at, count, CLUSTERS)) for at in range(min(CLUSTERS, count))]
-    edges = {(one, two): None for group in groups for one in group for two in group if two < one}
+    edges = {
+        (first, second): None
+        for group in groups
+        for first in group
+        for second in group
+        if second < first
+    }
     for at in range(len(groups) - 1):
         for _ in range(BRIDGES):
             edges[random.choice(groups[at]), random.choice(groups[at + 1])] = None
@@ -59,7 +65,7 @@ def clusters(count: int, random: Random) -> Edges:
 
 def chosen(count: int, random: Random) -> Edges:
     """Give each host two earlier hosts, as tickets would; they discover the rest."""
-    drawn = [(one, random.randrange(one)) for one in range(1, count) for _ in range(2)]
+    drawn = [(first, random.randrange(first)) for first in range(1, count) for _ in range(2)]
     return list(dict.fromkeys(drawn))
 
 

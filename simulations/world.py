@@ -198,8 +198,8 @@ class World:
         for host in self.hosts[1:]:
             homes.copy_of(founder, host.disk, host.name)
             host.start()
-        for one, two in _default_edges(count, self.random) if edges is None else edges:
-            self.hosts[one].add_peer(self.hosts[two].address)
+        for first, second in _default_edges(count, self.random) if edges is None else edges:
+            self.hosts[first].add_peer(self.hosts[second].address)
         return self.hosts
 
     def join(self, name: str, *, by: Host, region: str = "", is_open: bool = True) -> Host:
@@ -300,10 +300,10 @@ class World:
         side = {number: at for at, group in enumerate(groups) for number in sorted(group)}
         numbers = range(len(self.hosts))
         pairs = [
-            (one, two)
-            for one in numbers
-            for two in numbers
-            if one != two and side.get(one, -1 - one) != side.get(two, -1 - two)
+            (first, second)
+            for first in numbers
+            for second in numbers
+            if first != second and side.get(first, -1 - first) != side.get(second, -1 - second)
         ]
         self.cut(pairs, during=during)
 

@@ -37,8 +37,8 @@ def twin() -> str:
 
 
 def _formatted(text: str) -> str:
-    words = [sys.executable, "-m", "ruff", "format", "--stdin-filename", str(TWIN), "-"]
-    done = subprocess.run(words, input=text, capture_output=True, text=True, check=True, cwd=ROOT)
+    command = [sys.executable, "-m", "ruff", "format", "--stdin-filename", str(TWIN), "-"]
+    done = subprocess.run(command, input=text, capture_output=True, text=True, check=True, cwd=ROOT)
     return done.stdout
 
 

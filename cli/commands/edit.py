@@ -26,7 +26,7 @@ def run(app: App, operation: Operation, args: dict[str, Any]) -> int:
     if after is None or after.rstrip("\n") == before.rstrip("\n"):
         app.done(item, "nothing changed")
         return 0
-    # Somebody may have changed it while the editor was open.
+    # The description may have changed while the editor was open.
     current = app.call("show", {"node": item["id"]})["fields"].get("description") or ""
     text = merge(*(version.rstrip("\n") for version in (before, current, after)))
     return execute(app, operation, {"node": item["id"], "set": [["description", text]]})

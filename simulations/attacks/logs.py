@@ -85,10 +85,10 @@ def fork_data(attacker: Attacker) -> None:
         return
     if "data" not in attacker.branches:
         fork = _last(attacker.log(LANE_DATA))
-        one, two = (
+        first, second = (
             _data(attacker, attacker.host.signer, attacker.membership_grant, fork) for _ in range(2)
         )
-        attacker.branches["data"] = ([one], [two])
+        attacker.branches["data"] = ([first], [second])
     branches = attacker.branches["data"]
     if len(branches[0]) < BRANCH_MAX:
         for branch in branches:
@@ -125,10 +125,10 @@ def fork_authority(attacker: Attacker) -> None:
     if "authority" not in attacker.branches:
         attacker.accomplices.update(dict.fromkeys(signer.public for signer in signers))
         fork = _last(attacker.log(LANE_AUTHORITY))
-        one, two = (
+        first, second = (
             _grant(attacker, signer.public, attacker.membership_grant, fork) for signer in signers
         )
-        attacker.branches["authority"] = ([one], [two])
+        attacker.branches["authority"] = ([first], [second])
         attacker.branches["accomplices"] = ([], [])
     grants, written = attacker.branches["authority"], attacker.branches["accomplices"]
     for signer, branch, log in zip(signers, grants, written, strict=True):
@@ -219,9 +219,9 @@ def _not_canonical(attacker: Attacker) -> Push:
 
 def _forged_fork_proof(attacker: Attacker) -> ForkProof:
     """Return a fork proof against an honest member, with forged headers."""
-    one = _impersonated_entry(attacker)
-    changed = evolve(one.header, hlc=one.header.hlc + 1)
-    two = make_entry(
+    left = _impersonated_entry(attacker)
+    changed = evolve(left.header, hlc=left.header.hlc + 1)
+    right = make_entry(
         _ImpersonatingSigner(changed.author, attacker.host.signer),
         mesh_id=attacker.mesh_id,
         lane=changed.lane,
@@ -230,11 +230,11 @@ def _forged_fork_proof(attacker: Attacker) -> ForkProof:
         hlc=changed.hlc,
         kind=changed.kind,
         leaf=changed.leaf,
-        body=one.body,
+        body=left.body,
     )
-    for entry in (one, two):
+    for entry in (left, right):
         attacker.forged[entry.id] = None
-    first, second = sorted((one.signed_header, two.signed_header), key=lambda header: header.id)
+    first, second = sorted((left.signed_header, right.signed_header), key=lambda header: header.id)
     return ForkProof(first, second)
 
 

@@ -92,10 +92,12 @@ class Agreement(Checker):
             self.require(host, f"entries differ from {first.name}", that=same)
             same = replica.port.roots() == roots
             self.require(host, f"frontier differs from {first.name}", that=same)
-            mine = replica.state_hash()
-            state, name = states.setdefault(_parked(host), (mine, host.name))
+            state_hash = replica.state_hash()
+            state, name = states.setdefault(_parked(host), (state_hash, host.name))
             if name != host.name:
-                self.require(host, f"same entries as {name}, different state", that=mine == state)
+                self.require(
+                    host, f"same entries as {name}, different state", that=state_hash == state
+                )
 
 
 def _parked(host: Host) -> frozenset[bytes]:

@@ -42,22 +42,24 @@ class AttackFault:
                 attackers.append(attacker)
         world.fault_state[strike] = attackers
         for attacker in attackers:
-            self._round(world, strike, attacker, is_begun=False)
+            self._round(world, strike, attacker, has_started=False)
 
-    def _round(self, world: World, strike: Strike, attacker: Attacker, *, is_begun: bool) -> None:
+    def _round(
+        self, world: World, strike: Strike, attacker: Attacker, *, has_started: bool
+    ) -> None:
         if attacker not in world.fault_state.get(strike, ()):
             return
         if attacker.compromise():
             kind = ATTACKS[self.kind]
-            if kind.begin is not None and not is_begun:
+            if kind.begin is not None and not has_started:
                 kind.begin(attacker)
-            is_begun = True
+            has_started = True
             before = attacker.injected
             if kind.act is not None:
                 kind.act(attacker)
             if attacker.injected > before:
                 world.watch.fault_injected(self.kind)
-        world.after(ROUND_US, lambda: self._round(world, strike, attacker, is_begun=is_begun))
+        world.after(ROUND_US, lambda: self._round(world, strike, attacker, has_started=has_started))
 
     def end(self, world: World, strike: Strike) -> None:
         for attacker in world.fault_state.pop(strike, ()):

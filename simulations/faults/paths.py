@@ -85,10 +85,10 @@ class Ring(_Partition):
         count = len(ring)
         kept = {(ring[at], ring[(at + 1) % count]) for at in range(count)}
         return [
-            (one, two)
-            for one in ring
-            for two in ring
-            if one != two and (one, two) not in kept and (two, one) not in kept
+            (first, second)
+            for first in ring
+            for second in ring
+            if first != second and (first, second) not in kept and (second, first) not in kept
         ]
 
 

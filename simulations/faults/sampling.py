@@ -121,5 +121,6 @@ def any_path_up(pairs: Iterable[tuple[int, int]], world: World) -> bool:
     """Whether any of these paths is intact and has a running host at both ends."""
     hosts, conditions = world.hosts, world.network.conditions
     return any(
-        hosts[one].is_up and hosts[two].is_up and conditions.reaches(one, two) for one, two in pairs
+        hosts[first].is_up and hosts[second].is_up and conditions.reaches(first, second)
+        for first, second in pairs
     )

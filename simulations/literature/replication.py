@@ -32,12 +32,12 @@ __all__ = [
     "ALGORITHMS",
     "Ack",
     "Deltas",
+    "FullState",
     "Group",
     "Matrix",
     "Message",
     "Replica",
     "Send",
-    "Whole",
     "message_bytes",
     "payload",
 ]
@@ -47,8 +47,8 @@ Dot: TypeAlias = tuple[int, int]
 
 
 @frozen
-class Whole:
-    """A replica's state."""
+class FullState:
+    """A replica's complete state."""
 
     state: State
 
@@ -82,7 +82,7 @@ class Deltas:
     deltas: tuple[tuple[Dot, State], ...]
 
 
-Message: TypeAlias = Whole | Group | Ack | Matrix | Deltas
+Message: TypeAlias = FullState | Group | Ack | Matrix | Deltas
 Send: TypeAlias = tuple[int, Message]
 """The receiving neighbour and the message."""
 
@@ -90,7 +90,7 @@ Send: TypeAlias = tuple[int, Message]
 def payload(message: Message) -> int:
     """Elements of state in a message."""
     match message:
-        case Whole(state) | Group(_, state):
+        case FullState(state) | Group(_, state):
             return elements(state)
         case Deltas(deltas):
             return sum(elements(state) for _, state in deltas)
@@ -104,7 +104,7 @@ def message_bytes(message: Message) -> int:
     """The encoded size: an array of a tag and the fields, vectors and dots with names of nodes."""
     fields = array_bytes(2) + 1
     match message:
-        case Whole(state):
+        case FullState(state):
             return fields + state_bytes(state)
         case Group(sequence, state):
             return fields + int_bytes(sequence) + state_bytes(state)
@@ -161,11 +161,11 @@ class WholeStates:
         self.state = self.state.join(delta)
 
     def synchronize(self) -> list[Send]:
-        message = Whole(self.state)
+        message = FullState(self.state)
         return [(neighbour, message) for neighbour in self.neighbours]
 
     def receive(self, sender: int, message: Message) -> list[Send]:
-        assert isinstance(message, Whole), (sender, message)
+        assert isinstance(message, FullState), (sender, message)
         self.state = self.state.join(message.state)
         return []
 

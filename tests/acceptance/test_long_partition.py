@@ -35,7 +35,7 @@ def _write(host: Host, node: str) -> None:
     call.close()
 
 
-def _work_apart(hosts: list[Host], node: str) -> None:
+def _write_while_partitioned(hosts: list[Host], node: str) -> None:
     threads = [threading.Thread(target=_write, args=(host, node)) for host in hosts]
     for thread in threads:
         thread.start()
@@ -81,7 +81,7 @@ def test_nodes_converge_after_a_long_partition(network: Networks, cuts: int) -> 
     wait_equal(hosts, within_s=20)
     a.unplug()
     before = _entries_bytes(a)
-    _work_apart(hosts, node)
+    _write_while_partitioned(hosts, node)
     missing = sum(_entries_bytes(host) - before for host in hosts)
     memory = {host: _memory_bytes(host) for host in hosts}
     total = _entries(a) + WRITES

@@ -23,12 +23,12 @@ Json = dict[str, Any]
 
 
 @dataclass
-class Say:
+class Text:
     text: str
 
 
 @dataclass
-class Use:
+class ToolCall:
     """A tool call. Codex takes a string for its `exec` tool, which runs JavaScript."""
 
     tool: str
@@ -44,12 +44,12 @@ class Reject:
     headers: dict[str, str] = field(default_factory=dict)
 
 
-Step = Say | Use | Reject
+Step = Text | ToolCall | Reject
 _serial = itertools.count(1)
 
 
-def _anthropic(step: Say | Use, request: Json) -> list[Json]:
-    if isinstance(step, Say):
+def _anthropic(step: Text | ToolCall, request: Json) -> list[Json]:
+    if isinstance(step, Text):
         start, stop = {"type": "text", "text": ""}, "end_turn"
         delta = {"type": "text_delta", "text": step.text}
     else:
@@ -75,9 +75,9 @@ def _anthropic(step: Say | Use, request: Json) -> list[Json]:
     ]
 
 
-def _openai(step: Say | Use) -> list[Json]:
+def _openai(step: Text | ToolCall) -> list[Json]:
     serial = next(_serial)
-    if isinstance(step, Say):
+    if isinstance(step, Text):
         item = {"type": "message", "id": f"msg_{serial}", "role": "assistant"}
         item["content"] = [{"type": "output_text", "text": step.text}]
     else:
@@ -93,8 +93,8 @@ def _openai(step: Say | Use) -> list[Json]:
     ]
 
 
-def _gemini(step: Say | Use) -> list[Json]:
-    if isinstance(step, Say):
+def _gemini(step: Text | ToolCall) -> list[Json]:
+    if isinstance(step, Text):
         part: Json = {"text": step.text}
     else:
         part = {"functionCall": {"name": step.tool, "args": step.arguments}}
@@ -117,9 +117,9 @@ class Model(ThreadingHTTPServer):
         if self.script and isinstance(self.script[0], Reject):
             return self.script[0]
         if '"tools":[{' not in body.replace(" ", ""):
-            return Say("ok")
+            return Text("ok")
         self.requests.append(body)
-        return self.script.pop(0) if self.script else Say("The script has ended.")
+        return self.script.pop(0) if self.script else Text("The script has ended.")
 
 
 class _Handler(BaseHTTPRequestHandler):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from tests.agents.model import Reject, Use
+from tests.agents.model import Reject, ToolCall
 
 #: When the scripted quotas reset: 2033-05-18, 03:33:20 UTC.
 RESET_AT_S = 2_000_000_000
@@ -56,35 +56,35 @@ def _write(path: Path, text: str) -> None:
     path.write_text(text)
 
 
-def edit(agent: str, path: Path, line: str) -> Use:
+def edit(agent: str, path: Path, line: str) -> ToolCall:
     """Create a file with the agent's own editing tool."""
     if agent == "codex":
         patch = f"*** Begin Patch\n*** Add File: {path}\n+{line}\n*** End Patch"
-        return Use("exec", f"text(await tools.apply_patch({json.dumps(patch)}))")
+        return ToolCall("exec", f"text(await tools.apply_patch({json.dumps(patch)}))")
     tool, key = {
         "claude": ("Write", "file_path"),
         "gemini": ("write_file", "file_path"),
         "opencode": ("write", "filePath"),
     }[agent]
-    return Use(tool, {key: str(path), "content": f"{line}\n"})
+    return ToolCall(tool, {key: str(path), "content": f"{line}\n"})
 
 
-def shell(agent: str, command: str) -> Use:
+def shell(agent: str, command: str) -> ToolCall:
     """Run a command with the agent's own shell tool."""
     if agent == "codex":
         arguments = json.dumps({"cmd": command, "yield_time_ms": 30_000})
         pragma = '// @exec: {"yield_time_ms": 60000}'
-        return Use("exec", f"{pragma}\ntext(await tools.exec_command({arguments}))")
+        return ToolCall("exec", f"{pragma}\ntext(await tools.exec_command({arguments}))")
     tool = {"claude": "Bash", "gemini": "run_shell_command", "opencode": "bash"}[agent]
-    return Use(tool, {"command": command, "description": "Run it"})
+    return ToolCall(tool, {"command": command, "description": "Run it"})
 
 
-def mesh_tool(agent: str, name: str, **arguments: object) -> Use:
+def mesh_tool(agent: str, name: str, **arguments: object) -> ToolCall:
     """Call one of the mesh's MCP tools."""
     if agent == "codex":
-        return Use("exec", f"text(await tools.mcp__mesh__{name}({json.dumps(arguments)}))")
+        return ToolCall("exec", f"text(await tools.mcp__mesh__{name}({json.dumps(arguments)}))")
     prefix = {"claude": "mcp__mesh__", "gemini": "mcp_mesh_", "opencode": "mesh_"}[agent]
-    return Use(prefix + name, arguments)
+    return ToolCall(prefix + name, arguments)
 
 
 def bad_key(agent: str) -> Reject:

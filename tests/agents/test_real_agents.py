@@ -21,7 +21,7 @@ import pytest
 
 from cli.worker.agents.driver import PROFILES
 from tests.agents import programs
-from tests.agents.model import INPUT_TOKENS, OUTPUT_TOKENS, Model, Say, serving
+from tests.agents.model import INPUT_TOKENS, OUTPUT_TOKENS, Model, Text, serving
 from tests.cli.machine import APART, Machine
 
 INSTALLED = os.environ.get("AGENTS_DIR")
@@ -112,7 +112,7 @@ def test_it_edits_a_file_and_finishes_the_task(sandbox: Sandbox, agent: str):
     sandbox.model.script = [
         programs.edit(agent, sandbox.repository / "hello.txt", "hello"),
         programs.shell(agent, "cat hello.txt > copy.txt && git add . && git commit -m greet"),
-        Say("DONE: Added hello.txt."),
+        Text("DONE: Added hello.txt."),
     ]
     run = sandbox.work(agent)
     assert run.returncode == 0, run
@@ -134,7 +134,7 @@ def test_it_commits_in_a_worktree_and_asks_as_the_workers_session(sandbox: Sandb
         programs.mesh_tool(agent, "finish", id=sandbox.task, outcome="asked", text=question)
         if has_tools
         else programs.shell(agent, f"mesh ask {sandbox.task} '{question}'"),
-        Say("I have asked."),
+        Text("I have asked."),
     ]
     run = sandbox.work(agent, "--worktree")
     shown = sandbox.show()
@@ -156,7 +156,7 @@ def test_its_uncommitted_work_is_checked_and_landed(sandbox: Sandbox, agent: str
         ["git", "remote", "add", "origin", "../origin"], cwd=sandbox.repository, check=True
     )
     sandbox.machine.ok("setup", agent, cwd=sandbox.repository)
-    sandbox.model.script = [programs.shell(agent, "echo hi > hi.txt"), Say("DONE: Added hi.txt.")]
+    sandbox.model.script = [programs.shell(agent, "echo hi > hi.txt"), Text("DONE: Added hi.txt.")]
     run = sandbox.work(agent, "--land", "main", "--check", "grep hi hi.txt")
     assert sandbox.show()["stage"] == "done", run
     listing = ["git", "ls-tree", "-r", "--name-only", "origin/main"]

@@ -11,8 +11,8 @@ pytestmark = pytest.mark.integration
 
 
 def test_commands_of_other_trackers(running):
-    def text(*words, **options):
-        run = running.run(*words, **options)
+    def text(*arguments, **options):
+        run = running.run(*arguments, **options)
         assert run.returncode == 0, run
         return run.stdout
 
@@ -22,8 +22,8 @@ def test_commands_of_other_trackers(running):
     text("edit", bug["id"], "--title", "Login crashes", "--add-label", "urgent")
     assert "Login crashes" in text("list", "--brief", "--type", "bug")
     task = running.ok("ready", "--brief")["items"][0]["short"]
-    for words in ("close", "reopen", "defer --until friday", "cancel", "delete", "unarchive"):
-        assert text(*words.split(), task).startswith("✓")
+    for arguments in ("close", "reopen", "defer --until friday", "cancel", "delete", "unarchive"):
+        assert text(*arguments.split(), task).startswith("✓")
     assert "set to cancelled" in text("log", "--since", "1h")
     assert "Login crashes" in text("search", "login", "crashes", "--brief")
     assert task not in text("list", "--stage", "open", "--brief")

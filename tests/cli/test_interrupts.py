@@ -25,11 +25,11 @@ TIMEOUT_S = 30.0
 
 
 def begin(
-    home: Path, *arguments: str, launcher: Sequence[str] = ("-m", "cli"), **more: Any
+    home: Path, *argv: str, launcher: Sequence[str] = ("-m", "cli"), **more: Any
 ) -> subprocess.Popen[str]:
     environment = {k: v for k, v in os.environ.items() if not k.startswith("MESH_")}
     return subprocess.Popen(
-        [sys.executable, *launcher, "--home", str(home), *arguments],
+        [sys.executable, *launcher, "--home", str(home), *argv],
         env=environment | {"PYTHONPATH": str(ROOT)},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
@@ -118,18 +118,18 @@ main()
 """
 
 
-@pytest.mark.parametrize("words", [("up", "--foreground", *APART), ("watch",), ("list",)])
-def test_interrupt_during_command_loading(founded: Machine, words: Sequence[str]) -> None:
+@pytest.mark.parametrize("argv", [("up", "--foreground", *APART), ("watch",), ("list",)])
+def test_interrupt_during_command_loading(founded: Machine, argv: Sequence[str]) -> None:
     """After Python's own start-up, an interrupt prints at most our one line."""
     expected = [(0, ""), (1, "mesh: interrupted")]
-    if words[0] != "up":
+    if argv[0] != "up":
         # A fast machine finishes the command before the interrupt arrives.
-        uninterrupted = begin(founded.home, *words)
+        uninterrupted = begin(founded.home, *argv)
         _, stderr = uninterrupted.communicate(timeout=TIMEOUT_S)
         expected.append((uninterrupted.returncode, stderr.strip()))
     codes = set()
     for delay_ms in range(2, 402, 25):
-        process = begin(founded.home, *words, launcher=("-c", SCRIPT))
+        process = begin(founded.home, *argv, launcher=("-c", SCRIPT))
         assert process.stdout is not None
         process.stdout.readline()
         time.sleep(delay_ms / 1_000)
@@ -261,13 +261,13 @@ def test_interrupt_after_the_response_keeps_the_exit_code(
     founded: Machine, name: str, code: int
 ) -> None:
     """Nothing follows the JSON document, because the reported result has taken effect."""
-    words = [name, "Seen"] if name == "create" else [name]
+    argv = [name, "Seen"] if name == "create" else [name]
     program = (
         "import os, signal\nfrom cli import app, interrupts\ninterrupts.install()\n"
         "done = app.App.done\n"
         f"def answer(*a, **k): done(*a, **k); {INTERRUPT}\n"
         "app.App.done = answer\n"
-        f"from cli.main import main\nmain(['--home', {str(founded.home)!r}, '--json', *{words}])"
+        f"from cli.main import main\nmain(['--home', {str(founded.home)!r}, '--json', *{argv}])"
     )
     run = execute(program)
     assert run.returncode == code

@@ -40,10 +40,10 @@ def locked(tmp_path: Path) -> Iterator[Path]:
     folder.chmod(0o700)
 
 
-def run(home: Path, words: Sequence[str]) -> subprocess.CompletedProcess[str]:
+def run(home: Path, arguments: Sequence[str]) -> subprocess.CompletedProcess[str]:
     environment = {k: v for k, v in os.environ.items() if not k.startswith("MESH_")}
     return subprocess.run(
-        [*AS_USER, sys.executable, "-m", "cli", "--home", str(home), *words],
+        [*AS_USER, sys.executable, "-m", "cli", "--home", str(home), *arguments],
         env=environment | {"PYTHONPATH": str(ROOT), "COLUMNS": "200"},
         stdin=subprocess.DEVNULL,
         capture_output=True,
@@ -60,14 +60,14 @@ def ticket(tmp_path_factory: pytest.TempPathFactory) -> str:
     return str(founder.ok("invite", "--no-address")["ticket"])
 
 
-@pytest.mark.parametrize("words", COMMANDS, ids=" ".join)
+@pytest.mark.parametrize("arguments", COMMANDS, ids=" ".join)
 @pytest.mark.parametrize("below", ["", "below"], ids=["the home", "a folder above it"])
 def test_unreadable_home_is_reported(
-    locked: Path, ticket: str, words: Sequence[str], below: str
+    locked: Path, ticket: str, arguments: Sequence[str], below: str
 ) -> None:
     """The error does not claim that no node exists, since that cannot be known."""
     home = locked / below
-    done = run(home, [ticket if word == "TICKET" else word for word in words])
+    done = run(home, [ticket if word == "TICKET" else word for word in arguments])
     assert done.returncode == 5, done
     assert done.stdout == ""
     assert done.stderr.count("\n") == 1
@@ -77,13 +77,13 @@ def test_unreadable_home_is_reported(
     assert f"its owner, user {os.getuid()}, or choose another --home" in done.stderr
 
 
-@pytest.mark.parametrize("words", [("init",), ("join", "TICKET")], ids=" ".join)
+@pytest.mark.parametrize("arguments", [("init",), ("join", "TICKET")], ids=" ".join)
 def test_unwritable_parent_folder_is_reported(
-    tmp_path: Path, ticket: str, words: Sequence[str]
+    tmp_path: Path, ticket: str, arguments: Sequence[str]
 ) -> None:
     folder = tmp_path / "closed"
     folder.mkdir(mode=0o500)
-    done = run(folder / "home", [ticket if word == "TICKET" else word for word in words])
+    done = run(folder / "home", [ticket if word == "TICKET" else word for word in arguments])
     assert done.returncode == 1, done
     assert done.stderr.count("\n") == 1
     assert (
@@ -96,8 +96,8 @@ def test_unwritable_parent_folder_is_reported(
 def test_inaccessible_file_is_reported(founded: Machine, name: str) -> None:
     path = founded.home / name
     path.chmod(0o000)
-    for words in (("up", *APART), ("status",), ("create", "x")):
-        done = run(founded.home, words)
+    for arguments in (("up", *APART), ("status",), ("create", "x")):
+        done = run(founded.home, arguments)
         assert done.returncode in (1, 5), done
         last = done.stderr.splitlines()[-1]
         assert last.startswith(f"mesh: {path}"), done.stderr

@@ -42,8 +42,8 @@ def test_closed_stdin_is_treated_as_empty(founded: Machine) -> None:
 
 @needs_full
 def test_output_write_failure_is_reported_in_one_line(founded: Machine) -> None:
-    for words in ("create Kept", "--json create Kept", "help exit-codes"):
-        run = in_shell(founded, f"mesh {words} >/dev/full")
+    for arguments in ("create Kept", "--json create Kept", "help exit-codes"):
+        run = in_shell(founded, f"mesh {arguments} >/dev/full")
         assert run.returncode == 1, run
         assert run.stderr.splitlines()[-1].startswith("mesh: cannot write the result"), run
         assert "Traceback" not in run.stderr and "ignored" not in run.stderr
@@ -101,9 +101,9 @@ def test_node_stopped_in_a_terminal_reports_it_on_a_new_line(
     founded: Machine,
 ) -> None:
     near, far = pty.openpty()
-    words = ("--home", str(founded.home), "up", "--foreground", *APART)
+    arguments = ("--home", str(founded.home), "up", "--foreground", *APART)
     with subprocess.Popen(
-        [sys.executable, "-m", "cli", *words], cwd=ROOT, stdin=far, stdout=far, stderr=far
+        [sys.executable, "-m", "cli", *arguments], cwd=ROOT, stdin=far, stdout=far, stderr=far
     ) as node:
         os.close(far)
         seen = b""

@@ -11,12 +11,14 @@ from simulations.overlay import OVERLAYS, edges_of
 @pytest.mark.parametrize("name", sorted(OVERLAYS))
 def test_overlay_is_connected(name: str, count: int) -> None:
     edges = OVERLAYS[name](count, Random(5))
-    assert all(one != two and {one, two} <= set(range(count)) for one, two in edges)
+    assert all(first != second and {first, second} <= set(range(count)) for first, second in edges)
     assert len({frozenset(edge) for edge in edges}) == len(edges)
     reached, waiting = {0}, [0]
     while waiting:
         here = waiting.pop()
-        near = {one + two - here for one, two in edges if here in (one, two)} - reached
+        near = {
+            first + second - here for first, second in edges if here in (first, second)
+        } - reached
         reached |= near
         waiting += near
     assert reached == set(range(count))

@@ -62,9 +62,9 @@ def test_the_same_run_gives_the_same_page(
 ) -> None:
     write(tmp_path, measure(PLAN), written[1])
     for name in ("report.html", "report.json"):
-        one, two = ((folder / name).read_text() for folder in (tmp_path, written[0]))
+        first, second = ((folder / name).read_text() for folder in (tmp_path, written[0]))
         machine = re.compile(r'<p class="note" id="machine">.*?</p>|"machine": {.*?}', re.DOTALL)
-        assert machine.sub("", one) == machine.sub("", two)
+        assert machine.sub("", first) == machine.sub("", second)
 
 
 def test_initial_entries_are_not_counted_as_transmitted() -> None:

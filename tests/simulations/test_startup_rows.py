@@ -116,7 +116,7 @@ def test_peer_new_to_this_log_reports_when_it_has_caught_up() -> None:
     world.watch.add(recorder)
     world.spawn(2)
     world.run(until_s=8)
-    one, host = world.hosts
+    first, host = world.hosts
     world.partition({0}, {1}, during=(8.0, 40.0))
     root = host.running.replica.store.root
     world.run(until_s=14)
@@ -129,7 +129,7 @@ def test_peer_new_to_this_log_reports_when_it_has_caught_up() -> None:
     world.run(until_s=60)
     assert not host.disk.store.pending()
     recover(world)
-    assert reading.read_fields(one.running.replica, recorder.created[0]).total(0, "spent") == 3
+    assert reading.read_fields(first.running.replica, recorder.created[0]).total(0, "spent") == 3
 
 
 def restore_isolated(world: World, host: Host, backup: Disk) -> None:

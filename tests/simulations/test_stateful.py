@@ -45,9 +45,9 @@ class Histories(RuleBasedStateMachine):
     def wait(self, ms: float) -> None:
         self.world.run(until_s=self.world.now_s + ms / 1000)
 
-    @rule(one=HOSTS, two=HOSTS)
-    def cut(self, one: int, two: int) -> None:
-        pair = self.host(one).number, self.host(two).number
+    @rule(first=HOSTS, second=HOSTS)
+    def cut(self, first: int, second: int) -> None:
+        pair = self.host(first).number, self.host(second).number
         if pair[0] != pair[1]:
             self.world.cut([pair])
 

@@ -22,8 +22,8 @@ def test_the_same_seed_gives_the_same_trace() -> None:
 
 
 def test_another_seed_gives_another_trace() -> None:
-    one, two = (simulate(Plan(seed=s, nodes=3, minutes=0.2)).trace_hash for s in (1, 2))
-    assert one != two
+    first, second = (simulate(Plan(seed=s, nodes=3, minutes=0.2)).trace_hash for s in (1, 2))
+    assert first != second
 
 
 def test_the_order_of_hashes_does_not_matter() -> None:

@@ -70,20 +70,20 @@ def test_a_sandboxed_command_names_the_process_that_its_hooks_saw(
 
 @pytest.mark.integration
 def test_tools_and_shell_are_the_same_agent(running: Machine):
-    one, two, three = (running.ok("create", title)["id"] for title in ("One", "Two", "Three"))
+    first, second, third = (running.ok("create", title)["id"] for title in ("One", "Two", "Three"))
 
-    running.ok("claim", one, CODEX_SESSION_ID=CODEX_IDS[0])
-    running.run("mcp", stdin=finish(one, sessionId=CODEX_IDS[0], **{"x-codex-turn-metadata": {}}))
+    running.ok("claim", first, CODEX_SESSION_ID=CODEX_IDS[0])
+    running.run("mcp", stdin=finish(first, sessionId=CODEX_IDS[0], **{"x-codex-turn-metadata": {}}))
 
     # Gemini CLI tells only its hooks the id.
     running.run("hook", "SessionStart", "--for", "gemini", stdin='{"session_id": "g1"}')
-    assert running.ok("claim", two)["claim"]["session"] == "@gemini=g1"
-    running.run("mcp", stdin=finish(two))
+    assert running.ok("claim", second)["claim"]["session"] == "@gemini=g1"
+    running.run("mcp", stdin=finish(second))
 
     # After `claude --continue`, the MCP server has another id than the shell.
     running.run("hook", "SessionStart", "--for", "claude", stdin='{"session_id": "resumed"}')
-    running.ok("claim", three, CLAUDE_CODE_SESSION_ID="resumed")
-    running.run("mcp", stdin=finish(three), CLAUDE_CODE_SESSION_ID="at-start")
+    running.ok("claim", third, CLAUDE_CODE_SESSION_ID="resumed")
+    running.run("mcp", stdin=finish(third), CLAUDE_CODE_SESSION_ID="at-start")
 
     assert [task["status"] for task in running.ok("list", "--kind", "task")] == ["completed"] * 3
 

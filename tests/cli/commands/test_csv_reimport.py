@@ -33,14 +33,14 @@ def test_only_edited_cells_are_written(tmp_path: Path) -> None:
     def table() -> Any:
         return app.call("export", {"format": "csv"})["text"]
 
-    one = app.call("create", {"title": "Größe"})
+    first = app.call("create", {"title": "Größe"})
     app.call("create", {"title": "Zwei"})
     data = edited(
         table(),
         {"Größe": {"title": "Maß", "priority": "high"}, "Zwei": {"status": "Done"}},
         {"title": "Drei", "path": "/acme/Zwei", "labels": "b, a"},
     )
-    app.call("update", {"node": one["id"], "set": [["priority", "0"]]})
+    app.call("update", {"node": first["id"], "set": [["priority", "0"]]})
     found = apply_edits(app, exported_rows(data), options)
     assert found is not None and found.keys() >= {"root", "superseded", "absent", "skipped"}
     assert [found[name] for name in ("created", "updated", "unchanged")] == [1, 2, 1]
@@ -66,8 +66,8 @@ def test_export_imports_completely_into_another_mesh(tmp_path: Path) -> None:
     app = App()
     app.set_home(founded(tmp_path / "a"))
     book = app.call("create", {"title": "Book", "kind": "project"})["id"]
-    one = app.call("create", {"title": "=1", "under": book, "due": "2026-12-24T18:00Z"})["id"]
-    arguments = {"title": "Two", "under": book, "after": [one], "set": [["status", "doing"]]}
+    first = app.call("create", {"title": "=1", "under": book, "due": "2026-12-24T18:00Z"})["id"]
+    arguments = {"title": "Two", "under": book, "after": [first], "set": [["status", "doing"]]}
     app.call("create", arguments)
     app.call("create", {"title": "ada", "kind": "agent"})
     lines = app.call("export", {"format": "jsonl"})["text"].encode()
@@ -83,7 +83,7 @@ def test_export_imports_completely_into_another_mesh(tmp_path: Path) -> None:
         assert [item.parent for item in items] == ["", book, book]
         assert items[1].fields["due"] == 1_798_135_200_000
         assert items[2].fields["status"] == "pending", "claims are not imported"
-    assert read_list(lines, "all.jsonl").items[2].links == [("blocks", one)]
+    assert read_list(lines, "all.jsonl").items[2].links == [("blocks", first)]
     with pytest.raises(UsageError, match="line 2 is not valid"):
         read_list(lines.splitlines()[0] + b'\n{"id": 1', "all.jsonl")
     with pytest.raises(Conflict, match="already in this mesh"):

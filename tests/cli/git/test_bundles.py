@@ -19,14 +19,14 @@ def test_commits_travel_as_a_short_chain_of_bundles(
     worker: Workers, origin: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bundles, "SEGMENTS_MAX", 3)
-    lander, one = worker("lander", **MESH), worker("one", **MESH)
+    lander, member = worker("lander", **MESH), worker("one", **MESH)
     sh(lander.clone, "touch unpushed; git add .; git commit -qm unpushed")
     holder = lander.take_role()
     for number in range(4):
-        task = one.client.new(f"Task {number}")
-        one.do(task, f"test -e unpushed; echo {number} >> shared")
-        assert one.workspace.between_tasks(one.client) is True
-        assert one.client.stage(task) == "landing", "only the holder of the role lands"
+        task = member.client.new(f"Task {number}")
+        member.do(task, f"test -e unpushed; echo {number} >> shared")
+        assert member.workspace.between_tasks(member.client) is True
+        assert member.client.stage(task) == "landing", "only the holder of the role lands"
         lander.land()
     holder.maintain(lander.client)
     assert sh(lander.clone, "git status --short; cat shared").split() == [
@@ -44,9 +44,9 @@ def test_commits_travel_as_a_short_chain_of_bundles(
 
 
 def test_the_landers_checkout_follows_only_if_it_is_clean(worker: Workers) -> None:
-    lander, one = worker("lander", **MESH), worker("one", **MESH)
-    early = one.client.new("Before any lander")
-    one.do(early, "touch made")
+    lander, member = worker("lander", **MESH), worker("one", **MESH)
+    early = member.client.new("Before any lander")
+    member.do(early, "touch made")
     holder = lander.take_role()
     sh(lander.clone, "echo mine >> shared")
     lander.land()
@@ -55,7 +55,7 @@ def test_the_landers_checkout_follows_only_if_it_is_clean(worker: Workers) -> No
     assert "git merge --ff-only mesh/main" in lander.client.lines[-1]
     sh(lander.clone, "git merge -q --ff-only mesh/main; git commit -qam mine")
     holder.maintain(lander.client)
-    one.do(one.client.new("Later"), "test -e made; grep -q mine shared")
+    member.do(member.client.new("Later"), "test -e made; grep -q mine shared")
 
 
 def test_landings_of_a_partitioned_predecessor_return_to_landing(

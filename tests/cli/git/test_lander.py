@@ -27,37 +27,39 @@ def failure_of(nodes: Nodes, task: str) -> str | None:
 
 
 def test_a_task_is_done_only_when_it_has_landed(worker: Workers, origin: Path) -> None:
-    one, two = (worker(name, branch="main", check="echo checked") for name in ("one", "two"))
-    first = one.client.new("First")
-    second = one.client.new("Second", after=[first])
-    one.do(first, "echo 1 > first")
-    assert (one.client.stage(first), one.client.stage(second)) == ("landing", "waiting")
-    two.land()
-    two.do(second, "cp first second")
-    for member in (one, two):
+    worker_a, other = (worker(name, branch="main", check="echo checked") for name in ("one", "two"))
+    first = worker_a.client.new("First")
+    second = worker_a.client.new("Second", after=[first])
+    worker_a.do(first, "echo 1 > first")
+    assert (worker_a.client.stage(first), worker_a.client.stage(second)) == ("landing", "waiting")
+    other.land()
+    other.do(second, "cp first second")
+    for member in (worker_a, other):
         member.workspace.between_tasks(member.client)
     assert landed_titles(origin) == ["First", "Second"]
-    assert one.client.stage(second) == "done"
-    for repository in (origin, one.clone, two.clone):
+    assert worker_a.client.stage(second) == "done"
+    for repository in (origin, worker_a.clone, other.clone):
         assert sh(repository, "git branch --format='%(refname:short)'") == "main"
-    assert sh(one.clone, "git rev-list --count main; git status --short; ls -A .worktrees") == "1"
-    shown = one.client.call("diff", {"node": second})
+    assert (
+        sh(worker_a.clone, "git rev-list --count main; git status --short; ls -A .worktrees") == "1"
+    )
+    shown = worker_a.client.call("diff", {"node": second})
     assert "+++ b/second" in shown["patch"] and "b/first" not in shown["patch"]
     assert shown["check"] == {"command": "echo checked", "passed": True, "output": "checked\n"}
     assert shown["landed"]["commit"] == sh(origin, "git rev-parse main")
-    commits = one.client.show(second)["fields"]["commits"]
+    commits = worker_a.client.show(second)["fields"]["commits"]
     assert commits == [f"{shown['landed']['commit'][:12]} landed on main"]
 
 
 def test_a_conflict_goes_back_to_an_agent(worker: Workers, origin: Path, nodes: Nodes) -> None:
-    one, two = worker("one", branch="main"), worker("two", branch="main")
-    first, second = one.client.new("First"), one.client.new("Second")
-    one.do(first, "echo first > shared")
-    two.do(second, "echo second > shared")
-    one.land()
+    member, other = worker("one", branch="main"), worker("two", branch="main")
+    first, second = member.client.new("First"), member.client.new("Second")
+    member.do(first, "echo first > shared")
+    other.do(second, "echo second > shared")
+    member.land()
     assert failure_of(nodes, second) == "Not landed: merge conflict with main in shared"
-    one.do(second, 'grep -q "^<<<<<<<" $MESH_TASK_CONFLICTS; echo both > shared')
-    two.land()
+    member.do(second, 'grep -q "^<<<<<<<" $MESH_TASK_CONFLICTS; echo both > shared')
+    other.land()
     assert sh(origin, "git show main:shared") == "both"
 
 
@@ -66,19 +68,19 @@ def test_the_check_sees_the_merge_and_retries_are_bounded(
 ) -> None:
     monkeypatch.setenv("DEPLOY_TOKEN", "very-secret-value")
     check = "test ! -e x.cache && touch x.cache && echo $DEPLOY_TOKEN && test ! -e a -o ! -e b"
-    one = worker(branch="main", check=check)
-    first, second = one.client.new("A"), one.client.new("B", set=[["max_retries", 1]])
-    third = one.client.new("C")
+    member = worker(branch="main", check=check)
+    first, second = member.client.new("A"), member.client.new("B", set=[["max_retries", 1]])
+    third = member.client.new("C")
     for task, name in ((first, "a"), (second, "b"), (third, "c")):
-        one.do(task, f"touch {name}")
-    one.land()
+        member.do(task, f"touch {name}")
+    member.land()
     assert str(failure_of(nodes, second)).endswith(
         "exited with 1 after the merge with main:\n(hidden)"
     )
-    assert one.client.call("diff", {"node": second})["check"]["passed"] is False
-    one.do(second, "test -e a -a -e b")
-    one.land()
-    assert one.client.stage(second) == "failed"
+    assert member.client.call("diff", {"node": second})["check"]["passed"] is False
+    member.do(second, "test -e a -a -e b")
+    member.land()
+    assert member.client.stage(second) == "failed"
     assert landed_titles(origin) == ["A", "C"]
 
 
@@ -102,36 +104,36 @@ def test_a_lost_push_race_costs_no_attempt(worker: Workers, origin: Path, nodes:
     race = (
         f"cd {rival}; test -e raced || {{ touch raced; git add .; git commit -qm r; git push -q; }}"
     )
-    one = worker(branch="main", check=race)
-    task = one.client.new("Task")
-    one.do(task, "touch made")
-    one.land()
+    member = worker(branch="main", check=race)
+    task = member.client.new("Task")
+    member.do(task, "touch made")
+    member.land()
     assert sh(origin, "git log --first-parent --format=%s main").split("\n") == [
         "Merge: Task",
         "r",
         "start",
     ]
-    assert (one.client.stage(task), failure_of(nodes, task)) == ("done", None)
+    assert (member.client.stage(task), failure_of(nodes, task)) == ("done", None)
 
 
 def test_an_attempt_without_changes_is_reported_as_such(worker: Workers, origin: Path) -> None:
-    one = worker(branch="main")
-    task = one.client.new("Nothing")
-    assert one.do(task, "true").text.endswith("No changes.")
-    one.land()
-    assert one.lander.counts == {"unchanged": 1}
-    assert (one.client.stage(task), landed_titles(origin)) == ("done", [])
+    member = worker(branch="main")
+    task = member.client.new("Nothing")
+    assert member.do(task, "true").text.endswith("No changes.")
+    member.land()
+    assert member.lander.counts == {"unchanged": 1}
+    assert (member.client.stage(task), landed_titles(origin)) == ("done", [])
 
 
 def test_review_comes_before_the_merge(worker: Workers, origin: Path, nodes: Nodes) -> None:
-    one, person = worker(branch="main"), nodes.client()
+    member, person = worker(branch="main"), nodes.client()
     person.call("gate_add", {"name": "eyes", "human": True})
-    task = one.client.new("Task")
-    one.do(task, "touch made")
-    one.land()
+    task = member.client.new("Task")
+    member.do(task, "touch made")
+    member.land()
     assert (person.stage(task), landed_titles(origin)) == ("review", [])
     with pytest.raises(MeshError, match="not waiting to be merged"):
-        one.client.call("landing_accept", {"node": task, "branch": "main", "commit": "0" * 40})
+        member.client.call("landing_accept", {"node": task, "branch": "main", "commit": "0" * 40})
     assert "b/made" in person.call("diff", {"node": task})["patch"]
     person.call("review", {"node": task, "approve": True})
     worker("two", branch="main").land()
@@ -139,19 +141,19 @@ def test_review_comes_before_the_merge(worker: Workers, origin: Path, nodes: Nod
 
 
 def test_offline_work_waits_and_is_published_later(worker: Workers, origin: Path) -> None:
-    one, two = worker("one", branch="main"), worker("two", branch="main")
-    tasks = [one.client.new(name) for name in "ab"]
-    sh(one.clone, "git remote set-url origin ../unplugged")
+    member, other = worker("one", branch="main"), worker("two", branch="main")
+    tasks = [member.client.new(name) for name in "ab"]
+    sh(member.clone, "git remote set-url origin ../unplugged")
     for task in tasks:
-        one.do(task, f"touch {task}")
-    assert one.workspace.between_tasks(one.client) is False
-    two.land()
-    assert "has not been pushed" in two.lander.obstacles[tasks[0]].message
-    assert [one.client.stage(task) for task in tasks] == ["landing", "landing"]
-    sh(one.clone, "git remote set-url origin ../origin.git")
-    with one.workspace.repository.lock("landing"):
-        one.workspace.between_tasks(one.client)
-    two.land()
+        member.do(task, f"touch {task}")
+    assert member.workspace.between_tasks(member.client) is False
+    other.land()
+    assert "has not been pushed" in other.lander.obstacles[tasks[0]].message
+    assert [member.client.stage(task) for task in tasks] == ["landing", "landing"]
+    sh(member.clone, "git remote set-url origin ../origin.git")
+    with member.workspace.repository.lock("landing"):
+        member.workspace.between_tasks(member.client)
+    other.land()
     assert landed_titles(origin) == ["a", "b"]
 
 
@@ -161,45 +163,45 @@ def test_a_protected_branch_suggests_an_integration_branch(worker: Workers, orig
         '#!/bin/sh\n[ "$1" != refs/heads/main ] || { echo protected branch; exit 1; }\n'
     )
     hook.chmod(0o755)
-    one = worker(branch="main")
-    task = one.client.new("Task")
-    one.do(task, "touch made")
-    one.land()
-    error = one.lander.obstacles[task]
+    member = worker(branch="main")
+    task = member.client.new("Task")
+    member.do(task, "touch made")
+    member.land()
+    error = member.lander.obstacles[task]
     assert isinstance(error, Denied) and "protected branch" in error.message
     assert "mesh land integration --instead-of main" in error.hint
-    one.land()
-    (comment,) = one.client.show(task)["fields"]["comments"]
+    member.land()
+    (comment,) = member.client.show(task)["fields"]["comments"]
     assert error.hint in comment["text"]
-    assert one.client.stage(task) == "landing"
+    assert member.client.stage(task) == "landing"
     other = worker(branch="integration")
     other.lander.selection = {**other.lander.selection, "instead_of": "main"}
     other.land()
-    assert (one.client.stage(task), landed_titles(origin, "integration")) == ("done", ["Task"])
+    assert (member.client.stage(task), landed_titles(origin, "integration")) == ("done", ["Task"])
 
 
 @pytest.mark.parametrize("via", ["origin", "mesh"])
 def test_a_takeover_continues_from_the_checkpoint(worker: Workers, via: str) -> None:
-    one, two = (worker(name, branch="main", via=via) for name in ("one", "two"))
-    task = one.client.new("Long")
-    dying = one.begin(task)
+    member, other = (worker(name, branch="main", via=via) for name in ("one", "two"))
+    task = member.client.new("Long")
+    dying = member.begin(task)
     for step in ("touch committed; git add .; git commit -qm c; touch loose", "touch later"):
         sh(dying.folder, step)
         dying.checkpoint()
     assert sh(dying.folder, "git status --short") == "?? later\n?? loose"
     dying.resources.close()
-    one.client.call("release", {"node": task})
-    two.do(task, "test -e committed -a -e loose -a -e later; touch more", Outcome.TASK_FAILED)
-    one.do(task, "test -e more")
+    member.client.call("release", {"node": task})
+    other.do(task, "test -e committed -a -e loose -a -e later; touch more", Outcome.TASK_FAILED)
+    member.do(task, "test -e more")
 
 
 def test_a_reopened_task_lands_again(worker: Workers, origin: Path) -> None:
-    one = worker(branch="main")
-    task = one.client.new("Task")
+    member = worker(branch="main")
+    task = member.client.new("Task")
     for name in "ab":
-        one.client.call("update", {"node": task, "set": [["status", "pending"]]})
-        one.do(task, f"touch {name}")
-        one.land()
+        member.client.call("update", {"node": task, "set": [["status", "pending"]]})
+        member.do(task, f"touch {name}")
+        member.land()
     assert landed_titles(origin) == ["Task", "Task"]
 
 
@@ -225,35 +227,35 @@ def test_the_attached_patch_is_bounded_and_optional(
     worker: Workers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(evidence, "PATCH_BYTES_MAX", 500)
-    one = worker(branch="main")
-    large, private = one.client.new("Large"), one.client.new("Private")
+    member = worker(branch="main")
+    large, private = member.client.new("Large"), member.client.new("Private")
     with pytest.raises(NotFound):
-        one.client.call("diff", {"node": large})
-    one.do(large, "seq 1000 > numbers")
-    shown = one.client.call("diff", {"node": large})
+        member.client.call("diff", {"node": large})
+    member.do(large, "seq 1000 > numbers")
+    shown = member.client.call("diff", {"node": large})
     assert shown["truncated"] and 400 < len(shown["patch"]) <= 500
-    sh(one.clone, "git config mesh.shareDiffs false")
-    one.do(private, "touch made")
-    assert one.client.call("file_list", {"node": private}) == []
+    sh(member.clone, "git config mesh.shareDiffs false")
+    member.do(private, "touch made")
+    assert member.client.call("file_list", {"node": private}) == []
 
 
 def test_a_shallow_clone_can_work_but_not_land(worker: Workers, origin: Path) -> None:
     sh(origin.parent, f"git clone -q --depth 1 file://{origin} one")
     with pytest.raises(MeshError, match="shallow"):
         worker(branch="main")
-    one = worker()
-    assert one.do(one.client.new("Task"), "touch made").outcome is Outcome.DONE
+    member = worker()
+    assert member.do(member.client.new("Task"), "touch made").outcome is Outcome.DONE
 
 
 def test_a_lander_waits_while_another_one_is_at_work(worker: Workers, origin: Path) -> None:
-    one, two = worker("one", branch="main"), worker("two", branch="main")
-    first, second = one.client.new("First"), one.client.new("Second")
+    member, other = worker("one", branch="main"), worker("two", branch="main")
+    first, second = member.client.new("First"), member.client.new("Second")
     for task in (first, second):
-        one.do(task, f"touch {task}")
-    one.client.call("landing_claim", {"node": first})
-    two.land()
+        member.do(task, f"touch {task}")
+    member.client.call("landing_claim", {"node": first})
+    other.land()
     assert landed_titles(origin) == []
-    one.client.call("landing_release", {"node": first})
-    two.land()
+    member.client.call("landing_release", {"node": first})
+    other.land()
     assert landed_titles(origin) == ["First", "Second"]
-    assert list((two.clone / ".git" / "mesh").iterdir()) == []
+    assert list((other.clone / ".git" / "mesh").iterdir()) == []

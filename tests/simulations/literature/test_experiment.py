@@ -60,9 +60,9 @@ def test_the_minimum_is_each_event_once_to_every_other_node() -> None:
 
 
 def test_a_run_is_a_function_of_its_seed() -> None:
-    one, two, three = (run(WORKLOADS["gcounter"], TREE, "BP", seed=seed) for seed in (5, 5, 6))
-    assert one == two
-    assert one != three
+    first, second, third = (run(WORKLOADS["gcounter"], TREE, "BP", seed=seed) for seed in (5, 5, 6))
+    assert first == second
+    assert first != third
 
 
 def test_every_algorithm_runs_every_workload() -> None:

@@ -11,7 +11,7 @@ from crdt.maps import GMap
 from crdt.registers import LWWRegister
 from crdt.sets import GSet
 from simulations.literature.measure import array_bytes, elements, int_bytes, state_bytes
-from simulations.literature.replication import Ack, Deltas, Group, Matrix, Whole, message_bytes
+from simulations.literature.replication import Ack, Deltas, FullState, Group, Matrix, message_bytes
 from simulations.literature.workloads import WORKLOADS, Event, State, replica_of
 
 Histories = st.tuples(
@@ -53,7 +53,7 @@ def test_byte_sizes_match_the_codec(history: tuple[str, list[tuple[int, int]]]) 
     state = state_of(history)
     value = value_of(state)
     assert state_bytes(state) == len(encode(value))
-    assert message_bytes(Whole(state)) == len(encode((0, value)))
+    assert message_bytes(FullState(state)) == len(encode((0, value)))
     assert message_bytes(Group(300, state)) == len(encode((1, 300, value)))
     named = (replica_of(3), 200, value)
     assert message_bytes(Deltas((((3, 200), state),))) == len(encode((2, (named,))))

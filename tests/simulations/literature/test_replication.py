@@ -8,10 +8,10 @@ from simulations.literature.replication import (
     Ack,
     DeltaGroups,
     Deltas,
+    FullState,
     Group,
     Matrix,
     Scuttlebutt,
-    Whole,
 )
 
 
@@ -30,8 +30,8 @@ def new_replica(*, back_propagation: bool = True, redundant: bool = True) -> Del
 def test_a_state_is_sent_whole_to_every_neighbour() -> None:
     replica = ALGORITHMS["state"](0, (1, 2), GSet(), 3)
     replica.update(gset("a"))
-    assert replica.receive(1, Whole(gset("b"))) == []
-    message = Whole(gset("a", "b"))
+    assert replica.receive(1, FullState(gset("b"))) == []
+    message = FullState(gset("a", "b"))
     assert replica.synchronize() == [(1, message), (2, message)]
 
 
