@@ -17,7 +17,7 @@ from mesh.core.records import PutSnapshot
 from mesh.storage import SqliteStore
 from tests.bench.aged import aged
 
-PASSES = ["reading the log (1/3)", "checking rights (2/3)", "building the state (3/3)"]
+PASSES = ["reading the log (1/3)", "checking permissions (2/3)", "building the state (3/3)"]
 
 
 @pytest.fixture(scope="module")
@@ -51,7 +51,7 @@ def test_command_and_service_manager_get_progress_and_the_next_start_is_fast(
         shown = start_and_kill()
         notifications = [manager.recv(4096).decode().removeprefix("STATUS=") for _ in range(4)]
     assert [text.partition(": 4,096 of ")[0] for text in notifications[:3]] == PASSES
-    assert notifications[3].startswith("saving the state")
+    assert notifications[3].startswith("saving a snapshot")
     # Of lines that arrive together, the command shows only the last.
     assert shown and set(shown) <= set(notifications)
     assert start_and_kill() == []

@@ -58,11 +58,11 @@ async def test_escalation_ends_with_its_cause_or_manually(tmp_path: Path, clock:
             for escalation in (await mesh.do("escalation_show"))["open"]
         }
         assert set(alerts) == {
-            f"Failed for good: {title}" for title in ("redriven", "cancelled", "ended")
+            f"Failed permanently: {title}" for title in ("redriven", "cancelled", "ended")
         }
         await mesh.do("redrive", node="redriven")
         await mesh.do("update", node="cancelled", set=[["status", "cancelled"]])
-        await mesh.do("escalation_end", alert=alerts["Failed for good: ended"], note="it was me")
+        await mesh.do("escalation_end", alert=alerts["Failed permanently: ended"], note="it was me")
         clock.ahead_s = 3 * HOUR_S
         await look(runner)
         await look(runner)
@@ -75,7 +75,7 @@ async def test_nearest_path_applies_and_ends_with_a_person(tmp_path: Path) -> No
     async with single_node(tmp_path) as mesh:
         project = await mesh.new("web", kind="project")
         task = await mesh.new("x", under=project)
-        with pytest.raises(Precondition, match="no escalation path"):
+        with pytest.raises(Precondition, match="no contacts are set"):
             await mesh.do("escalate", node=task)
         with pytest.raises(UsageError, match="must be a person"):
             await mesh.do("escalation_set", whom=["@anna", "all"])
@@ -101,7 +101,7 @@ async def test_explicit_options_override_the_template(tmp_path: Path) -> None:
         assert created["when"] == "0 7 * * *"
         with pytest.raises(UsageError, match="makes 3 triggers"):
             await mesh.do("trigger_add", template="stuck", when="2h")
-        with pytest.raises(UsageError, match="no template"):
+        with pytest.raises(UsageError, match="no trigger template"):
             await mesh.do("trigger_add", template="reviews")
 
 

@@ -57,7 +57,7 @@ async def test_invalid_questions_and_answers_are_refused(tmp_path: Path):
         anna = mesh.anna
         task, project = await anna.new("Task"), await anna.new("Project", kind="project")
         await anna.do("claim", "bot", node=task)
-        with pytest.raises(Conflict, match="is held by bot"):
+        with pytest.raises(Conflict, match="is claimed by bot"):
             await anna.do("ask", "other", node=task, text="Why?")
         with pytest.raises(UsageError, match="is empty"):
             await anna.do("ask", "bot", node=task, text=" ")

@@ -92,7 +92,7 @@ async def test_invalid_gates_are_reported(tmp_path: Path) -> None:
                 await mesh.do("gate_add", name="tests", **args)
         with pytest.raises(NotFound):
             await mesh.do("gate_remove", name="tests")
-        with pytest.raises(Precondition, match="checks nothing"):
+        with pytest.raises(Precondition, match="is not a task that checks"):
             await mesh.do("gate_verdict", node=await mesh.new("x"))
 
 

@@ -50,7 +50,7 @@ async def test_task_has_one_holder_and_completes_once(tmp_path: Path) -> None:
         assert held["claim"] | {"won": True, "lease": "held", "attempt": 1} == held["claim"]
         assert (await mesh.do("claim", node=task))["claim"]["attempt"] == 1, "it is held already"
         for is_person in (False, True):
-            with pytest.raises(Conflict, match="is held by a at") as caught:
+            with pytest.raises(Conflict, match="is claimed by a at") as caught:
                 await mesh.do("done", "b", node=task, person=is_person)
             assert ("--force" in caught.value.hint) == is_person
         assert not (await mesh.do("show", "b", node=task))["claim"]["won"]
@@ -144,7 +144,7 @@ async def test_people_comment_on_tasks_of_others(tmp_path: Path) -> None:
 async def test_released_task_is_offered_immediately(tmp_path: Path) -> None:
     async with single_node(tmp_path) as mesh:
         task = await mesh.new("x")
-        with pytest.raises(Precondition, match="nobody holds"):
+        with pytest.raises(Precondition, match="no agent has claimed"):
             await mesh.do("release", node=task)
         await mesh.do("claim", node=task)
         with pytest.raises(Conflict):

@@ -23,7 +23,7 @@ async def test_persons_claim_survives_while_the_machine_is_off(tmp_path: Path) -
         assert states == {"his": "away", "its": "silent"}
         assert (await anna.do("show", node=by_person))["claim"]["away"]
         assert (await anna.do("claim", "other", node=by_agent))["claim"]["won"]
-        with pytest.raises(Conflict, match="bob at bob, whose machine is not heard") as caught:
+        with pytest.raises(Conflict, match="bob at bob, whose machine is unreachable") as caught:
             await anna.do("claim", "@anna", node=by_person, person=True)
         assert "--force" in caught.value.hint
         await anna.do("release", "@anna", node=by_person, force=True)
