@@ -188,6 +188,7 @@ def _services(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[N
     from mesh.features.backup.snapshots import keep_saved  # noqa: PLC0415 - as above
     from mesh.features.files.log_publisher import publish_logs  # noqa: PLC0415 - as above
     from mesh.features.files.replication import replicate  # noqa: PLC0415 - as above
+    from mesh.features.index.service import keep_indexed  # noqa: PLC0415 - as above
     from mesh.features.monitoring.monitor import watch_over  # noqa: PLC0415 - as above
     from mesh.features.processes.service import supervise  # noqa: PLC0415 - as above
     from mesh.features.tasks.claim_reaper import keep  # noqa: PLC0415 - as above
@@ -205,6 +206,7 @@ def _services(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[N
             node,
             lambda: current_settings().get("files_quota_mb", settings.FILES_QUOTA_MB) << 20,
         ),
+        "index": partial(keep_indexed, node),
         "logs": partial(publish_logs, node),
         "triggers": partial(control, node),
         "helpers": partial(delegate, node),

@@ -8,6 +8,7 @@ from typing import Any
 
 import trio
 
+from mesh.features.index.service import index_of
 from mesh.features.tasks.claim_reaper import release_dead_claims
 from mesh.node.node import open_node
 from mesh.operations.context import Context
@@ -38,6 +39,7 @@ def perform(
     async def work() -> Any:
         async with open_node(home, listen=(), mdns=False, is_offline=True) as node:
             context = Context(node, is_running=False, emit=emit, has_listener=told is not None)
+            index_of(node)  # Paths are resolved with it.
             operation = OPERATIONS[name]
             if operation.acts:
                 await release_dead_claims(node)

@@ -353,6 +353,7 @@ async def open_node(
         parts = await assemble(opened_home, store, log, tcp.bound_addresses(listeners), options)
         stack.callback(parts.close)
         node = Node(parts, commits=store.commits)
+        stack.callback(node.services.close)
         async with trio.open_nursery() as nursery:
             await nursery.start(parts.run, listeners)
             try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import ExitStack
 from typing import TypeVar, cast
 
 _Service = TypeVar("_Service")
@@ -18,6 +19,15 @@ class Services:
 
     def __init__(self) -> None:
         self._by_class: dict[type, object] = {}
+        self._closing = ExitStack()
+
+    def on_close(self, callback: Callable[[], None]) -> None:
+        """Call *callback* when the node closes, before its home is unlocked."""
+        self._closing.callback(callback)
+
+    def close(self) -> None:
+        """Run the callbacks of `on_close`, the latest first."""
+        self._closing.close()
 
     def add(self, service: _Service) -> _Service:
         """Register *service*, replacing any other of its class, and return it."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import cache
 from importlib import import_module
 from typing import Any
@@ -17,6 +18,7 @@ from mesh.operations.envelope import as_mesh_error, failure, status_of
 from mesh.operations.spec import Handler, Operation
 from mesh.operations.specs import OPERATIONS
 from mesh.operations.token_scope import scoped_arguments
+from mesh.storage.index_file import IndexReset
 from mesh.worknode.redaction import redacted
 
 __all__ = ["OPERATIONS", "handler_of", "perform"]
@@ -76,12 +78,20 @@ async def perform(context: Context, operation: Operation, args: object) -> Any:
     return results
 
 
+async def _handle(context: Context, operation: Operation, arguments: dict[str, Any]) -> Any:
+    """Call the handler. A read that finds the index damaged is repeated with a new one."""
+    if operation.effect == "read":
+        with suppress(IndexReset):
+            return await handler_of(operation)(context, arguments)
+    return await handler_of(operation)(context, arguments)
+
+
 async def _perform_one(context: Context, operation: Operation, arguments: dict[str, Any]) -> Any:
     if operation.effect == "read":
         # State that is applied but not yet durable could still be lost, so do not reveal it.
         await context.node.settled()
     try:
-        result = await handler_of(operation)(context, arguments)
+        result = await _handle(context, operation, arguments)
     except DamagedRecord as error:
         context.node.distrust(error)
         raise

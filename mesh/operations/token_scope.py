@@ -128,11 +128,12 @@ def is_within(store: Store, worknode_id: WorknodeId, root: WorknodeId) -> bool:
     while current is not None and current != root and current not in seen:
         seen.add(current)
         parent = store.parent(current)
-        current = _parent_before_trash(store, current) if parent == TRASH else parent
+        current = parent_before_trash(store, current) if parent == TRASH else parent
     return current == root
 
 
-def _parent_before_trash(store: Store, worknode_id: WorknodeId) -> WorknodeId | None:
+def parent_before_trash(store: Store, worknode_id: WorknodeId) -> WorknodeId | None:
+    """Return the last parent of an archived Worknode."""
     record, birth = store.worknodes.get(worknode_id), store.births.get(worknode_id)
     moves = [move for move in record.moves.values() if move.parent != TRASH] if record else []
     if moves:

@@ -29,7 +29,8 @@ from mesh.worknode.names import above, is_archived, short_id, title_of
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.store import Store
 from mesh.worknode.text import node_of, to_json
-from mesh.worknode.view import kind_of, walk
+from mesh.worknode.unfinished import unfinished_below
+from mesh.worknode.view import kind_of
 
 KIND: Final = "alert"
 #: The field that sets the escalation path for a subtree.
@@ -177,7 +178,7 @@ class Escalations:
     def _has_activity(self, alert: WorknodeId, scope: WorknodeId) -> bool:
         """Whether a task below *scope* has changed since the alert."""
         since_ms = self._created_ms(alert)
-        for _, node in walk(self.store, scope):
+        for node in unfinished_below(self.store, scope):
             if is_open_task(self.store, node):
                 record = self.store.worknodes.get(node)
                 if record is not None and milliseconds(record.updated[0]) > since_ms:

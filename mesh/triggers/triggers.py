@@ -10,12 +10,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator
+from itertools import islice
 from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.classes import define, field
-from crdt.hlc import milliseconds
+from crdt.hlc import milliseconds, pack
 from mesh.core.inputs import Now
 from mesh.triggers.agenda import NO_WORKNODE, Agenda, Item
 from mesh.triggers.control import Act, View, describe_error, stagger_ms
@@ -29,7 +30,8 @@ from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.store import Store
 from mesh.worknode.task_state import FREE, is_word
 from mesh.worknode.text import id_text
-from mesh.worknode.view import kind_of, walk
+from mesh.worknode.unfinished import unfinished_below
+from mesh.worknode.view import kind_of
 
 #: Active triggers per mesh. Further ones do not fire.
 TRIGGERS_MAX: Final = 1_024
@@ -62,6 +64,8 @@ class Triggers:
     _changed: set[WorknodeId] = field(init=False, repr=False)
     #: Changed Worknodes that triggers may be watching.
     _candidates: set[WorknodeId] = field(factory=set, repr=False)
+    #: Evicted tasks that have not been candidates yet. There may be too many to queue at once.
+    _history: Iterator[WorknodeId] | None = field(default=None, repr=False)
     #: For each idle trigger, when a task in its subtree last changed.
     _last_activity_ms: dict[WorknodeId, int] = field(factory=dict)
     #: The times of each trigger's latest rate-limited firings.
@@ -77,7 +81,7 @@ class Triggers:
     @property
     def deadline_ms(self) -> int | None:
         """The next deadline; immediately if changes are still unprocessed."""
-        return 0 if self._changed or self._candidates else self._agenda.next_ms
+        return 0 if self._changed or self._candidates or self._history else self._agenda.next_ms
 
     def decide(self, view: View, now: Now) -> list[Act]:
         """Return the firings that are due and that no node has carried out."""
@@ -126,7 +130,16 @@ class Triggers:
             self._agenda.put((node, NO_WORKNODE), wall_ms)
             if trigger.type != "cron":
                 is_watched = True
-                self._candidates.update(self.store.worknodes)
+                self._examine_all()
+
+    def _examine_all(self) -> None:
+        """Make every Worknode a candidate, except finished tasks older than all triggers."""
+        records = self.store.worknodes
+        self._candidates.update(records.resting(lambda _: True), records.hot())
+        # Deadlines concern only open tasks.
+        starts = [one.since_ms for one in self.known.values() if one.type in {"event", "idle"}]
+        if starts and records.finished:
+            self._history = records.finished.changed_since(pack(max(0, min(starts)), 0))
 
     def _schedule_watchers(self, wall_ms: int) -> None:
         """Schedule the triggers that watch the changed Worknodes."""
@@ -134,6 +147,10 @@ class Triggers:
             return
         # An emptied set keeps its memory until it is cleared.
         self._changed.clear()
+        due_ms = self._agenda.next_ms
+        if self._history and not self._candidates and (due_ms is None or due_ms > wall_ms):
+            self._candidates.update(islice(self._history, EVALUATIONS_MAX))
+            self._history = self._history if self._candidates else None
         watching = [trigger for trigger in self.known.values() if trigger.type != "cron"]
         for _ in range(min(len(self._candidates), EVALUATIONS_MAX)):
             node = self._candidates.pop()
@@ -228,7 +245,9 @@ class Triggers:
         last_ms = max(self._last_activity_ms.get(trigger.node, 0), trigger.since_ms)
         if self._evaluator.wall_ms < last_ms + span_ms:
             self._agenda.put(item, last_ms + span_ms)
-        elif any(is_open_task(self.store, node) for _, node in walk(self.store, trigger.place)):
+        elif any(
+            is_open_task(self.store, node) for node in unfinished_below(self.store, trigger.place)
+        ):
             # Partitions see different last changes, but these usually fall in the same period.
             yield Cause(str(last_ms // span_ms), last_ms + span_ms)
 

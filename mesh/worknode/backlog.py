@@ -35,7 +35,6 @@ from mesh.worknode.obstacles import (
     inherited_obstacle,
     own_obstacle,
 )
-from mesh.worknode.record import is_over
 from mesh.worknode.stage import END_STAGES, Stage, stage_by_obstacle
 from mesh.worknode.store import Store
 from mesh.worknode.task import ORDER_BITS, Row, row_of
@@ -128,8 +127,6 @@ class Backlog:
     #: The time for which tasks are sorted. `ready` advances it.
     now_ms: int = 0
     enforcement: GateEnforcement | None = None
-    #: Of the tasks read so far, those that were worked on more than once.
-    duplicated: set[WorknodeId] = field(factory=set, repr=False)
     _parked: set[WorknodeId] = field(factory=set, repr=False)
     #: A heap of the times at which a task's priority may rise.
     _rises: list[tuple[int, WorknodeId]] = field(factory=list, repr=False)
@@ -174,20 +171,6 @@ class Backlog:
         self._changed = self.store.follow()
         self._evicted = self.store.follow_evictions()
         self._changed.update(self.store.unfinished())
-
-    @property
-    def rows(self) -> dict[WorknodeId, Row]:
-        """The rows of all Worknodes. The first use reads every finished task."""
-        self.refresh()
-        return (
-            {node: row for node in self.store.worknodes if (row := self.row(node))}
-            if self.store.worknodes.finished or self.store.worknodes.resting(is_over)
-            else self._rows
-        )
-
-    def look_back(self, most: int) -> bool:
-        """Read up to *most* changed tasks; return whether all have been read."""
-        return self.refresh(most)
 
     def row(self, node: WorknodeId) -> Row | None:
         """Return the row of a Worknode; None if it does not exist."""
@@ -478,8 +461,6 @@ class Backlog:
             if row and not row.is_open and node in self.store.worknodes.finished:
                 self._relate(node, row, None)
                 self._urgency.pop(node, None)
-                if row.is_duplicated:
-                    self.duplicated.add(node)
         self._evicted.clear()
         if len(self._rises) > _RISES_PER_ROW_MAX * (len(self._rows) + 1):
             self._rises = sorted({rise for rise in self._rises if rise[1] in self._rows})
@@ -548,7 +529,6 @@ class Backlog:
                 _unlink(self._tasks_below, old.parent, node)
                 _unlink(self._held_below, old.parent, node)
         (self._parked.add if new and new.parked else self._parked.discard)(node)
-        (self.duplicated.add if new and new.is_duplicated else self.duplicated.discard)(node)
         if new is None:
             self._rows.pop(node, None)
             self._limited.discard(node)

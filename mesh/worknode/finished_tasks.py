@@ -49,7 +49,11 @@ class FinishedTasks:
         return isinstance(node, bytes) and self.page_number(node) is not None
 
     def __iter__(self) -> Iterator[WorknodeId]:
-        for number in list(self._latest):
+        return self.changed_since(0)
+
+    def changed_since(self, since_hlc: int) -> Iterator[WorknodeId]:
+        """Yield the tasks of the pages with a change at or after *since_hlc*, a page at a time."""
+        for number in [number for number, hlc in self._latest.items() if hlc >= since_hlc]:
             nodes = self._page(number).nodes
             yield from (node for node in nodes if self.page_number(node) == number)
 

@@ -48,7 +48,7 @@ _COMPARE: Final[Mapping[str, Callable[[Any, Any], bool]]] = {
 _EQUAL: Final = {"=", "==", "!="}
 _JOINS: Final = {"and": "and", "&&": "and", "or": "or", "||": "or"}
 _NOW: Final = re.compile(r"now\s*(?:([+-])\s*(.+))?", re.IGNORECASE)
-_NULL_WORDS: Final = {"none", "null", "unset", "nothing"}
+NULL_WORDS: Final = {"none", "null", "unset", "nothing"}
 
 View = Mapping[str, Any]
 Test = Callable[[View], bool]
@@ -240,7 +240,7 @@ class Predicate:
         if sign in {"~", "!~"}:
             needle = searchable(text)
             return lambda view: _contains(get(view), needle) == (sign == "~")
-        if sign in _EQUAL and text.lower() in _NULL_WORDS:
+        if sign in _EQUAL and text.lower() in NULL_WORDS:
             return lambda view: (get(view) in (None, "", [])) == (sign != "!=")
         if field_ref.name == "status" and sign in _EQUAL:
             return lambda view: self._has_status(view, text) == (sign != "!=")

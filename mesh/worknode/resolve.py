@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import partial
 from typing import Final, TypeAlias
 
 from capability.ids import TRASH, WorknodeId
@@ -27,6 +28,7 @@ from mesh.worknode.names import (
 from mesh.worknode.reading import Readable
 from mesh.worknode.store import Store
 from mesh.worknode.text import TRASH_NAME
+from mesh.worknode.unfinished import sibling_key
 
 Normalizer: TypeAlias = Callable[[str], str]
 
@@ -34,6 +36,8 @@ Normalizer: TypeAlias = Callable[[str], str]
 PREFIX_CHARACTERS_MIN: Final = 4
 #: Candidates listed in one error.
 CANDIDATES_MAX: Final = 5
+#: Among more siblings than this, a name is looked up in the index.
+SIBLINGS_READ_MAX: Final = 256
 
 _PREFIX: Final = re.compile(rf"[a-z2-7]{{{PREFIX_CHARACTERS_MIN},26}}", re.IGNORECASE | re.ASCII)
 _HINT: Final = (
@@ -45,7 +49,7 @@ def resolve(replica: Readable, text: str) -> WorknodeId:
     """
     Return the existing Worknode that *text* names; `.` and `/` are the root.
 
-    Cost: O(log n) for ids, and O(siblings) per component for paths.
+    Cost: O(log n) for ids, and at most O(siblings) per component for paths.
 
     Raises:
         NotFound: Nothing matches.
@@ -97,10 +101,19 @@ def _descend(
         level = [
             child
             for node in level
-            for child in replica.store.siblings(node)
+            for child in _candidates(replica.store, node, part)
             if _has_name(replica, child, part, normalize)
         ]
     return [node for node in level if replica.store.exists(node)]
+
+
+def _candidates(store: Store, parent: WorknodeId, name: str) -> list[WorknodeId]:
+    """Return the children of *parent* that may have this name, in order."""
+    is_large = len(store.tree.family(parent)) > SIBLINGS_READ_MAX
+    named = store.finder.named(parent, name) if store.finder and is_large else None
+    return (
+        store.siblings(parent) if named is None else sorted(named, key=partial(sibling_key, store))
+    )
 
 
 def _has_name(replica: Readable, node: WorknodeId, name: str, normalize: Normalizer) -> bool:

@@ -12,10 +12,10 @@ Source: Almeida, Shoker, Baquero, "Delta state replicated data types", JPDC 2018
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import repeat
-from typing import Final, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 from capability.columns import Registers
 from capability.ids import NodeKey, WorknodeId
@@ -68,6 +68,20 @@ PROGRESS: Final = (NS_WORK, "progress")
 Reported: TypeAlias = dict[WorknodeId, tuple[int, int]]
 
 
+class Finder(Protocol):
+    """
+    Lookups in an index outside the store, which spare reading every finished task.
+
+    A result may include others, so the caller verifies it. None means that the index cannot tell.
+    """
+
+    def named(self, parent: WorknodeId, name: str) -> set[WorknodeId] | None:
+        """Return the children of *parent* that have this name in a path."""
+
+    def labelled(self, label: str) -> Iterator[WorknodeId] | None:
+        """Return the tasks that have this label."""
+
+
 @define
 class Store:
     """The state of one replica. `order` and `dot_id` translate local dots for ties and hashes."""
@@ -87,6 +101,7 @@ class Store:
     maybe_unapproved: set[WorknodeId] = field(factory=set, repr=False, eq=False)
     #: How often origins were forgotten; indexes that follow their order then start again.
     forgotten: int = 0
+    finder: Finder | None = field(default=None, repr=False, eq=False)
     _followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
     _eviction_followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
     _parents: dict[WorknodeId, WorknodeId] = field(factory=dict, repr=False, eq=False)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, ClassVar, Final
 
@@ -15,7 +14,6 @@ from simulations.checkers.starts import components_of
 
 if TYPE_CHECKING:
     from mesh.worknode.backlog import Backlog
-    from mesh.worknode.task import Row
     from simulations.host import Host
 
 #: Three heartbeats of priority for the local region, one late heartbeat, and one poll.
@@ -35,9 +33,6 @@ class NoIdleAgents(Checker):
     #: By host and task: since when, in seconds, it has been free or had an unresponsive holder.
     _free: dict[int, dict[tuple[WorknodeId, bool], float]] = field(factory=dict)
     _checked_s: dict[int, float] = field(factory=dict)
-    #: By host and task: its backlog row when it was found to have ended. Any change to a task
-    #: replaces its row, so it can be skipped until then.
-    _ended: defaultdict[int, dict[WorknodeId, Row]] = field(factory=lambda: defaultdict(dict))
 
     def check(self, host: Host, backlog: Backlog) -> None:
         """Check after an agent of *host* found no task."""
@@ -65,13 +60,9 @@ class NoIdleAgents(Checker):
             for n in component
             if component[n] == component[host.number]
         }
-        ended = self._ended[host.number]
-        for task, row in backlog.rows.items():
-            if not row.is_task or ended.get(task) is row:
-                continue
+        for task in backlog.open():
             state = store.course(task)
             if state.is_ended:
-                ended[task] = row
                 continue
             if state.holder is None:
                 yield task, False

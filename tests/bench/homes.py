@@ -17,13 +17,14 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from mesh.worknode.search_index import SearchIndex, brief
+
 from capability.entry import decode_entry
 from capability.keys import SeedSigner
 from mesh.core.inputs import Now
 from mesh.core.records import PutEntry, PutMeta
 from mesh.replica.replica import Replica
 from mesh.storage import SqliteStore
-from mesh.worknode.search_index import SearchIndex, brief
 from mesh.worknode.view import LazyView, Views, walk, worknode_view
 from tests.bench.corpus import Disk, Writer, filled, tasks
 from tests.bench.measure import Answer, Curve, Row, best, rss_bytes, took

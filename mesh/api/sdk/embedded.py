@@ -4,16 +4,18 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from functools import wraps
+from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, ParamSpec
 
 from capability.errors import CapabilityError
 from crdt.classes import frozen
+from mesh.api.background import lasting
 from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.helpers import Helpers
 from mesh.api.sdk.session import Caller, Session, SessionState
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.features.events.watch import EventStream
+from mesh.features.index.service import keep_indexed
 from mesh.features.tasks.claim_reaper import release_dead_claims
 from mesh.node import node as plain
 from mesh.operations.args import WatchArgs
@@ -104,8 +106,11 @@ def _with_interface(
         async with open_plain(*args, **options) as running:
             background = Helpers()
             node = Node(running._parts, background.group)  # noqa: SLF001 - it is the same node
+            running.services.on_close(node.services.close)
             try:
                 async with background:
+                    indexing = partial(keep_indexed, node, only_if_used=True)
+                    background.group.start_soon(lasting, node, "index", indexing)
                     yield node
             finally:
                 await node.leave()

@@ -99,9 +99,13 @@ class Caller:
 
 def holder_name(context: Context, claim: Step) -> str:
     """Return the display name of the agent that made a claim."""
+    return actor_name(context, context.node.replica.author_of(claim.at), claim.session)
+
+
+def actor_name(context: Context, author: NodeKey, session: bytes) -> str:
+    """Return the display name of a session's agent, or else of its node."""
     replica = context.node.replica
-    author = replica.author_of(claim.at)
-    name = agent_name(replica, agent_of(replica, author, claim.session))
+    name = agent_name(replica, agent_of(replica, author, session))
     return name or Views(replica, label=context.labels()).who(author)
 
 

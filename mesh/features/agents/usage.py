@@ -9,7 +9,7 @@ the node that made a claim can report on it.
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping
-from typing import Final, TypedDict
+from typing import Final, NamedTuple, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN, NS_WORK, OP_CLAIM, OP_RESULT
@@ -49,6 +49,52 @@ class Usage(TypedDict):
     unpriced_runs: int
 
 
+class Used(NamedTuple):
+    """What one run has consumed; None if it was not reported."""
+
+    duration_ms: int
+    input_tokens: int | None
+    cached_tokens: int | None
+    output_tokens: int | None
+    cost_micros: int | None
+
+    @property
+    def tokens(self) -> int | None:
+        return _add(_add(self.input_tokens, self.cached_tokens), self.output_tokens)
+
+    @property
+    def is_unpriced(self) -> bool:
+        """Whether it has used tokens at an unknown cost."""
+        return self.cost_micros is None and bool(self.tokens)
+
+
+@define
+class UsageSum:
+    """The running total of any number of runs."""
+
+    runs: int = 0
+    unpriced_runs: int = 0
+    used: Used = Used(0, None, None, None, None)
+
+    def add(self, used: Used) -> None:
+        self.runs += 1
+        self.unpriced_runs += used.is_unpriced
+        self.used = Used._make(map(_add, self.used, used))
+
+    def total(self) -> Usage:
+        used = self.used
+        return {
+            "runs": self.runs,
+            "seconds": used.duration_ms / 1_000,
+            "tokens": used.tokens,
+            "input_tokens": used.input_tokens,
+            "cached_tokens": used.cached_tokens,
+            "output_tokens": used.output_tokens,
+            "cost_usd": None if used.cost_micros is None else used.cost_micros / MICROS_PER_USD,
+            "unpriced_runs": self.unpriced_runs,
+        }
+
+
 @define
 class Reported:
     """The merged reports on one attempt; `at_ms` is the time of the latest."""
@@ -65,7 +111,7 @@ class Reported:
 
     @property
     def tokens(self) -> int | None:
-        return _sum((self.input_tokens, self.cached_tokens, self.output_tokens))
+        return _add(_add(self.input_tokens, self.cached_tokens), self.output_tokens)
 
     def merge(self, report: Mapping[str, object]) -> bool:
         """Take in one report, ignoring malformed values; return whether it added anything."""
@@ -111,6 +157,12 @@ class Run:
             return self.reported.run_ms or 0
         return max(0, milliseconds(self.end.hlc) - milliseconds(self.claim.hlc))
 
+    @property
+    def used(self) -> Used:
+        reported = self.reported
+        tokens = reported.input_tokens, reported.cached_tokens, reported.output_tokens
+        return Used(self.duration_ms, *tokens, reported.cost_micros)
+
 
 def runs_of(replica: Replica, task_id: WorknodeId) -> list[Run]:
     """Return the runs of a task in order. Claims of reviewers and landers are not runs."""
@@ -127,16 +179,28 @@ def runs_of(replica: Replica, task_id: WorknodeId) -> list[Run]:
 
 
 def counted_runs(replica: Replica, task_id: WorknodeId) -> list[Run]:
-    """Return the runs for sums and budgets. Checks and lost races count only with usage."""
-    runs = runs_of(replica, task_id)
-    if not runs:
-        return runs
-    fates, is_check = replica.store.course(task_id).fates, checked_task(replica.store, task_id)
-    return [
-        run
-        for run in runs
-        if run.reported.at_ms or not (is_check or (fates[run.claim.at] == LOST and not run.result))
-    ]
+    """Return the runs for sums and budgets."""
+    return [run for run in runs_of(replica, task_id) if is_counted(replica, task_id, run)]
+
+
+def is_counted(replica: Replica, task_id: WorknodeId, run: Run) -> bool:
+    """Return whether sums and budgets include a run. Checks and lost races need reported usage."""
+    if run.reported.at_ms:
+        return True
+    has_lost = not run.result and replica.store.course(task_id).fates[run.claim.at] == LOST
+    return not has_lost and not checked_task(replica.store, task_id)
+
+
+def took_s(replica: Replica, task: WorknodeId) -> int | None:
+    """Return the seconds from the claim to the winning result, or None if there is no result."""
+    course = replica.store.course(task)
+    if course.result is None:
+        return None
+    author = replica.author_of(course.result.at)
+    claim = course.claims.get((author, course.result.attempt))
+    if claim is None:
+        return None
+    return (milliseconds(course.result.hlc) - milliseconds(claim.hlc) + 500) // 1_000
 
 
 @define
@@ -197,26 +261,11 @@ def report_write(task_id: WorknodeId, attempt: int, report: Mapping[str, object]
 
 def total_usage(runs: Iterable[Run]) -> Usage:
     """Add up the usage of *runs*."""
-    runs = list(runs)
-    reports = [run.reported for run in runs]
-    micros = _sum(report.cost_micros for report in reports)
-    return {
-        "runs": len(runs),
-        "seconds": sum(run.duration_ms for run in runs) / 1_000,
-        "tokens": _sum(report.tokens for report in reports),
-        "input_tokens": _sum(report.input_tokens for report in reports),
-        "cached_tokens": _sum(report.cached_tokens for report in reports),
-        "output_tokens": _sum(report.output_tokens for report in reports),
-        "cost_usd": None if micros is None else micros / MICROS_PER_USD,
-        "unpriced_runs": sum(map(is_unpriced, reports)),
-    }
+    total = UsageSum()
+    for run in runs:
+        total.add(run.used)
+    return total.total()
 
 
-def is_unpriced(report: Reported) -> bool:
-    """Whether an attempt has used tokens at an unknown cost."""
-    return bool(report.tokens) and report.cost_micros is None
-
-
-def _sum(counts: Iterable[int | None]) -> int | None:
-    known = [count for count in counts if count is not None]
-    return sum(known) if known else None
+def _add(one: int | None, other: int | None) -> int | None:
+    return other if one is None else one + (other or 0)

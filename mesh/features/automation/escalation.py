@@ -26,7 +26,8 @@ from mesh.worknode.names import short_id, title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, from_json, node_value, parse_duration
-from mesh.worknode.view import WorknodeSummary, kind_of, walk
+from mesh.worknode.unfinished import find_below
+from mesh.worknode.view import WorknodeSummary, kind_of
 
 
 class EscalationStep(TypedDict):
@@ -80,9 +81,7 @@ def _view(context: Context, node: WorknodeId) -> Escalations:
     replica = context.node.replica
     owner, steps = path_of(replica, node)
     escalations: list[OpenEscalation] = []
-    for _, alert in walk(replica.store, node):
-        if kind_of(replica.store, alert) != KIND:
-            continue
+    for alert in find_below(replica.store, node, lambda item: kind_of(replica.store, item) == KIND):
         reader = read_fields(replica, alert)
         if reader.register(NS_PLAIN, ESCALATES) and reader.register(NS_WORK, "status") != "over":
             view = context.view(alert)

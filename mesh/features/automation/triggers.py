@@ -41,6 +41,7 @@ from mesh.worknode.predicate import Predicate
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, id_text, iso, parse_duration
+from mesh.worknode.unfinished import find_below
 from mesh.worknode.view import Views, kind_of, walk
 
 #: Maximum number of upcoming firings or matching Worknodes that `trigger test` lists.
@@ -235,9 +236,9 @@ def _dry_run(
 
 
 def all_triggers(context: Context) -> list[WorknodeId]:
-    """Return the triggers that are not archived. Cost: O(Worknodes)."""
+    """Return the triggers that are not archived. Cost: O(unfinished Worknodes)."""
     store = context.node.replica.store
-    return [node for _, node in walk(store, store.root) if kind_of(store, node) == KIND]
+    return find_below(store, store.root, lambda node: kind_of(store, node) == KIND)
 
 
 async def list_(context: Context, _: TriggerListArgs) -> list[TriggerView]:

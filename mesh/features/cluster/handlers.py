@@ -19,12 +19,12 @@ from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
 from mesh.core.inputs import Address
 from mesh.features.access.references import WorknodeRef, worknode_ref
 from mesh.features.access.rights import ExpiringGrant, expiring_grants
+from mesh.features.index.service import index_of, ready_index
 from mesh.features.monitoring.disk import DiskUsage, disk
 from mesh.features.monitoring.node_status import NodeStatus, PeerStatus, node_status
 from mesh.features.monitoring.peer_down import resolve_writes
 from mesh.operations.args import DownArgs, ForgetArgs, InviteArgs, PeersArgs, StatusArgs, SyncArgs
 from mesh.operations.context import Context
-from mesh.operations.timeslice import READ_AT_ONCE
 from mesh.operations.version import VERSION
 from mesh.replica.transient import current_members, ephemeral_label, forget_write
 from mesh.transport.tcp import is_loopback
@@ -109,7 +109,7 @@ async def status(context: Context, _: StatusArgs) -> StatusResult:
         "version": VERSION,
         "region": context.node.beats.region,
         "unsent": unsent(context),
-        "duplicates": _duplicates(context),
+        "duplicates": await _duplicates(context),
         "astray": _orphans(context),
         "home": str(home),
         "free_bytes": shutil.disk_usage(home).free,
@@ -118,11 +118,9 @@ async def status(context: Context, _: StatusArgs) -> StatusResult:
     }
 
 
-def _duplicates(context: Context) -> int:
-    """Count the tasks that ran more than once. A node that has just started may not know all."""
-    backlog = context.node.tasks
-    backlog.look_back(READ_AT_ONCE)
-    return len(backlog.duplicated)
+async def _duplicates(context: Context) -> int:
+    """Count the tasks that ran more than once. While the index is built, some may be missing."""
+    return (await ready_index(context.node) or index_of(context.node)).duplicates()
 
 
 def unsent(context: Context) -> int:

@@ -20,6 +20,7 @@ from crdt.classes import frozen
 from mesh.core.errors import Conflict
 from mesh.core.writes import AddToSet, RemoveFromSet, SetRegister, Write
 from mesh.features.agents.claim_views import WorkView, work_view
+from mesh.features.index.subtrees import TASKS, descendants
 from mesh.features.landing.records import (
     COMMITS,
     commit_in,
@@ -47,7 +48,6 @@ from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
 from mesh.worknode.text import Json, from_json, id_text
-from mesh.worknode.view import walk
 
 VIA_MESH: Final = "mesh"
 #: The folder below the root that holds the roles and the bundles of target branches.
@@ -221,7 +221,7 @@ async def audit(context: Context, args: LanderAuditArgs) -> list[EarlierLanding]
     if not role.view()["superseded"]:
         return []
     term, turns, landings = role.term, TimeSlices(context.node), []
-    for _, task_id in walk(replica.store, replica.store.root):
+    for _, task_id in await descendants(context.node, replica.store.root, TASKS):
         await turns.next()
         landing, target = landing_of(replica, task_id), target_of(replica, task_id)
         if landing is None or target is None or landing["term"] in {None, term}:

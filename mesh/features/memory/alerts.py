@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN, NS_WORK
 from crdt.cells import SET
-from mesh.features.memory.index import recollection
+from mesh.features.index.service import ready_index
+from mesh.features.index.subtrees import of_kind
 from mesh.operations.context import Context
 from mesh.triggers.effects import ESCALATES
 from mesh.triggers.escalations import KIND
@@ -19,12 +18,10 @@ from mesh.worknode.view import kind_of
 
 async def open_escalations(context: Context, task_id: WorknodeId) -> list[WorknodeId]:
     """Return the unresolved escalations of a task. Cost: O(alerts)."""
-    candidates: Iterable[WorknodeId]
-    if context.is_running:
-        candidates = (await recollection(context.node)).by_kind.get(KIND, ())
+    store = context.node.replica.store
+    if index := await ready_index(context.node):
+        candidates = of_kind(index, KIND)
     else:
-        # Building the index for one command would read every Worknode in full.
-        store = context.node.replica.store
         candidates = [node for node in store.unfinished() if kind_of(store, node) == KIND]
     replica, about = context.node.replica, node_value(task_id)
     return sorted(

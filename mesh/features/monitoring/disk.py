@@ -12,7 +12,7 @@ from crdt.classes import define, field
 from crdt.hlc import milliseconds, pack
 from mesh.core.errors import StorageError
 from mesh.node.node import Node
-from mesh.storage import blobs
+from mesh.storage import blobs, index_file
 from mesh.storage.sizes import sizes
 
 #: How long table sizes are cached; measuring them reads the whole database.
@@ -83,7 +83,7 @@ def _database(path: Path) -> dict[str, int]:
 
 def _files(home: Path) -> dict[str, int]:
     """Return the total file sizes by category."""
-    by_category = {"database": 0, "logs": 0, "processes": 0, "files": 0, "old": 0}
+    by_category = {"database": 0, "logs": 0, "processes": 0, "files": 0, "old": 0, "index": 0}
     for path in home.rglob("*"):
         try:
             size = path.lstat().st_size if path.is_file() else 0
@@ -94,6 +94,8 @@ def _files(home: Path) -> dict[str, int]:
             by_category["old"] += size
         elif first == blobs.FOLDER:
             by_category["files"] += size
+        elif first.startswith(index_file.NAME):
+            by_category["index"] += size
         elif first.startswith("node.log"):
             by_category["logs"] += size
         else:

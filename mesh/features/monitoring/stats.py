@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Final, NotRequired, TypedDict
 
-from crdt.cells import dot_entry
 from crdt.classes import define
+from crdt.codec import INT_MAX
 from crdt.hlc import milliseconds
 from mesh.core.errors import Precondition
 from mesh.core.timing import Timing
-from mesh.features.agents.claim_views import holder_name
+from mesh.features.agents.claim_views import actor_name
+from mesh.features.index.items import Actor
+from mesh.features.index.service import Index, current_index
+from mesh.features.index.subtrees import PAGE_ROWS, TASKS
 from mesh.features.monitoring.disk import DiskUsage, disk
 from mesh.features.monitoring.metric_formats import influx, prometheus
 from mesh.features.monitoring.node_status import node_status
@@ -19,8 +22,7 @@ from mesh.features.tasks.ready import BacklogCounts, count
 from mesh.observe.processes import own_memory
 from mesh.operations.args import StatsArgs
 from mesh.operations.context import Context
-from mesh.operations.timeslice import READ_AT_ONCE, TimeSlices
-from mesh.worknode.task_state import Step
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
 
 #: The window for agent metrics.
 WORK_S: Final = 3_600.0
@@ -100,10 +102,12 @@ async def stats(context: Context, args: StatsArgs) -> Stats:
 
 
 async def figures(context: Context) -> Stats:
-    """Collect current gauges, and counters since startup. Cost: O(tasks), in time slices."""
+    """Collect current gauges, and counters since startup. Cost: O(open and recent tasks)."""
     import resource  # noqa: PLC0415 - no command needs it
 
     node = context.node
+    index = await current_index(node)
+    await refresh_backlog(node, TimeSlices(node))
     status, used = node_status(node), resource.getrusage(resource.RUSAGE_SELF)
     running = [
         one for one in await ps(context, {"all": False}) if one["node_id"] == status["node_id"]
@@ -136,8 +140,8 @@ async def figures(context: Context) -> Stats:
         "storage": _shown(node.commits),
         "operations": calls,
         "tasks": count(context),
-        "agents": await _agents(context),
-        "duplicates": len(node.tasks.duplicated),
+        "agents": await _agents(context, index),
+        "duplicates": index.duplicates(),
     }
 
 
@@ -159,32 +163,31 @@ class _Work:
     took_ms: int = 0
     busy_ms: int = 0
 
+    def add(self, completed: int, took_ms: int, busy_ms: int) -> None:
+        self.completed += completed
+        self.took_ms += took_ms
+        self.busy_ms += busy_ms
 
-async def _agents(context: Context) -> list[AgentStats]:
+
+async def _agents(context: Context, index: Index) -> list[AgentStats]:
     """Return metrics for the agents on any node that held a task in the last hour."""
-    tasks, store = context.node.tasks, context.node.replica.store
-    turns = TimeSlices(context.node)
-    while not tasks.look_back(READ_AT_ONCE):
-        await turns.next()
-    now_ms = context.node.now().wall_ms
+    node, turns = context.node, TimeSlices(context.node)
+    now_ms = node.now().wall_ms
     since_ms = now_ms - round(1000 * WORK_S)
-    found: defaultdict[str, _Work] = defaultdict(_Work)
-    recent = [pair for pair in tasks.rows.items() if pair[1].holder or pair[1].ended_ms >= since_ms]
-    for task_id, row in recent:
+    by_actor: defaultdict[Actor, _Work] = defaultdict(_Work)
+    for key, work in (await _completed(index, since_ms)).items():
+        by_actor[index.actor(key)] = work
         await turns.next()
-        if context.node.replica.store is not store:
-            break  # The replica was rebuilt meanwhile, and these rows are void.
-        course = store.course(task_id)
-        if row.holder is not None:
-            _add_time(found[holder_name(context, row.holder)], row.holder, since_ms, now_ms)
-        result = course.result
-        if result is not None and milliseconds(result.hlc) >= since_ms:
-            author = store.order(dot_entry(result.at))[0]
-            claim = course.claims[author, result.attempt]
-            work, ended_ms = found[holder_name(context, claim)], milliseconds(result.hlc)
-            work.completed += 1
-            work.took_ms += max(0, ended_ms - milliseconds(claim.hlc))
-            _add_time(work, claim, since_ms, ended_ms)
+    await node.settled()
+    for task_id in list(node.tasks.held.tasks(None)):
+        if (row := node.tasks.row(task_id)) and (claim := row.holder):
+            work = by_actor[Actor(node.replica.author_of(claim.at), claim.session)]
+            work.busy_ms += max(0, now_ms - max(since_ms, milliseconds(claim.hlc)))
+        await turns.next()
+    found: defaultdict[str, _Work] = defaultdict(_Work)
+    for actor, work in by_actor.items():
+        found[actor_name(context, *actor)].add(work.completed, work.took_ms, work.busy_ms)
+        await turns.next()
     return [
         {
             "name": name,
@@ -196,5 +199,21 @@ async def _agents(context: Context) -> list[AgentStats]:
     ]
 
 
-def _add_time(work: _Work, claim: Step, since_ms: int, until_ms: int) -> None:
-    work.busy_ms += max(0, until_ms - max(since_ms, milliseconds(claim.hlc)))
+async def _completed(index: Index, since_ms: int) -> dict[int, _Work]:
+    """Add up the results since *since_ms* by actor. SQLite does so, a page at a time."""
+    totals: defaultdict[int, _Work] = defaultdict(_Work)
+    turns, first_ms = TimeSlices(index.node), since_ms
+    tasks = f"FROM item WHERE {TASKS.sql} AND ended_ms >= ?1"
+    page_end = f"SELECT ended_ms {tasks} ORDER BY ended_ms LIMIT 1 OFFSET {PAGE_ROWS}"
+    sums = (
+        "SELECT result_actor, count(*), sum(max(0, result_ms - claim_ms)), "
+        f"sum(max(0, result_ms - max(claim_ms, ?3))) {tasks} "
+        "AND ended_ms <= ?2 AND result_ms >= ?3 GROUP BY result_actor"
+    )
+    while first_ms <= INT_MAX:
+        ((last_ms,),) = index.rows(page_end, first_ms) or [(INT_MAX,)]
+        for actor, *amounts in index.rows(sums, first_ms, last_ms, since_ms):
+            totals[actor].add(*amounts)
+        first_ms = last_ms + 1
+        await turns.next()
+    return totals

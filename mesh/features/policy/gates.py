@@ -18,6 +18,8 @@ from capability.ops import NS_APPROVAL, NS_PLAN
 from mesh.core.errors import NotFound, UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.agents.claim_views import Caller, current_delivery
+from mesh.features.index.items import State
+from mesh.features.index.subtrees import Where, descendants
 from mesh.features.query.listing import WorknodeRef, parse_context, reference
 from mesh.operations.args import GateAddArgs, GateListArgs, GateRemoveArgs
 from mesh.operations.context import Context
@@ -31,13 +33,18 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import COMPLETED
 from mesh.worknode.text import Json, from_json
-from mesh.worknode.view import kind_of, walk
+from mesh.worknode.view import kind_of
 
 #: Gates on one Worknode. A guess.
 GATES_MAX: Final = 32
 _NAME_BYTES_MAX: Final = 64
 #: Worknodes that a listing reads before it yields to other calls.
 _TURN: Final = 200
+#: Worknodes that define a gate, and completed tasks if the mesh has any gate.
+_GATED: Final = Where("gates IS NOT NULL") | (
+    Where(f"state IN ({State.UNAPPROVED}, {State.DONE})")
+    & Where("EXISTS (SELECT 1 FROM item WHERE gates IS NOT NULL)")
+)
 
 
 class NamedGate(GateRules):
@@ -168,7 +175,7 @@ async def list_(context: Context, args: GateListArgs) -> GateList:
     """List the gates above and below a Worknode, and the tasks that completed without them."""
     replica, subtree = context.node.replica, _subtree(context, args["on"])
     gates, unattested = gates_over(replica.store, subtree), []
-    for number, (_, task_id) in enumerate(walk(replica.store, subtree), 1):
+    for number, (_, task_id) in enumerate(await descendants(context.node, subtree, _GATED), 1):
         if number % _TURN == 0:
             await trio.lowlevel.checkpoint()
         gates += gates_at(replica.store, task_id)

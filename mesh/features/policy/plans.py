@@ -49,6 +49,7 @@ from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.record import CLAIMABLE, CLOSED
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, from_json, id_text, to_json
+from mesh.worknode.unfinished import unfinished_below
 from mesh.worknode.view import kind_of, walk
 
 KEY: Final = b"plan"
@@ -171,18 +172,27 @@ def plan_at(replica: Readable, subtree: WorknodeId, *, is_any: bool = False) -> 
 def _current_phase(
     replica: Readable, subtree: WorknodeId, phases: Sequence[Scope], start: str
 ) -> str:
-    """Return the first phase from *start* that has open tasks, or none yet. Cost: O(subtree)."""
-    names = list(dropwhile(start.__ne__, (scope.name for scope in phases)))
-    is_finished: dict[object, bool] = {}
-    for _, item in walk(replica.store, subtree):
-        fields = read_fields(replica, item)
-        for label in fields.members(NS_PLAIN, "labels", SET):
-            if label in names and kind_of(replica.store, item) in CLAIMABLE:
-                is_closed = fields.register(NS_WORK, "status") in CLOSED
-                is_finished[label] = is_finished.get(label, True) and is_closed
-    return next(
-        (name for name in names if not is_finished.get(name)), names[-1] if names else start
-    )
+    """Return the first phase from *start* that has open tasks, or none yet. Cost: O(open tasks)."""
+    store, names = replica.store, list(dropwhile(start.__ne__, (scope.name for scope in phases)))
+
+    def labels(item: WorknodeId) -> Sequence[object]:
+        is_task = kind_of(store, item) in CLAIMABLE
+        return read_fields(replica, item).members(NS_PLAIN, "labels", SET) if is_task else ()
+
+    def has_tasks(name: str) -> bool:
+        items = store.finder.labelled(name) if store.finder else None
+        if items is None:
+            items = (item for _, item in walk(store, subtree))
+        return any(subtree in above(store, item) and name in labels(item) for item in items)
+
+    in_progress = {
+        label
+        for item in unfinished_below(store, subtree)
+        for label in labels(item)
+        if label in names and read_fields(replica, item).register(NS_WORK, "status") not in CLOSED
+    }
+    unfinished = (name for name in names if name in in_progress or not has_tasks(name))
+    return next(unfinished, names[-1] if names else start)
 
 
 def _scopes(stored: Json) -> tuple[Scope, ...]:

@@ -2,26 +2,28 @@
 Budgets and what has been spent against them.
 
 A budget limits the runs, tokens or money of a subtree within a rolling period. Spending is derived
-from the claims and usage reports in the replica, so every node computes it for itself. A subtree is
-read once, when its budget is first needed; after that, only the Worknodes that change are read.
-Archived tasks still count.
+from the claims and usage reports in the replica, so every node computes it for itself. It is added
+up from the index when a budget is first needed or a subtree moves, and then follows the index's
+changes. Archived tasks still count.
 """
 
 from __future__ import annotations
 
-import heapq
-from collections.abc import Iterator
-from itertools import chain
+from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final, NamedTuple
 
-from capability.ids import TRASH, WorknodeId
+from capability.ids import WorknodeId
 from capability.ops import NS_PLAN
 from crdt.cells import REGISTER, RegisterCell
-from crdt.classes import define, field, frozen
-from mesh.features.agents.usage import counted_runs, is_unpriced
+from crdt.classes import define, frozen
+from crdt.codec import INT_MAX
+from mesh.features.index.items import Item
+from mesh.features.index.service import Index, index_of
+from mesh.features.index.tables import Previous, Spent, spent_by
 from mesh.node.node import Node
 from mesh.operations.token_scope import is_within
-from mesh.replica.replica import Replica
+from mesh.storage.index_file import IndexReset
 from mesh.worknode.names import above
 from mesh.worknode.store import Store
 from mesh.worknode.text import to_json
@@ -30,6 +32,11 @@ from mesh.worknode.text import to_json
 BUDGET: Final = (NS_PLAN, "_budget")
 #: The share of a limit at which people are warned.
 WARNING_SHARE: Final = 0.8
+_SUMS: Final = """
+    SELECT coalesce(scope, parent), id = ?, count(*), total(tokens), total(cost), total(unpriced)
+    FROM spent CROSS JOIN item ON item.key = spent.item
+    WHERE at_ms > ? AND at_ms <= ? GROUP BY 1, 2
+"""
 
 
 @frozen
@@ -89,7 +96,7 @@ def spending_on(node: Node, worknode_id: WorknodeId) -> list[Spending]:
     """Return the budgets that apply to a Worknode, nearest first. Cost without any: O(depth)."""
     store = node.replica.store
     return [
-        _ledger(node).spending(node.replica, subtree, budget, node.now().wall_ms)
+        _ledger(node).spending(subtree, budget, node.now().wall_ms)
         for subtree in (worknode_id, *above(store, worknode_id))
         if (budget := budget_of(store, subtree)) is not None
     ]
@@ -107,105 +114,94 @@ def tracked_spending(node: Node) -> list[Spending]:
     ]
 
 
-def _subtree(store: Store, root: WorknodeId) -> Iterator[WorknodeId]:
-    pending = [root]
-    while pending:
-        yield (node := pending.pop())
-        pending.extend(store.tree.family(node))
-
-
 @define(eq=False)
 class _Window:
-    """The runs below one Worknode within a rolling period, and their running total."""
+    """The running total of the indexed runs in one subtree that are later than `since_ms`."""
 
     subtree: WorknodeId
     period_s: int | None
-    used: Amounts = field(factory=Amounts)
-    #: The Worknodes that were in the subtree when they were last read.
-    members: set[WorknodeId] = field(factory=set)
-    _by_task: dict[WorknodeId, Amounts] = field(factory=dict)
-    #: A heap of (time, task): when a run of the task leaves the period.
-    _expiries: list[tuple[int, WorknodeId]] = field(factory=list)
-    #: The time of each task's latest entry in the heap, so that none is pushed twice.
-    _next: dict[WorknodeId, int] = field(factory=dict)
+    since_ms: int = -1
+    #: None if it has to be added up again.
+    used: Amounts | None = None
+    #: The position in the index's queue up to which the subtree is indexed.
+    seq: int | None = None
 
-    def update(self, replica: Replica, node: WorknodeId, now_ms: int) -> None:
-        """Account for a change of *node*, and of all below it if it has moved in or out."""
-        store = replica.store
-        is_inside = is_within(store, node, self.subtree)
-        if is_inside == (node in self.members):
-            if is_inside:
-                self._count(replica, node, now_ms)
-            return
-        for member in _subtree(store, node):
-            if is_inside:
-                self.members.add(member)
-                self._count(replica, member, now_ms)
-            else:
-                self.members.discard(member)
-                self._replace(member, Amounts())
+    def contains(self, store: Store, node: WorknodeId, scope: WorknodeId | None) -> bool:
+        return node == self.subtree or (scope is not None and is_within(store, scope, self.subtree))
 
-    def expire(self, replica: Replica, now_ms: int) -> None:
-        """Drop the runs that have left the period."""
-        while self._expiries and self._expiries[0][0] <= now_ms:
-            _, task = heapq.heappop(self._expiries)
-            if task in self.members:
-                self._count(replica, task, now_ms)
+    def add(self, amounts: Iterable[int], sign: int) -> None:
+        if self.used is not None:
+            pairs = zip(self.used, amounts, strict=True)
+            self.used = Amounts(*(used + sign * int(amount) for used, amount in pairs))
 
-    def _count(self, replica: Replica, task: WorknodeId, now_ms: int) -> None:
-        runs = counted_runs(replica, task)
-        if self.period_s is not None:
-            period_ms = 1_000 * self.period_s
-            runs = [run for run in runs if run.at_ms + period_ms > now_ms]
-        amounts = Amounts(
-            len(runs),
-            sum(run.reported.tokens or 0 for run in runs),
-            sum(run.reported.cost_micros or 0 for run in runs),
-            sum(is_unpriced(run.reported) for run in runs),
-        )
-        if runs and self.period_s is not None:
-            expiry = (min(run.at_ms for run in runs) + 1_000 * self.period_s, task)
-            if self._next.get(task) != expiry[0]:
-                heapq.heappush(self._expiries, expiry)
-                self._next[task] = expiry[0]
-        self._replace(task, amounts)
+    def add_runs(self, runs: Iterable[Spent], sign: int) -> None:
+        for run in runs:
+            if run.at_ms > self.since_ms:
+                self.add((1, run.tokens, run.cost_micros, run.is_unpriced), sign)
 
-    def _replace(self, task: WorknodeId, amounts: Amounts) -> None:
-        before = self._by_task.pop(task, Amounts())
-        if amounts.runs:
-            self._by_task[task] = amounts
-        else:
-            self._next.pop(task, None)
-        changes = zip(self.used, before, amounts, strict=True)
-        self.used = Amounts(*(used - old + new for used, old, new in changes))
+    def add_period(self, index: Index, after_ms: int, until_ms: int, sign: int) -> None:
+        for scope, is_root, *amounts in index.rows(_SUMS, self.subtree, after_ms, until_ms):
+            if is_root or (scope and is_within(index.node.replica.store, scope, self.subtree)):
+                self.add(amounts, sign)
 
 
-@define(eq=False)
 class _Ledger:
-    """The windows of one store, kept current by following its changes."""
+    """The windows of one node, kept current by observing its index."""
 
-    store: Store
-    changed: set[WorknodeId]
-    windows: dict[WorknodeId, _Window] = field(factory=dict)
+    def __init__(self, index: Index) -> None:
+        self.windows: dict[WorknodeId, _Window] = {}
+        self._index, self._generation = index, index.generation
+        index.observers.append(self._observe)
 
-    def spending(
-        self, replica: Replica, subtree: WorknodeId, budget: Budget, now_ms: int
-    ) -> Spending:
-        while self.changed:
-            node = self.changed.pop()
-            for other in self.windows.values():
-                other.update(replica, node, now_ms)
+    def spending(self, subtree: WorknodeId, budget: Budget, now_ms: int) -> Spending:
         window = self.windows.get(subtree)
         if window is None or window.period_s != budget.period_s:
             window = self.windows[subtree] = _Window(subtree, budget.period_s)
-            for root in chain([subtree], self.store.tree.family(TRASH)):
-                window.update(replica, root, now_ms)
-        window.expire(replica, now_ms)
-        return Spending(subtree, budget, window.used)
+        since_ms = -1 if budget.period_s is None else max(-1, now_ms - 1_000 * budget.period_s)
+        # First a damaged file is replaced, and then an unwritable one.
+        for _ in range(2):
+            with suppress(IndexReset):
+                return Spending(subtree, budget, self._used(window, since_ms))
+        return Spending(subtree, budget, self._used(window, since_ms))
+
+    def _used(self, window: _Window, since_ms: int) -> Amounts:
+        index, store = self._index, self._index.node.replica.store
+        index.open_now()
+        if self._generation != index.generation:
+            self._generation = index.generation
+            self._invalidate()
+
+        def is_needed(node: WorknodeId) -> bool:
+            # A Worknode that is outside now may have been inside when it was indexed.
+            return is_within(store, node, window.subtree) or index.is_indexed(node)
+
+        if window.used is not None:
+            window.seq = index.refresh_now(is_needed, window.seq)
+        if window.used is None:
+            window.seq = index.refresh_now(is_needed, None)
+            window.used, window.since_ms = Amounts(), since_ms
+            window.add_period(index, since_ms, INT_MAX, 1)
+        elif since_ms > window.since_ms:
+            window.add_period(index, window.since_ms, since_ms, -1)
+            window.since_ms = since_ms
+        return window.used
+
+    def _invalidate(self) -> None:
+        for window in self.windows.values():
+            window.used = None
+
+    def _observe(self, node: WorknodeId, item: Item, previous: Previous | None) -> None:
+        store = self._index.node.replica.store
+        before = item.scope if previous is None else previous.scope
+        if before != item.scope and store.tree.family(node):
+            self._invalidate()
+        old, new = previous.spent if previous else [], spent_by(item.runs)
+        for window in self.windows.values() if old != new or before != item.scope else ():
+            if old and window.contains(store, node, before):
+                window.add_runs(old, -1)
+            if new and window.contains(store, node, item.scope):
+                window.add_runs(new, 1)
 
 
 def _ledger(node: Node) -> _Ledger:
-    store, ledger = node.replica.store, node.services.find(_Ledger)
-    if ledger is None or ledger.store is not store:
-        ledger = node.services.add(_Ledger(store, store.follow()))
-    return ledger
+    return node.services.get(_Ledger, lambda: _Ledger(index_of(node)))

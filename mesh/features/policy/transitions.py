@@ -46,7 +46,8 @@ from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import COMPLETED, ENDED, FREE
 from mesh.worknode.text import Json, from_json, to_json
-from mesh.worknode.view import kind_of, walk
+from mesh.worknode.unfinished import unfinished_below
+from mesh.worknode.view import kind_of
 
 #: The register that records who removed an open task from the scope of a gate or plan.
 EXEMPTED: Final = "exempted"
@@ -209,7 +210,7 @@ def _escaped(context: Context, target: WorknodeId, batch: Sequence[Write]) -> li
         plan for ancestor in former_ancestors if (plan := plan_at(replica, ancestor)) is not None
     ]
     if plans or any(gates_at(store, ancestor) for ancestor in former_ancestors):
-        for task_id in (target, *(descendant for _, descendant in walk(store, target))):
+        for task_id in (target, *unfinished_below(store, target)):
             if _is_open(context, task_id):
                 applying = gates_of(context, task_id)
                 escaped |= {

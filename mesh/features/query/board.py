@@ -21,7 +21,10 @@ from mesh.features.agents.claim_views import (
     last_failure,
     result_summary,
 )
-from mesh.features.query.subtree_tasks import subtree_root, tasks_under
+from mesh.features.index.items import FINISHED_STAGES, storable, tag
+from mesh.features.index.service import Index, current_index
+from mesh.features.index.subtrees import FINISHED, Where, latest_ended
+from mesh.features.query.subtree_tasks import open_tasks_under, subtree_root
 from mesh.operations.args import BoardArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
@@ -40,6 +43,10 @@ from mesh.worknode.view import WorknodeSummary
 _NAMED_MAX: Final = 3
 #: Cards that are built before other calls get a turn.
 _TURN_CARDS: Final = 50
+_TITLE_CONTAINS: Final = """
+    SELECT instr(coalesce(title, substr(text, 1, instr(text || char(10), char(10)) - 1)), ?)
+    FROM text WHERE text.key = item.key
+"""
 #: A task with its sort key.
 _Placed = tuple[int, WorknodeId]
 
@@ -100,7 +107,9 @@ class Board(TypedDict):
 async def board(context: Context, args: BoardArgs) -> Board:
     """Count every column, and return the first cards of all of them or of the requested one."""
     under, turns = subtree_root(context, args["under"]), TimeSlices(context.node)
-    rows = await tasks_under(context, under)
+    index = await current_index(context.node)
+    ended_count, ended = await _finished(index, under, args)
+    rows = await open_tasks_under(context, under)
     for matches in _filters(context, args):
         for task_id, row in list(rows.items()):
             if not matches(task_id, row):
@@ -109,6 +118,8 @@ async def board(context: Context, args: BoardArgs) -> Board:
     await context.node.settled()
     has_review = args["review"] or args["state"] == "review"
     columns = _columns(context.node.tasks, context.node.now().wall_ms, rows, has_review=has_review)
+    counts = {name: len(placed) for name, placed in columns.items()} | {"ended": ended_count}
+    columns["ended"] = ended
     found: dict[str, Column] = {}
     cards = 0
     for name, placed in columns.items():
@@ -121,10 +132,26 @@ async def board(context: Context, args: BoardArgs) -> Board:
                 if cards % _TURN_CARDS == 0:
                     await trio.lowlevel.checkpoint()
                     await context.node.settled()
-        found[name] = {"count": len(placed), "tasks": shown}
+        found[name] = {"count": counts[name], "tasks": shown}
     own = context.node.tasks.row(under)
     is_paused = own is not None and own.is_paused
     return {"under": context.response(under), "paused": is_paused, "columns": found}
+
+
+async def _finished(index: Index, under: WorknodeId, args: BoardArgs) -> tuple[int, list[_Placed]]:
+    """Count the finished tasks that pass the filters, and return the latest of them."""
+    where = FINISHED
+    if args["priority"] is not None:
+        where &= Where("priority = ?", (args["priority"],))
+    for name, value in (("labels", args["label"]), ("assignees", args["assignee"])):
+        if value:
+            where &= Where("instr(tags, ?)", (tag(name, value),))
+    if text := searchable(args["text"] or ""):
+        where &= Where(_TITLE_CONTAINS, (storable(text),))
+    if args["stage"]:
+        states = (state for state, stage in FINISHED_STAGES.items() if stage == args["stage"])
+        where &= Where("state = ?", (int(next(states, -1)),))
+    return await latest_ended(index, under, where, args["limit"])
 
 
 def _filters(context: Context, args: BoardArgs) -> Iterator[Callable[[WorknodeId, Row], bool]]:
@@ -149,15 +176,13 @@ def _filters(context: Context, args: BoardArgs) -> Iterator[Callable[[WorknodeId
 def _columns(
     backlog: Backlog, now_ms: int, rows: Mapping[WorknodeId, Row], *, has_review: bool
 ) -> dict[str, list[_Placed]]:
-    """Place each task in the column in which `backlog` counts it. Cost: a few µs per task."""
-    names = ("stuck", "waiting", "ready", "claimed", *(["review"] if has_review else []), "ended")
+    """Place each open task in the column in which `backlog` counts it. Cost: a few µs per task."""
+    names = ("stuck", "waiting", "ready", "claimed", *(["review"] if has_review else []))
     columns: dict[str, list[_Placed]] = {name: [] for name in names}
     ready = set(backlog.ready(now_ms))
     for task_id, row in rows.items():
         if task_id in ready:
             columns["ready"].append((backlog.urgency(task_id), task_id))
-        elif not row.is_open:
-            columns["ended"].append((row.ended_ms, task_id))
         elif has_review and row.parked in {Stage.REVIEW, Stage.LANDING}:
             columns["review"].append((row.ended_ms, task_id))
         elif row.holder is not None:
@@ -175,7 +200,8 @@ def _columns(
 
 def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
     replica, backlog = context.node.replica, context.node.tasks
-    row, course = backlog.rows[task_id], replica.store.course(task_id)
+    row, course = backlog.row(task_id), replica.store.course(task_id)
+    assert row is not None, "a task is never removed"
     holder, result = course.holder, course.result
     claim = holder
     if result is not None:

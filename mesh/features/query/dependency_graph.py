@@ -8,8 +8,10 @@ from itertools import islice
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
+from mesh.features.index.service import current_index
+from mesh.features.index.subtrees import inside, key_ranges
 from mesh.features.query.listing import WorknodeRef, reference
-from mesh.features.query.subtree_tasks import subtree_root, tasks_under
+from mesh.features.query.subtree_tasks import open_tasks_under, subtree_root
 from mesh.operations.args import DependencyGraphArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
@@ -47,8 +49,12 @@ async def dependency_graph(context: Context, args: DependencyGraphArgs) -> Graph
     root, turns = subtree_root(context, args["under"]), TimeSlices(context.node)
     needs: dict[WorknodeId, frozenset[WorknodeId]] = {}
     waits: dict[WorknodeId, frozenset[WorknodeId]] = {}
-    for task, row in (await tasks_under(context, root)).items():
-        if (row.is_open or args["finished"]) and (found := _prerequisites(context, task, row)):
+    tasks = list(await open_tasks_under(context, root))
+    if args["finished"]:
+        tasks += await _finished_dependants(context, root)
+    for task in tasks:
+        row = context.node.tasks.row(task)
+        if row is not None and (found := _prerequisites(context, task, row)):
             needs[task] = frozenset(found)
             if row.is_open and len(waits) < COUNTED_MAX:
                 waits[task] = frozenset(other for other in found if found[other].is_open)
@@ -74,6 +80,26 @@ async def dependency_graph(context: Context, args: DependencyGraphArgs) -> Graph
         ],
         "blockers": [id_text(task) for task in blockers[:BLOCKERS_MAX] if task in shown],
     }
+
+
+async def _finished_dependants(context: Context, root: WorknodeId) -> list[WorknodeId]:
+    """Return the finished tasks below *root* that have a dependency, whichever side declares it."""
+    node, turns = context.node, TimeSlices(context.node)
+    index, found = await current_index(node), set[WorknodeId]()
+    query = "SELECT id FROM item WHERE key BETWEEN ? AND ? AND has_dependencies"
+    for keys in key_ranges(index):
+        for (item,) in index.rows(query, *keys):
+            if (row := node.tasks.row(item)) is not None:
+                found.update((item, *row.blocks))
+            await turns.next()
+        await turns.next()
+    is_inside, dependants = inside(node.replica.store, root), []
+    for item in sorted(found):
+        row = node.tasks.row(item)
+        if row is not None and row.is_task and not row.is_open and is_inside(row.parent):
+            dependants.append(item)
+        await turns.next()
+    return dependants
 
 
 def _prerequisites(context: Context, task: WorknodeId, row: Row) -> dict[WorknodeId, Row]:

@@ -8,25 +8,13 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
-from crdt.hlc import milliseconds
+from mesh.features.agents.usage import took_s
 from mesh.replica.replica import Replica
 from mesh.worknode.reading import read_fields
 
 #: The most sibling tasks used for a prediction, and the fewest that allow one. Estimates.
 _SIBLINGS_MAX: Final = 256
 _SIBLINGS_MIN: Final = 3
-
-
-def took_s(replica: Replica, task: WorknodeId) -> int | None:
-    """Return the seconds from the claim to the winning result, or None if there is no result."""
-    course = replica.store.course(task)
-    if course.result is None:
-        return None
-    author = replica.author_of(course.result.at)
-    claim = course.claims.get((author, course.result.attempt))
-    if claim is None:
-        return None
-    return (milliseconds(course.result.hlc) - milliseconds(claim.hlc) + 500) // 1_000
 
 
 def expected_s(replica: Replica, task: WorknodeId) -> int | None:

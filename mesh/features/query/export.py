@@ -11,18 +11,20 @@ import io
 import json
 import re
 from collections.abc import Callable, Iterator
+from itertools import chain, islice
 from typing import Final, TypedDict
 
 import trio
 
 from mesh.core.errors import UsageError
+from mesh.features.index.subtrees import descendants
 from mesh.operations.args import ExportArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.worknodes import WORKNODES_MAX
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json
-from mesh.worknode.view import WorknodeView, walk
+from mesh.worknode.view import WorknodeView
 
 #: Worknodes per chunk; other tasks run between chunks.
 _CHUNK_ITEMS: Final = 50
@@ -66,18 +68,18 @@ async def export(context: Context, args: ExportArgs) -> Export:
     """Stream a subtree in parts, or return it whole if the caller cannot receive a stream."""
     replica = context.node.replica
     top = resolve(replica, args["node"]) if args["node"] else replica.store.root
-    # Walk without yielding, so that a concurrent move cannot hide or duplicate a Worknode.
-    items = [(0, top), *walk(replica.store, top)]
-    if not context.has_listener and len(items) > WORKNODES_MAX:
+    below = await descendants(context.node, top)
+    items, count = chain([(0, top)], below), len(below) + 1
+    if not context.has_listener and count > WORKNODES_MAX:
         raise UsageError(
-            f"{len(items)} items are too many for one response",
+            f"{count} items are too many for one response",
             hint="stream them (Accept: application/x-ndjson), or export a smaller subtree",
         )
     (head, write), parts = _FORMATS[args["format"]], []
-    for begin in range(0, len(items), _CHUNK_ITEMS):
+    for begin in range(0, count, _CHUNK_ITEMS):
         await context.node.settled()
         views = context.views()
-        chunk = items[begin : begin + _CHUNK_ITEMS]
+        chunk = islice(items, _CHUNK_ITEMS)
         text = "" if begin else head
         text += write((depth, views.view(worknode_id)) for depth, worknode_id in chunk)
         if context.has_listener:
@@ -85,7 +87,7 @@ async def export(context: Context, args: ExportArgs) -> Export:
         else:
             parts.append(text)
         await trio.lowlevel.checkpoint()
-    return {"count": len(items), "text": None if context.has_listener else "".join(parts)}
+    return {"count": count, "text": None if context.has_listener else "".join(parts)}
 
 
 def _lines(views: Iterator[tuple[int, WorknodeView]]) -> str:

@@ -15,24 +15,26 @@ from capability.ids import TRASH, WorknodeId
 from crdt.classes import frozen
 from mesh.core.errors import Precondition, UsageError
 from mesh.features.agents.assignment import name_of, ownership_filter
-from mesh.features.query.search import catalogue, search
+from mesh.features.index.items import State, tag
+from mesh.features.index.subtrees import EVERYTHING, NOT_INTERNAL, TASKS, Where, descendants
+from mesh.features.query.search import search
 from mesh.operations.args import ListArgs, SearchArgs, TreeArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.specs.worknodes import WORKNODES_MAX
 from mesh.worknode.compose import NEW
 from mesh.worknode.files import is_internal
-from mesh.worknode.fuzzy_match import alternatives, as_choice, choice_of, searchable
+from mesh.worknode.fuzzy_match import alternatives, as_choice, choice_of, priority_of, searchable
 from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.list_line import line_of
 from mesh.worknode.names import safe_name, short_id, title_of
 from mesh.worknode.parsing import ParseContext
-from mesh.worknode.predicate import Named, Predicate, named, quoted
+from mesh.worknode.predicate import NULL_WORDS, Named, Predicate, named, quoted
 from mesh.worknode.reading import Readable
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
-from mesh.worknode.store import Store
 from mesh.worknode.text import Json, id_bytes, id_text
-from mesh.worknode.view import LazyView, Views, WorknodeSummary, WorknodeView, walk
+from mesh.worknode.view import LazyView, Views, WorknodeSummary, WorknodeView
 
 #: Views, or lines, to build between checkpoints.
 _TURN_VIEWS: Final = 50
@@ -156,11 +158,12 @@ async def run_query(context: Context, query: Query) -> list[Listed]:
     keeps, conditions = _filter(context, query, parsing), _conditions(query, parsing)
     columns = columns_of(query.fields, parsing)
     order = None if query.sort is None else Order.of(query.sort, parsing)
-    every = await _walk(context, query)
-    if order is None and not conditions and keeps is None:
+    is_prefix = order is None and not conditions and keeps is None
+    every = await _walk(context, query, parsing.registry, limit if is_prefix else None)
+    if is_prefix:
         every = islice(every, limit)
     is_brief = context.is_short and not (conditions or columns or order)
-    make: Make[WorknodeLine | LazyView] = briefly(context) if is_brief else LazyView
+    make: Make[WorknodeLine | LazyView] = short_line if is_brief else LazyView
     found: list[Listed] = []
     async with aclosing(each_view(context, every, keeps, make=make)) as views:
         async for _, view in views:
@@ -186,33 +189,61 @@ async def run_query(context: Context, query: Query) -> list[Listed]:
     return [_cut(view, columns) for view in found] if columns else found
 
 
-async def _walk(context: Context, query: Query) -> Iterator[tuple[int, WorknodeId]]:
-    """Return the candidate Worknodes for *query* with their depths, in order."""
-    found = None
-    if query.text:
-        found = await search(
-            context, query.text, under=query.under, archived=query.archived, astray=query.astray
-        )
-    replica = context.node.replica
-    under = TRASH if query.archived else replica.store.root
-    every: Iterator[tuple[int, WorknodeId]]
-    if found is not None:
-        every = ((0, worknode_id) for worknode_id in found)
-    elif query.astray:
-        every = ((0, worknode_id) for worknode_id in context.node.astray.find())
-    else:
-        every = walk(replica.store, resolve(replica, query.under) if query.under else under)
-    if not query.kind:
-        every = _without_internal_files(replica.store, every)
-    if query.past:
-        every = _past(every, resolve(replica, query.past), query.past)
-    return every
-
-
-def _without_internal_files(
-    store: Store, rows: Iterable[tuple[int, WorknodeId]]
+async def _walk(
+    context: Context, query: Query, kinds: KindRegistry, limit: int | None
 ) -> Iterator[tuple[int, WorknodeId]]:
-    return (row for row in rows if not is_internal(store, row[1]))
+    """Return the candidate Worknodes for *query* with their depths, in order."""
+    node, hint = context.node, _hint(query, kinds)
+    past = resolve(node.replica, query.past) if query.past else None
+    if past is not None:
+        hint, limit = hint | Where("id = ?", (past,)), None
+    every: Iterator[tuple[int, WorknodeId]]
+    if query.text:
+        hint = hint if query.kind else hint & NOT_INTERNAL
+        matches = await search(
+            context,
+            query.text,
+            hint,
+            under=query.under,
+            archived=query.archived,
+            astray=query.astray,
+        )
+        every = ((0, match) for match in matches)
+    elif query.astray:
+        store, orphans = node.replica.store, node.astray.find()
+        every = iter([(0, one) for one in orphans if query.kind or not is_internal(store, one)])
+    else:
+        top = TRASH if query.archived else node.replica.store.root
+        top = resolve(node.replica, query.under) if query.under else top
+        every = iter(
+            await descendants(node, top, hint, limit=limit, internal_files=bool(query.kind))
+        )
+    return every if past is None else _past(every, past, query.past or "")
+
+
+def _hint(query: Query, kinds: KindRegistry) -> Where:
+    """Return a condition on the index that all results meet, so that the others are not read."""
+    hint = EVERYTHING
+    if query.kind:
+        hint &= Where("kind = ?", (kinds.meant(query.kind),))
+    if query.status is not None:
+        # The word can mean another status in each kind.
+        meanings = (choice_of(query.status, kinds.statuses(name)) for name in (*kinds.kinds, "?"))
+        choices = {as_choice(meaning or query.status) for meaning in meanings}
+        hint &= Where(f"choice IN ({', '.join('?' * len(choices))})", tuple(choices))
+    if query.stage == Stage.DONE:
+        hint &= Where(f"state = {State.DONE}")
+    elif query.stage is not None:
+        # An archived task counts as cancelled.
+        is_cancelled = query.stage == Stage.CANCELLED
+        hint &= TASKS & Where(f"state {'!=' if is_cancelled else '<'} {State.DONE}")
+    others = Where(f"state = {State.OTHER}")
+    if query.priority is not None and (priority := priority_of(query.priority)) is not None:
+        hint &= others | Where("priority = ?", (priority,))
+    for name, value in (("labels", query.label), ("assignees", query.assignee)):
+        if value and value == value.strip() and value.lower() not in NULL_WORDS:
+            hint &= others | Where("instr(tags, ?)", (tag(name, value),))
+    return hint
 
 
 def reference(replica: Readable, worknode_id: WorknodeId) -> WorknodeRef:
@@ -258,7 +289,7 @@ def _filter(context: Context, query: Query, parsing: ParseContext) -> Keeps | No
         return as_choice(choice_of(status, kinds.statuses(name)) or status)
 
     def keeps(worknode_id: WorknodeId) -> bool:
-        line = catalogue(context.node).line(context.node.replica, worknode_id, kinds)
+        line = line_of(context.node.replica, worknode_id, kinds)
         if kind is not None and line.kind != kind:
             return False
         if status is not None and (
@@ -353,11 +384,11 @@ def _past(
 async def tree(context: Context, args: TreeArgs) -> list[TreeRow]:
     replica = context.node.replica
     under = resolve(replica, args["node"]) if args["node"] else replica.store.root
-    below = _without_internal_files(
-        replica.store, walk(replica.store, under, depth_max=args["depth"])
+    below = await descendants(
+        context.node, under, depth_max=args["depth"], limit=args["limit"], internal_files=False
     )
     every = islice(chain([(0, under)], below), args["limit"])
-    make: Make[WorknodeSummary] = briefly(context) if context.is_short else Views.view
+    make: Make[WorknodeSummary] = short_line if context.is_short else Views.view
     return [{**view, "depth": depth} async for depth, view in each_view(context, every, make=make)]
 
 
@@ -374,12 +405,12 @@ async def each_view(
     """
     Yield (depth, view) for the matching *worknodes*, with checkpoints in between.
 
-    The tree is walked without yielding, so that a concurrent move cannot hide or duplicate a
-    Worknode. The views cost ten times as much and reflect the state when each is built.
+    *worknodes* must not read the live tree, which can change at a checkpoint. Each view reflects
+    the state when it is built.
     """
     views = context.views()
     turn = _TURN_VIEWS if make in {Views.view, LazyView} else _TURN_LINES
-    for number, (depth, worknode_id) in enumerate(list(worknodes), 1):
+    for number, (depth, worknode_id) in enumerate(worknodes, 1):
         if context.can_see(worknode_id) and (keeps is None or keeps(worknode_id)):
             yield depth, make(views, worknode_id)
         if number % turn == 0:
@@ -390,21 +421,17 @@ async def each_view(
             views = context.views()
 
 
-def briefly(context: Context) -> Make[WorknodeLine]:
-    """Return a function that builds the short row of a listing, which is cheaper than a view."""
-
-    def make(views: Views, worknode_id: WorknodeId) -> WorknodeLine:
-        line = catalogue(context.node).line(views.replica, worknode_id, views.kinds)
-        short = short_id(views.replica, worknode_id)
-        return {
-            "id": id_text(worknode_id),
-            "short": short,
-            "kind": line.kind,
-            "title": line.title,
-            "status": line.status,
-            "priority": line.priority,
-            "stage": views.stage_of(worknode_id) if views.stage_of else None,
-            "path": views.place(worknode_id, safe_name(line.title) or short).path,
-        }
-
-    return make
+def short_line(views: Views, worknode_id: WorknodeId) -> WorknodeLine:
+    """Return the short row of a listing, which is cheaper than a view."""
+    line = line_of(views.replica, worknode_id, views.kinds)
+    short = short_id(views.replica, worknode_id)
+    return {
+        "id": id_text(worknode_id),
+        "short": short,
+        "kind": line.kind,
+        "title": line.title,
+        "status": line.status,
+        "priority": line.priority,
+        "stage": views.stage_of(worknode_id) if views.stage_of else None,
+        "path": views.place(worknode_id, safe_name(line.title) or short).path,
+    }

@@ -2,28 +2,28 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from heapq import nlargest
+from collections import Counter, defaultdict
+from collections.abc import Mapping
+from heapq import heappush, heappushpop
 from itertools import accumulate
 from typing import Final, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
-from capability.ops import OP_RESULT
-from crdt.classes import frozen
-from crdt.hlc import milliseconds
+from crdt.classes import define, field, frozen
 from mesh.core import sessions
 from mesh.features.agents.registry import agent_of, session_name
-from mesh.features.agents.usage import MICROS_PER_USD, Run, Usage, runs_of, total_usage
+from mesh.features.agents.usage import MICROS_PER_USD, Usage, UsageSum
+from mesh.features.index.items import FINISHED_STAGES, RunFacts
+from mesh.features.index.service import Index, current_index
+from mesh.features.index.subtrees import TASKS, UNFINISHED, Where, scan
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.query.reports import begin_of
-from mesh.features.query.subtree_tasks import subtree_root, tasks_under
+from mesh.features.query.subtree_tasks import subtree_root
 from mesh.operations.args import PeriodSummaryArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
-from mesh.operations.timeslice import TimeSlices
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode.stage import END_STAGES, Stage
-from mesh.worknode.task import Row
-from mesh.worknode.task_state import is_ok
 from mesh.worknode.text import iso
 
 #: Tasks that are listed for each outcome; all are counted.
@@ -94,103 +94,141 @@ class _Period:
     def length_ms(self) -> int:
         return max(1, self.until_ms - self.since_ms)
 
-    def sums(self, amounts: list[tuple[int, int]]) -> list[int]:
-        """Add up (time, amount) by interval. Times outside the period count for the nearest."""
-        sums = [0] * self.steps
-        for at_ms, amount in amounts:
-            step = (at_ms - self.since_ms) * self.steps // self.length_ms
-            sums[min(max(step, 0), self.steps - 1)] += amount
-        return sums
+    def step_of(self, at_ms: int) -> int:
+        """Return the interval of a time. One outside the period counts for the nearest."""
+        return min(max((at_ms - self.since_ms) * self.steps // self.length_ms, 0), self.steps - 1)
+
+
+@define
+class _Events:
+    """The number of tasks with one outcome, and a heap of the latest."""
+
+    count: int = 0
+    latest: list[_Event] = field(factory=list)
+
+    def add(self, at_ms: int, task: WorknodeId) -> None:
+        self.count += 1
+        (heappush if len(self.latest) < LISTED_MAX else heappushpop)(self.latest, (at_ms, task))
+
+
+@define
+class _Attempts:
+    """The totals of some runs."""
+
+    done: int = 0
+    failed: int = 0
+    usage: UsageSum = field(factory=UsageSum)
+
+    def add(self, run: RunFacts) -> None:
+        self.done += run.is_done
+        self.failed += run.has_failed
+        self.usage.add(run.used)
+
+
+@define
+class _Summary:
+    """The totals accumulated from the rows of the index."""
+
+    context: Context
+    index: Index
+    period: _Period
+    ended: defaultdict[Stage, _Events] = field(factory=lambda: defaultdict(_Events))
+    duplicated: _Events = field(factory=_Events)
+    usage: UsageSum = field(factory=UsageSum)
+    #: Amounts by the name of a series and the interval.
+    amounts: Counter[tuple[str, int]] = field(factory=Counter)
+    #: Runs by machine and program. A restarted worker stays in its group.
+    groups: defaultdict[tuple[NodeKey, str | None], _Attempts] = field(
+        factory=lambda: defaultdict(_Attempts)
+    )
+    _programs: dict[int, tuple[NodeKey, str]] = field(factory=dict)
+
+    def add(self, task: WorknodeId, state: int, ended_ms: int, data: bytes) -> None:
+        period, stage = self.period, FINISHED_STAGES.get(state)
+        if stage is None and (row := self.context.node.tasks.row(task)) and not row.parked:
+            stage = END_STAGES.get(row.status)
+        if stage is not None and ended_ms < period.since_ms:
+            return
+        facts = self.index.facts(data)
+        self.amounts["open", period.step_of(facts.since_ms)] += 1
+        if stage is not None:
+            self.ended[stage].add(ended_ms, task)
+            self.amounts["open", period.step_of(ended_ms)] -= 1
+            self.amounts["done", period.step_of(ended_ms)] += stage is Stage.DONE
+        recent = [run for run in facts.runs if run.last_ms >= period.since_ms]
+        if recent and facts.duplication:
+            self.duplicated.add(recent[-1].last_ms, task)
+        for run in recent:
+            self._add_run(run)
+
+    def _add_run(self, run: RunFacts) -> None:
+        if run.actor not in self._programs:
+            replica, actor = self.context.node.replica, self.index.actor(run.actor)
+            name = session_name(replica, agent_of(replica, *actor))
+            self._programs[run.actor] = actor.author, _program(name)
+        author, program = self._programs[run.actor]
+        self.groups[author, run.program or program].add(run)
+        self.groups[author, None].add(run)
+        self.usage.add(run.used)
+        self.amounts["cost", self.period.step_of(run.at_ms)] += run.used.cost_micros or 0
+        self.amounts["failures", self.period.step_of(run.last_ms)] += run.has_failed
+
+    def series(self, name: str) -> list[int]:
+        return [self.amounts[name, step] for step in range(self.period.steps)]
 
 
 async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSummary:
-    """Cost: O(tasks); only those that were open during the period are read."""
+    """Cost: O(tasks); only the rows of those that were open during the period are decoded."""
     root, now_ms = subtree_root(context, args["under"]), context.node.now().wall_ms
     period = _Period(begin_of(args["since"] or "1d", now_ms, LocalZone()), now_ms, args["steps"])
-    ended: defaultdict[Stage, list[_Event]] = defaultdict(list)
-    duplicated: list[_Event] = []
-    changes: list[tuple[int, int]] = []
-    runs: list[Run] = []
-    turns = TimeSlices(context.node)
-    for task, row in (await tasks_under(context, root)).items():
-        stage = _end_stage(row)
-        if stage is not None and row.ended_ms < period.since_ms:
-            continue
-        changes.append((row.since_ms, 1))
-        if stage is not None:
-            ended[stage].append((row.ended_ms, task))
-            changes.append((row.ended_ms, -1))
-        recent = [r for r in runs_of(context.node.replica, task) if _last_ms(r) >= period.since_ms]
-        if recent and row.is_duplicated:
-            duplicated.append((_last_ms(recent[-1]), task))
-        runs += recent
-        await turns.next()
-    await context.node.settled()
-    costs = period.sums([(run.at_ms, run.reported.cost_micros or 0) for run in runs])
-    workers, machines = _totals(context, runs)
+    index = await current_index(context.node)
+    await refresh_backlog(context.node, TimeSlices(context.node))
+    summary = _Summary(context, index, period)
+    recent = TASKS & (UNFINISHED | Where("ended_ms >= ?", (period.since_ms,)))
+    await scan(index, root, "id, state, ended_ms, facts", recent, summary.add)
+    totals = _totals(context, summary.groups)
     return {
         "since": iso(period.since_ms),
         "until": iso(now_ms),
-        "done": _outcome(context, ended[Stage.DONE]),
-        "failed": _outcome(context, ended[Stage.FAILED]),
-        "duplicated": _outcome(context, duplicated),
-        "usage": total_usage(runs),
-        "workers": workers,
-        "machines": machines,
+        "done": _outcome(context, summary.ended[Stage.DONE]),
+        "failed": _outcome(context, summary.ended[Stage.FAILED]),
+        "duplicated": _outcome(context, summary.duplicated),
+        "usage": summary.usage.total(),
+        "workers": [one for one in totals if one["worker"]],
+        "machines": [one for one in totals if not one["worker"]],
         "series": {
             "step_s": period.length_ms / period.steps / 1_000,
-            "done": period.sums([(at_ms, 1) for at_ms, _ in ended[Stage.DONE]]),
-            "failures": period.sums([(_last_ms(run), 1) for run in runs if _has_failed(run)]),
-            "open": list(accumulate(period.sums(changes))),
-            "cost_usd": [micros / MICROS_PER_USD for micros in costs],
+            "done": summary.series("done"),
+            "failures": summary.series("failures"),
+            "open": list(accumulate(summary.series("open"))),
+            "cost_usd": [micros / MICROS_PER_USD for micros in summary.series("cost")],
         },
     }
 
 
-def _end_stage(row: Row) -> Stage | None:
-    return None if row.parked else END_STAGES.get(row.status)
-
-
-def _last_ms(run: Run) -> int:
-    last = run.result or run.end
-    return run.at_ms if last is None else max(run.at_ms, milliseconds(last.hlc))
-
-
-def _has_failed(run: Run) -> bool:
-    last = run.result or run.end
-    return last is not None and last.code == OP_RESULT and not is_ok(last)
-
-
-def _outcome(context: Context, events: list[_Event]) -> Outcome:
+def _outcome(context: Context, events: _Events) -> Outcome:
     tasks: list[TaskEvent] = [
         {**reference(context.node.replica, task), "at": iso(at_ms)}
-        for at_ms, task in nlargest(LISTED_MAX, events)
+        for at_ms, task in sorted(events.latest, reverse=True)
     ]
-    return {"count": len(events), "tasks": tasks}
+    return {"count": events.count, "tasks": tasks}
 
 
-def _totals(context: Context, runs: list[Run]) -> tuple[list[Totals], list[Totals]]:
-    """Group runs by program and by machine. A restarted worker stays in its group."""
-    replica, label = context.node.replica, context.labels()
-    programs: dict[tuple[NodeKey, bytes], str] = {}
-    groups: defaultdict[tuple[NodeKey, str | None], list[Run]] = defaultdict(list)
-    for run in runs:
-        author, session = key = replica.author_of(run.claim.at), run.claim.session
-        if key not in programs:
-            programs[key] = _program(session_name(replica, agent_of(replica, author, session)))
-        groups[author, run.reported.agent or programs[key]].append(run)
-        groups[author, None].append(run)
-    totals: list[Totals] = [
+def _totals(
+    context: Context, groups: Mapping[tuple[NodeKey, str | None], _Attempts]
+) -> list[Totals]:
+    """Return the totals of each group, those with the most runs first."""
+    label = context.labels()
+    return [
         {
             "worker": worker,
             "machine": label(author) or author.hex()[:8],
-            "done": sum(run.result is not None and is_ok(run.result) for run in group),
-            "failed": sum(map(_has_failed, group)),
-            "usage": total_usage(group),
+            "done": group.done,
+            "failed": group.failed,
+            "usage": group.usage.total(),
         }
-        for (author, worker), group in sorted(groups.items(), key=lambda item: -len(item[1]))
+        for (author, worker), group in sorted(groups.items(), key=lambda item: -item[1].usage.runs)
     ]
-    return [t for t in totals if t["worker"]], [t for t in totals if not t["worker"]]
 
 
 def _program(session: str) -> str:

@@ -5,27 +5,27 @@ from __future__ import annotations
 import re
 from collections import Counter, defaultdict
 from datetime import UTC, datetime, timedelta, tzinfo
+from heapq import heappush, heappushpop
 from typing import Final, TypedDict
 
-from crdt.cells import REGISTER, RegisterCell
+from capability.ids import WorknodeId
 from crdt.classes import define, field
-from crdt.hlc import milliseconds
 from mesh.core.errors import UsageError
-from mesh.features.agents.claim_views import claim_for_result, holder_name
-from mesh.features.agents.usage import Run, Usage, counted_runs, total_usage
-from mesh.features.query.durations import took_s
-from mesh.features.query.listing import WorknodeRef, each_view, reference
+from mesh.features.agents.claim_views import actor_name
+from mesh.features.agents.usage import Usage, UsageSum
+from mesh.features.index.items import FINISHED_STAGES, Completion, State
+from mesh.features.index.service import Index, current_index
+from mesh.features.index.subtrees import visit
+from mesh.features.query.listing import WorknodeRef, reference
 from mesh.operations.args import ReportArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode.dates import WEEKDAYS, parse_instant
-from mesh.worknode.duplicates import Duplication, duplication
-from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.duplicates import Duplication
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
-from mesh.worknode.store import STATUS
 from mesh.worknode.text import iso, parse_duration
-from mesh.worknode.view import LazyView, walk
 
 #: A report counts all finished tasks but lists only the latest, to stay readable.
 NAMED_MAX: Final = 1_000
@@ -89,108 +89,111 @@ class Report(TypedDict):
 
 @define
 class _Totals:
-    """The totals accumulated while walking the tree."""
+    """The totals accumulated from the rows of the index, in the order of the tree."""
 
+    context: Context
+    index: Index
     since_ms: int
     until_ms: int
     statuses: Counter[str] = field(factory=Counter)
-    stages: Counter[str] = field(factory=Counter)
-    duplicated: list[DuplicatedTask] = field(factory=list)
+    stages: Counter[str | None] = field(factory=Counter)
     sums: defaultdict[str, float] = field(factory=lambda: defaultdict(float))
-    finished: list[FinishedTask] = field(factory=list)
-    runs: list[Run] = field(factory=list)
-    count: int = 0
+    usage: UsageSum = field(factory=UsageSum)
+    duplicates: int = 0
+    duplicated: list[DuplicatedTask] = field(factory=list)
+    finished: int = 0
+    #: A heap of the latest completions: the time, the negated count, the task and its completion.
+    latest: list[tuple[int, int, WorknodeId, Completion]] = field(factory=list)
+    by: dict[tuple[str, bool], Contribution] = field(factory=dict)
     estimate_s: int = 0
     took_s: int = 0
+    _names: dict[tuple[int, bool], str] = field(factory=dict)
+
+    def add(self, item: WorknodeId, state: int, data: bytes) -> None:
+        facts = self.index.facts(data)
+        if facts.amount is not None:
+            self.sums["amount"] += facts.amount
+        if state == State.OTHER:
+            return
+        node = self.context.node
+        self.statuses[facts.status] += 1
+        self.stages[FINISHED_STAGES.get(state) or node.tasks.stage(item, node.now().wall_ms)] += 1
+        for run in facts.runs:
+            if run.is_counted and self.since_ms <= run.at_ms <= self.until_ms:
+                self.usage.add(run.used)
+        if facts.duplication and self.since_ms <= facts.duplication[1] <= self.until_ms:
+            self.duplicates += 1
+            if self.duplicates <= NAMED_MAX:
+                why = Duplication(facts.duplication[0])
+                self.duplicated.append({**reference(node.replica, item), "why": why})
+        done = facts.completion
+        if state == State.DONE and done and self.since_ms <= done.at_ms <= self.until_ms:
+            self._add_finished(item, done, facts.estimate)
+
+    def _add_finished(self, task: WorknodeId, done: Completion, estimate: int | None) -> None:
+        self.finished += 1
+        push = heappush if len(self.latest) < NAMED_MAX else heappushpop
+        push(self.latest, (done.at_ms, -self.finished, task, done))
+        if done.took_s is not None and estimate:
+            self.estimate_s += estimate
+            self.took_s += done.took_s
+        who = self.name(done)
+        empty = Contribution(who=who, is_agent=done.is_agent, finished=0, took_s=0)
+        contribution = self.by.setdefault((who, done.is_agent), empty)
+        contribution["finished"] += 1
+        contribution["took_s"] += done.took_s or 0
+
+    def name(self, done: Completion) -> str:
+        """Return the name of the agent, person or node that completed a task."""
+        key = done.actor, done.is_claimed
+        if key not in self._names:
+            author, session = self.index.actor(done.actor)
+            if done.is_claimed:
+                self._names[key] = actor_name(self.context, author, session)
+            else:
+                self._names[key] = self.context.labels()(author) or author.hex()[:8]
+        return self._names[key]
 
 
 async def report(context: Context, args: ReportArgs) -> Report:
-    """Build the report in one pass. Cost: O(Worknodes in the subtree)."""
-    replica, now_ms = context.node.replica, context.node.now().wall_ms
-    root = resolve(replica, args["node"]) if args["node"] else replica.store.root
+    """Build the report in one pass over the index. Cost: O(Worknodes in the subtree)."""
+    node, now_ms = context.node, context.node.now().wall_ms
+    root = resolve(node.replica, args["node"]) if args["node"] else node.replica.store.root
     since = begin_of(args["since"], now_ms, LocalZone()) if args["since"] else 0
     until = parse_instant(args["until"], now_ms, LocalZone()) if args["until"] else now_ms
-    found = _Totals(since, until)
-    every = [(0, root), *walk(replica.store, root)]
-    async for _, view in each_view(context, every, make=LazyView):
-        if view["kind"] in CLAIMABLE:
-            _add_task(context, found, view)
-        for name, value in view["fields"].items():
-            if name in _ADDED:
-                found.sums[name] += float(value)
-    by: defaultdict[tuple[str, bool], list[FinishedTask]] = defaultdict(list)
-    for one in found.finished:
-        by[one["by"], one["is_agent"]].append(one)
-    done, total = found.stages[Stage.DONE], found.count - found.statuses["cancelled"]
+    index, turns = await current_index(node), TimeSlices(node)
+    await refresh_backlog(node, turns)
+    totals = _Totals(context, index, since, until)
+    for row in index.rows("SELECT id, state, facts FROM item WHERE id = ?", root):
+        totals.add(*row)
+    await visit(index, root, "id, state, facts", lambda _, row: totals.add(*row))
+    last: list[FinishedTask] = []
+    for at_ms, _, task, done in sorted(totals.latest, reverse=True):
+        name, item = totals.name(done), reference(node.replica, task)
+        last.append(
+            {**item, "by": name, "is_agent": done.is_agent, "at": iso(at_ms), "took_s": done.took_s}
+        )
+        await turns.next()
+    await node.settled()
+    wanted = totals.statuses.total() - totals.statuses["cancelled"]
     return {
-        "of": reference(context.node.replica, root),
+        "of": reference(node.replica, root),
         "since": iso(since) if since else None,
         "until": iso(until),
-        "tasks": found.count,
-        "percent": round(100 * done / total) if total else None,
-        "by_status": dict(found.statuses.most_common()),
-        "by_stage": {stage: found.stages[stage] for stage in Stage if found.stages[stage]},
-        "duplicates": len(found.duplicated),
-        "duplicated": found.duplicated[:NAMED_MAX],
-        "finished": len(found.finished),
-        "by": [
-            {
-                "who": who,
-                "is_agent": is_agent,
-                "finished": len(tasks),
-                "took_s": sum(task["took_s"] or 0 for task in tasks),
-            }
-            for (who, is_agent), tasks in sorted(by.items(), key=lambda item: -len(item[1]))
-        ],
-        "estimate_s": found.estimate_s,
-        "took_s": found.took_s,
-        "sums": dict(sorted(found.sums.items())),
-        "usage": total_usage(found.runs),
-        "last": sorted(found.finished, key=lambda one: one["at"], reverse=True)[:NAMED_MAX],
+        "tasks": totals.statuses.total(),
+        "percent": round(100 * totals.stages[Stage.DONE] / wanted) if wanted else None,
+        "by_status": dict(totals.statuses.most_common()),
+        "by_stage": {stage: totals.stages[stage] for stage in Stage if totals.stages[stage]},
+        "duplicates": totals.duplicates,
+        "duplicated": totals.duplicated,
+        "finished": totals.finished,
+        "by": sorted(totals.by.values(), key=lambda one: -one["finished"]),
+        "estimate_s": totals.estimate_s,
+        "took_s": totals.took_s,
+        "sums": dict(totals.sums),
+        "usage": totals.usage.total(),
+        "last": last,
     }
-
-
-#: Fields whose values are summed, such as amounts of money.
-_ADDED: Final = frozenset({"amount"})
-
-
-def _add_task(context: Context, found: _Totals, view: LazyView) -> None:
-    replica = context.node.replica
-    task_id = view.node
-    found.count += 1
-    runs = counted_runs(replica, task_id)
-    found.runs += [run for run in runs if found.since_ms <= run.at_ms <= found.until_ms]
-    found.statuses[view["status"]] += 1
-    found.stages[view["stage"]] += 1
-    course = replica.store.course(task_id)
-    if why := duplication(replica.store.worknodes[task_id], course):
-        last_ms = max(_at(claim.hlc) for claim in course.claims.values())
-        if found.since_ms <= last_ms <= found.until_ms:
-            found.duplicated.append({**reference(replica, task_id), "why": why})
-    if view["stage"] is not Stage.DONE:
-        return
-    if course.result is not None:
-        claim = claim_for_result(replica, task_id, course.result)
-        # Only people's claims have no lease, so a lease identifies an agent.
-        who, is_agent, at_ms = holder_name(context, claim), claim.value != 0, _at(course.result.hlc)
-    else:
-        cell = replica.store.cell(task_id, (*STATUS, REGISTER))
-        assert isinstance(cell, RegisterCell), "its status was set by hand"
-        author = replica.author_of(cell.dot)
-        who, is_agent, at_ms = context.labels()(author) or author.hex()[:8], False, _at(cell.hlc)
-    if not found.since_ms <= at_ms <= found.until_ms:
-        return
-    took, estimate = took_s(replica, task_id), view["fields"].get("estimate")
-    if took is not None and estimate:
-        found.estimate_s, found.took_s = found.estimate_s + estimate, found.took_s + took
-    task = reference(replica, task_id)
-    found.finished.append(
-        {**task, "by": who, "is_agent": is_agent, "at": iso(at_ms), "took_s": took}
-    )
-
-
-def _at(hlc: int) -> int:
-    return milliseconds(hlc)
 
 
 def _weekday(word: str) -> int | None:

@@ -14,6 +14,7 @@ import sys
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing
+from itertools import chain
 from pathlib import Path
 from typing import Final, TypedDict
 
@@ -21,12 +22,13 @@ import trio
 
 from crdt.classes import field, frozen
 from mesh.core.errors import Conflict, StorageError, Unavailable, UsageError
+from mesh.features.index.subtrees import descendants
 from mesh.features.query import sql_process
 from mesh.features.query.listing import each_view
 from mesh.operations.args import SqlArgs
 from mesh.operations.context import Context
 from mesh.worknode.text import Json
-from mesh.worknode.view import Views, WorknodeView, walk
+from mesh.worknode.view import Views, WorknodeView
 
 #: Limits of one query: its result, its running time, and the memory that SQLite may allocate.
 ROWS_MAX: Final = 10_000
@@ -113,11 +115,9 @@ async def _save(context: Context, path: Path) -> SavedDatabase:
 
 async def _copy(context: Context, path: Path) -> int:
     """Copy all Worknodes of the tree into a new database, and return their number."""
-    replica = context.node.replica
-    every = [
-        (0, replica.store.root),
-        *((n + 1, worknode_id) for n, worknode_id in walk(replica.store, replica.store.root)),
-    ]
+    root = context.node.replica.store.root
+    below = await descendants(context.node, root)
+    every = chain([(0, root)], ((depth + 1, item) for depth, item in below))
     with closing(sqlite3.connect(path, isolation_level=None, check_same_thread=False)) as database:
         database.executescript(
             f"PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; {_TABLES} BEGIN"
@@ -131,7 +131,7 @@ async def _copy(context: Context, path: Path) -> int:
         await trio.to_thread.run_sync(_put, database, waiting)
         # `executescript` first commits the open transaction.
         await trio.to_thread.run_sync(database.executescript, _INDEXES)
-    return len(every)
+    return len(below) + 1
 
 
 def _put(database: sqlite3.Connection, views: list[tuple[int, WorknodeView]]) -> None:

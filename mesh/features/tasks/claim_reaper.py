@@ -24,8 +24,6 @@ from mesh.core.workers import FREE_RELEASES_MAX, is_job_session
 from mesh.core.writes import Move, SetRegister, Write
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.registry import agent_of, folder, process_of, session_name
-from mesh.features.memory.index import recollection
-from mesh.features.query.search import refreshed
 from mesh.features.tasks.claim_outcomes import (
     claim_state,
     deadline_ms,
@@ -60,8 +58,6 @@ async def keep(node: Node) -> None:
     """Run the reaper, and the node's other periodic upkeep, until cancelled."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_repeat, node, _reap, LOOK_S)
-        # Separately, because indexing a large result must not delay a release.
-        nursery.start_soon(_repeat, node, _warm_indexes, LOOK_S)
         nursery.start_soon(_repeat, node, _tidy_all, TIDY_S)
 
 
@@ -85,14 +81,6 @@ async def _reap(node: Node) -> None:
     await release_dead_claims(node)
     await _forget_departed_peers(node)
     await node.idle(node.waiting.count(node.now().mono_ms))
-
-
-async def _warm_indexes(node: Node) -> None:
-    """Prepare for the first query, unless the log is still being backfilled."""
-    if not node.replica.held.is_behind:
-        turns = TimeSlices(node, is_patient=True)
-        await recollection(node, turns)
-        await refreshed(node, turns)
 
 
 async def _tidy_all(node: Node) -> None:

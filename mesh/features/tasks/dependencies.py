@@ -61,7 +61,7 @@ class Artifact(_ArtifactSource):
 async def add(context: Context, args: DepAddArgs) -> WorknodeSummary:
     """Add a dependency, or restore one that was waived."""
     task_id, other = _resolve_pair(context, args["node"], args["on"])
-    row = context.node.tasks.rows.get(task_id)
+    row = context.node.tasks.row(task_id)
     if row is not None and other in row.waived:
         await update_sets(context, task_id, remove=(("waived", id_text(other)),))
     if other not in context.node.tasks.needs(task_id):
@@ -72,9 +72,9 @@ async def add(context: Context, args: DepAddArgs) -> WorknodeSummary:
 async def remove(context: Context, args: DepRemoveArgs) -> WorknodeSummary:
     task_id, other = _resolve_pair(context, args["node"], args["on"])
     _require_dependency(context, task_id, other)
-    if other in context.node.tasks.rows[task_id].needs:
+    if (row := context.node.tasks.row(task_id)) and other in row.needs:
         await update_sets(context, task_id, remove=(("depends_on", id_text(other)),))
-    if task_id in context.node.tasks.rows[other].blocks:
+    if (row := context.node.tasks.row(other)) and task_id in row.blocks:
         await update_sets(context, other, remove=(("blocks", id_text(task_id)),))
     return await show(context, args)
 
@@ -110,7 +110,7 @@ async def tree(context: Context, args: DepTreeArgs) -> list[DependencyView]:
     views: list[DependencyView] = []
     while stack and len(views) < TREE_MAX:
         depth, task_id, is_waived = stack.pop()
-        row = backlog.rows.get(task_id)
+        row = backlog.row(task_id)
         if row is None:
             continue
         view: DependencyView = {

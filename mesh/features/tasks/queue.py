@@ -94,23 +94,24 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
     now_ms = context.node.now().wall_ms
     requeued = []
     for task_id in backlog.open():
-        row = backlog.rows[task_id]
+        row = backlog.row(task_id)
+        assert row is not None, "it is open"
         has_expired = backlog.has_expired(task_id, now_ms) and row.holder is None
         is_below = task_id == root or root in above(replica.store, task_id)
         if is_below and (has_expired or row.status in {"failed", "expired"}):
-            requeued.append((task_id, has_expired))
-    if not requeued and root in backlog.rows and backlog.rows[root].is_task:
+            requeued.append((task_id, has_expired, row.since_ms))
+    if not requeued and (row := backlog.row(root)) and row.is_task:
         raise Precondition(
             f"{short_id(replica, root)} has neither failed nor expired", hint="mesh ready --explain"
         )
-    for task_id, has_expired in requeued:
+    for task_id, has_expired, since_ms in requeued:
         # The swarm's default counts from the creation, so the task needs a later time of its own.
         lifetime_s = backlog.default_lifetime_s(task_id)
-        age_s = (now_ms - backlog.rows[task_id].since_ms) // 1_000 + 1
+        age_s = (now_ms - since_ms) // 1_000 + 1
         own = "" if lifetime_s is None else f"{age_s + lifetime_s}s"
         lifetime = (("expires_after", own),) if has_expired else ()
         await update_sets(context, task_id, set=(("status", "pending"), *lifetime))
-    return [context.response(task_id) for task_id, _ in requeued]
+    return [context.response(task_id) for task_id, *_ in requeued]
 
 
 async def wait(context: Context, args: WaitArgs) -> WaitResult:

@@ -17,7 +17,7 @@ from mesh.features.agents.claim_views import (
     describe_obstacle,
     is_lease_expired,
 )
-from mesh.features.query.listing import briefly, each_view
+from mesh.features.query.listing import each_view, short_line
 from mesh.features.tasks.eligibility import ALL_TASKS, Eligibility, TaskFilter
 from mesh.operations.args import BacklogArgs
 from mesh.operations.context import Context
@@ -65,7 +65,7 @@ async def list_ready(
 ) -> list[WorknodeSummary]:
     """Return views of the offered tasks."""
     tasks = [(0, task_id) for task_id in islice(offered(context, task_filter), limit)]
-    build_view = briefly(context) if context.is_short else Views.view
+    build_view = short_line if context.is_short else Views.view
     return [view async for _, view in each_view(context, tasks, make=build_view)]
 
 

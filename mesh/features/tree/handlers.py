@@ -13,9 +13,10 @@ from mesh.core.writes import AddToSet, Move, SetRegister, Write
 from mesh.features.agents.assignment import name_of
 from mesh.features.agents.claim_views import WorkView, describe_obstacle, work_view
 from mesh.features.agents.live_record import with_live_fields
+from mesh.features.agents.usage import took_s
 from mesh.features.memory.handlers import comment_on
 from mesh.features.policy.quotas import check_quota
-from mesh.features.query.durations import expected_s, took_s
+from mesh.features.query.durations import expected_s
 from mesh.features.query.listing import parse_context
 from mesh.features.tree.task_history import Costs, TaskHistory, costs_of, history_of
 from mesh.features.voting import field_writes

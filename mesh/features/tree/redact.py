@@ -7,6 +7,7 @@ from capability.ops import NS_PLAIN
 from crdt.cells import REGISTER
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.core.writes import AddToSet, RemoveFromSet, SetRegister, Write
+from mesh.features.index.service import index_of
 from mesh.operations.args import RedactArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
@@ -62,6 +63,7 @@ async def redact(context: Context, args: RedactArgs) -> Redaction:
         writes.append(AddToSet(root, *REDACTIONS[:2], _pointer(replica, item, secret)))
     if writes:
         await context.submit(writes)
+        index_of(context.node).purge()
     return {
         **context.views().brief(item),
         "redacted": not args["undo"],

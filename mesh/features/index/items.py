@@ -1,0 +1,305 @@
+"""Index items: what the index stores about one Worknode. Redacted secrets are left out."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from enum import IntEnum
+from typing import Final, NamedTuple
+from zlib import crc32
+
+from capability.ids import TRASH, NodeKey, WorknodeId
+from capability.ops import NS_COMMENT, NS_PLAIN, OP_RESULT
+from capability.values import TAG_PAIRS, Value
+from crdt.cells import LOG, REGISTER, SET, DotCell, RegisterCell
+from crdt.classes import define, field
+from crdt.hlc import milliseconds
+from mesh.features.agents.claim_views import claim_for_result
+from mesh.features.agents.usage import Run, Used, is_counted, runs_of, took_s
+from mesh.operations.token_scope import parent_before_trash
+from mesh.replica.enforcement import Enforcement
+from mesh.replica.replica import Replica
+from mesh.worknode.duplicates import duplication
+from mesh.worknode.error_fingerprint import words_of
+from mesh.worknode.files import is_internal
+from mesh.worknode.fuzzy_match import as_choice, searchable, unaccented
+from mesh.worknode.names import safe_name, title_of
+from mesh.worknode.reading import FieldReader, read_fields
+from mesh.worknode.redaction import replace_secrets, secrets_of
+from mesh.worknode.schema import Kind
+from mesh.worknode.stage import Stage
+from mesh.worknode.store import STATUS
+from mesh.worknode.task import Row, row_of
+from mesh.worknode.task_state import COMPLETED, ENDED, is_ok
+from mesh.worknode.text import Json
+from mesh.worknode.unfinished import sibling_key
+from mesh.worknode.view import Views, kind_of, status_of
+
+#: Kinds that `recall` searches.
+MEMORY_KINDS: Final = frozenset({"decision", "issue", "document", "report"})
+#: Fields that have their own column.
+_ELSEWHERE: Final = frozenset({"title", "status"})
+#: Fields that a report adds up.
+_SUMMED: Final = frozenset({"amount", "estimate"})
+#: Thai, Japanese, Chinese and Korean, in which spaces do not separate all words.
+_UNSPACED: Final = re.compile("[\u0e00-\u0e7f\u3040-\u30ff\u3400-\u9fff\uac00-\ud7af]")
+#: Characters of a name that `name_hash` covers; fewer than a path component keeps of a title.
+_HASHED_CHARACTERS: Final = 60
+#: The `name` of a Worknode that may have any name: it has no title, or a redacted one.
+ANY_NAME: Final = 0
+
+
+class State(IntEnum):
+    """Whether a Worknode is a task, and whether it is finished."""
+
+    OTHER = 0
+    OPEN = 1
+    #: Completed, but without an approval that a gate requires; see `mesh.replica.enforcement`.
+    UNAPPROVED = 2
+    DONE = 3
+    CANCELLED = 4
+
+
+FINISHED_STAGES: Final[Mapping[int, Stage]] = {
+    State.DONE: Stage.DONE,
+    State.CANCELLED: Stage.CANCELLED,
+}
+
+
+class Actor(NamedTuple):
+    """A session on a node."""
+
+    author: NodeKey
+    session: bytes
+
+
+class RunFacts(NamedTuple):
+    """One run of a task. `actor` is a position in `Item.actors`, or a key once it is stored."""
+
+    actor: int
+    #: The time by which the run belongs to a period, and that of its last step.
+    at_ms: int
+    last_ms: int
+    is_counted: bool
+    is_done: bool
+    has_failed: bool
+    program: str | None
+    used: Used
+
+
+class Completion(NamedTuple):
+    """Who completed a task. If the status was set by hand, `is_claimed` is false."""
+
+    actor: int
+    at_ms: int
+    is_claimed: bool
+    is_agent: bool
+    took_s: int | None
+
+
+@define
+class Item:
+    """The row of one Worknode, and its texts."""
+
+    parent: WorknodeId | None
+    #: The parent, or for an archived Worknode the one that it had before.
+    scope: WorknodeId | None
+    #: Sorts like `Store.siblings`.
+    place: bytes
+    #: Empty if the Worknode has no valid create operation.
+    kind: str
+    name: int
+    #: The status as displayed, and normalized for comparison.
+    status: Json
+    choice: str | None
+    has_ended: bool
+    is_internal: bool
+    created_hlc: int
+    changed_hlc: int
+    #: The title and, from the second line on, all other text, without accents.
+    text: str
+    #: The title with accents, if it is not the first line of `text`.
+    title: str | None
+    #: The title, text and error fingerprint for `recall`.
+    words: tuple[str, str, str] | None = None
+    tags: str = ""
+    state: State = State.OTHER
+    priority: int = 0
+    since_ms: int = 0
+    ended_ms: int = 0
+    gates: tuple[int, ...] = ()
+    has_dependencies: bool = False
+    actors: list[Actor] = field(factory=list)
+    runs: list[RunFacts] = field(factory=list)
+    completion: Completion | None = None
+    #: The actor and time of the claim with the accepted result, and the time of that result.
+    result: tuple[int, int, int] | None = None
+    #: Why the task counts as duplicated, and the time of its last claim.
+    duplication: tuple[str, int] | None = None
+    amount: float | None = None
+    estimate: int | None = None
+
+    def actor(self, author: NodeKey, session: bytes) -> int:
+        """Return the position of a session in `actors`, adding it if necessary."""
+        actor = Actor(author, session)
+        if actor not in self.actors:
+            self.actors.append(actor)
+        return self.actors.index(actor)
+
+
+class ItemReader:
+    """Reads items from a replica. It is valid only until the next operation is applied."""
+
+    def __init__(self, replica: Replica) -> None:
+        self._replica = replica
+        self._views = Views(replica)
+        self._enforcement = Enforcement(replica)
+        self._secrets = secrets_of(replica)
+
+    def read(self, node: WorknodeId) -> Item:
+        """Return the item of any Worknode that the store has a record of."""
+        store, reader = self._replica.store, read_fields(self._replica, node)
+        record, creation = store.worknodes.get(node), store.creation(node)
+        name, parent = kind_of(store, node), store.parent(node)
+        kind = self._views.kinds.get(name)
+        status, original = status_of(reader, kind), title_of(self._replica, node, reader)
+        title, others = (
+            self._hide(original),
+            [self._hide(text) for text in searchable_texts(reader)],
+        )
+        text, accented = storable(unaccented("\n".join((title, *others)))), searchable(title)
+        item = Item(
+            parent=parent,
+            scope=parent_before_trash(store, node) if parent == TRASH else parent,
+            place=sibling_key(store, node),
+            kind=name,
+            name=name_hash(title) if title == original else ANY_NAME,
+            status=replace_secrets(status, self._secrets),
+            choice=None if status is None else as_choice(self._hide(str(status))),
+            has_ended=isinstance(status, str) and status in ENDED,
+            is_internal=is_internal(store, node),
+            created_hlc=creation[1].hlc if creation else 0,
+            changed_hlc=record.updated[0] if record else 0,
+            text=text,
+            title=None if accented == text.partition("\n")[0] else storable(accented),
+        )
+        if name in MEMORY_KINDS:
+            error = reader.register(NS_PLAIN, "error")
+            fingerprint = " ".join(words_of(self._hide(error))) if isinstance(error, str) else ""
+            item.words = spaced(title), spaced("\n".join(others)), fingerprint
+        self._add_sums(item, node, reader, kind)
+        if (row := row_of(store, node)) is not None:
+            item.gates, item.has_dependencies = row.gates, bool(row.needs or row.blocks)
+            if row.is_task:
+                self._add_task(item, node, reader, row)
+        return item
+
+    def _hide(self, text: str) -> str:
+        return replace_secrets(text, self._secrets) if self._secrets else text
+
+    def _add_sums(self, item: Item, node: WorknodeId, reader: FieldReader, kind: Kind) -> None:
+        names = {key[1] for key in reader.cell_keys()}
+        if _SUMMED.isdisjoint(names) and not any(one.renamed for one in kind.fields):
+            return
+        fields = self._views.fields(node, reader, kind)
+        with suppress(KeyError, TypeError, ValueError):
+            item.amount = float(fields["amount"])
+        if isinstance(estimate := fields.get("estimate"), int):
+            item.estimate = estimate
+
+    def _add_task(self, item: Item, task: WorknodeId, reader: FieldReader, row: Row) -> None:
+        replica, store = self._replica, self._replica.store
+        if row.status == COMPLETED and self._enforcement.is_unapproved(task):
+            item.state = State.UNAPPROVED
+        elif row.is_open:
+            item.state = State.OPEN
+        else:
+            item.state = State.DONE if row.status == COMPLETED else State.CANCELLED
+        item.priority, item.since_ms, item.ended_ms = row.priority, row.since_ms, row.ended_ms
+        item.tags = "".join(
+            tag(name, self._hide(str(member)))
+            for name in ("labels", "assignees")
+            for member in reader.members(NS_PLAIN, name, SET)
+        )
+        item.runs = [self._run(item, task, run) for run in runs_of(replica, task)]
+        course = store.course(task)
+        if row.is_duplicated and (why := duplication(store.worknodes[task], course)):
+            item.duplication = why, max(milliseconds(one.hlc) for one in course.claims.values())
+        if (result := course.result) is not None:
+            author, at_ms = replica.author_of(result.at), milliseconds(result.hlc)
+            claim = course.claims[author, result.attempt]
+            item.result = item.actor(author, claim.session), milliseconds(claim.hlc), at_ms
+            claim = claim_for_result(replica, task, result)
+            actor = item.actor(replica.author_of(claim.at), claim.session)
+            # Only people's claims have no lease, so a lease identifies an agent.
+            item.completion = Completion(
+                actor,
+                at_ms,
+                is_claimed=True,
+                is_agent=claim.value != 0,
+                took_s=took_s(replica, task),
+            )
+        elif item.state is State.DONE:
+            cell = store.cell(task, (*STATUS, REGISTER))
+            assert isinstance(cell, RegisterCell), "its status was set by hand"
+            actor, at_ms = item.actor(replica.author_of(cell.dot), b""), milliseconds(cell.hlc)
+            item.completion = Completion(
+                actor, at_ms, is_claimed=False, is_agent=False, took_s=None
+            )
+
+    def _run(self, item: Item, task: WorknodeId, run: Run) -> RunFacts:
+        last, program = run.result or run.end, run.reported.agent
+        return RunFacts(
+            actor=item.actor(self._replica.author_of(run.claim.at), run.claim.session),
+            at_ms=run.at_ms,
+            last_ms=run.at_ms if last is None else max(run.at_ms, milliseconds(last.hlc)),
+            is_counted=is_counted(self._replica, task, run),
+            is_done=run.result is not None and is_ok(run.result),
+            has_failed=last is not None and last.code == OP_RESULT and not is_ok(last),
+            program=program and self._hide(program),
+            used=run.used,
+        )
+
+
+def storable(text: str) -> str:
+    """Replace what SQLite cannot compare: NUL, which ends its texts, and lone surrogates."""
+    return text.replace("\0", "\U0010ffff").encode(errors="backslashreplace").decode()
+
+
+def spaced(text: str) -> str:
+    """Make each character of an unspaced script a token, so that a word is found as a phrase."""
+    return _UNSPACED.sub(r" \g<0> ", searchable(text))
+
+
+def tag(field_name: str, value: str) -> str:
+    """Return the substring of `Item.tags` that stands for one member of a set field."""
+    return field_name[0] + json.dumps(searchable(value)).replace('\\"', "\\u0022")
+
+
+def name_hash(name: str) -> int:
+    """Hash a title, so that all spellings of its path component have the same value."""
+    return crc32(safe_name(searchable(name))[:_HASHED_CHARACTERS].encode())
+
+
+def searchable_texts(reader: FieldReader) -> Iterator[str]:
+    """Yield all text that users wrote in a Worknode, except its title."""
+    for ns, name, type_code in reader.cell_keys():
+        if ns not in {NS_PLAIN, NS_COMMENT} or name in _ELSEWHERE or name.startswith("_"):
+            continue
+        values: list[Value] = []
+        if type_code == REGISTER:
+            values = [reader.register(ns, name)]
+        elif type_code == SET:
+            values = reader.members(ns, name, type_code)
+        elif type_code == LOG and isinstance(cell := reader.cells.get((ns, name, LOG)), DotCell):
+            values = [text for _, value in cell.dots.values() for text in _log_texts(value)]
+        yield from (value for value in values if isinstance(value, str))
+
+
+def _log_texts(record: Value) -> Iterator[Value]:
+    if isinstance(record, tuple) and record[0] == TAG_PAIRS:
+        yield from (pair[1] for pair in record[1:] if isinstance(pair, tuple) and pair[0] == "text")
+    else:
+        yield record

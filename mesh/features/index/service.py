@@ -1,0 +1,459 @@
+"""
+The index service: keeps a node's index in step with its store.
+
+A write to the store only adds an id to a set. The ids move to a queue in the index, and are indexed
+every few seconds or before a query. The queue is committed with the checkpoint, so a rebuild
+continues after a restart. If the file cannot be written, the index is kept in memory instead.
+"""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
+from itertools import chain, islice
+from pathlib import Path
+from typing import Any, Final
+
+import trio
+
+from capability.ids import WORKNODE_BYTES, WorknodeId
+from crdt.errors import CodecError
+from crdt.hlc import milliseconds
+from mesh.core.effects import Log
+from mesh.core.errors import DamagedRecord, MeshError, NotHereYet
+from mesh.features.index.checkpoint import Checkpoint, basis_of, kinds_of
+from mesh.features.index.items import ANY_NAME, Actor, Item, ItemReader, State, name_hash, tag
+from mesh.features.index.tables import Facts, Previous, Tables, schema
+from mesh.node.node import Node
+from mesh.operations.timeslice import TimeSlices
+from mesh.storage.index_file import NAME, IndexReset, delete_index, open_index
+from mesh.worknode.store import PROGRESS, Store
+
+#: The period of background indexing. A task that changes often within it is indexed only once.
+PERIOD_S: Final = 5.0
+#: Queued Worknodes that any query waits for: about a second of work.
+SHORT_QUEUE: Final = 2_000
+#: Worknodes that are indexed between two checks of the clock, and between two commits.
+_STEP: Final = 8
+_COMMIT_EVERY: Final = 512
+#: Ids that are queued between two checks of the clock.
+_QUEUED_AT_ONCE: Final = 1_024
+#: Worknodes between two log lines about the progress of a long run.
+_LOG_EVERY: Final = 20_000
+#: How often a query starts again because of writes that arrived while it waited.
+_ROUNDS_MAX: Final = 3
+_DAMAGE: Final = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR})
+_FIRST_SEQ: Final = -(2**62)
+
+
+class Index:
+    """The index of one node. The file is opened on first use."""
+
+    def __init__(self, node: Node) -> None:
+        self.node = node
+        #: Held by a query that yields, so that no row changes while it reads.
+        self.frozen = trio.Lock()
+        self._home: Path | None = node.home.path
+        self._tables: Tables | None = None
+        self._store: Store | None = None
+        self._changed: set[WorknodeId] = set()
+        self._overlaid: set[WorknodeId] = set()
+        self._basis = b""
+        self._kinds: tuple[tuple[str, int], ...] = ()
+        #: Fills the queue after opening. No checkpoint is written until it is exhausted.
+        self._opening: Iterator[None] | None = None
+        self._checked_n = 0
+        self._written = 0
+        #: Called after each write, with the Worknode, its item and the row that it replaced.
+        self.observers: list[Callable[[WorknodeId, Item, Previous | None], None]] = []
+        #: How often the index was opened. Sums over its rows are valid for one generation.
+        self.generation = 0
+        node.services.on_close(self.close)
+        node.replica.store.finder = self
+
+    # -- reading --------------------------------------------------------------------------------
+
+    def rows(self, query: str, *values: object) -> list[Any]:
+        """Run a query. Raises IndexReset if the index is damaged or was discarded meanwhile."""
+        with self._guarded():
+            return self._open_tables().database.execute(query, values).fetchall()
+
+    def actor(self, key: int) -> Actor:
+        """Return the session that rows refer to by *key*."""
+        return Actor(*self.rows("SELECT author, session FROM actor WHERE key = ?", key)[0])
+
+    def facts(self, data: bytes) -> Facts:
+        """Decode the `facts` column of a row. Raises IndexReset if it is damaged."""
+        try:
+            return Facts.decode(data)
+        except sqlite3.DatabaseError as error:
+            raise self._failed(error) from error
+
+    def _open_tables(self) -> Tables:
+        if self._tables is None:
+            raise IndexReset("the index is being rebuilt", hint="try again")
+        return self._tables
+
+    def is_indexed(self, node: WorknodeId) -> bool:
+        """Return whether *node* has a row, however old."""
+        return bool(self.rows("SELECT 1 FROM item WHERE id = ?", node))
+
+    def duplicates(self) -> int:
+        """Count the tasks that were worked on more than once."""
+        return int(self.rows("SELECT count(*) FROM item WHERE is_duplicated")[0][0])
+
+    def _queue_is_short(self) -> bool:
+        return not self.rows("SELECT 1 FROM due LIMIT 1 OFFSET ?", SHORT_QUEUE)
+
+    def named(self, parent: WorknodeId, name: str) -> set[WorknodeId] | None:
+        """Implement `Finder.named`."""
+        query = "SELECT id FROM item INDEXED BY item_name WHERE name IN (?, ?) AND parent = ?"
+        if (candidates := self._unindexed()) is None:
+            return None
+        candidates.update(node for (node,) in self.rows(query, name_hash(name), ANY_NAME, parent))
+        return {node for node in candidates if self.node.replica.store.parent(node) == parent}
+
+    def labelled(self, label: str) -> Iterator[WorknodeId] | None:
+        """Implement `Finder.labelled`."""
+
+        def indexed() -> Iterator[WorknodeId]:
+            query, last = "SELECT key, id FROM item WHERE key > ? AND instr(tags, ?) LIMIT 64", 0
+            while rows := self.rows(query, last, tag("labels", label)):
+                yield from (node for _, node in rows)
+                last = rows[-1][0]
+
+        return None if (others := self._unindexed()) is None else chain(indexed(), others)
+
+    def _unindexed(self) -> set[WorknodeId] | None:
+        """Return the Worknodes whose rows may be outdated; None if there are many."""
+        try:
+            self.open_now()
+            if len(self._changed) > SHORT_QUEUE or not self._queue_is_short():
+                return None
+            due = [node for (node,) in self.rows("SELECT id FROM due")]
+        except IndexReset:
+            return None
+        replica = self.node.replica
+        replica.store.tree  # noqa: B018 - reading it applies queued moves
+        return {*due, *self._changed, *self._overlaid, *replica.pending.nodes()}
+
+    # -- updating -------------------------------------------------------------------------------
+
+    def open_now(self) -> None:
+        """Open the index without yielding. Raises IndexReset."""
+        with self._guarded():
+            self._attach()
+            for _ in self._opening or ():
+                pass
+            self._opening = None
+
+    def refresh_now(self, is_needed: Callable[[WorknodeId], bool], after_seq: int | None) -> int:
+        """
+        Index what has changed, without yielding. Call `open_now` first.
+
+        Of a long queue, only the needed Worknodes behind *after_seq* are indexed.
+
+        Returns:
+            The *after_seq* for the next call.
+        """
+        query = "SELECT seq, id FROM due WHERE seq > ? ORDER BY seq LIMIT ?"
+        with self._guarded():
+            last_seq, is_short = self._enqueue_volatile(), self._queue_is_short()
+            seq = _FIRST_SEQ if is_short or after_seq is None else after_seq
+            while due := self.rows(query, seq, _QUEUED_AT_ONCE):
+                self._index([row for row in due if is_short or is_needed(row[1])])
+                seq = due[-1][0]
+        return last_seq
+
+    async def refresh(
+        self, turns: TimeSlices, *, history: bool = True, if_short: bool = False, rounds: int
+    ) -> bool:
+        """
+        Index what has changed, and return with the node settled.
+
+        Args:
+            turns: The time slices of the caller.
+            history: Whether to wait for the finished tasks of a long rebuild.
+            if_short: Whether to give up, and return False, if the queue is long.
+            rounds: How often to look for changes.
+        """
+        for _ in range(rounds):
+            last_seq = await self._enqueue_changes(turns)
+            is_short = self._queue_is_short()
+            if if_short and not is_short:
+                with self._guarded():
+                    self._commit()
+                return False
+            await self._drain(turns, _FIRST_SEQ if history or is_short else 0, last_seq)
+            if not self._changed and self._open_tables().last_seq == last_seq:
+                break
+        return True
+
+    async def _enqueue_changes(self, turns: TimeSlices) -> int:
+        while True:
+            await self.node.settled()
+            with self._guarded():
+                self._attach()
+                if self._opening is None:
+                    return self._enqueue_volatile()
+                if next(self._opening, self) is self:
+                    self._opening = None
+            await turns.next()
+
+    def _enqueue_volatile(self) -> int:
+        """Queue the changed Worknodes, and those whose rows depend on more than their record."""
+        replica, tables = self.node.replica, self._open_tables()
+        replica.store.tree  # noqa: B018 - reading it applies queued moves
+        self._changed.update(self._overlaid, replica.pending.nodes())
+        self._overlaid.clear()
+        if self._checked_n != replica.table.last:
+            self._checked_n = replica.table.last
+            self._requeue(f"state = {State.UNAPPROVED}")
+        kinds = kinds_of(replica)
+        for kind in {name for name, _ in set(kinds).symmetric_difference(self._kinds)}:
+            self._requeue("kind = ?", kind)
+        self._kinds = kinds
+        tables.enqueue(self._changed)
+        self._changed.clear()
+        return tables.last_seq
+
+    def _requeue(self, condition: str, *values: object) -> None:
+        query = f"SELECT id FROM item WHERE {condition}"
+        self._changed.update(node for (node,) in self.rows(query, *values))
+
+    async def _drain(self, turns: TimeSlices, after_seq: int, last_seq: int) -> None:
+        tables = self._tables
+        query = "SELECT seq, id FROM due WHERE seq > ? AND seq <= ? ORDER BY seq LIMIT ?"
+        # Changes come before history.
+        for bounds in ((0, last_seq), (after_seq, 0)):
+            while self.rows(query, *bounds, 1):
+                await turns.next()
+                if self.frozen.locked():
+                    async with self.frozen:
+                        pass
+                await self.node.settled()
+                if self._tables is not tables or self._is_outdated():
+                    raise IndexReset("the index is being rebuilt", hint="try again")
+                if not self.frozen.locked():
+                    with self._guarded():
+                        self._index(self.rows(query, *bounds, _STEP))
+        with self._guarded():
+            self._commit()
+
+    def _index(self, due: Sequence[tuple[int, WorknodeId]]) -> None:
+        replica, tables = self.node.replica, self._open_tables()
+        reader = ItemReader(replica)
+        tables.begin()
+        for seq, node in due:
+            if node in replica.store.worknodes or node == replica.store.root:
+                item = reader.read(node)
+                previous = tables.write(node, item)
+                self._follow_up(node, item, previous)
+                for observer in self.observers:
+                    observer(node, item, previous)
+            if any(row.cell[1][:2] != PROGRESS for row in replica.pending.of_node(node)):
+                self._overlaid.add(node)
+            tables.database.execute("DELETE FROM due WHERE seq = ?", (seq,))
+            self._written += 1
+            if self._written % _COMMIT_EVERY == 0:
+                self._commit()
+                tables.begin()
+            if self._written % _LOG_EVERY == 0 and not self._queue_is_short():
+                left = self.rows("SELECT count(*) FROM due")[0][0]
+                self.node.log(Log("info", "index.building", (("left", left),)))
+
+    def _follow_up(self, node: WorknodeId, item: Item, previous: Previous | None) -> None:
+        """Queue the completed tasks that a new gate or a move may have put under a gate."""
+        known = json.loads(previous.gates) if previous and previous.gates else ()
+        stamps = [hlc for hlc in item.gates if hlc not in known]
+        has_moved = previous is not None and previous.parent != item.parent
+        if has_moved and self.rows("SELECT 1 FROM item WHERE gates IS NOT NULL LIMIT 1"):
+            moves = self.node.replica.store.worknodes[node].moves
+            stamps += [max((key[0] for key in moves if isinstance(key[0], int)), default=0)]
+        if stamps:
+            # Gates and moves apply only to later work.
+            done = f"state > {State.OTHER} AND +state = {State.DONE} AND ended_ms >= ?"
+            self._requeue(done, milliseconds(min(stamps)))
+
+    def _commit(self) -> None:
+        tables, replica = self._open_tables(), self.node.replica
+        is_durable = self._store is replica.store and not replica.held.uncommitted
+        if tables.database.in_transaction and self._opening is None and is_durable:
+            replica.store.tree  # noqa: B018 - reading it applies queued moves
+            tables.enqueue(self._changed)
+            self._changed.clear()
+            checkpoint = Checkpoint.of(replica, self._overlaid)
+            data = checkpoint._replace(basis=self._basis, kinds=self._kinds).encode()
+            tables.database.execute("REPLACE INTO checkpoint VALUES (1, ?)", (data,))
+            tables.database.execute("COMMIT")
+
+    # -- opening and closing --------------------------------------------------------------------
+
+    def _is_outdated(self) -> bool:
+        replica = self.node.replica
+        return self._store is not replica.store or self._basis != basis_of(replica)
+
+    def _attach(self) -> None:
+        """Open the index unless it is open and belongs to the current store."""
+        if self._tables is not None and not self._is_outdated():
+            return
+        self._disconnect()
+        replica = self.node.replica
+        if self._store is not replica.store:
+            self._store, self._changed = replica.store, replica.store.follow()
+            replica.store.finder = self
+        self._basis, self._checked_n = basis_of(replica), 0
+        self._overlaid.clear()
+        self.generation += 1
+        self._tables = Tables(open_index(self._home, schema()))
+        stored = self.rows("SELECT data FROM checkpoint")
+        with suppress(CodecError, LookupError, TypeError):  # It is missing or damaged.
+            if (checkpoint := Checkpoint.decode(stored[0][0])).fits(replica):
+                self._kinds, self._opening = checkpoint.kinds, self._catch_up(checkpoint)
+                return
+        if stored:
+            self._discard()
+            self._tables = Tables(open_index(self._home, schema()))
+        self._kinds, self._opening = kinds_of(replica), self._enqueue_all()
+
+    def _catch_up(self, checkpoint: Checkpoint) -> Iterator[None]:
+        replica, tables = self.node.replica, self._open_tables()
+        last = replica.table.last
+        try:
+            for nodes in checkpoint.changed(replica, last):
+                tables.enqueue(nodes)
+                yield
+        except NotHereYet:
+            yield from self._enqueue_all()
+        if last > checkpoint.last or checkpoint.waiting:
+            # A move can undo the move of another Worknode.
+            for node in {move.child for move in replica.store.tree.moves()}:
+                stored = self.rows("SELECT parent FROM item WHERE id = ?", node)
+                if stored != [(replica.store.parent(node),)] or _moved_twice(replica.store, node):
+                    tables.enqueue((node,))
+                yield
+
+    def _enqueue_all(self) -> Iterator[None]:
+        store, tables = self.node.replica.store, self._open_tables()
+        unfinished = iter([store.root, *store.unfinished()])
+        packed = bytearray()
+        for node in store.worknodes:
+            packed += node
+        while nodes := list(islice(unfinished, _QUEUED_AT_ONCE)):
+            tables.enqueue(nodes)
+            yield
+        # The latest tasks come first, because `prime` shows them. Ascending order fills pages best.
+        split = max(0, len(packed) - _QUEUED_AT_ONCE * WORKNODE_BYTES)
+        starts = chain(range(split, len(packed), WORKNODE_BYTES), range(0, split, WORKNODE_BYTES))
+        rows = enumerate((bytes(packed[at : at + WORKNODE_BYTES]) for at in starts), -len(packed))
+        while some := list(islice(rows, _QUEUED_AT_ONCE)):
+            tables.enqueue_history(some)
+            yield
+
+    @contextmanager
+    def _guarded(self) -> Iterator[None]:
+        try:
+            yield
+        except (sqlite3.DatabaseError, OSError) as error:
+            raise self._failed(error) from error
+
+    def _failed(self, error: Exception) -> IndexReset:
+        """Discard the index after an error. Unless it was only damaged, continue in memory."""
+        code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT) & 0xFF
+        self._discard()
+        if isinstance(error, OSError) or code not in _DAMAGE:
+            self._home = None
+        fields = (("error", str(error)), ("in_memory", self._home is None))
+        self.node.log(Log("warning", "index.discarded", fields))
+        return IndexReset(f"the index failed and will be rebuilt: {error}", hint="try again")
+
+    def _discard(self) -> None:
+        self._disconnect()
+        try:
+            if self._home is not None:
+                delete_index(self._home)
+        except OSError:
+            self._home = None
+
+    def _disconnect(self) -> None:
+        """Close the file. Uncommitted work is undone, and the checkpoint causes it to be redone."""
+        tables, self._tables, self._opening = self._tables, None, None
+        if tables is not None:
+            tables.database.close()
+
+    @property
+    def exists(self) -> bool:
+        """Whether the index has been created, in this run or an earlier one."""
+        return self._tables is not None or (self.node.home.path / NAME).exists()
+
+    def purge(self) -> None:
+        """Delete the file if the redactions have changed since it was written."""
+        if self.exists:
+            with suppress(IndexReset), self._guarded():
+                self._attach()
+
+    def close(self) -> None:
+        """Close the file. Called when the node closes."""
+        if self._tables is not None and self._basis != basis_of(self.node.replica):
+            self._discard()
+        with suppress(MeshError), self._guarded():
+            self._commit()
+        self._disconnect()
+
+
+def _moved_twice(store: Store, node: WorknodeId) -> bool:
+    """Return whether an undone move could leave *node* under the same parent, at another place."""
+    record = store.worknodes.get(node)
+    return record is not None and len(record.moves) > 1
+
+
+def index_of(node: Node) -> Index:
+    """Return the index of *node*, without opening or refreshing it."""
+    return node.services.get(Index, lambda: Index(node))
+
+
+async def current_index(node: Node, *, history: bool = True) -> Index:
+    """
+    Return the up-to-date index of *node*. Cost: O(changes since it was last used).
+
+    Without *history*, a long rebuild may still lack finished tasks.
+    """
+    await _refresh(node, history=history)
+    return index_of(node)
+
+
+async def ready_index(node: Node) -> Index | None:
+    """Return the up-to-date index of *node*, or None if that would take over a second."""
+    return index_of(node) if await _refresh(node, if_short=True) else None
+
+
+async def _refresh(node: Node, *, history: bool = True, if_short: bool = False) -> bool:
+    refresh = partial(index_of(node).refresh, TimeSlices(node), history=history, if_short=if_short)
+    # First a damaged file is replaced, and then an unwritable one.
+    for _ in range(2):
+        with suppress(IndexReset):
+            return await refresh(rounds=_ROUNDS_MAX)
+    return await refresh(rounds=_ROUNDS_MAX)
+
+
+async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
+    """
+    Index changes in the background until cancelled, so that queries need not wait.
+
+    With *only_if_used*, nothing is done until a query has created the index.
+    """
+    index = index_of(node)
+    while True:
+        await trio.sleep(PERIOD_S)
+        try:
+            if node.replica.held.is_behind:
+                index.purge()
+            elif index.exists or not only_if_used:
+                await index.refresh(TimeSlices(node, is_patient=True), rounds=1)
+        except DamagedRecord as error:
+            node.distrust(error)
+        except MeshError:
+            pass  # The node's disk is failing, or the index was reset. The next pass tries again.

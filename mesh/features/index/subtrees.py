@@ -1,0 +1,206 @@
+"""Queries over a subtree. They read the index in pages, and let other calls run in between."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import lru_cache
+from heapq import nlargest
+from struct import Struct
+from typing import Any, Final, NamedTuple
+
+from capability.ids import WORKNODE_BYTES, WorknodeId
+from mesh.features.index.items import State
+from mesh.features.index.service import Index, ready_index
+from mesh.node.node import Node
+from mesh.operations.timeslice import TimeSlices
+from mesh.worknode.files import is_internal
+from mesh.worknode.names import above
+from mesh.worknode.store import Store
+from mesh.worknode.view import walk
+
+#: Rows that one statement reads: one or two milliseconds.
+PAGE_ROWS: Final = 1_024
+#: Parents whose position in the tree is cached during one query.
+_PARENTS_CACHED: Final = 4_096
+_LISTED: Final = Struct(f"I{WORKNODE_BYTES}s")
+
+
+class Where(NamedTuple):
+    """A condition on the table `item`. Users' text belongs in `values`, never in `sql`."""
+
+    sql: str = "1"
+    values: tuple[object, ...] = ()
+
+    def __and__(self, other: Where) -> Where:
+        return Where(f"({self.sql}) AND ({other.sql})", self.values + other.values)
+
+    def __or__(self, other: Where) -> Where:
+        return Where(f"({self.sql}) OR ({other.sql})", self.values + other.values)
+
+
+EVERYTHING: Final = Where()
+NOT_INTERNAL: Final = Where("NOT is_internal")
+TASKS: Final = Where(f"state > {State.OTHER}")
+FINISHED: Final = Where(f"state >= {State.DONE}")
+UNFINISHED: Final = Where(f"state < {State.DONE}")
+
+
+def inside(store: Store, root: WorknodeId) -> Callable[[WorknodeId | None], bool]:
+    """Return a cached test for whether a parent is *root* or one of its descendants."""
+
+    @lru_cache(_PARENTS_CACHED)
+    def is_inside(parent: WorknodeId | None) -> bool:
+        return parent is not None and (parent == root or root in above(store, parent))
+
+    return is_inside
+
+
+def of_kind(index: Index, kind: str) -> list[WorknodeId]:
+    """Return all Worknodes of a kind other than a task's, including archived ones."""
+    query = f"SELECT id FROM item WHERE state = {State.OTHER} AND kind = ?"
+    return [node for (node,) in index.rows(query, kind)]
+
+
+def key_ranges(index: Index) -> Iterator[tuple[int, int]]:
+    """Divide the keys of all rows into pages, for `key BETWEEN ? AND ?`."""
+    last = index.rows("SELECT max(key) FROM item")[0][0] or 0
+    return ((first, first + PAGE_ROWS - 1) for first in range(1, last + 1, PAGE_ROWS))
+
+
+async def scan(
+    index: Index, root: WorknodeId, columns: str, where: Where, take: Callable[..., object]
+) -> None:
+    """Call *take* with the *columns* of each matching descendant of *root*, in any order."""
+    is_inside, turns = inside(index.node.replica.store, root), TimeSlices(index.node)
+    query = (
+        f"SELECT parent, {columns} FROM item NOT INDEXED "
+        f"WHERE key BETWEEN ? AND ? AND ({where.sql})"
+    )
+    for keys in key_ranges(index):
+        for parent, *row in index.rows(query, *keys, *where.values):
+            if is_inside(parent):
+                take(*row)
+        await turns.next()
+    await index.node.settled()
+
+
+async def latest_ended(
+    index: Index, root: WorknodeId, where: Where, limit: int
+) -> tuple[int, list[tuple[int, WorknodeId]]]:
+    """Count the matching descendants of *root*; return the last to end, as (time, id)."""
+    is_inside, turns = inside(index.node.replica.store, root), TimeSlices(index.node)
+    source = f"FROM item NOT INDEXED WHERE key BETWEEN ? AND ? AND ({where.sql})"
+    count, pages, latest = 0, [], list[tuple[int, WorknodeId]]()
+    for keys in key_ranges(index):
+        query = f"SELECT parent, count(*), max(ended_ms) {source} GROUP BY parent"
+        if groups := [row for row in index.rows(query, *keys, *where.values) if is_inside(row[0])]:
+            count += sum(row[1] for row in groups)
+            pages.append((max(row[2] for row in groups), keys))
+        await turns.next()
+    for last_ms, keys in sorted(pages, reverse=True):
+        if len(latest) == limit and (not latest or last_ms < latest[-1][0]):
+            break
+        rows = index.rows(f"SELECT parent, ended_ms, id {source}", *keys, *where.values)
+        latest = nlargest(limit, [*latest, *(row[1:] for row in rows if is_inside(row[0]))])
+        await turns.next()
+    await index.node.settled()
+    return count, latest
+
+
+async def visit(
+    index: Index,
+    root: WorknodeId,
+    columns: str,
+    take: Callable[[int, Sequence[Any]], object],
+    *,
+    where: Where = EVERYTHING,
+    depth_max: int | None = None,
+    limit: int | None = None,
+) -> None:
+    """
+    Call *take* with the depth and *columns* of each matching descendant, in the order of `walk`.
+
+    The index does not change meanwhile, so a concurrent move cannot hide or duplicate a Worknode.
+    """
+    query = (
+        f"SELECT place, id, kind != '' AND ({where.sql}), "
+        f"EXISTS (SELECT 1 FROM item AS child WHERE child.parent = item.id), {columns} "
+        f"FROM item WHERE parent = ? AND place > ? ORDER BY place LIMIT {PAGE_ROWS}"
+    )
+
+    def children(parent: WorknodeId) -> Iterator[Sequence[Any]]:
+        place = b""
+        while True:
+            page = index.rows(query, *where.values, parent, place)
+            yield from page
+            if len(page) < PAGE_ROWS:
+                return
+            place = page[-1][0]
+
+    turns, read, taken = TimeSlices(index.node), 0, 0
+    levels = [children(root)] if depth_max is None or depth_max > 0 else []
+    async with index.frozen:
+        while levels and taken != limit:
+            if (row := next(levels[-1], None)) is None:
+                levels.pop()
+                continue
+            if row[2]:
+                take(len(levels), row[4:])
+                taken += 1
+            if row[3] and len(levels) != depth_max:
+                levels.append(children(row[1]))
+            if (read := read + 1) % 64 == 0:
+                await turns.next()
+    await index.node.settled()
+
+
+class Listing:
+    """A sequence of (depth, id) that takes 20 bytes per Worknode."""
+
+    def __init__(self) -> None:
+        self._packed = bytearray()
+
+    def add(self, depth: int, node: WorknodeId) -> None:
+        self._packed += _LISTED.pack(depth, node)
+
+    def __len__(self) -> int:
+        return len(self._packed) // _LISTED.size
+
+    def __iter__(self) -> Iterator[tuple[int, WorknodeId]]:
+        return _LISTED.iter_unpack(self._packed)
+
+
+async def descendants(
+    node: Node,
+    root: WorknodeId,
+    hint: Where = EVERYTHING,
+    *,
+    depth_max: int | None = None,
+    limit: int | None = None,
+    internal_files: bool = True,
+) -> Listing:
+    """
+    Return the descendants of *root* at one instant, in the order of `walk`.
+
+    Those that do not match *hint* may be left out, so the caller must still filter the result, and
+    cannot combine it with a *limit*. While the index is far behind, the store is read instead.
+    """
+    listing, index = Listing(), await ready_index(node)
+    if index is not None:
+        await visit(
+            index,
+            root,
+            "id",
+            lambda depth, row: listing.add(depth, row[0]),
+            where=hint if internal_files else hint & NOT_INTERNAL,
+            depth_max=depth_max,
+            limit=limit,
+        )
+        return listing
+    store = node.replica.store
+    for depth, item in walk(store, root, depth_max=depth_max):
+        if len(listing) == limit:
+            break
+        if internal_files or not is_internal(store, item):
+            listing.add(depth, item)
+    return listing

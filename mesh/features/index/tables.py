@@ -1,0 +1,257 @@
+"""The tables of the index, and how items are written to them."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from collections.abc import Callable, Iterable
+from functools import lru_cache
+from typing import Any, Final, NamedTuple
+
+from capability.ids import WorknodeId
+from crdt.codec import INT_MAX, encode_own, own
+from crdt.errors import CodecError
+from mesh.features.agents.usage import Used
+from mesh.features.index.items import Actor, Completion, Item, RunFacts, State
+from mesh.storage.index_file import has_tokenizer
+
+#: Sessions whose keys are cached: the active ones of a large mesh.
+_ACTORS_CACHED: Final = 16_384
+
+# A change of this text makes every node rebuild its index. If only the meaning of a column
+# changes, increment the number in the comment.
+_TABLES: Final = f"""
+    CREATE TABLE item (  -- format 1
+        key INTEGER PRIMARY KEY,
+        id BLOB NOT NULL UNIQUE,
+        parent BLOB,
+        scope BLOB,  -- NULL if it is the parent
+        place BLOB NOT NULL,
+        kind TEXT NOT NULL,
+        name INTEGER NOT NULL,
+        choice TEXT,
+        state INTEGER NOT NULL,
+        has_ended INTEGER NOT NULL,
+        is_internal INTEGER NOT NULL,
+        has_dependencies INTEGER NOT NULL,
+        is_duplicated INTEGER NOT NULL,
+        priority INTEGER NOT NULL,
+        created_hlc INTEGER NOT NULL,
+        changed_hlc INTEGER NOT NULL,
+        ended_ms INTEGER NOT NULL,
+        result_actor INTEGER,
+        claim_ms INTEGER,
+        result_ms INTEGER,
+        gates TEXT,
+        tags TEXT NOT NULL,
+        facts BLOB NOT NULL
+    );
+    CREATE INDEX item_place ON item (parent, place);
+    CREATE INDEX item_name ON item (name);
+    CREATE INDEX item_ended ON item (ended_ms) WHERE state > {State.OTHER};
+    CREATE INDEX item_kind ON item (kind, created_hlc) WHERE state = {State.OTHER};
+    CREATE INDEX item_unapproved ON item (id) WHERE state = {State.UNAPPROVED};
+    CREATE INDEX item_duplicated ON item (id) WHERE is_duplicated;
+    CREATE INDEX item_gates ON item (id) WHERE gates IS NOT NULL;
+    CREATE TABLE text (key INTEGER PRIMARY KEY, text TEXT NOT NULL, title TEXT);
+    CREATE TABLE spent (  -- the runs that count against budgets
+        at_ms INTEGER, item INTEGER, number INTEGER, tokens INTEGER, cost INTEGER, unpriced INTEGER,
+        PRIMARY KEY (at_ms, item, number)
+    ) WITHOUT ROWID;
+    CREATE TABLE actor (
+        key INTEGER PRIMARY KEY, author BLOB, session BLOB, UNIQUE (author, session)
+    );
+    CREATE TABLE due (seq INTEGER PRIMARY KEY, id BLOB NOT NULL UNIQUE);
+    CREATE TABLE checkpoint (key INTEGER PRIMARY KEY, data BLOB NOT NULL)
+"""
+# The text is already folded. Positions are not stored, because every match is verified.
+_TRIGRAMS: Final = """
+    CREATE VIRTUAL TABLE trigrams USING fts5(
+        text, content = '', detail = none, columnsize = 0, tokenize = 'trigram case_sensitive 1'
+    )
+"""
+_WORDS: Final = """
+    CREATE VIRTUAL TABLE words USING fts5(
+        title, text, error, tokenize = 'porter unicode61 remove_diacritics 2'
+    )
+"""
+_WRITE: Final = f"REPLACE INTO item VALUES ({', '.join('?' * 23)})"
+
+
+def schema() -> list[str]:
+    """Return the statements that create the tables which this SQLite supports."""
+    optional = (("trigram", _TRIGRAMS), ("porter", _WORDS))
+    return [_TABLES, *(table for tokenizer, table in optional if has_tokenizer(tokenizer))]
+
+
+class Facts(NamedTuple):
+    """The attributes of an `Item` that no query filters by. Actors are keys of their table."""
+
+    status: Any
+    since_ms: int
+    runs: list[RunFacts]
+    completion: Completion | None
+    duplication: tuple[str, int] | None
+    amount: float | None
+    estimate: int | None
+
+    @classmethod
+    def decode(cls, data: bytes) -> Facts:
+        """Decode the `facts` column. Raises sqlite3.DatabaseError if it is damaged."""
+        try:
+            value: Any = own(data)
+            status, since_ms, runs, completion, duplication, sums = value
+            return cls(
+                status,
+                since_ms,
+                [RunFacts._make((*run[:-1], Used._make(run[-1]))) for run in runs],
+                completion and Completion._make(completion),
+                duplication,
+                *(json.loads(sums) if sums else (None, None)),
+            )
+        except (CodecError, TypeError, ValueError) as error:
+            raise sqlite3.DatabaseError(f"a row cannot be decoded: {error}") from error
+
+
+class Spent(NamedTuple):
+    """One run that counts against budgets."""
+
+    at_ms: int
+    number: int
+    tokens: int
+    cost_micros: int
+    is_unpriced: bool
+
+
+def spent_by(runs: Iterable[RunFacts]) -> list[Spent]:
+    """Return the rows of the table `spent` for the runs of one task."""
+    counted = ((run.at_ms, run.used) for run in runs if run.is_counted)
+    return [
+        Spent(
+            at_ms, number, min(used.tokens or 0, INT_MAX), used.cost_micros or 0, used.is_unpriced
+        )
+        for number, (at_ms, used) in enumerate(counted)
+    ]
+
+
+class Previous(NamedTuple):
+    """Some columns of the row that a write has replaced."""
+
+    key: int
+    parent: WorknodeId | None
+    scope: WorknodeId | None
+    gates: str | None
+    spent: list[Spent]
+
+
+class Tables:
+    """The connection to one index, with write access."""
+
+    def __init__(self, database: sqlite3.Connection) -> None:
+        self.database = database
+        self._actor_key: Callable[[Actor], int] = lru_cache(_ACTORS_CACHED)(self._add_actor)
+        #: The highest position in the queue so far.
+        self.last_seq = max(0, database.execute("SELECT max(seq) FROM due").fetchone()[0] or 0)
+
+    def begin(self) -> None:
+        """Start a transaction unless one is open."""
+        if not self.database.in_transaction:
+            self.database.execute("BEGIN")
+
+    def enqueue(self, nodes: Iterable[WorknodeId]) -> None:
+        """Queue *nodes* for indexing."""
+        rows = list(enumerate(nodes, self.last_seq + 1))
+        if rows:
+            self.begin()
+            self.last_seq += len(rows)
+            self.database.executemany("DELETE FROM due WHERE id = ?2 AND seq < 0", rows)
+            self.database.executemany("INSERT OR IGNORE INTO due VALUES (?, ?)", rows)
+
+    def enqueue_history(self, rows: Iterable[tuple[int, bytes]]) -> None:
+        """Queue Worknodes at negative positions, which most queries do not wait for."""
+        self.begin()
+        self.database.executemany("INSERT OR IGNORE INTO due VALUES (?, ?)", rows)
+
+    def write(self, node: WorknodeId, item: Item) -> Previous | None:
+        """Store the item of *node*, and return what it replaces."""
+        execute = self.database.execute
+        found = execute(
+            "SELECT key, parent, coalesce(scope, parent), gates, facts FROM item WHERE id = ?",
+            (node,),
+        ).fetchone()
+        previous = None
+        if found is not None:
+            previous = Previous._make((*found[:-1], spent_by(Facts.decode(found[-1]).runs)))
+        key = execute(_WRITE, (previous and previous.key, node, *self._columns(item))).lastrowid
+        assert key is not None
+        self._write_text(key, item)
+        self._write_spent(key, previous.spent if previous else [], spent_by(item.runs))
+        if has_tokenizer("porter") and (item.words or (previous and item.state is State.OTHER)):
+            execute("DELETE FROM words WHERE rowid = ?", (key,))
+            if item.words:
+                insert = "INSERT INTO words (rowid, title, text, error) VALUES (?, ?, ?, ?)"
+                execute(insert, (key, *item.words))
+        return previous
+
+    def _columns(self, item: Item) -> tuple[object, ...]:
+        keys = [self._actor_key(actor) for actor in item.actors]
+        has_sums = item.amount is not None or item.estimate is not None
+        facts: Any = (
+            item.status if item.status is None else str(item.status),
+            item.since_ms,
+            tuple((keys[run.actor], *run[1:-1], tuple(run.used)) for run in item.runs),
+            item.completion and (keys[item.completion.actor], *item.completion[1:]),
+            item.duplication and (str(item.duplication[0]), item.duplication[1]),
+            json.dumps((item.amount, item.estimate)) if has_sums else "",
+        )
+        return (
+            item.parent,
+            None if item.scope == item.parent else item.scope,
+            item.place,
+            item.kind,
+            item.name,
+            item.choice,
+            int(item.state),
+            item.has_ended,
+            item.is_internal,
+            item.has_dependencies,
+            item.duplication is not None,
+            item.priority,
+            item.created_hlc,
+            item.changed_hlc,
+            item.ended_ms,
+            *((keys[item.result[0]], *item.result[1:]) if item.result else (None, None, None)),
+            json.dumps(item.gates) if item.gates else None,
+            item.tags,
+            encode_own(facts),
+        )
+
+    def _write_spent(self, key: int, old: list[Spent], new: list[Spent]) -> None:
+        if old != new:
+            for run in old:
+                delete = "DELETE FROM spent WHERE at_ms = ? AND item = ?"
+                self.database.execute(delete, (run.at_ms, key))
+            for run in new:
+                insert = "REPLACE INTO spent VALUES (?, ?, ?, ?, ?, ?)"
+                self.database.execute(insert, (run.at_ms, key, *run[1:]))
+
+    def _write_text(self, key: int, item: Item) -> None:
+        execute = self.database.execute
+        old = execute("SELECT text, title FROM text WHERE key = ?", (key,)).fetchone()
+        if old == (item.text, item.title):
+            return
+        execute("REPLACE INTO text VALUES (?, ?, ?)", (key, item.text, item.title))
+        if has_tokenizer("trigram"):
+            if old is not None:
+                delete = "INSERT INTO trigrams (trigrams, rowid, text) VALUES ('delete', ?, ?)"
+                execute(delete, (key, old[0]))
+            execute("INSERT INTO trigrams (rowid, text) VALUES (?, ?)", (key, item.text))
+
+    def _add_actor(self, actor: Actor) -> int:
+        execute = self.database.execute
+        found = execute("SELECT key FROM actor WHERE author = ? AND session = ?", actor).fetchone()
+        key = (
+            found[0] if found else execute("INSERT INTO actor VALUES (NULL, ?, ?)", actor).lastrowid
+        )
+        assert key is not None
+        return key

@@ -1,0 +1,82 @@
+"""
+The index file: a SQLite database beside the log that holds only derived data.
+
+It is never repaired or migrated. If it is damaged or has another schema, it is deleted and its
+owner fills it again. A power loss may undo its last transactions, but does not corrupt it.
+"""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from collections.abc import Sequence
+from contextlib import closing
+from functools import cache
+from pathlib import Path
+from typing import Final
+from zlib import crc32
+
+from mesh.core.errors import StorageError
+
+NAME: Final = "index.db"
+_PRAGMAS: Final = """
+    PRAGMA journal_mode = WAL;
+    PRAGMA synchronous = NORMAL;
+    PRAGMA journal_size_limit = 8388608;
+    PRAGMA temp_store = MEMORY;
+"""
+
+
+class IndexReset(StorageError):
+    """The index failed and was discarded. Repeating the query rebuilds it."""
+
+    code = "unavailable"
+    exit_code = 7
+    retryable = True
+
+
+def open_index(home: Path | None, schema: Sequence[str]) -> sqlite3.Connection:
+    """
+    Open or create the index of *home*, or an empty one in memory if that is None.
+
+    Raises:
+        OSError, sqlite3.Error: The file cannot be used.
+    """
+    version = crc32("".join(schema).encode()) >> 1 or 1
+    if home is not None:
+        # SQLite would create it with the umask's mode. The WAL and shm files copy this file's mode.
+        os.close(os.open(home / NAME, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600))
+    path = ":memory:" if home is None else home / NAME
+    # The garbage collector may close the connection from any thread.
+    database = sqlite3.connect(path, isolation_level=None, timeout=0, check_same_thread=False)
+    try:
+        database.executescript(_PRAGMAS)
+        (stored,) = database.execute("PRAGMA user_version").fetchone()
+        if not stored:
+            statements = ";".join(("BEGIN", *schema, f"PRAGMA user_version = {version}", "COMMIT"))
+            database.executescript(statements)
+    except sqlite3.Error:
+        database.close()
+        raise
+    if home is None or stored in {0, version}:
+        return database
+    database.close()
+    delete_index(home)
+    return open_index(home, schema)
+
+
+def delete_index(home: Path) -> None:
+    """Delete the index of *home* and its write-ahead log. Raises OSError."""
+    for suffix in ("-wal", "-shm", ""):
+        (home / (NAME + suffix)).unlink(missing_ok=True)
+
+
+@cache
+def has_tokenizer(name: str) -> bool:
+    """Return whether this SQLite has FTS5 with the tokenizer *name*."""
+    with closing(sqlite3.connect(":memory:")) as database:
+        try:
+            database.execute(f"CREATE VIRTUAL TABLE probe USING fts5(text, tokenize = {name})")
+        except sqlite3.OperationalError:
+            return False
+    return True

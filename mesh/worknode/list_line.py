@@ -1,0 +1,34 @@
+"""List lines: the few columns of a Worknode that a short listing shows."""
+
+from __future__ import annotations
+
+from capability.ids import WorknodeId
+from crdt.classes import frozen
+from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.names import title_of
+from mesh.worknode.reading import Readable, read_fields
+from mesh.worknode.text import Json, to_json
+from mesh.worknode.view import kind_of, status_of
+
+
+@frozen
+class Line:
+    """The columns of a Worknode in a list."""
+
+    kind: str
+    title: str
+    status: Json
+    priority: Json
+
+
+def line_of(replica: Readable, node: WorknodeId, kinds: KindRegistry) -> Line:
+    """Return the line of *node*. Cost: a fifth of a view."""
+    reader, name = read_fields(replica, node), kind_of(replica.store, node)
+    kind = kinds.get(name)
+    priority = kind.field("priority")
+    return Line(
+        kind=name,
+        title=title_of(replica, node, reader),
+        status=status_of(reader, kind),
+        priority=None if priority is None else to_json(reader.register(*priority.cell[:2])),
+    )

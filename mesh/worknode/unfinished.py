@@ -1,0 +1,42 @@
+"""Subtree walks that skip finished tasks, which are not in memory."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+from capability.ids import WorknodeId
+from crdt.cells import dot_entry, dot_index
+from mesh.worknode.names import above
+from mesh.worknode.store import Store
+
+
+def unfinished_below(store: Store, root: WorknodeId) -> Iterator[WorknodeId]:
+    """
+    Yield the descendants of *root* in no particular order; finished tasks may be left out.
+
+    Cost: O(unfinished Worknodes of the mesh).
+    """
+    return (n for n in store.unfinished() if root in above(store, n) and store.exists(n))
+
+
+def find_below(
+    store: Store, root: WorknodeId, is_wanted: Callable[[WorknodeId], bool]
+) -> list[WorknodeId]:
+    """Return those of `unfinished_below` that are wanted, in the order of `walk`."""
+
+    def path(node: WorknodeId) -> list[bytes]:
+        return [sibling_key(store, step) for step in (node, *above(store, node))][::-1]
+
+    return sorted(set(filter(is_wanted, unfinished_below(store, root))), key=path)
+
+
+def sibling_key(store: Store, node: WorknodeId) -> bytes:
+    """Return a key that sorts like `Store.siblings`."""
+    position = store.position(node).replace(b"\0", b"\0\1") + b"\0\0"
+    if (creation := store.creation(node)) is None:
+        return position + bytes(8) + node
+    dot, hlc = creation[0], creation[1].hlc
+    author, seq, _ = store.order(dot_entry(dot))
+    # The ids are truncated to save space. They only break ties between equal timestamps.
+    order = author[:6] + seq.to_bytes(5) + dot_index(dot).to_bytes(2)
+    return position + hlc.to_bytes(8) + order + node[:4]

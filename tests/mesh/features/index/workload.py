@@ -1,0 +1,83 @@
+"""A seeded random workload that uses everything the index stores."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from random import Random
+from typing import Any
+
+from mesh.core.errors import LocalError
+from tests.mesh.features.members import Member
+
+WORDS = (
+    "cart",
+    "Café",
+    "cafe",
+    "Straße",
+    "決済画面",
+    "不具合",
+    "a",
+    'say "hi"',
+    "x*",
+    "OR",
+    "50%",
+    "q_z",
+)
+LABELS = ("ui", "UI kit", "Über", 'a"b')
+
+
+def phrase(random: Random) -> str:
+    return " ".join(random.choices(WORDS, k=random.randint(1, 3)))
+
+
+async def work(member: Member, random: Random, items: list[str], steps: int) -> None:
+    """Perform *steps* random operations, and add the ids of new items to *items*."""
+    for _ in range(steps):
+        # The node refuses many of them, such as the completion of a cancelled task.
+        with suppress(LocalError):
+            if len(items) < 4 or random.random() < 0.3:
+                await _create(member, random, items)
+            elif random.random() < 0.5:
+                await _attempt(member, random, random.choice(items))
+            else:
+                await _edit(member, random, *random.sample(items, 2))
+
+
+async def _create(member: Member, random: Random, items: list[str]) -> None:
+    kind = random.choice(["task"] * 5 + ["project", "deal", "decision"])
+    options: dict[str, Any] = {"kind": kind}
+    if items and random.random() < 0.5:
+        options["under"] = random.choice(items)
+    if kind == "deal":
+        options["set"] = [["amount", random.randint(1, 99)]]
+    if kind == "task":
+        options["set"] = [["priority", random.randint(0, 2)], ["estimate", "5m"]]
+        options["set"] += [["labels", random.choice(LABELS)]]
+    items.append(await member.new(phrase(random), **options))
+
+
+async def _attempt(member: Member, random: Random, task: str) -> None:
+    session = random.choice(["ada", "bo"])
+    await member.do("claim", session, node=task)
+    if random.random() < 0.6:
+        cost = {"cost": str(random.randint(1, 9) / 100)} if random.random() < 0.7 else {}
+        await member.do("usage_record", session, node=task, input_tokens=100, **cost)
+    if end := random.choice(["done", "done", "done", "fail", "release", ""]):
+        await member.do(end, session, node=task, **({"reason": "red"} if end == "fail" else {}))
+
+
+async def _edit(member: Member, random: Random, item: str, other: str) -> None:
+    edits: list[tuple[str, dict[str, Any]]] = [
+        ("update", {"set": [["title", phrase(random)]]}),
+        ("update", {"set": [["description", phrase(random)]], "local": True}),
+        ("update", {"add": [["comments", phrase(random)]]}),
+        ("update", {"set": [["status", "done"]]}),
+        ("move", {"under": other}),
+        ("dep_add", {"on": other}),
+        ("archive", {}),
+        ("unarchive", {}),
+        ("cancel", {}),
+        ("reopen", {}),
+    ]
+    operation, arguments = random.choice(edits)
+    await member.do(operation, node=item, **arguments)
