@@ -49,7 +49,7 @@ def arguments_of(operation: Operation, parsed: Mapping[str, Any]) -> dict[str, A
     for argument in operation.arguments:
         value = parsed.get(argument.name)
         file = parsed.get(f"{argument.name}_file")
-        if argument.is_words:
+        if argument.joins_words:
             value = " ".join(value or ()) or None
         if argument.type == "pairs":
             value = [_pair(argument, text) for text in value or ()]

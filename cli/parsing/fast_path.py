@@ -101,7 +101,7 @@ def _operation(name: str) -> Operation:
     operation = OPERATIONS.get(name)
     if operation is None or not operation.is_command:
         raise _NeedsClick
-    if operation.is_by_hand and name not in _PLAIN:
+    if operation.has_custom_command and name not in _PLAIN:
         raise _NeedsClick
     return operation
 
@@ -110,7 +110,7 @@ def _by_option(arguments: Sequence[Argument]) -> dict[str, Argument]:
     return {
         option: argument
         for argument in arguments
-        if argument.is_typed and not argument.place
+        if argument.is_cli_argument and not argument.place
         for option in argument.options
     }
 
@@ -139,7 +139,7 @@ def _assign_positionals(
                 parsed[argument.name], positionals = positionals, []
             else:
                 parsed[argument.name] = _converted(argument, positionals.pop(0))
-        if argument.required and argument.is_typed and argument.name not in parsed:
+        if argument.required and argument.is_cli_argument and argument.name not in parsed:
             raise _NeedsClick
     if positionals:
         raise _NeedsClick

@@ -40,7 +40,7 @@ def command_of(operation: Operation, run: Run = execute) -> click.Command:
         params=[
             parameter
             for argument in operation.arguments
-            if argument.is_typed
+            if argument.is_cli_argument
             for parameter in _parameters(argument)
         ],
         help=f"{operation.help}\n\n{operation.text}",

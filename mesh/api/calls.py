@@ -25,12 +25,12 @@ from mesh.operations.tokens import Token
 from mesh.operations.version import VERSION
 
 #: Maximum concurrent operations, and separately streams; further callers must retry.
-OPERATIONS_AT_ONCE_MAX: Final = 256
-STREAMS_AT_ONCE_MAX: Final = 64
+CONCURRENT_CALLS_MAX: Final = 256
+CONCURRENT_STREAMS_MAX: Final = 64
 #: Idle workers that wait in the node. Each takes a file descriptor; further ones retry.
-LONG_POLLS_AT_ONCE_MAX: Final = 512
+CONCURRENT_LONG_POLLS_MAX: Final = 512
 #: Operations with more than a megabyte of arguments; each may hold tens of megabytes.
-LARGE_AT_ONCE_MAX: Final = 2
+CONCURRENT_LARGE_CALLS_MAX: Final = 2
 LARGE_BYTES: Final = 1024 * 1024
 #: The timeout for receiving a call's arguments.
 BODY_S_MAX: Final = 30.0
@@ -54,13 +54,13 @@ class Calls:
     @contextmanager
     def slot(self, operation: Operation) -> Iterator[None]:
         """Reserve a slot for this kind of operation. Raises BackPressure if none is free."""
-        queue, limit = "plain", OPERATIONS_AT_ONCE_MAX
+        queue, limit = "plain", CONCURRENT_CALLS_MAX
         if operation.is_stream:
-            queue, limit = "stream", STREAMS_AT_ONCE_MAX
+            queue, limit = "stream", CONCURRENT_STREAMS_MAX
         elif operation.is_long_poll:
-            queue, limit = "long poll", LONG_POLLS_AT_ONCE_MAX
+            queue, limit = "long poll", CONCURRENT_LONG_POLLS_MAX
         elif operation.bytes_max > LARGE_BYTES:
-            queue, limit = "large", LARGE_AT_ONCE_MAX
+            queue, limit = "large", CONCURRENT_LARGE_CALLS_MAX
         if self._busy[queue] >= limit:
             raise BackPressure(f"{limit} calls are already in progress", hint="try again later")
         self._busy[queue] += 1
@@ -109,7 +109,7 @@ class Calls:
     async def _answer(
         self, context: Context, operation: Operation, args: object
     ) -> tuple[dict[str, Any], int]:
-        began_s, has_failed = trio.current_time(), True
+        started_s, has_failed = trio.current_time(), True
         self.node.asked_s = perf_counter()
         try:
             response = success(
@@ -129,7 +129,7 @@ class Calls:
         finally:
             if not (operation.is_stream or operation.is_long_poll):
                 timing = self.node.calls.setdefault(operation.name, Timing())
-                timing.add(trio.current_time() - began_s, failed=has_failed)
+                timing.add(trio.current_time() - started_s, failed=has_failed)
 
 
 async def _perform_while_valid(context: Context, operation: Operation, args: object) -> Any:

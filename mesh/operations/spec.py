@@ -36,13 +36,13 @@ class Argument(NamedTuple):
         place: The metavar of a positional argument, such as `TASK`; empty for an option.
         is_several: Whether several values are accepted. The operation then runs once for each and
             returns the list of results.
-        is_words: Whether this positional argument joins all remaining words, so that it needs no
+        joins_words: Whether this positional argument joins all remaining words, so that it needs no
             quotes.
         option: The option's spellings, if not just `--name`: `-p/--priority`.
         value: The metavar of the option's value.
         file: Enables `--file PATH`, which supplies the text or, for `pairs`, the value with this
             name.
-        is_typed: Whether it appears on the command line, rather than only in the API.
+        is_cli_argument: Whether it appears on the command line, rather than only in the API.
     """
 
     name: str
@@ -56,16 +56,16 @@ class Argument(NamedTuple):
     bytes_max: int = TEXT_BYTES_MAX
     place: str = ""
     is_several: bool = False
-    is_words: bool = False
+    joins_words: bool = False
     option: str = ""
     value: str = ""
     file: str = ""
-    is_typed: bool = True
+    is_cli_argument: bool = True
 
     @property
     def takes_all(self) -> bool:
         """Whether it consumes all remaining command-line arguments."""
-        return self.is_several or self.is_words or self.type == "texts"
+        return self.is_several or self.joins_words or self.type == "texts"
 
     @property
     def is_path(self) -> bool:
@@ -107,8 +107,8 @@ class Operation(NamedTuple):
         subtree: None closes it to tokens that are confined to a subtree. Otherwise the arguments
             that name items; they must be in the subtree, and the first defaults to its root. The
             handler filters anything else that it reads with `Context.can_see`.
-        is_by_hand: Whether its command is hand-written in `cli.commands`, because it does more than
-            send the request and print the result.
+        has_custom_command: Whether its command is hand-written in `cli.commands`, because it does
+            more than send the request and print the result.
     """
 
     name: str
@@ -127,7 +127,7 @@ class Operation(NamedTuple):
     sent_as: str = ""
     is_command: bool = True
     is_quiet: bool = False
-    is_by_hand: bool = False
+    has_custom_command: bool = False
     may: Literal["read", "work", "all"] = "all"
     subtree: tuple[str, ...] | None = None
 

@@ -41,7 +41,7 @@ class TimeSlices:
         self._began_s = perf_counter()
 
 
-async def refresh_backlog(node: Node, turns: TimeSlices) -> None:
+async def refresh_backlog(node: Node, slices: TimeSlices) -> None:
     """
     Bring the backlog up to date, in slices.
 
@@ -49,5 +49,5 @@ async def refresh_backlog(node: Node, turns: TimeSlices) -> None:
     query did it all at once.
     """
     while not node.tasks.refresh(READ_AT_ONCE):
-        await turns.next()
+        await slices.next()
         await node.settled()

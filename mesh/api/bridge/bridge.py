@@ -303,13 +303,13 @@ class Bridge:
 
     async def _divide(self, nodes: list[str], share: int, divider: Divider) -> None:
         rows = [(node, self._tasks[node].there, self._states.get(node)) for node in nodes]
-        there = [node for node, side, state in rows if side == "free" and state in _RESERVED]
+        free_in_flow = [node for node, side, state in rows if side == "free" and state in _RESERVED]
         ours = [node for node, side, state in rows if side == "ours" and state == "free"]
         in_transit = [node for node, side, state in rows if side == "ours" and state in _RESERVED]
-        total = len(there) + len(ours) + len(in_transit)
+        total = len(free_in_flow) + len(ours) + len(in_transit)
         wanted = divider.mesh_count(share, total, len(ours), time.monotonic())
         room = max(0, wanted - len(ours))
-        await self._offer_to_mesh([*in_transit, *there][:room][:MOVED_MAX])
+        await self._offer_to_mesh([*in_transit, *free_in_flow][:room][:MOVED_MAX])
         extra = await self._withdraw(ours[wanted:][:MOVED_MAX])
         await self._offer_to_claude_flow([*in_transit[room:][:MOVED_MAX], *extra])
 

@@ -91,27 +91,29 @@ class Source:
             )
             # A task in a memory table is not a row that agents can claim.
             store = self._store(files[legacy["store"]]) if legacy["table"] == "tasks" else None
-            there = _flow_state(item.fields["source_status"], holders)
+            flow_state = _flow_state(item.fields["source_status"], holders)
             is_from_mesh = store is not None and ident.startswith(MESH_ROW_PREFIX)
             if is_from_mesh or holders == [HOLDER]:
                 # The mesh has this result already.
                 dropped.add(results.get(item.id, ""))
             if store is not None and is_from_mesh:
                 outcome = (
-                    _outcome(legacy["row"]) if there == "ended" and holders != [HOLDER] else None
+                    _outcome(legacy["row"])
+                    if flow_state == "ended" and holders != [HOLDER]
+                    else None
                 )
                 node = ident.removeprefix(MESH_ROW_PREFIX)
-                snapshot.created_in_mesh[node] = Task(store, ident, there, outcome)
+                snapshot.created_in_mesh[node] = Task(store, ident, flow_state, outcome)
                 dropped.add(item.id)
                 continue
             if store is not None:
-                snapshot.tasks[item.id] = Task(store, ident, there)
-            elif there in {"free", "theirs"}:
+                snapshot.tasks[item.id] = Task(store, ident, flow_state)
+            elif flow_state in {"free", "theirs"}:
                 snapshot.unsynced.append(
                     f"{item.id}: left to the other tool's agents, because the bridge cannot stop "
                     "them from taking it"
                 )
-            _set_mesh_status(item, there, holders)
+            _set_mesh_status(item, flow_state, holders)
         snapshot.items.extend(item for item in contents.items if item.id not in dropped)
         snapshot.unsynced.extend(self._reasons.values())
         return snapshot
@@ -151,13 +153,13 @@ def _outcome(row: dict[str, Any]) -> Outcome:
     return Outcome(STATUSES.get(state(row.get("status")), "completed"), text(message or result))
 
 
-def _set_mesh_status(item: Item, there: FlowState, holders: list[str]) -> None:
+def _set_mesh_status(item: Item, flow_state: FlowState, holders: list[str]) -> None:
     """Set the item's status for the mesh; a reserved task looks the same as a free one."""
-    if there == "ended":
+    if flow_state == "ended":
         return
     source_status = item.fields["source_status"]
     item.sets["labels"] = [label for label in item.sets.get("labels", ()) if label != source_status]
-    is_theirs = there == "theirs"
+    is_theirs = flow_state == "theirs"
     item.fields["status"] = "in_progress" if is_theirs else "claimed"
     item.fields["source_status"] = source_status if is_theirs else "pending"
     item.sets["assignees"] = holders if is_theirs else []

@@ -26,7 +26,7 @@ CODE_MS: Final = 600_000
 PAGE: Final = "page"
 BROWSER_TOKEN_MS: Final = 30 * 86_400_000
 #: Maximum number of browser tokens; a new one replaces the oldest. An estimate.
-PAGES_MAX: Final = 16
+BROWSER_TOKENS_MAX: Final = 16
 #: The number of characters of a session name that fit in a label in any script.
 _LABEL_CHARACTERS: Final = 16
 
@@ -154,7 +154,7 @@ def exchange_code(tokens: Tokens, code: Token, now_ms: int) -> str:
     """Exchange the *code* from `mesh ui` for a browser token. Raises NotFound, BackPressure."""
     tokens.revoke(code.name, now_ms)
     browser_tokens = [token for token in tokens.valid(now_ms) if token.name.startswith(PAGE_PREFIX)]
-    for token in browser_tokens[: 1 - PAGES_MAX]:
+    for token in browser_tokens[: 1 - BROWSER_TOKENS_MAX]:
         tokens.revoke(token.name, now_ms)
     secret, _ = tokens.create(
         f"{PAGE_PREFIX}{secrets.token_hex(3)}",

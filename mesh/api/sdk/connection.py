@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from anyio.abc import TaskGroup
 
 #: How long to wait for a node that is restarting.
-AWAY_S_MAX: Final = 60.0
+RECONNECT_S_MAX: Final = 60.0
 _RETRY_S: Final = 0.2
 
 
@@ -90,7 +90,7 @@ class RetryTimer:
     """Waits a limited time for a node to restart."""
 
     def __init__(self) -> None:
-        self._until_s = anyio.current_time() + AWAY_S_MAX
+        self._until_s = anyio.current_time() + RECONNECT_S_MAX
 
     async def wait(self) -> None:
         if anyio.current_time() > self._until_s:

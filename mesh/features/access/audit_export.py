@@ -140,19 +140,19 @@ def _origins(replica: Replica, requested: Sequence[int]) -> list[list[str | int]
     origins: dict[WorknodeId, list[str | int]] = {}
 
     def path(worknode_id: WorknodeId) -> Iterator[WorknodeId]:
-        while worknode_id not in origins and (birth := births.get(worknode_id)) is not None:
+        while worknode_id not in origins and (origin := births.get(worknode_id)) is not None:
             yield worknode_id
-            worknode_id = birth.parent
+            worknode_id = origin.parent
 
     for n in requested:
         for touched in touched_by(data_of(replica.held.read(n))):
             for worknode_id in path(touched):
-                birth = births[worknode_id]
+                origin = births[worknode_id]
                 origins[worknode_id] = [
                     worknode_id.hex(),
-                    birth.parent.hex(),
-                    birth.key_class,
-                    birth.key.hex(),
+                    origin.parent.hex(),
+                    origin.key_class,
+                    origin.key.hex(),
                 ]
     return list(origins.values())
 

@@ -68,18 +68,18 @@ class Attempt(TypedDict):
 def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]) -> list[Attempt]:
     """Return the latest attempts on a task, oldest first; *questions* are those of the task."""
     replica = context.node.replica
-    course = replica.store.course(task_id)
-    asked = {question["attempt"]: question["text"] for question in questions}
+    state = replica.store.course(task_id)
+    questions_by_attempt = {question["attempt"]: question["text"] for question in questions}
     attempts: list[Attempt] = []
     for run in runs_of(replica, task_id)[-ATTEMPTS_LISTED_MAX:]:
         claim, author = run.claim, replica.author_of(run.claim.at)
-        outcome, reason = _outcome(course, run), None
+        outcome, reason = _outcome(state, run), None
         if run.result is not None:
             reason = result_summary(replica, run.result)
         elif outcome == "failed" and run.end is not None and run.end.code == OP_RESULT:
             reason = result_summary(replica, run.end)
-        elif outcome == "released" and claim.attempt in asked:
-            outcome, reason = "asked", asked[claim.attempt]
+        elif outcome == "released" and claim.attempt in questions_by_attempt:
+            outcome, reason = "asked", questions_by_attempt[claim.attempt]
         attempts.append(
             {
                 "attempt": claim.attempt,
@@ -98,11 +98,11 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
     return attempts
 
 
-def _outcome(course: TaskState, run: Run) -> AttemptOutcome:
+def _outcome(state: TaskState, run: Run) -> AttemptOutcome:
     if run.result is not None:
         if not is_ok(run.result):
             return "rejected"
-        return "duplicate" if course.fates[run.result.at] == task_state.ALTERNATE else "done"
+        return "duplicate" if state.fates[run.result.at] == task_state.ALTERNATE else "done"
     if run.is_delivered:
         return "delivered"
-    return _OUTCOMES.get(course.fates[run.claim.at], "lost")
+    return _OUTCOMES.get(state.fates[run.claim.at], "lost")

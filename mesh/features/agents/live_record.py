@@ -15,10 +15,10 @@ from mesh.worknode.view import WorknodeView, kind_of
 def with_live_fields(context: Context, agent: WorknodeId, view: WorknodeView) -> WorknodeView:
     """Return the view of a session's agent, with its status and current work filled in."""
     node, replica = context.node, context.node.replica
-    birth = replica.store.births.get(agent)
-    if birth is None or birth.parent != folder(replica):
+    origin = replica.store.births.get(agent)
+    if origin is None or origin.parent != folder(replica):
         return view
-    author = NodeKey(birth.key[:32])
+    author = NodeKey(origin.key[:32])
     claimed = [
         task
         for task in node.tasks.claimed([author])

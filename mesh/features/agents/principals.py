@@ -151,12 +151,12 @@ def agents_of(context: Context, reference: str) -> list[Target]:
         is_id = len(reference) >= _PREFIX_CHARACTERS_MIN and id_text(agent).startswith(
             reference.lower()
         )
-        birth = replica.store.births.get(agent)
+        origin = replica.store.births.get(agent)
         is_named = searchable(reference) in {
             searchable(name) for name in (title, session_label) if name
         }
-        if (is_named or is_id) and birth is not None:
-            author, nonce = NodeKey(birth.key[:32]), birth.key[32:]
+        if (is_named or is_id) and origin is not None:
+            author, nonce = NodeKey(origin.key[:32]), origin.key[32:]
             grants = session_grants_of(replica.held, author, nonce)
             name = title or short_id(replica, agent)
             # The node's default session has a nonce of zeros.

@@ -63,9 +63,9 @@ async def ask(context: Context, args: AskArgs) -> TaskQuestions:
     """Block a task on a question. It must be unclaimed or the caller's; a repeat is a no-op."""
     task_id, text = _task(context, args["node"]), _require_text(args["text"], "question")
     replica, caller = context.node.replica, Caller.of(context)
-    course, short = replica.store.course(task_id), short_id(replica, task_id)
-    own = caller.last_claim(replica, course)
-    is_holder = own is not None and own is course.holder
+    task_state, short = replica.store.course(task_id), short_id(replica, task_id)
+    own = caller.last_claim(replica, task_state)
+    is_holder = own is not None and own is task_state.holder
     for earlier in () if is_holder else questions_of(context, task_id):
         is_retry = own is not None and earlier["attempt"] == own.attempt
         if earlier["text"] == text and (is_retry or _is_parked(context, task_id)):
@@ -80,9 +80,9 @@ async def ask(context: Context, args: AskArgs) -> TaskQuestions:
             f"the work on {short} was already submitted, so it cannot wait for an answer",
             hint=f"comment on it instead: mesh comment {short} TEXT",
         )
-    if course.holder is not None and not is_holder:
+    if task_state.holder is not None and not is_holder:
         raise Conflict(
-            f"{short} is claimed by {holder_name(context, course.holder)}",
+            f"{short} is claimed by {holder_name(context, task_state.holder)}",
             hint=f"send that agent a message: mesh tell {short} TEXT",
         )
     attempt = own.attempt if own is not None and is_holder else None

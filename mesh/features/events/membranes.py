@@ -91,9 +91,9 @@ class Membrane:
         }
 
 
-def membrane_at(replica: Readable, place: WorknodeId) -> Membrane | None:
+def membrane_at(replica: Readable, subtree: WorknodeId) -> Membrane | None:
     """Return a Worknode's own membrane, or the swarm default. Malformed rules are ignored."""
-    match to_json(read_fields(replica, place).register(NS_PLAN, FIELD)):
+    match to_json(read_fields(replica, subtree).register(NS_PLAN, FIELD)):
         case {
             "version": int(version),
             "pass": [*passes],
@@ -105,7 +105,7 @@ def membrane_at(replica: Readable, place: WorknodeId) -> Membrane | None:
             fields = {name: tuple(map(str, value)) for name, value in accepts.items()}
             names = {name: str(value) for name, value in renames.items()}
             return Membrane(
-                place,
+                subtree,
                 version,
                 tuple(map(str, passes)),
                 where or "",
@@ -113,8 +113,8 @@ def membrane_at(replica: Readable, place: WorknodeId) -> Membrane | None:
                 tuple(map(str, drops)),
                 fields,
             )
-    if kind_of(replica.store, place) == "swarm":
-        return Membrane(place, 0, _SWARM_DEFAULT_EVENTS, "", {}, _DROPPED, {})
+    if kind_of(replica.store, subtree) == "swarm":
+        return Membrane(subtree, 0, _SWARM_DEFAULT_EVENTS, "", {}, _DROPPED, {})
     return None
 
 
@@ -122,10 +122,10 @@ def _between(
     replica: Readable, worknode_id: WorknodeId, under: WorknodeId | None
 ) -> Iterator[Membrane]:
     """Yield the event filters between a Worknode and a subscriber at *under*, innermost first."""
-    for place in (worknode_id, *above(replica.store, worknode_id)):
-        if place in {under, replica.store.root}:
+    for subtree in (worknode_id, *above(replica.store, worknode_id)):
+        if subtree in {under, replica.store.root}:
             return
-        if (membrane := membrane_at(replica, place)) is not None:
+        if (membrane := membrane_at(replica, subtree)) is not None:
             yield membrane
 
 
@@ -214,8 +214,8 @@ def check_inbound(context: Context, about: WorknodeId, name: str, data: Json) ->
 
 async def set_(context: Context, args: MembraneSetArgs) -> MembraneView:
     """Replace the membrane of a subtree and increment its version."""
-    replica, place = context.node.replica, resolve(context.node.replica, args["node"])
-    if place == replica.store.root:
+    replica, subtree = context.node.replica, resolve(context.node.replica, args["node"])
+    if subtree == replica.store.root:
         raise UsageError(
             "the root item cannot have an event filter (membrane)",
             hint="name an item below the root",
@@ -227,13 +227,13 @@ async def set_(context: Context, args: MembraneSetArgs) -> MembraneView:
             )
     if args["where"]:
         Predicate(args["where"], parse_context(context))
-    existing = membrane_at(replica, place)
+    existing = membrane_at(replica, subtree)
     accepts = {}
     for text in args["accept"]:
         name, _, fields = text.partition(":")
         accepts[name.strip()] = tuple(fields.replace(",", " ").split())
     membrane = Membrane(
-        place,
+        subtree,
         (existing.version if existing else 0) + 1,
         tuple(args["pass"]) or _SWARM_DEFAULT_EVENTS,
         args["where"] or "",
@@ -241,7 +241,7 @@ async def set_(context: Context, args: MembraneSetArgs) -> MembraneView:
         tuple(args["drop"]),
         accepts,
     )
-    write = SetRegister(place, NS_PLAN, FIELD, from_json(membrane.as_json()))
+    write = SetRegister(subtree, NS_PLAN, FIELD, from_json(membrane.as_json()))
     await context.submit([write])
     return _view(context, membrane)
 

@@ -147,14 +147,14 @@ def _positions(store: Store, event: Event) -> Iterator[WorknodeId]:
     """Yield the Worknode if it is in the tree, and its parents before and after the event."""
     if event.node == store.root or store.parent(event.node) is not None:
         yield event.node
-    birth, record = store.births.get(event.node), store.worknodes.get(event.node)
+    origin, record = store.births.get(event.node), store.worknodes.get(event.node)
     moves = record.moves.values() if record is not None else ()
     # Avoid sorting: a Worknode may be moved thousands of times, and each move is an event.
     before = max((move for move in moves if move.key[0] < event.hlc), key=_key, default=None)
     if before is not None:
         yield before.parent
-    elif birth is not None:
-        yield birth.parent
+    elif origin is not None:
+        yield origin.parent
     yield from (move.parent for move in moves if move.key[0] == event.hlc)
 
 

@@ -86,14 +86,14 @@ class Replicator:
         ):
             self._reliable.clear()
             index.changed.update(record.digest for record in index.records.values())
-        turns = TimeSlices(self.node, is_patient=True)
+        slices = TimeSlices(self.node, is_patient=True)
         while index.changed:
-            await refresh_backlog(self.node, turns)  # Expiry depends on the state of tasks.
+            await refresh_backlog(self.node, slices)  # Expiry depends on the state of tasks.
             try:
                 await self._reconcile_digest(index.changed.pop())
             except MeshError as error:
                 self.node.log(Log("warning", "file.review_failed", (("error", error.message),)))
-            await turns.next()
+            await slices.next()
 
     async def _reconcile_digest(self, digest: bytes) -> None:
         node, storage = self.node, self.storage

@@ -58,7 +58,7 @@ class FileStorage:
 
     async def index(self, *, is_patient: bool = False) -> FileIndex:
         """Return the complete index. The first call reads every open Worknode, in time slices."""
-        turns = TimeSlices(self.node, is_patient)
+        slices = TimeSlices(self.node, is_patient)
         while True:
             await self.node.settled()
             store = self.node.replica.store
@@ -66,7 +66,7 @@ class FileStorage:
                 self._index = FileIndex(store)
             if self._index.refresh(_INDEX_BATCH):
                 return self._index
-            await turns.next()
+            await slices.next()
 
     async def run(self, work: Callable[[*_Arguments], _Result], *args: *_Arguments) -> _Result:
         """Run blocking work on the blob store in a thread. Raises StorageError."""

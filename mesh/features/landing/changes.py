@@ -57,13 +57,13 @@ class Beginning(TypedDict):
 async def begin(context: Context, args: ChangeBeginArgs) -> Beginning:
     replica, repository = context.node.replica, args["repository"]
     task_id = resolve(replica, args["node"])
-    course = replica.store.course(task_id)
-    if course.holder is None or not Caller.of(context).has_made(replica, course.holder):
+    task_state = replica.store.course(task_id)
+    if task_state.holder is None or not Caller.of(context).has_made(replica, task_state.holder):
         short = short_id(replica, task_id)
         raise Conflict(
             f"you have not claimed task {short}", hint=f"claim it first: mesh claim {short}"
         )
-    writes: list[Write] = [expect_commit(task_id, course.holder)]
+    writes: list[Write] = [expect_commit(task_id, task_state.holder)]
     if args["target"] is not None:
         earlier = target_of(replica, task_id)
         target: Target = {
@@ -72,7 +72,7 @@ async def begin(context: Context, args: ChangeBeginArgs) -> Beginning:
             "repository": repository,
             # A retry on a worker without a check must not escape the one that failed.
             "checked": args["checked"] or (earlier is not None and earlier["checked"]),
-            "round": reopened_hlc(course),
+            "round": reopened_hlc(task_state),
         }
         writes.append(SetRegister(task_id, NS_PLAIN, LAND, from_json(target)))
     await context.submit(writes)
@@ -127,10 +127,10 @@ def _prerequisites(
 async def record(context: Context, args: ChangeRecordArgs) -> Change:
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
-    course = replica.store.course(task_id)
-    claim = Caller.of(context).last_claim(replica, course)
+    task_state = replica.store.course(task_id)
+    claim = Caller.of(context).last_claim(replica, task_state)
     # A spooled record may arrive after the claim has ended, but not after another has begun.
-    if claim is None or (claim is not course.holder and claim.attempt < course.top):
+    if claim is None or (claim is not task_state.holder and claim.attempt < task_state.top):
         short = short_id(replica, task_id)
         raise Conflict(
             f"the latest attempt at task {short} is not yours",

@@ -34,14 +34,14 @@ async def health(context: Context, _: HealthArgs) -> list[CheckResult]:
     results: list[CheckResult] = []
     folder = backup_folder_of(context.node)
     for check in CHECKS:
-        began_s = trio.current_time()
+        started_s = trio.current_time()
         problems = await run_check(context.node, check, folder)
         results.append(
             {
                 "check": check.name,
                 "ok": not problems,
                 "critical": check.is_critical,
-                "took_ms": round(1000 * (trio.current_time() - began_s), 1),
+                "took_ms": round(1000 * (trio.current_time() - started_s), 1),
                 "problems": [
                     {"found": problem.found, "remedy": problem.remedy} for problem in problems
                 ],

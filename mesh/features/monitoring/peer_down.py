@@ -82,9 +82,9 @@ def has_new_key(view: PeerView, views: Sequence[PeerView]) -> bool:
 def reporter_of(replica: Replica, about: NodeKey, since_ms: int) -> NodeKey | None:
     """Return the node that reported *about* as down since *since_ms*. Cost: O(all alerts)."""
     for alert in _alerts(replica, about.hex()):
-        creation, birth = replica.store.creation(alert), replica.store.births.get(alert)
-        if creation and birth and milliseconds(creation[1].hlc) >= since_ms:
-            return NodeKey(birth.key[:32])
+        creation, origin = replica.store.creation(alert), replica.store.births.get(alert)
+        if creation and origin and milliseconds(creation[1].hlc) >= since_ms:
+            return NodeKey(origin.key[:32])
     return None
 
 
@@ -115,8 +115,8 @@ def stale_alert_writes(node: Node) -> list[Write]:
     members = {key.hex(): key for key in replica.held.ledger.members()}
     resolutions: list[Write] = []
     for alert in replica.store.tree.family(folder_named(replica.store, ALERTS)):
-        birth, reader = replica.store.births.get(alert), read_fields(replica, alert)
-        is_own = birth is not None and birth.key[:32] == node.node_key
+        origin, reader = replica.store.births.get(alert), read_fields(replica, alert)
+        is_own = origin is not None and origin.key[:32] == node.node_key
         about = reader.register(NS_SELF, "about")
         member = members.get(about) if is_own and isinstance(about, str) else None
         if member is not None and reader.register(NS_WORK, "status") != "over":

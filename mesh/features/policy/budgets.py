@@ -110,12 +110,12 @@ async def show(context: Context, args: BudgetShowArgs) -> list[BudgetView]:
     """Return the budgets that apply to a Worknode, or all budgets. Cost of all: O(Worknodes)."""
     if args["node"]:
         return budgets_on(context, resolve(context.node.replica, args["node"]))
-    store, turns = context.node.replica.store, TimeSlices(context.node)
+    store, slices = context.node.replica.store, TimeSlices(context.node)
     budgets = []
     for subtree in sorted(set(store.unfinished())):
         if budget_of(store, subtree) is not None and not is_archived(store, subtree):
             budgets += budgets_on(context, subtree)[:1]
-        await turns.next()
+        await slices.next()
     return budgets
 
 
@@ -195,16 +195,16 @@ async def record_usage(context: Context, args: UsageRecordArgs) -> RecordedUsage
 
 def _own_attempt(context: Context, task_id: WorknodeId, attempt: int | None) -> int:
     replica, caller = context.node.replica, Caller.of(context)
-    course, short = replica.store.course(task_id), short_id(replica, task_id)
+    task_state, short = replica.store.course(task_id), short_id(replica, task_id)
     if attempt is None:
-        claim = caller.last_claim(replica, course)
+        claim = caller.last_claim(replica, task_state)
         if claim is None:
             raise Precondition(
                 f"you have not claimed task {short}",
                 hint=f"name the attempt with --attempt; `mesh show {short}` lists them",
             )
         return claim.attempt
-    if (caller.author, attempt) not in course.claims:
+    if (caller.author, attempt) not in task_state.claims:
         raise Precondition(
             f"attempt {attempt} of task {short} did not run on this node",
             hint=f"report it on the node that ran it; `mesh show {short}` lists the attempts",

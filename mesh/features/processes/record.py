@@ -103,16 +103,16 @@ def process_records(node: Node) -> Iterator[ProcessRecord]:
     """Yield the process records of all nodes. Cost: O(all processes ever recorded)."""
     replica = node.replica
     for record_id in replica.store.tree.family(folder(replica)):
-        birth = replica.store.births.get(record_id)
-        if birth is None or is_archived(replica.store, record_id):
+        origin = replica.store.births.get(record_id)
+        if origin is None or is_archived(replica.store, record_id):
             continue
         reader = read_fields(replica, record_id)
         title = reader.register(NS_PLAIN, "title")
         fields = {name: reader.register(NS_SELF, name) for name in _FIELDS}
-        if birth.key_class == CLASS_OWN:
+        if origin.key_class == CLASS_OWN:
             # The creation key names the node, which is the only one that may write the record.
             yield ProcessRecord(
-                record_id, NodeKey(birth.key[:32]), title if isinstance(title, str) else "", fields
+                record_id, NodeKey(origin.key[:32]), title if isinstance(title, str) else "", fields
             )
 
 

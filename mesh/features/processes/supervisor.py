@@ -183,10 +183,10 @@ class ProcessSupervisor:
         """Run the process under its restart policy; return when it is not to be restarted."""
         plan, state, failures = supervised.plan, supervised.state, 0
         while True:
-            began_s = trio.current_time()
+            started_s = trio.current_time()
             exit_ = await self._run_once(supervised)
             state.code, state.reason = exit_.code, exit_.reason
-            if trio.current_time() - began_s >= STABLE_S:
+            if trio.current_time() - started_s >= STABLE_S:
                 failures = 0
             is_over = exit_.is_final or not plan.is_ours or failures >= RESTARTS_MAX
             if (

@@ -41,7 +41,7 @@ class Activity(WorknodeRef):
 async def log(context: Context, args: LogArgs) -> list[Activity]:
     """List the latest changes, newest first."""
     node, limit = context.node, args["limit"]
-    replica, turns = node.replica, TimeSlices(node)
+    replica, slices = node.replica, TimeSlices(node)
     root = resolve(replica, args["node"]) if args["node"] else None
     since_ms = begin_of(args["since"], node.now().wall_ms, LocalZone()) if args["since"] else 0
     last = len(replica.table.hlcs) - 1
@@ -57,7 +57,7 @@ async def log(context: Context, args: LogArgs) -> list[Activity]:
                 context.warn(f"only the latest {limit} are shown: raise --limit for more")
             return rows[:limit]
         rows += _rows(context, n, root)
-        await turns.next()
+        await slices.next()
     if last > ENTRIES_MAX:
         context.warn(f"only the last {ENTRIES_MAX} entries were read; `mesh history` has the rest")
     return rows[:limit]

@@ -45,23 +45,23 @@ async def save(context: Context, args: ViewSaveArgs) -> SavedView:
         Order.of(args["sort"], parsing)
     columns_of(args["fields"], parsing)
     below = id_text(resolve(replica, args["under"])) if args["under"] else None
-    asked = {"where": args["where"], "sort": args["sort"], "fields": args["fields"], "below": below}
-    place = folder_named(replica.store, FOLDER)
-    made = create_writes(
+    query = {"where": args["where"], "sort": args["sort"], "fields": args["fields"], "below": below}
+    folder = folder_named(replica.store, FOLDER)
+    composed = create_writes(
         parsing,
         author=replica.author,
-        parent=place,
+        parent=folder,
         kind=KIND,
         title=args["name"],
-        fields={name: value for name, value in asked.items() if value is not None},
+        fields={name: value for name, value in query.items() if value is not None},
         key=shared_key(searchable(args["name"])),
     )
-    writes: list[Write] = list(made.writes)
-    if replica.store.exists(made.node):
-        writes = list(update_writes(parsing, KIND, made.node, set=asked))
+    writes: list[Write] = list(composed.writes)
+    if replica.store.exists(composed.node):
+        writes = list(update_writes(parsing, KIND, composed.node, set=query))
     writes[:0] = folder_writes(replica.store, FOLDER)
     await context.submit(writes)
-    return _read(context.node.replica, made.node)
+    return _read(context.node.replica, composed.node)
 
 
 async def views(context: Context, args: ViewListArgs) -> list[SavedView]:
@@ -70,11 +70,11 @@ async def views(context: Context, args: ViewListArgs) -> list[SavedView]:
 
 
 def _all_views(replica: Readable) -> list[SavedView]:
-    found = [
+    saved_views = [
         _read(replica, view_id)
         for view_id in replica.store.tree.family(folder_named(replica.store, FOLDER))
     ]
-    return sorted(found, key=lambda one: searchable(one["name"]))
+    return sorted(saved_views, key=lambda view: searchable(view["name"]))
 
 
 async def show(context: Context, args: ViewShowArgs) -> list[Listed]:
@@ -84,7 +84,7 @@ async def show(context: Context, args: ViewShowArgs) -> list[Listed]:
         folder_named(replica.store, FOLDER), CLASS_SHARED, shared_key(searchable(args["name"]))
     )
     if not replica.store.exists(view_id) or is_archived(replica.store, view_id):
-        known = [one["name"] for one in _all_views(replica)]
+        known = [view["name"] for view in _all_views(replica)]
         hint = alternatives(args["name"], known) if known else "create one: mesh view save NAME"
         raise NotFound(f"no saved query is named {args['name']!r:.200}", hint=hint)
     saved = _read(replica, view_id)

@@ -26,23 +26,23 @@ from mesh.worknode.text import id_text
 def claim_state(context: Context, task: WorknodeId, attempt: int) -> ClaimState:
     """Return the state of the caller's claim for *attempt*."""
     replica, caller = context.node.replica, Caller.of(context)
-    course = replica.store.course(task)
-    claim = course.claims.get((caller.author, attempt))
+    state = replica.store.course(task)
+    claim = state.claims.get((caller.author, attempt))
     if claim is None or claim.session != caller.session:
         return ClaimState.WITHDRAWN
     if any(
         result.attempt == attempt and replica.author_of(result.at) == caller.author
-        for result in filter(None, (course.result, *course.alternates))
+        for result in filter(None, (state.result, *state.alternates))
     ):
         return ClaimState.COMPLETED
-    if is_archived(replica.store, task) or course.status in task_state.ENDED - {"completed"}:
+    if is_archived(replica.store, task) or state.status in task_state.ENDED - {"completed"}:
         return ClaimState.WITHDRAWN
-    return ClaimState.HELD if claim is course.holder else _ended_state(context, task, claim)
+    return ClaimState.HELD if claim is state.holder else _ended_state(context, task, claim)
 
 
 def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
     replica, caller = context.node.replica, Caller.of(context)
-    course = replica.store.course(task)
+    state = replica.store.course(task)
     own_steps = [
         step
         for step in replica.store.worknodes[task].steps
@@ -54,11 +54,11 @@ def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
         step.code for step in own_steps if limit_ms is None or milliseconds(step.hlc) < limit_ms
     }
     delivered = read_fields(replica, task).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
-    match course.fates[claim.at]:
+    match state.fates[claim.at]:
         case task_state.RELEASED if claim.attempt in delivered:
             return ClaimState.DELIVERED
         case task_state.RELEASED if OP_RELEASE in before_deadline:
-            return ClaimState.BLOCKED if course.status == "blocked" else ClaimState.RELEASED
+            return ClaimState.BLOCKED if state.status == "blocked" else ClaimState.RELEASED
         case task_state.FAILED if OP_RESULT in before_deadline:
             return ClaimState.FAILED
         case task_state.LOST | task_state.TAKEN_OVER | task_state.COMPLETED:
@@ -75,11 +75,11 @@ def deadline_ms(replica: Replica, task: WorknodeId, claim: Step) -> int | None:
 
 def release_count(replica: Replica, task: WorknodeId) -> int:
     """Count the claims that were released since a user last set the task's status directly."""
-    course, steps = replica.store.course(task), replica.store.worknodes[task].steps
+    state, steps = replica.store.course(task), replica.store.worknodes[task].steps
     since = max((step.hlc for step in steps if task_state.is_word(step)), default=0)
     return sum(
-        claim.hlc > since and course.fates[claim.at] == task_state.RELEASED
-        for claim in course.claims.values()
+        claim.hlc > since and state.fates[claim.at] == task_state.RELEASED
+        for claim in state.claims.values()
     )
 
 

@@ -239,57 +239,66 @@ def prepare_claim(context: Context, task_id: WorknodeId, offline: str | None) ->
             f"{short_id(replica, task_id)} is a {kind}, and only tasks can be claimed",
             hint="list the available tasks: mesh ready",
         )
-    course = replica.store.course(task_id)
-    lease, holder = lease_ms(context, offline), course.holder
+    task_state = replica.store.course(task_id)
+    lease, holder = lease_ms(context, offline), task_state.holder
     if holder is not None and Caller.of(context).has_made(replica, holder):
         return ClaimTask(task_id, lease)
     if holder is not None and not is_lease_expired(context, task_id):
         raise already_claimed_error(context, task_id, suggest_force=context.is_person)
-    waits = backlog.waits(task_id, context.node.now().wall_ms)
+    obstacle = backlog.waits(task_id, context.node.now().wall_ms)
     # A takeover ignores dependencies, since the work has begun, but not a delivery.
-    if waits and not waits.may_claim and (holder is None or waits.reason is WaitReason.DELIVERED):
-        error = BackPressure if waits.reason is WaitReason.SWARM_FULL else Precondition
-        message = f"{short_id(replica, task_id)} {describe_obstacle(replica, waits)}"
-        raise error(message, hint=_next_step(context, task_id, waits))
+    if (
+        obstacle
+        and not obstacle.may_claim
+        and (holder is None or obstacle.reason is WaitReason.DELIVERED)
+    ):
+        error = BackPressure if obstacle.reason is WaitReason.SWARM_FULL else Precondition
+        message = f"{short_id(replica, task_id)} {describe_obstacle(replica, obstacle)}"
+        raise error(message, hint=_next_step(context, task_id, obstacle))
     return ClaimTask(task_id, lease, over=None if holder is None else holder.at)
 
 
-def _next_step(context: Context, task_id: WorknodeId, waits: Waits) -> str:
+def _next_step(context: Context, task_id: WorknodeId, obstacle: Waits) -> str:
     replica, row = context.node.replica, context.node.tasks.row(task_id)
     short = short_id(replica, task_id)
-    match waits.reason:
+    match obstacle.reason:
         case WaitReason.DEPENDENCIES:
-            first = short_id(replica, waits.on[0])
+            first = short_id(replica, obstacle.on[0])
             return f"finish that task first, or skip the dependency: mesh dep waive {short} {first}"
         case WaitReason.DELIVERED:
             return f"check its current state: mesh show {short}"
         case WaitReason.NEEDS_ANSWER:
             return f"answer its question: mesh answer {short} TEXT"
         case _:
-            return next_step_hint("" if waits.on or row is None else row.status, short)
+            return next_step_hint("" if obstacle.on or row is None else row.status, short)
 
 
 def _check_budget(context: Context, task_id: WorknodeId) -> None:
     replica = context.node.replica
     holder = replica.store.course(task_id).holder
     is_own = holder is not None and Caller.of(context).has_made(replica, holder)
-    if not is_own and (waits := over_budget(context, task_id)):
+    if not is_own and (obstacle := over_budget(context, task_id)):
         raise BackPressure(
-            f"{short_id(replica, task_id)} {describe_obstacle(replica, waits)}",
-            hint=f"wait, or raise the budget: mesh budget set {short_id(replica, waits.on[0])}",
+            f"{short_id(replica, task_id)} {describe_obstacle(replica, obstacle)}",
+            hint=f"wait, or raise the budget: mesh budget set {short_id(replica, obstacle.on[0])}",
         )
 
 
 def _reject_manually_started(context: Context, task_id: WorknodeId) -> None:
     """Refuse a task that was marked as started by hand and is assigned to someone else."""
     replica = context.node.replica
-    waits = context.node.tasks.waits(task_id, context.node.now().wall_ms)
+    obstacle = context.node.tasks.waits(task_id, context.node.now().wall_ms)
     names = assignees(replica, task_id)
-    if waits is None or not waits.is_marked or not names or ownership_filter(context)(task_id):
+    if (
+        obstacle is None
+        or not obstacle.is_marked
+        or not names
+        or ownership_filter(context)(task_id)
+    ):
         return
     short = short_id(replica, task_id)
     raise Conflict(
-        f"{short} {waits.why}, by {', '.join(names)}",
+        f"{short} {obstacle.why}, by {', '.join(names)}",
         hint=f"to let another agent take it: mesh release {short}",
     )
 
@@ -298,16 +307,20 @@ def already_claimed_error(
     context: Context, task_id: WorknodeId, *, suggest_force: bool = False
 ) -> Conflict:
     replica = context.node.replica
-    course, short = replica.store.course(task_id), short_id(replica, task_id)
-    if course.holder is None:
-        return Conflict(f"{short} is {course.status}", hint="take another task: mesh ready --claim")
+    task_state, short = replica.store.course(task_id), short_id(replica, task_id)
+    if task_state.holder is None:
+        return Conflict(
+            f"{short} is {task_state.status}", hint="take another task: mesh ready --claim"
+        )
     hint = "take another task: mesh ready --claim"
     if suggest_force:
         # A person can tell whether the holder is gone. An agent would simply force it.
         hint += f"; if that agent has stopped: mesh release --force {short}"
-    is_gone = is_unresponsive(context, replica.author_of(course.holder.at))
+    is_gone = is_unresponsive(context, replica.author_of(task_state.holder.at))
     away = ", whose machine is unreachable" if is_gone else ""
-    return Conflict(f"{short} is claimed by {holder_name(context, course.holder)}{away}", hint=hint)
+    return Conflict(
+        f"{short} is claimed by {holder_name(context, task_state.holder)}{away}", hint=hint
+    )
 
 
 async def submit_as_agent(
@@ -346,18 +359,18 @@ async def renew(context: Context, args: RenewArgs) -> WorkView:
 def require_claim_not_lost(context: Context, task_id: WorknodeId) -> None:
     """Raise Conflict if the caller had a claim on the task and has lost it."""
     replica = context.node.replica
-    course = replica.store.course(task_id)
-    own = Caller.of(context).last_claim(replica, course)
-    if own is None or own is course.holder:
+    task_state = replica.store.course(task_id)
+    own = Caller.of(context).last_claim(replica, task_state)
+    if own is None or own is task_state.holder:
         return
     successor = (
         ""
-        if course.holder is None
-        else f", and {holder_name(context, course.holder)} is working on it"
+        if task_state.holder is None
+        else f", and {holder_name(context, task_state.holder)} is working on it"
     )
     raise Conflict(
         f"your claim on {short_id(replica, task_id)} has ended: "
-        f"{claim_outcome(course, own)}{successor}",
+        f"{claim_outcome(task_state, own)}{successor}",
         hint="stop working on it; if the work is finished, you can still submit it: mesh done",
     )
 
@@ -380,8 +393,8 @@ async def release(context: Context, args: ReleaseArgs) -> WorkView:
     task_id = resolve(context.node.replica, args["node"])
     replica = context.node.replica
     holder = replica.store.course(task_id).holder
-    waits = context.node.tasks.waits(task_id, context.node.now().wall_ms)
-    is_marked = waits is not None and waits.is_marked
+    obstacle = context.node.tasks.waits(task_id, context.node.now().wall_ms)
+    is_marked = obstacle is not None and obstacle.is_marked
     if holder is None and not is_marked:
         raise Precondition(
             f"no agent has claimed {short_id(replica, task_id)}",

@@ -145,20 +145,20 @@ async def _deliver(context: Context, task_id: WorknodeId, args: DoneArgs) -> Wor
 def _claim_to_deliver(context: Context, task_id: WorknodeId) -> Step:
     """Return the caller's claim. One that has ended will do, as long as the task is still free."""
     replica = context.node.replica
-    course, short = replica.store.course(task_id), short_id(replica, task_id)
-    claim = Caller.of(context).last_claim(replica, course)
+    task_state, short = replica.store.course(task_id), short_id(replica, task_id)
+    claim = Caller.of(context).last_claim(replica, task_state)
     delivery = current_delivery(replica, task_id)
-    if delivery is not None and (claim is None or claim is not course.holder):
+    if delivery is not None and (claim is None or claim is not task_state.holder):
         raise Precondition(
             f"the work on {short} was already submitted, and waits for review or merging",
             hint=f"check its current state: mesh show {short}",
         )
-    if claim is not None and claim is course.holder:
+    if claim is not None and claim is task_state.holder:
         return claim
-    if course.holder is not None:
+    if task_state.holder is not None:
         raise already_claimed_error(context, task_id)
     delivered = read_fields(replica, task_id).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
-    if claim is None or claim.attempt in delivered or claim_outcome(course, claim) == FAILED:
+    if claim is None or claim.attempt in delivered or claim_outcome(task_state, claim) == FAILED:
         raise Precondition(
             f"the work on {short} must be reviewed or merged, so the task must be claimed before "
             "it is finished",
@@ -170,9 +170,11 @@ def _claim_to_deliver(context: Context, task_id: WorknodeId) -> Step:
 def _may_deliver(context: Context, task_id: WorknodeId) -> bool:
     """Whether the caller has a claim on the task, even a lost one, with no result yet."""
     replica = context.node.replica
-    course, caller = replica.store.course(task_id), Caller.of(context)
-    own = caller.last_claim(replica, course)
-    results = [result for result in (course.result, *course.alternates) if result is not None]
+    task_state, caller = replica.store.course(task_id), Caller.of(context)
+    own = caller.last_claim(replica, task_state)
+    results = [
+        result for result in (task_state.result, *task_state.alternates) if result is not None
+    ]
     return own is not None and not any(
         result.attempt == own.attempt and caller.author == replica.author_of(result.at)
         for result in results

@@ -105,11 +105,11 @@ class Eligibility:
     def obstacle(self, task_id: WorknodeId) -> Waits | None:
         """Return why the caller is not offered the task; None if it is."""
         node = self.context.node
-        waits = node.tasks.waits(task_id, node.now().wall_ms)
-        if waits and not (
-            waits.reason is WaitReason.CLAIMED and is_lease_expired(self.context, task_id)
+        obstacle = node.tasks.waits(task_id, node.now().wall_ms)
+        if obstacle and not (
+            obstacle.reason is WaitReason.CLAIMED and is_lease_expired(self.context, task_id)
         ):
-            return waits
+            return obstacle
         return self._for_caller(task_id)
 
     def accepts(self, task_id: WorknodeId) -> bool:
@@ -141,8 +141,8 @@ class Eligibility:
             return Waits(WaitReason.NO_PERMISSION, "would outlast your grant to help there")
         row = node.tasks.row(task_id)
         is_takeover = row is not None and row.holder is not None
-        if is_takeover and (waits := node.tasks.held_back(task_id, node.now().wall_ms)):
-            return waits
+        if is_takeover and (obstacle := node.tasks.held_back(task_id, node.now().wall_ms)):
+            return obstacle
         return (
             self._role(task_id)
             or self._repository(task_id)

@@ -70,26 +70,26 @@ async def agents(context: Context, _: AgentsArgs) -> list[AgentView]:
     """List the agents that hold tasks, one row per task."""
     backlog = context.node.tasks
     nobody = Caller(NodeKey(b""), session_id(""))
-    found: list[AgentView] = []
+    views: list[AgentView] = []
     for task in backlog.claimed():
         held = claim_view(context, task, nobody)
         assert held is not None, "it is claimed"
         author = NodeKey(bytes.fromhex(held["node_id"]))
         beat = context.node.beats.last_beat(author)
         state: AgentState = "away" if held["away"] else "working"
-        shown = context.view(task)
-        found.append(
+        view = context.view(task)
+        views.append(
             {
                 "agent": held["agent"],
                 "name": held["name"],
                 "session": held["session"],
                 "node": context.labels()(author) or held["node_id"][:8],
                 "state": "silent" if held["lease"] == "silent" else state,
-                "task": task_ref(shown),
+                "task": task_ref(view),
                 "region": beat.region if beat is not None else None,
-                "progress": shown["fields"].get("progress"),
+                "progress": view["fields"].get("progress"),
                 "since": held["since"],
                 "lease": held["lease"],
             }
         )
-    return found
+    return views

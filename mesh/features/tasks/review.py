@@ -423,12 +423,12 @@ async def _decide_bypassed(context: Context, task_id: WorknodeId, findings: Sequ
 
 def _item(context: Context, task_id: WorknodeId) -> ReviewItem:
     replica = context.node.replica
-    delivery, course = current_delivery(replica, task_id), replica.store.course(task_id)
+    delivery, task_state = current_delivery(replica, task_id), replica.store.course(task_id)
     document = delivery.document if delivery else {}
     result = read_fields(replica, task_id).register(NS_PLAIN, RESULT) if delivery else None
-    if course.result is not None and isinstance(course.result.value, tuple):
-        result = course.result.value[1]
-    is_pending = delivery is not None and not course.is_ended
+    if task_state.result is not None and isinstance(task_state.result.value, tuple):
+        result = task_state.result.value[1]
+    is_pending = delivery is not None and not task_state.is_ended
     missing = missing_verdicts(context, task_id, delivery) if delivery and is_pending else set()
     long_result = node_of(result)
     return {

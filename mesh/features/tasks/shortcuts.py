@@ -206,13 +206,13 @@ def _causes(context: Context, start: WorknodeId) -> Iterator[Cause]:
     stack, seen = [(0, start)], {start}
     while stack:
         depth, task = stack.pop()
-        waits, holder = eligibility.obstacle(task), node.replica.store.course(task).holder
-        text = None if waits is None else describe_obstacle(node.replica, waits)
-        if waits and holder and waits.reason is WaitReason.CLAIMED:
+        obstacle, holder = eligibility.obstacle(task), node.replica.store.course(task).holder
+        text = None if obstacle is None else describe_obstacle(node.replica, obstacle)
+        if obstacle and holder and obstacle.reason is WaitReason.CLAIMED:
             text = f"is claimed by {holder_name(context, holder)}"
         stage = node.tasks.stage(task, node.now().wall_ms)
         yield {**reference(node.replica, task), "stage": stage, "why": text, "depth": depth}
-        blockers = [blocker for blocker in (waits.on if waits else ()) if blocker not in seen]
+        blockers = [blocker for blocker in (obstacle.on if obstacle else ()) if blocker not in seen]
         seen.update(blockers)
         stack += [
             (depth + 1, blocker)

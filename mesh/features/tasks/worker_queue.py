@@ -227,10 +227,10 @@ async def recall(context: Context, _: WorkerRecallArgs) -> Recalled:
 async def status(context: Context, args: WorkerStatusArgs) -> WorkerStatus:
     replica = context.node.replica
     task = resolve(replica, args["node"])
-    state, course = claim_state(context, task, args["attempt"]), replica.store.course(task)
-    if Caller.of(context).last_claim(replica, course) is not None:
+    state, task_state = claim_state(context, task, args["attempt"]), replica.store.course(task)
+    if Caller.of(context).last_claim(replica, task_state) is not None:
         context.services.get(WorkerQueue).withhold(task, 0 if args["finished"] else _RUNNING_S)
     # While the command runs, it may still unblock its task.
-    if args["finished"] and state is ClaimState.HELD and course.status == "blocked":
+    if args["finished"] and state is ClaimState.HELD and task_state.status == "blocked":
         state = ClaimState.BLOCKED
     return {"state": state}

@@ -35,9 +35,9 @@ async def hand_over(context: Context, subtree: WorknodeId) -> int:
             majority.
     """
     unreachable: set[tuple[NodeKey, ...]] = set()
-    turns, remaining = TimeSlices(context.node), 0
+    slices, remaining = TimeSlices(context.node), 0
     for task in await open_exclusive_tasks(context.node, subtree):
-        await turns.next()
+        await slices.next()
         remaining += not await _hand_over_task(context, task, unreachable)
     return remaining
 

@@ -97,9 +97,9 @@ def _voters_of(context: Context, task: WorknodeId) -> tuple[NodeKey, ...]:
             f"{short} is not an exclusive (run-once) task, so it needs no recovery",
             hint=f"to release its claim: mesh release --force {short}",
         )
-    if (course := replica.store.course(task)).is_ended:
+    if (task_state := replica.store.course(task)).is_ended:
         raise Precondition(
-            f"task {short} is already {course.status}, so it needs no recovery",
+            f"task {short} is already {task_state.status}, so it needs no recovery",
             hint=f"check its current state: mesh show {short}",
         )
     if (holder := holder_of(node, task)) in reachable(node):

@@ -55,10 +55,10 @@ def can_decide(context: Context, keys: Collection[NodeKey]) -> bool:
 
 async def open_exclusive_tasks(node: Node, subtree: WorknodeId) -> list[WorknodeId]:
     """Return the open exclusive tasks below *subtree*. Cost: O(open tasks), in time slices."""
-    turns, tasks = TimeSlices(node), []
-    await refresh_backlog(node, turns)
+    slices, tasks = TimeSlices(node), []
+    await refresh_backlog(node, slices)
     for task in node.tasks.open():
-        await turns.next()
+        await slices.next()
         store = node.replica.store
         created = store.creation(task)
         if created is not None and created[1].mode == MODE_CONSENSUS:
@@ -88,10 +88,10 @@ async def stuck_tasks(context: Context, subtree: WorknodeId) -> list[StuckTask]:
     """Return the exclusive tasks below *subtree* that wait for absent nodes, most urgent first."""
     node, label = context.node, context.labels()
     tasks = await open_exclusive_tasks(node, subtree)
-    present, able, turns = reachable(node), able_to_vote(node), TimeSlices(node)
+    present, able, slices = reachable(node), able_to_vote(node), TimeSlices(node)
     stuck: list[StuckTask] = []
     for task in tasks:
-        await turns.next()
+        await slices.next()
         record = node.replica.store.worknodes.get(task)
         if record is None:
             continue

@@ -282,10 +282,10 @@ async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
     record = replica.store.worknodes.get(claim.node)
     if record is None or not record.is_exclusive:
         return [claim]
-    caller, course = Caller.of(context), replica.store.course(claim.node)
-    if course.holder is not None and caller.has_made(replica, course.holder):
+    caller, task_state = Caller.of(context), replica.store.course(claim.node)
+    if task_state.holder is not None and caller.has_made(replica, task_state.holder):
         return [claim]
-    holder = course.holder
+    holder = task_state.holder
     is_only_claimant = holder is None or replica.author_of(holder.at) != caller.author
     # Another session may have received a permit and not yet written its claim.
     is_only_claimant = is_only_claimant and context.node.tasks.taking.count(claim.node) <= 1

@@ -46,7 +46,7 @@ _REVOKE: Final = Operation(
         Argument("yes", "flag", default=False, help="Do not ask for confirmation."),
     ),
     effect="write",
-    is_by_hand=True,
+    has_custom_command=True,
     help="Revoke the permissions of a node, an agent or a ticket.",
     text="First shows which writes will become invalid, by author and item. Writes that this node "
     "has already received remain valid unless you use --since; any others are rejected by every "
@@ -95,7 +95,7 @@ _RECOVER: Final = Operation(
         Argument("yes", "flag", default=False, help="Do not ask for confirmation."),
     ),
     effect="write",
-    is_by_hand=True,
+    has_custom_command=True,
     help="Take over the mesh after the founder's key is lost or stolen.",
     text="Uses the recovery code to give this node every permission and to revoke the founder's "
     "key. Members that the founder admitted remain, and its writes that this node has received "
@@ -128,7 +128,7 @@ _ADOPT: Final = Operation(
         Argument("yes", "flag", default=False, help="Do not ask for confirmation."),
     ),
     effect="write",
-    is_by_hand=True,
+    has_custom_command=True,
     help="Restore writes that became invalid when their author was revoked.",
     text=(
         "First shows which items are affected. The writes keep their author, and are valid only "
@@ -208,7 +208,7 @@ _APPROVE: Final = Operation(
             "under", value="ITEM", help="Limit the member to this subtree. Default: everything."
         ),
     ),
-    is_by_hand=True,
+    has_custom_command=True,
     help="Admit a machine on the local network that is running `mesh join`.",
     text="Both screens show a six-digit code. If the codes match, the connection has not been "
     "intercepted; confirm on both machines to admit the new one.",
@@ -312,7 +312,7 @@ _AUDIT: Final = Operation(
         ),
     ),
     effect="read",
-    is_by_hand=True,
+    has_custom_command=True,
     help="Show who did what, with whose permission, and what was rejected.",
     text="Each entry is authorized by a chain of grants that starts at the founder's key. "
     "`tools/verify_audit.py` verifies an exported file offline, without trusting its exporter.",

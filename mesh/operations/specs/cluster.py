@@ -48,7 +48,7 @@ _INVITE: Final = Operation(
         ),
     ),
     effect="write",
-    is_by_hand=True,
+    has_custom_command=True,
     help="Print a ticket that lets another machine join.",
     text="Treat a ticket like a password: anyone who has it can use it. It identifies the mesh, "
     "this node and its addresses. Example: run `mesh invite` here, then `mesh join TICKET` on the "
@@ -66,7 +66,7 @@ FAMILY: Final = Family(
         Operation(
             "status",
             "mesh.features.cluster.handlers:status",
-            is_by_hand=True,
+            has_custom_command=True,
             help="Show the state of this node and its peers.",
             answer="see docs/reference/json.md",
             may="read",
@@ -120,7 +120,7 @@ FAMILY: Final = Family(
                     help="The timeout for --wait, in seconds.",
                 ),
             ),
-            is_by_hand=True,
+            has_custom_command=True,
             help="Synchronize with all connected peers now.",
             text='"In sync" means that the nodes exchanged digests and they matched.',
             answer="`in_sync, peers`",
@@ -139,7 +139,7 @@ FAMILY: Final = Family(
                 ),
                 Argument("no_files", "flag", default=False, help="Omit attached files."),
             ),
-            is_by_hand=True,
+            has_custom_command=True,
             help="Back up this node's data directory to a new file and verify it.",
             text="The node keeps running. The backup contains the node's secret key, so protect "
             "it like the home itself. `mesh restore` restores it.",
@@ -160,7 +160,7 @@ FAMILY: Final = Family(
                     help="List each member's software version and any incompatibilities.",
                 ),
             ),
-            is_by_hand=True,
+            has_custom_command=True,
             help="Check that the members' software versions are compatible.",
             text="Exits with code 1 if they are not. The version of a disconnected member is "
             "unknown. Nothing is installed.",
@@ -198,7 +198,7 @@ FAMILY: Final = Family(
                     help="Seconds to wait for another member to receive this node's writes.",
                 ),
             ),
-            is_by_hand=True,
+            has_custom_command=True,
             help="Leave the mesh permanently and delete this node's key and data.",
             text="The claims of this node's agents are released first. Its writes remain in the "
             "mesh. Rejoining requires a new ticket; to stop temporarily, use `mesh down`.",
@@ -212,7 +212,7 @@ FAMILY: Final = Family(
         Operation(
             "down",
             "mesh.features.cluster.handlers:down",
-            is_by_hand=True,
+            has_custom_command=True,
             help="Stop the node. Its data is kept.",
             answer="`was_running`, and `node_id` if it was",
         ),

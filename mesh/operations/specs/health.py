@@ -30,7 +30,7 @@ FAMILY: Final = Family(
         Operation(
             "health",
             "mesh.features.monitoring.handlers:health",
-            is_by_hand=True,
+            has_custom_command=True,
             help="Run this node's health checks.",
             text="Exits with code 1 if a critical check fails.",
             answer="a list of `check, ok, critical, took_ms, problems`",

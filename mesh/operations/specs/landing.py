@@ -70,7 +70,7 @@ _DIFF: Final = Operation(
     answer="`id, short, title, target, via, base, commit, patch, truncated, unavailable`, "
     "`check` (`command, passed, output`) and `landed` (`branch, commit, merged, term`)",
     errors=((3, "no such task, or no commit is recorded on it"),),
-    is_by_hand=True,
+    has_custom_command=True,
     may="read",
     subtree=("node",),
 )
@@ -81,7 +81,7 @@ _LINK: Final = Operation(
     (
         _TASK._replace(place="ITEM", help="The project's id, id prefix or path."),
         _text("repository", "The first commit of its repository; none removes the link.")._replace(
-            is_typed=False
+            is_cli_argument=False
         ),
     ),
     effect="write",
@@ -89,7 +89,7 @@ _LINK: Final = Operation(
     answer="the project",
     needs="WRITE",
     errors=((3, "no such item"), _DENIED),
-    is_by_hand=True,
+    has_custom_command=True,
 )
 
 _STEPS: Final = (

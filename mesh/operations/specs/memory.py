@@ -99,7 +99,7 @@ _RECALL: Final = Operation(
     "mesh.features.memory.handlers:recall",
     (
         Argument(
-            "text", place="WORDS", help="Search terms. Default: list the newest.", is_words=True
+            "text", place="WORDS", help="Search terms. Default: list the newest.", joins_words=True
         ),
         Argument(
             "kind", choices=("decision", "error", "note"), help="Search only records of this kind."
@@ -214,30 +214,38 @@ _HOOK: Final = Operation(
             help="The coding agent that calls the hook.",
         ),
         Argument(
-            "others", "texts", default=(), is_typed=False, help="Aliases of the same session."
+            "others",
+            "texts",
+            default=(),
+            is_cli_argument=False,
+            help="Aliases of the same session.",
         ),
-        Argument("text", is_typed=False, help="The output of a failed tool call."),
+        Argument("text", is_cli_argument=False, help="The output of a failed tool call."),
         Argument(
             "paths",
             "texts",
             default=(),
-            is_typed=False,
+            is_cli_argument=False,
             help="Files that a tool is about to change.",
         ),
-        Argument("folder", bytes_max=4_096, is_typed=False, help="The base of relative paths."),
-        Argument("subagent", bytes_max=256, is_typed=False, help="The subagent that is calling."),
+        Argument(
+            "folder", bytes_max=4_096, is_cli_argument=False, help="The base of relative paths."
+        ),
+        Argument(
+            "subagent", bytes_max=256, is_cli_argument=False, help="The subagent that is calling."
+        ),
         Argument(
             "unsure",
             "flag",
             default=False,
-            is_typed=False,
+            is_cli_argument=False,
             help="Whether the agent may not really be compacting its context.",
         ),
         Argument(
             "again",
             "flag",
             default=False,
-            is_typed=False,
+            is_cli_argument=False,
             help="Whether the agent is already continuing because of a stop hook.",
         ),
     ),
@@ -258,17 +266,17 @@ _MCP: Final = Operation(
             "message",
             required=True,
             bytes_max=5 * 1024 * 1024,
-            is_typed=False,
+            is_cli_argument=False,
             help="One JSON-RPC message, as text.",
         ),
         Argument(
             "process",
             bytes_max=128,
-            is_typed=False,
+            is_cli_argument=False,
             help="The process whose exit ends the session.",
         ),
-        Argument("branch", bytes_max=256, is_typed=False, help="The caller's git branch."),
-        Argument("folder", bytes_max=4_096, is_typed=False, help="The caller's folder."),
+        Argument("branch", bytes_max=256, is_cli_argument=False, help="The caller's git branch."),
+        Argument("folder", bytes_max=4_096, is_cli_argument=False, help="The caller's folder."),
     ),
     bytes_max=25 * 1024 * 1024,
     help="Serve the mesh to an agent over the Model Context Protocol.",

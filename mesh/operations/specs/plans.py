@@ -96,7 +96,10 @@ FAMILY: Final = Family(
                     help="The task whose plan applies. Default: those that you have claimed."
                 ),
                 Argument(
-                    "folder", bytes_max=4_096, is_typed=False, help="The base of relative paths."
+                    "folder",
+                    bytes_max=4_096,
+                    is_cli_argument=False,
+                    help="The base of relative paths.",
                 ),
             ),
             effect="write",

@@ -69,12 +69,12 @@ _SPAWN: Final = Operation(
         Argument(
             "every", value="TIME", default="30s", bytes_max=64, help="The health check interval."
         ),
-        Argument("folder", default="/", is_typed=False, help="The working directory."),
+        Argument("folder", default="/", is_cli_argument=False, help="The working directory."),
         Argument(
             "command", "texts", required=True, place="-- COMMAND", help="The program and arguments."
         ),
     ),
-    is_by_hand=True,
+    has_custom_command=True,
     help="Start and supervise a process.",
     text="The arguments are passed unchanged, without a shell. After a failure the process is "
     "restarted with increasing delays, up to 5 times in a row. It also restarts with the node. "
@@ -149,11 +149,11 @@ FAMILY: Final = Family(
                     "after",
                     "int",
                     least=0,
-                    is_typed=False,
+                    is_cli_argument=False,
                     help="Resume from this position in the output.",
                 ),
             ),
-            is_by_hand=True,
+            has_custom_command=True,
             help="Show the output of a process or a task.",
             text="A task's output is that of its `mesh work` command, on any node. Process "
             "names are matched first.",

@@ -31,7 +31,7 @@ _SQL: Final = Operation(
         Argument("save", value="FILE", help="Save the tables to a new SQLite file."),
     ),
     effect="read",
-    is_by_hand=True,
+    has_custom_command=True,
     help="Run a read-only SQL query.",
     text="The query runs on a temporary copy with the tables worknodes, tasks, fields, comments "
     "and links. Example: `mesh sql 'SELECT status, count(*) FROM tasks GROUP BY status'`.",

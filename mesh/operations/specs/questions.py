@@ -13,7 +13,7 @@ _TASK: Final = Argument(
     "node", required=True, place="TASK", help="The task's id, id prefix or path."
 )
 _TEXT: Final = Argument(
-    "text", required=True, place="TEXT", is_words=True, bytes_max=QUESTION_BYTES_MAX
+    "text", required=True, place="TEXT", joins_words=True, bytes_max=QUESTION_BYTES_MAX
 )
 _MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")

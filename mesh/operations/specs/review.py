@@ -39,7 +39,7 @@ FAMILY: Final = Family(
                     bytes_max=64,
                     help="Refuse unless this is the commit that was submitted.",
                 ),
-                Argument("person", "flag", default=False, is_typed=False),
+                Argument("person", "flag", default=False, is_cli_argument=False),
             ),
             effect="write",
             acts=True,

@@ -54,9 +54,9 @@ FAMILY: Final = Family(
                 value="TASK",
                 help="Cancel the task as a duplicate of this other task.",
             ),
-            Argument("person", "flag", default=False, is_typed=False),
-            Argument("process", bytes_max=128, is_typed=False),
-            Argument("folder", bytes_max=4_096, is_typed=False),
+            Argument("person", "flag", default=False, is_cli_argument=False),
+            Argument("process", bytes_max=128, is_cli_argument=False),
+            Argument("folder", bytes_max=4_096, is_cli_argument=False),
             text="On a task this is `mesh done`. The dependants of a duplicate wait for the "
             "original instead. Example: `mesh close 4ozx --reason 'Fixed in 1.2'`.",
         )._replace(subtree=("node", "duplicate_of"), needs="WRITE and CLAIM"),

@@ -25,14 +25,16 @@ _OFFLINE: Final = Argument(
     ),
 )
 _PERSON: Final = Argument(
-    "person", "flag", default=False, is_typed=False, help="Whether the caller is a person."
+    "person", "flag", default=False, is_cli_argument=False, help="Whether the caller is a person."
 )
 _PROCESS: Final = Argument(
-    "process", bytes_max=128, is_typed=False, help="The process whose exit ends the session."
+    "process", bytes_max=128, is_cli_argument=False, help="The process whose exit ends the session."
 )
-_BRANCH: Final = Argument("branch", bytes_max=256, is_typed=False, help="The caller's git branch.")
+_BRANCH: Final = Argument(
+    "branch", bytes_max=256, is_cli_argument=False, help="The caller's git branch."
+)
 _WAITS: Final = Argument(
-    "waits", "flag", default=False, is_typed=False, help="Whether the caller will ask again."
+    "waits", "flag", default=False, is_cli_argument=False, help="Whether the caller will ask again."
 )
 _UNDER: Final = Argument(
     "under", option="--under/--parent", value="ITEM", help="Consider only tasks in this subtree."
@@ -47,7 +49,10 @@ _CHECKS: Final = Argument(
     help="Consider only tasks that check other agents' submitted work.",
 )
 _REPOSITORY: Final = Argument(
-    "repository", bytes_max=64, is_typed=False, help="The first commit of the caller's repository."
+    "repository",
+    bytes_max=64,
+    is_cli_argument=False,
+    help="The first commit of the caller's repository.",
 )
 _RESPECT: Final = Argument(
     "respect_assignees", "flag", default=False, help="Skip tasks that are assigned to others."
@@ -210,9 +215,11 @@ _DONE: Final = Operation(
         _OFFLINE,
         _PERSON,
         _PROCESS,
-        Argument("folder", bytes_max=4_096, is_typed=False, help="Where the work was done."),
-        Argument("commit", bytes_max=64, is_typed=False, help="The commit to deliver."),
-        Argument("files", "texts", default=(), is_typed=False, help="The files that it changes."),
+        Argument("folder", bytes_max=4_096, is_cli_argument=False, help="Where the work was done."),
+        Argument("commit", bytes_max=64, is_cli_argument=False, help="The commit to deliver."),
+        Argument(
+            "files", "texts", default=(), is_cli_argument=False, help="The files that it changes."
+        ),
         Argument(
             "override",
             value="REASON",
@@ -261,7 +268,7 @@ _AGENTS: Final = Operation(
     effect="read",
     help="Show what each agent is working on.",
     text="With --watch, the display refreshes until interrupted.",
-    is_by_hand=True,
+    has_custom_command=True,
     answer="a list of `agent, name, session, node, region, state, task, progress, since, lease`; "
     "`state` is `working`, `away` if the machine is unreachable but keeps the task, or `silent` "
     "once the task is offered to others",

@@ -24,7 +24,7 @@ FAMILY: Final = Family(
             "restarts; `mesh up --http none` turns the server off.",
             answer="`url, expires_at`",
             errors=((5, "the node is not running"),),
-            is_by_hand=True,
+            has_custom_command=True,
         ),
         Operation(
             "token_create",

@@ -145,7 +145,9 @@ LISTED: Final = (
     Argument("kind", help="List only items of this kind."),
     Argument("status", help="List only items with this status."),
     Argument(
-        "text", is_typed=False, help="List only items with this text in the title or description."
+        "text",
+        is_cli_argument=False,
+        help="List only items with this text in the title or description.",
     ),
     Argument("mine", "flag", default=False, help="List only items claimed by or assigned to you."),
     Argument("archived", "flag", default=False, help="List archived items instead."),
@@ -223,7 +225,7 @@ _SEARCH: Final = Operation(
     "search",
     "mesh.features.query.listing:list_",
     (
-        Argument("text", required=True, place="TEXT", help="The search text.", is_words=True),
+        Argument("text", required=True, place="TEXT", help="The search text.", joins_words=True),
         *(argument for argument in _LIST.arguments if argument.name != "text"),
     ),
     effect="read",
@@ -408,7 +410,7 @@ _EXPORT: Final = Operation(
         ),
     ),
     effect="read",
-    is_by_hand=True,
+    has_custom_command=True,
     help="Export items as JSON lines, CSV or Markdown.",
     text="Each JSON line matches `mesh show --json`. Text is escaped, so that it cannot become a "
     "spreadsheet formula or Markdown markup.",
@@ -446,7 +448,7 @@ _WATCH: Final = Operation(
             "marks",
             "flag",
             default=False,
-            is_typed=False,
+            is_cli_argument=False,
             help=(
                 "Also print the current resume position as a `mark` event, at the start and while "
                 "idle."

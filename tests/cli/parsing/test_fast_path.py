@@ -18,7 +18,7 @@ from mesh.operations.specs import OPERATIONS
 GENERATED = [
     operation
     for operation in OPERATIONS.values()
-    if operation.is_command and not operation.is_by_hand
+    if operation.is_command and not operation.has_custom_command
 ]
 VALUES = ["a", "a=b", "=b", "1", "07", "-1", "--json", "", "x y", "node.created", "é", "99999"]
 

@@ -132,6 +132,6 @@ def is_offered(tx: Desk, task: sqlite3.Row, *, respect_assignees: bool) -> bool:
     return not next(settings, respect_assignees)
 
 
-def describe(waits: Waits) -> str:
+def describe(obstacle: Waits) -> str:
     """Return the obstacle as a phrase, with the ids that it names."""
-    return f"{waits.why} {', '.join(map(id_text, waits.on[:3]))}".rstrip()
+    return f"{obstacle.why} {', '.join(map(id_text, obstacle.on[:3]))}".rstrip()

@@ -70,12 +70,12 @@ def backlog(tx: Desk, args: dict[str, Any]) -> dict[str, int]:
     counts = dict.fromkeys(("ready", "claimed", "later", "waiting", "stuck"), 0)
     statement = "SELECT * FROM worknodes WHERE urgency IS NOT NULL AND is_open"
     for row in _matching(tx, args, statement):
-        waits = obstacle(tx, row)
-        if waits is None:
+        wait = obstacle(tx, row)
+        if wait is None:
             is_free = is_offered(tx, row, respect_assignees=args["respect_assignees"])
             counts["ready" if is_free else "waiting"] += 1
         else:
-            counts["claimed" if row["holder"] is not None else column_of(waits)] += 1
+            counts["claimed" if row["holder"] is not None else column_of(wait)] += 1
     return counts
 
 
@@ -84,7 +84,7 @@ def show(tx: Desk, args: dict[str, Any]) -> Any:
     row = tx.find(args["node"])
     if row["kind"] not in CLAIMABLE:
         return tx.view(row["id"])
-    waits = obstacle(tx, row)
+    wait = obstacle(tx, row)
     needed_by = [
         link["node"] for link in tx.query("SELECT node FROM waits WHERE other = ?", row["id"])
     ]
@@ -93,8 +93,8 @@ def show(tx: Desk, args: dict[str, Any]) -> Any:
     )
     return {
         **tx.task_view(row["id"]),
-        "why": describe(waits) if waits else None,
-        "waits_for": [id_text(blocker) for blocker in waits.on] if waits else [],
+        "why": describe(wait) if wait else None,
+        "waits_for": [id_text(blocker) for blocker in wait.on] if wait else [],
         "needed_by": [node for node in needed_by if node != row["parent"]],
         "took_s": took,
         "expected_s": None,
@@ -154,14 +154,14 @@ def claim(tx: Desk, args: dict[str, Any]) -> Any:
         return tx.task_view(row["id"])
     if row["holder"] is not None:
         raise _already_claimed_error(tx, row)
-    waits = obstacle(tx, row)
-    if waits is not None and waits.is_marked and (names := assigned_to_others(tx, row)):
+    wait = obstacle(tx, row)
+    if wait is not None and wait.is_marked and (names := assigned_to_others(tx, row)):
         raise Conflict(
-            f"{row['id'][:8]} {waits.why}, by {', '.join(names)}",
+            f"{row['id'][:8]} {wait.why}, by {', '.join(names)}",
             hint="to let another agent take it: release()",
         )
-    if waits is not None and not waits.may_claim:
-        raise Precondition(f"{row['id'][:8]} {describe(waits)}", hint="take another task: ready()")
+    if wait is not None and not wait.may_claim:
+        raise Precondition(f"{row['id'][:8]} {describe(wait)}", hint="take another task: ready()")
     return _insert_claim(tx, row["id"])
 
 

@@ -174,7 +174,7 @@ async def test_calls_over_the_limit_are_asked_to_retry(
         await release.wait()
 
     registry["slow"] = Operation("slow", slow)
-    monkeypatch.setattr(calls, "OPERATIONS_AT_ONCE_MAX", 1)
+    monkeypatch.setattr(calls, "CONCURRENT_CALLS_MAX", 1)
     async with served(tmp_path / "home") as ask, trio.open_nursery() as nursery:
         nursery.start_soon(ask, "slow")
         await started.wait()
@@ -283,7 +283,7 @@ def test_every_operation_names_its_arguments_once() -> None:
 
 
 async def test_calls_are_admitted_by_their_real_size(tmp_path, monkeypatch):
-    monkeypatch.setattr("mesh.api.calls.LARGE_AT_ONCE_MAX", 0)
+    monkeypatch.setattr("mesh.api.calls.CONCURRENT_LARGE_CALLS_MAX", 0)
     async with served(tmp_path / "a") as ask:
         task = json.loads((await ask("create", {"title": "x"}))[2])["data"]["id"]
         assert (await ask("done", {"node": task, "result": "x" * 2_000_000}))[0] == 503

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import pytest
 import trio
 
-from mesh.api.calls import STREAMS_AT_ONCE_MAX
+from mesh.api.calls import CONCURRENT_STREAMS_MAX
 from mesh.api.http import listener as entrance
 from mesh.api.socket.server import bind_socket, serve
 from mesh.node.node import Node, open_node
@@ -184,8 +184,8 @@ async def test_hundred_stalled_readers_do_not_affect_others(tmp_path: Path) -> N
 
         readers = await trio.to_thread.run_sync(open_all)
         status_lines = [head.split(b"\r\n")[0] for _, head in readers]
-        assert status_lines.count(b"HTTP/1.1 200 ") == STREAMS_AT_ONCE_MAX
-        assert status_lines.count(b"HTTP/1.1 503 ") == 100 - STREAMS_AT_ONCE_MAX
+        assert status_lines.count(b"HTTP/1.1 200 ") == CONCURRENT_STREAMS_MAX
+        assert status_lines.count(b"HTTP/1.1 503 ") == 100 - CONCURRENT_STREAMS_MAX
         assert all(b"retry-after" in head for _, head in readers if b" 503 " in head)
         for n in range(40):
             await site.do("create", title=f"{n}" * 300)

@@ -39,7 +39,7 @@ async def test_login_code_is_single_use_and_valid_only_for_login(tmp_path: Path)
 async def test_oldest_browser_session_is_evicted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(token_handlers, "PAGES_MAX", 2)
+    monkeypatch.setattr(token_handlers, "BROWSER_TOKENS_MAX", 2)
     async with open_site(tmp_path, may=["ui"]) as site:
         tokens = [await sign_in(site) for _ in range(3)]
         statuses = [
