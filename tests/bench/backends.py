@@ -26,7 +26,7 @@ from typing import Any, Final
 from attrs import frozen
 
 from mesh.core.errors import MeshError
-from tests.bench.commands import REPOSITORY, _run
+from tests.bench.commands import REPOSITORY, run_python
 from tests.bench.measure import SEED, Answer, Curve, Row, percentile, rss_bytes
 
 #: So many agents, and every how many seconds each takes a task. Many take one seldom, as agents do;
@@ -87,20 +87,20 @@ def on_nodes(folder: Path, count: int) -> Iterator[Place]:
     tracker, ticket = folder / "tasks.jsonl", folder / "ticket"
     rows = ({"id": f"t-{t}", "title": t, "priority": priority} for t, priority in _titles())
     tracker.write_text("".join(f"{json.dumps(row)}\n" for row in rows))
-    _run(homes[0], ("-m", "cli", "init", "--name", "bench"))
-    _run(homes[0], ("-m", "cli", "import", "beads", str(tracker)))
-    _run(homes[0], ("-m", "cli", "up", *up))
+    run_python(homes[0], ("-m", "cli", "init", "--name", "bench"))
+    run_python(homes[0], ("-m", "cli", "import", "beads", str(tracker)))
+    run_python(homes[0], ("-m", "cli", "up", *up))
     try:
         for home in homes[1:]:
             words = [sys.executable, "-m", "cli", "--home", str(homes[0]), "invite"]
             ticket.write_text(subprocess.check_output(words, text=True, cwd=REPOSITORY))
-            _run(home, ("-m", "cli", "join", "--ticket-file", str(ticket), *up))
+            run_python(home, ("-m", "cli", "join", "--ticket-file", str(ticket), *up))
         pids = [int((home / "node.lock").read_text()) for home in homes]
         yield Place([str(home) for home in homes], pids)
     finally:
         for home in homes:
             if (home / "run").exists():
-                _run(home, ("-m", "cli", "down"))
+                run_python(home, ("-m", "cli", "down"))
 
 
 # -- a process of agents ------------------------------------------------------------------------

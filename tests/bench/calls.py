@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from tests.bench.commands import _run
+from tests.bench.commands import run_python
 from tests.bench.measure import Answer, Row
 
 CLIENTS = 16
@@ -140,16 +140,16 @@ def answer() -> Answer:
     rows: list[Row] = []
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         home = Path(folder) / "home"
-        _run(home, (*mesh, "init", "--name", "bench"))
-        _run(home, (*mesh, "create", "first"))
-        _run(home, (*mesh, "up", "--listen", "127.0.0.1:0", "--no-mdns"))
+        run_python(home, (*mesh, "init", "--name", "bench"))
+        run_python(home, (*mesh, "create", "first"))
+        run_python(home, (*mesh, "up", "--listen", "127.0.0.1:0", "--no-mdns"))
         path = home / "run" / "node.sock"
         try:
             node = int((home / "node.lock").read_text())
             for question in QUESTIONS:
                 rows += ask_all(path, node, question)
         finally:
-            _run(home, (*mesh, "down"))
+            run_python(home, (*mesh, "down"))
     return Answer(tuple(rows))
 
 

@@ -21,15 +21,15 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from tests.bench.commands import _run
+from tests.bench.commands import run_python
 from tests.bench.measure import Answer, Row, percentile
 
 AGENTS = (1, 10, 100)
 SECONDS = 5.0
 THINK_S = 1.0
 TASKS = 40_000
-#: Of so many more nothing is left over where a claim takes a tenth of a millisecond.
-TASKS_IN_MEMORY = 10 * TASKS
+#: Redis gets this many times the tasks, so that it does not run out.
+_REDIS_FACTOR = 10
 
 Claim = Callable[[], object]
 Connect = Callable[[int], Claim]
@@ -46,16 +46,16 @@ _LUA = (
 
 
 @contextmanager
-def mesh(folder: Path) -> Iterator[Connect]:
+def mesh(folder: Path, tasks: int = TASKS) -> Iterator[Connect]:
     """A node with a backlog."""
     home = folder / "home"
     command = ("-m", "cli")
     tracker = folder / "tasks.jsonl"
-    rows = ({"id": f"t-{n}", "title": f"task {n}", "priority": n % 5} for n in range(TASKS))
+    rows = ({"id": f"t-{n}", "title": f"task {n}", "priority": n % 5} for n in range(tasks))
     tracker.write_text("".join(f"{json.dumps(row)}\n" for row in rows))
-    _run(home, (*command, "init", "--name", "bench"))
-    _run(home, (*command, "import", "beads", str(tracker)))
-    _run(home, (*command, "up", "--listen", "127.0.0.1:0", "--no-mdns"))
+    run_python(home, (*command, "init", "--name", "bench"))
+    run_python(home, (*command, "import", "beads", str(tracker)))
+    run_python(home, (*command, "up", "--listen", "127.0.0.1:0", "--no-mdns"))
     try:
 
         def connect(number: int) -> Claim:
@@ -78,18 +78,18 @@ def mesh(folder: Path) -> Iterator[Connect]:
         connect(0)()  # The first question reads the whole backlog.
         yield connect
     finally:
-        _run(home, (*command, "down"))
+        run_python(home, (*command, "down"))
 
 
 @contextmanager
-def sqlite(folder: Path) -> Iterator[Connect]:
+def sqlite(folder: Path, tasks: int = TASKS) -> Iterator[Connect]:
     """One file that all agents open."""
     path = folder / "tasks.db"
     with sqlite3.connect(path) as database:
         database.execute("PRAGMA journal_mode = WAL")
         database.execute("CREATE TABLE tasks (id INTEGER PRIMARY KEY, priority, status, agent)")
         database.execute("CREATE INDEX free ON tasks (status, priority, id)")
-        rows = ((n, n % 5, "pending") for n in range(TASKS))
+        rows = ((n, n % 5, "pending") for n in range(tasks))
         database.executemany("INSERT INTO tasks (id, priority, status) VALUES (?, ?, ?)", rows)
     database.close()
 
@@ -112,7 +112,7 @@ def _words(*words: object) -> bytes:
 
 
 @contextmanager
-def redis(folder: Path) -> Iterator[Connect]:
+def redis(folder: Path, tasks: int = TASKS) -> Iterator[Connect]:
     """A server on a Unix socket, and a script that takes the best."""
     path = folder / "redis.sock"
     options = ("--port", "0", "--unixsocket", str(path), "--dir", str(folder), "--save", "")
@@ -148,7 +148,7 @@ def redis(folder: Path) -> Iterator[Connect]:
             time.sleep(0.05)
         filling = socket.socket(socket.AF_UNIX)
         filling.connect(str(path))
-        for start in range(0, TASKS_IN_MEMORY, 1_000):
+        for start in range(0, _REDIS_FACTOR * tasks, 1_000):
             pairs = [part for n in range(start, start + 1_000) for part in (n % 5, f"t-{n}")]
             ask(filling, _words("ZADD", "free", *pairs))
         yield connect
@@ -157,7 +157,9 @@ def redis(folder: Path) -> Iterator[Connect]:
         server.wait()
 
 
-def _race(connect: Connect, agents: int, think_s: float) -> list[list[float]]:
+def race(
+    connect: Connect, agents: int, think_s: float, seconds: float = SECONDS
+) -> list[list[float]]:
     """For each agent how long each of its claims took."""
     taken: list[list[float]] = [[] for _ in range(agents)]
     start = threading.Barrier(agents)
@@ -165,7 +167,7 @@ def _race(connect: Connect, agents: int, think_s: float) -> list[list[float]]:
     def work(number: int) -> None:
         claim = connect(number)
         start.wait()
-        end = time.monotonic() + SECONDS
+        end = time.monotonic() + seconds
         if think_s:
             time.sleep(think_s * number / agents)
         while time.monotonic() < end:
@@ -195,7 +197,7 @@ def answer() -> Answer:
                 folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="bench-"))
                 connect = stack.enter_context(store(Path(folder)))
                 for agents in AGENTS:
-                    taken = _race(connect, agents, think_s)
+                    taken = race(connect, agents, think_s)
                     every = [each for one in taken for each in one]
                     counts = sorted(map(len, taken))
                     pace = "one a second each" if think_s else "at once again"

@@ -22,9 +22,11 @@ from tests.bench.measure import Answer, Row
 
 RUNS = 30
 REPOSITORY = Path(__file__).resolve().parents[2]
+#: The arguments with which Python does what the installed script does.
+MESH = ("-c", "from worknode_mesh import main; main()")
 
 
-def _run(home: Path, arguments: Sequence[str]) -> float:
+def run_python(home: Path, arguments: Sequence[str]) -> float:
     env = {**os.environ, "MESH_HOME": str(home), "PYTHONPATH": str(REPOSITORY)}
     # An installed command is compiled.
     env.pop("PYTHONDONTWRITEBYTECODE", None)
@@ -44,7 +46,7 @@ def _rows(home: Path, what: str, arguments: Sequence[str], aim: str = "") -> lis
     taken, worked = [], []
     for _ in range(RUNS):
         before_s = _worked_s()
-        taken.append(_run(home, arguments))
+        taken.append(run_python(home, arguments))
         worked.append(_worked_s() - before_s)
     size = f"least of {RUNS}"
     return [
@@ -61,20 +63,18 @@ def _worked_s() -> float:
 
 def answer() -> Answer:
     """Milliseconds of the commands that are used most."""
-    # What the installed script does.
-    mesh = ("-c", "from worknode_mesh import main; main()")
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         home = Path(folder) / "home"
         rows = _rows(home, "python -c pass", ("-c", "pass"))
-        rows += _rows(home, "mesh --help", (*mesh, "--help"), "< 100 ms")
-        _run(home, (*mesh, "init", "--name", "bench"))
-        _run(home, (*mesh, "create", "first"))
-        rows += _rows(home, "mesh list, no node", (*mesh, "list"))
-        _run(home, (*mesh, "up", "--listen", "127.0.0.1:0", "--no-mdns"))
+        rows += _rows(home, "mesh --help", (*MESH, "--help"), "< 100 ms")
+        run_python(home, (*MESH, "init", "--name", "bench"))
+        run_python(home, (*MESH, "create", "first"))
+        rows += _rows(home, "mesh list, no node", (*MESH, "list"))
+        run_python(home, (*MESH, "up", "--listen", "127.0.0.1:0", "--no-mdns"))
         try:
-            rows += _rows(home, "mesh list, with a node", (*mesh, "list"), "≤ 50")
-            rows += _rows(home, "mesh status, with a node", (*mesh, "status"), "≤ 50")
-            rows += _rows(home, "mesh create, with a node", (*mesh, "create", "another"), "≤ 50")
+            rows += _rows(home, "mesh list, with a node", (*MESH, "list"), "≤ 50")
+            rows += _rows(home, "mesh status, with a node", (*MESH, "status"), "≤ 50")
+            rows += _rows(home, "mesh create, with a node", (*MESH, "create", "another"), "≤ 50")
         finally:
-            _run(home, (*mesh, "down"))
+            run_python(home, (*MESH, "down"))
     return Answer(tuple(rows))

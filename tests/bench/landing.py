@@ -39,14 +39,14 @@ def answer() -> Answer:
     rows = []
     for files in FILES:
         with tempfile.TemporaryDirectory(prefix="bench-") as folder:
-            for whom, times in _measure(Path(folder), files).items():
+            for whom, times in measure(Path(folder), files).items():
                 aim = "at most twice git" if whom == "mesh" else ""
                 median_ms = 1_000 * statistics.median(times)
                 rows.append(Row("land one task", whom, f"{files} files", median_ms, "ms", aim))
     return Answer(tuple(rows))
 
 
-def _measure(folder: Path, files: int) -> dict[str, list[float]]:
+def measure(folder: Path, files: int, landings: int = LANDINGS) -> dict[str, list[float]]:
     """Alternate between the two, against a local bare origin and with `true` as the check."""
     origin, machine = make_origin(folder), Machine(folder / "home")
     author = clone(origin, "author")
@@ -67,7 +67,7 @@ def _measure(folder: Path, files: int) -> dict[str, list[float]]:
                 Worker.of(client, clone(origin, name), shell, branch="main", check="true")
                 for name in "ab"
             )
-            for number in range(LANDINGS):
+            for number in range(landings):
                 agent.do(client.call("create", {"title": "Task"})["id"], f"echo {number} > task")
                 times["mesh"].append(took(lander.land).wall_s)
                 sh(
@@ -75,7 +75,7 @@ def _measure(folder: Path, files: int) -> dict[str, list[float]]:
                     CHANGE,
                 )
                 times["git"].append(took(partial(sh, by_hand, BARE)).wall_s)
-            assert lander.lander.counts == {"landed": LANDINGS}
+            assert lander.lander.counts == {"landed": landings}
     finally:
         machine.end()
     return times

@@ -19,7 +19,7 @@ from attrs import define, field
 import mesh
 from mesh import Session
 from mesh.core.errors import MeshError
-from tests.bench.doors import _told
+from tests.bench.interfaces import _told
 from tests.bench.measure import Answer, Row, percentile
 
 #: Agents at once, requests a second, seconds, limit of a request in ms, limit of errors in percent.

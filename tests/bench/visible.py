@@ -23,8 +23,8 @@ from mesh.node.clock import wall_ms
 from mesh.node.node import open_node
 from mesh.node.setup import prepare_join
 from mesh.node.subscriptions import Reset
-from tests.bench.joined import LOOPBACK, founded, ticket_of
 from tests.bench.measure import Answer, Row, percentile
+from tests.bench.members import LOOPBACK, founded, ticket_of
 
 WRITES = 300
 PAUSE_S = 0.02
@@ -36,7 +36,7 @@ def _times(process: subprocess.Popen[str]) -> dict[int, int]:
     return {int(number): int(when) for number, when in pairs}
 
 
-async def _write(folder: Path) -> list[float]:
+async def latencies_ms(folder: Path) -> list[float]:
     home = founded(folder / "a")
     async with open_node(home, listen=LOOPBACK, mdns=False) as node:
         made = await node.submit([Create(root_worknode(node.mesh_id), "task", nonce=bytes(16))])
@@ -80,7 +80,7 @@ async def _listen(home: Path, ticket: str) -> None:
 def answer() -> Answer:
     """p50 and p99 of the time until a write is seen on the other node."""
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
-        taken = trio.run(_write, Path(folder))
+        taken = trio.run(latencies_ms, Path(folder))
     size = f"{WRITES} writes, two processes, loopback"
     what = "written on A until seen on B"
     return Answer(

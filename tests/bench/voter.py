@@ -30,7 +30,7 @@ from mesh.node.setup import prepare_join
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.worknode.text import id_bytes
-from tests.bench.joined import LOOPBACK
+from tests.bench.members import LOOPBACK
 
 #: Between two questions: each comes in an idle moment.
 PAUSE_S = 0.01

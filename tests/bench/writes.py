@@ -21,24 +21,26 @@ from capability.ids import root_worknode
 from mesh.core.inputs import EVENTUAL, LOCAL
 from mesh.core.writes import Create, SetRegister
 from mesh.node.node import Node, open_node
-from tests.bench.joined import LOOPBACK, founded
 from tests.bench.measure import Answer, Row, percentile
+from tests.bench.members import LOOPBACK, founded
 
-ALONE = 1_000
+SEQUENTIAL = 1_000
 TASKS = 256
 LOADED = 20_000
 BATCH = 100
 
 
-async def _tasks(node: Node, count: int) -> list[bytes]:
+async def new_tasks(node: Node, count: int) -> list[bytes]:
     top = root_worknode(node.mesh_id)
     made = await node.submit([Create(top, "task", nonce=os.urandom(16)) for _ in range(count)])
     return list(made.created)  # type: ignore[attr-defined]
 
 
-async def _alone(node: Node, nodes: list[bytes], level: str) -> list[float]:
+async def latencies(
+    node: Node, nodes: list[bytes], level: str, count: int = SEQUENTIAL
+) -> list[float]:
     taken = []
-    for i in range(ALONE):
+    for i in range(count):
         write = SetRegister(nodes[i % len(nodes)], 0, "status", f"state {i}")
         start = time.perf_counter()
         await node.submit([write], level=level)
@@ -68,10 +70,10 @@ async def _rows() -> list[Row]:
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         home = founded(Path(folder) / "a")
         async with open_node(home, listen=LOOPBACK, mdns=False) as node:
-            nodes = await _tasks(node, 1_000)
+            nodes = await new_tasks(node, 1_000)
             for level in (EVENTUAL, LOCAL):
-                taken = await _alone(node, nodes, level)
-                size = f"{ALONE:,} one by one, {level}"
+                taken = await latencies(node, nodes, level)
+                size = f"{SEQUENTIAL:,} one by one, {level}"
                 aim = "≤ 1 ms" if level == EVENTUAL else ""
                 half, most = percentile(taken, 0.5) * 1e3, percentile(taken, 0.99) * 1e3
                 rows.append(Row("local write until durable, p50", "mesh", size, half, "ms", aim))

@@ -117,7 +117,7 @@ def _next(file: Any) -> bytes:
 
 
 def _child(step: str, folder: Path) -> dict[str, float]:
-    command = [sys.executable, "-m", "tests.bench.homes", step, str(folder)]
+    command = [sys.executable, "-m", "tests.bench.large_tree", step, str(folder)]
     done = subprocess.run(command, check=True, capture_output=True, text=True)
     found: dict[str, float] = json.loads(done.stdout)
     return found

@@ -52,13 +52,13 @@ def loro(count: int) -> tuple[Callable[[], None], list[bytes]]:
     return partial(_each, target.import_, sent), sent
 
 
-PEERS: dict[str, Peer] = {"pycrdt": pycrdt, "loro": loro}
+LIBRARIES: dict[str, Peer] = {"pycrdt": pycrdt, "loro": loro}
 
 
 def answer() -> Answer:
     """Updates/s, bytes per update and memory of those that are installed."""
     rows: list[Row] = []
-    for name, peer in PEERS.items():
+    for name, peer in LIBRARIES.items():
         if find_spec(name) is None:
             continue
         who = f"{name} {version_of(name)}, unsigned, in memory"

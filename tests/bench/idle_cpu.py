@@ -22,8 +22,8 @@ import trio
 from mesh.node.clock import wall_ms
 from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
-from tests.bench.joined import LOOPBACK, founded, ticket_of
 from tests.bench.measure import Answer, Row
+from tests.bench.members import LOOPBACK, founded, ticket_of
 
 PEERS = 11
 #: Three beats: then each comes by one way.
@@ -40,7 +40,7 @@ async def _rest(folder: Path) -> tuple[float, float]:
     """Per second: of the processor's time, and wake-ups."""
     async with open_node(founded(folder / "a"), listen=LOOPBACK, mdns=False) as node:
         tickets = [(await ticket_of(node)).encode() for _ in range(PEERS)]
-        arguments = [sys.executable, "-m", "tests.bench.idle", str(folder), *tickets]
+        arguments = [sys.executable, "-m", "tests.bench.idle_cpu", str(folder), *tickets]
         process = await trio.to_thread.run_sync(partial(subprocess.Popen, arguments))
         try:
             with trio.fail_after(120):

@@ -17,8 +17,8 @@ import trio
 
 from mesh.node.node import open_node
 from tests.bench.commands import REPOSITORY
-from tests.bench.joined import LOOPBACK, founded
 from tests.bench.measure import Answer, Row, rss_bytes
+from tests.bench.members import LOOPBACK, founded
 
 REST_S = 1.0
 
@@ -39,7 +39,7 @@ def answer() -> Answer:
     """MiB of each."""
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         home = founded(Path(folder) / "a")
-        command = [sys.executable, "-m", "tests.bench.rest", str(home)]
+        command = [sys.executable, "-m", "tests.bench.idle_memory", str(home)]
         alone = int(subprocess.run(command, capture_output=True, check=True, text=True).stdout)
         _mesh(home, "up", "--listen", "127.0.0.1:0")
         try:

@@ -19,12 +19,11 @@ from pathlib import Path
 from typing import Any
 
 import mesh
-from tests.bench.commands import REPOSITORY, _run
+from tests.bench.commands import MESH, REPOSITORY, run_python
 from tests.bench.measure import Answer, Row, percentile
 
 CALLS = 300
 COMMANDS = 20
-_MESH = ("-c", "from worknode_mesh import main; main()")
 
 
 def _rows(door: str, calls: int, acts: dict[str, Callable[[], object]]) -> list[Row]:
@@ -45,7 +44,7 @@ def _rows(door: str, calls: int, acts: dict[str, Callable[[], object]]) -> list[
 def _told(home: Path, *arguments: str) -> Any:
     """The data of a command."""
     env = {**os.environ, "MESH_HOME": str(home), "PYTHONPATH": str(REPOSITORY)}
-    words = [sys.executable, *_MESH, "--json", *arguments]
+    words = [sys.executable, *MESH, "--json", *arguments]
     done = subprocess.run(words, env=env, cwd=REPOSITORY, capture_output=True, check=True)
     return json.loads(done.stdout)["data"]
 
@@ -75,8 +74,8 @@ def answer() -> Answer:
     """Milliseconds of a read and a write by each door."""
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         home = Path(folder) / "home"
-        _run(home, (*_MESH, "init", "--name", "bench"))
-        _run(home, (*_MESH, "create", "first"))
+        run_python(home, (*MESH, "init", "--name", "bench"))
+        run_python(home, (*MESH, "create", "first"))
         up = ("up", "--listen", "127.0.0.1:0", "--no-mdns", "--http", "127.0.0.1:0")
         address = _told(home, *up)["http"][0]
         try:
@@ -88,10 +87,10 @@ def answer() -> Answer:
                 }
                 rows += _rows("SDK", CALLS, acts)
             acts = {
-                "read": lambda: _run(home, (*_MESH, "show", "/bench/first")),
-                "write": lambda: _run(home, (*_MESH, "create", "another")),
+                "read": lambda: run_python(home, (*MESH, "show", "/bench/first")),
+                "write": lambda: run_python(home, (*MESH, "create", "another")),
             }
             rows += _rows("command line", COMMANDS, acts)
         finally:
-            _run(home, (*_MESH, "down"))
+            run_python(home, (*MESH, "down"))
     return Answer(tuple(rows))
