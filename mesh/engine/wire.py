@@ -409,6 +409,14 @@ _TABLE: Final[
 TAGS: Final = {cls: tag for tag, cls, _, _ in _TABLE}
 _WRITERS: Final = {cls: write for _, cls, write, _ in _TABLE}
 _READERS: Final = {tag: read for tag, _, _, read in _TABLE}
+#: Messages that are broadcast to all members, and that no sender waits for.
+_BROADCAST_TAGS: Final = frozenset(bytes([TAGS[cls]]) for cls in (Push, Have, Beat, Report))
+
+
+def is_broadcast(data: bytes) -> bool:
+    """Whether an encoded message is routine gossip, judging by its tag without decoding it."""
+    # These messages have under 16 fields, so the array's header is one byte.
+    return data[1:2] in _BROADCAST_TAGS
 
 
 def encode_message(message: Message) -> bytes:

@@ -47,6 +47,7 @@ from mesh.core.inputs import (
     Now,
     OutboxDrained,
     OutboxFull,
+    Received,
     Tick,
 )
 from mesh.core.limits import BATCH_INPUTS_MAX, TICK_MS_MIN
@@ -63,6 +64,9 @@ from mesh.node.step import BatchFailed
 
 #: A batch ends after this much engine time, so that links and interfaces can run.
 BATCH_MS_MAX: Final = 50
+#: The least time between two commits of peers' entries. Gossip waits until then, because an entry
+#: that is committed alone costs several times as much. Any other input ends the wait.
+GATHER_S: Final = 0.02
 #: The delay before a rebuild after a second consecutive failure; it doubles up to the maximum.
 RECOVER_S_MIN: Final = 0.5
 RECOVER_S_MAX: Final = 15.0
@@ -137,6 +141,7 @@ class Driver(Generic[E]):
     _first_link: int = 0
     _failures: int = 0
     _ticked_ms: int = 0
+    _gather_until_s: float = -math.inf
     #: When the next `Tick` is due, as known before this batch.
     _due_ms: float = math.inf
     #: If set, the reason to rebuild the engine from the log rather than the snapshot.
@@ -164,7 +169,9 @@ class Driver(Generic[E]):
                 if self.failure is not None:
                     await self._recover()
                     continue
-                await self.inbox.wait(self._wait_until_s())
+                until_s = self._wait_until_s()
+                await self.inbox.wait(until_s)
+                await self.inbox.gather(min(until_s, self._gather_until_s))
                 if self._doubt is not None:
                     self._fail([], self._doubt)
                     continue
@@ -191,6 +198,7 @@ class Driver(Generic[E]):
     async def _attempt(self, collect: Callable[[list[Input]], list[Effect]] | None) -> None:
         """Run one batch; without *collect*, the batch of `start`."""
         taken: list[Input] = []
+        began_s = trio.current_time()
         try:
             effects = self._begin() if collect is None else collect(taken)
             if not effects and not taken and collect is not None:
@@ -200,6 +208,10 @@ class Driver(Generic[E]):
         except BatchFailed as failed:
             self._fail(taken, failed.error)
             return
+        if any(isinstance(item, Received) for item in taken) and any(
+            isinstance(effect, Persist) for effect in effects
+        ):
+            self._gather_until_s = began_s + GATHER_S
         self._execute_all(effects)
         reach("after_batch")
         await self.readers.let_in(is_answered=any(isinstance(each, Reply) for each in effects))

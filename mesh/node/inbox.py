@@ -15,7 +15,7 @@ Source: start-time fair queueing, Goyal, Vin, Cheng, SIGCOMM 1996, §2, with equ
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from time import perf_counter
 from typing import Final
 
@@ -64,6 +64,8 @@ class Inbox:
 
     items_max: int = INBOX_MAX
     bytes_max: int = INBOX_BYTES_MAX
+    #: Whether a peer's message may be delayed by `gather`.
+    may_wait: Callable[[bytes], bool] = lambda _: False
     #: The non-empty queues by source, in serving order.
     _queues: OrderedDict[int | None, _Queue] = field(factory=OrderedDict)
     #: Engine time in ms that each source has used under contention. It covers the waiting sources,
@@ -76,6 +78,8 @@ class Inbox:
     served_s: float = 0.0
     _space_waiters: trio.lowlevel.ParkingLot = field(factory=trio.lowlevel.ParkingLot)
     _arrived: trio.Event = field(factory=trio.Event)
+    #: Set once an item that `gather` must not delay has arrived, until the inbox is empty again.
+    _urgent: trio.Event = field(factory=trio.Event)
 
     def __len__(self) -> int:
         return self._count
@@ -106,6 +110,7 @@ class Inbox:
             self._queues.move_to_end(source, last=False)
             self._count += 1
             self._bytes += _size(item)
+        self._urgent.set()
         self._arrived.set()
 
     def push(self, item: Input) -> None:
@@ -115,6 +120,8 @@ class Inbox:
         queue.bytes += _size(item)
         self._count += 1
         self._bytes += _size(item)
+        if queue.is_full or not (isinstance(item, Received) and self.may_wait(item.data)):
+            self._urgent.set()
         self._arrived.set()
 
     def _queue(self, source: int | None) -> _Queue:
@@ -143,6 +150,12 @@ class Inbox:
         with trio.CancelScope(deadline=until_s):
             await self._arrived.wait()
 
+    async def gather(self, until_s: float) -> None:
+        """Let more items arrive until *until_s*, for as long as all queued ones may wait."""
+        if self._count and not self._urgent.is_set() and trio.current_time() < until_s:
+            with trio.CancelScope(deadline=until_s):
+                await self._urgent.wait()
+
     def pop(self) -> Input | None:
         """Remove and return the oldest item of the next source, or None if the inbox is empty."""
         if not self._count:
@@ -159,6 +172,8 @@ class Inbox:
         # Wake all: a single task that is cancelled as it wakes would leave the others asleep.
         queue.waiters.unpark_all()
         self._count -= 1
+        if not self._count and self._urgent.is_set():
+            self._urgent = trio.Event()
         self._bytes -= _size(item)
         if not self.is_full:
             self._space_waiters.unpark()

@@ -26,6 +26,7 @@ from mesh.core.inputs import Address, Now
 from mesh.core.limits import BEAT_MS
 from mesh.core.version import DISTRIBUTION, VERSION
 from mesh.engine.engine import Engine, EngineConfig
+from mesh.engine.wire import is_broadcast
 from mesh.node.bootstrap_verify import load_bootstrapped, verify_bootstrap
 from mesh.node.clock import system_now
 from mesh.node.driver import Driver
@@ -144,7 +145,7 @@ async def assemble(
     if options.record is not None:
         recorder = Recorder.create(options.record, store, seed=seed, extra=_extra(config), log=log)
     subscriptions = Subscriptions(store)
-    inbox = Inbox()
+    inbox = Inbox(may_wait=is_broadcast)
     keys = ChannelKeys.create(signer, mesh_id)
     listening = partial(_listening, tuple(bound), options.advertise)
     links = Links(keys, inbox.put, log, is_offline=options.is_offline, listening=listening)

@@ -99,6 +99,8 @@ class EchoEngine:
                 raise ProtocolViolation("bad bytes")
             case Received(link, b"ahead"):
                 return [Send(link, b"ahead", is_ahead=True)]
+            case Received(_, b"gossip"):
+                return [Persist((PutMeta("gossip", b"1"),))]
             case Received(link, data):
                 return [Send(link, data)]
             case SyncNow(request):

@@ -19,7 +19,7 @@ from mesh.core.inputs import (
     Tick,
 )
 from mesh.node import requests as requests_module
-from mesh.node.driver import HINTS_MAX
+from mesh.node.driver import GATHER_S, HINTS_MAX
 from tests.mesh.node.helpers import DISK_FULL, End, bench, running
 
 
@@ -34,6 +34,32 @@ async def test_queued_inputs_become_one_batch() -> None:
         assert len(made.store.batches) == 1
         assert made.store.metas["count"] == b"20"
         nursery.cancel_scope.cancel()
+
+
+async def test_gossip_shares_commits_but_delays_nothing_else(autojump_clock: object) -> None:
+    async with running() as made:
+        inbox, batches = made.driver.inbox, made.store.batches
+        inbox.may_wait = lambda data: data == b"gossip"
+
+        async def receive(data: bytes) -> None:
+            await inbox.put(Received(1, data))
+            await trio.sleep(GATHER_S / 10)
+
+        for _ in range(6):
+            await receive(b"gossip")
+        # The first message after a quiet time is not delayed.
+        assert list(map(len, batches)) == [1]
+        await trio.sleep(GATHER_S / 2)
+        assert list(map(len, batches)) == [1, 5]
+
+        await receive(b"gossip")
+        await receive(b"a request")
+        assert list(map(len, batches)) == [1, 5, 1]
+        await receive(b"gossip")
+        began_s = trio.current_time()
+        await made.submit()
+        assert trio.current_time() == began_s
+        assert len(batches) == 4
 
 
 async def test_a_failed_commit_fails_its_requests_and_nothing_else_happens(
