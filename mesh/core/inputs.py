@@ -177,9 +177,11 @@ class SyncNow:
 
 @frozen
 class Seal:
-    """A request to sign all buffered local writes and append them to the log now."""
+    """A request to append all buffered local writes to the log now, and to save a snapshot."""
 
     request: int
+    #: Only save the snapshot, and leave the buffered writes until they are due.
+    is_snapshot_only: bool = False
 
 
 @frozen

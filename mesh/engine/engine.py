@@ -159,8 +159,9 @@ class Engine:
                 return issue(self.replica, item, now)
             case SyncNow(request):
                 return [*self.reconcile.sync_now(now), Reply(request)]
-            case Seal(request):
-                return [*self.replica.seal_pending(now), *self.replica.snapshot(), Reply(request)]
+            case Seal(request, is_snapshot_only):
+                sealed = self.replica.seal_pending(now, set() if is_snapshot_only else None)
+                return [*sealed, *self.replica.snapshot(), Reply(request)]
             case _:
                 return self.machines.handle_local(item, now)
 

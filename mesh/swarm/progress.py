@@ -23,7 +23,7 @@ from capability.form import Value, array, fixed, record, unsigned
 from capability.ids import WORKNODE_BYTES, NodeKey, WorknodeId
 from capability.keys import PUBLIC_BYTES, SIGNATURE_BYTES
 from crdt.classes import define, field, frozen
-from crdt.codec import encode
+from crdt.codec import encode_own
 from crdt.hlc import milliseconds
 from mesh.core.effects import Effect, Send
 from mesh.core.errors import ProtocolViolation
@@ -53,7 +53,8 @@ class Report:
     signature: bytes = b""
 
     def signed_bytes(self, mesh_id: bytes) -> bytes:
-        return _DOMAIN + mesh_id + encode((self.author, self.number, self.is_full, self.items))
+        fields = (self.author, self.number, self.is_full, self.items)
+        return _DOMAIN + mesh_id + encode_own(fields)
 
 
 def read_report(fields: tuple[Value, ...]) -> Report:
@@ -175,9 +176,9 @@ class Progress:
 
 def _join(current: Mapping[WorknodeId, tuple[int, int]], report: Report, now: Now) -> Reported:
     joined = dict(current)
+    # A stamp far in the future would hide the log's later values.
+    latest_ms = now.wall_ms + SKEW_MS_MAX
     for task, hlc, percent in report.items:
-        # A stamp far in the future would hide the log's later values.
-        is_plausible = milliseconds(hlc) <= now.wall_ms + SKEW_MS_MAX
-        if is_plausible and (task in joined or len(joined) < TASKS_MAX):
+        if milliseconds(hlc) <= latest_ms and (task in joined or len(joined) < TASKS_MAX):
             joined[task] = max(joined.get(task, (0, 0)), (hlc, percent))
     return joined

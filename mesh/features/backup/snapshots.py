@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import trio
 
 from crdt.classes import define
 from mesh.core.errors import DamagedRecord, MeshError
+from mesh.core.inputs import Seal
 from mesh.core.progress import Report
 from mesh.node.node import Node
 from mesh.operations.timeslice import TimeSlices
@@ -49,7 +51,8 @@ class SnapshotScheduler:
             self._not_before_s = started_s + PAUSE_S_MAX
             await _prepare(self.node)
             started_s = trio.current_time()
-            await self.node.seal()
+            # Appending the agents' progress reports too would add an entry for each of them.
+            await self.node.request(partial(Seal, is_snapshot_only=True))
             now_s = trio.current_time()
             self._not_before_s = now_s + min(PAUSE_FACTOR * (now_s - started_s), PAUSE_S_MAX)
 

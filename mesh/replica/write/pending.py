@@ -12,6 +12,7 @@ write to its task, or after `SOFT_FLUSH_MS`. Softness is not stored: a restart s
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from itertools import takewhile
 from typing import Final
 
 from capability import ops
@@ -105,9 +106,8 @@ class PendingRows:
     next_slot: int = 1
     #: When the oldest row must be sealed, in monotonic ms.
     due_ms: int | None = None
-    #: The slots of soft rows, when they are to be sealed, and the stamp of the latest.
-    soft: dict[int, None] = field(factory=dict)
-    soft_due_ms: int | None = None
+    #: When each soft row must be sealed, by slot, earliest first; and the stamp of the latest.
+    soft: dict[int, int] = field(factory=dict)
     soft_hlc: int = 0
     #: Rows up to this slot wait for a peer's report (`mesh.replica.repair.startup_rows`).
     found_until: int = 0
@@ -122,16 +122,15 @@ class PendingRows:
     @property
     def deadline(self) -> int | None:
         """When the next pending writes must be appended to the log, in monotonic ms."""
-        return min(
-            (due for due in (self.due_ms, self.soft_due_ms) if due is not None), default=None
-        )
+        dues = (self.due_ms, next(iter(self.soft.values()), None))
+        return min((due for due in dues if due is not None), default=None)
 
     def schedule(self, slot: int, now_ms: int, *, is_soft: bool) -> None:
         """Set the time by which the write just added must be appended to the log."""
         if is_soft:
-            self.soft[slot], self.soft_hlc = None, self.rows[slot].hlc
-            if self.soft_due_ms is None:
-                self.soft_due_ms = now_ms + SOFT_FLUSH_MS
+            # Each has its own deadline, so a task that ends in time never needs an extra entry.
+            self.soft.setdefault(slot, now_ms + SOFT_FLUSH_MS)
+            self.soft_hlc = self.rows[slot].hlc
         else:
             self.soft.pop(slot, None)
             if self.due_ms is None:
@@ -139,10 +138,17 @@ class PendingRows:
 
     def due(self, now_ms: int) -> set[WorknodeId] | None:
         """Return the Worknodes whose rows are due at the `deadline`; None means all."""
-        if not self.soft or (self.soft_due_ms is not None and self.soft_due_ms <= now_ms):
+        for slot in list(takewhile(lambda slot: self.soft[slot] <= now_ms, self.soft)):
+            del self.soft[slot]
+        if not self.soft:
             return None
         self.due_ms = None
         return {row.write.node for slot, row in self.rows.items() if slot not in self.soft}
+
+    def unschedule(self) -> None:
+        """Cancel all deadlines, because the node cannot write. The rows are kept."""
+        self.due_ms = None
+        self.soft.clear()
 
     def reported(self) -> Reported:
         """Return each task's latest progress report that is gossiped but not in the log yet."""
@@ -227,8 +233,6 @@ class PendingRows:
         self.drop([slot for slot, _ in drained])
         if only is None or len(self.rows) == len(self.soft):
             self.due_ms = None
-        if only is None or not self.soft:
-            self.soft_due_ms = None
         return sorted(drained, key=lambda item: (item[0] > until, item[1].session, item[0]))
 
     def sealed(self, entry_id: bytes, slots: Sequence[int]) -> list[Record]:

@@ -307,7 +307,7 @@ class Writer:
         then get separate entries, which are recorded as sealed early.
         """
         if self.bar():
-            self.pending.due_ms = self.pending.soft_due_ms = None
+            self.pending.unschedule()
             return []
         effects: list[Effect] = []
         if self.group is not None and self.group.facts.hlc < self.pending.last_hlc():

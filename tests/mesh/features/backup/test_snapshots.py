@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
 
+from mesh.core.inputs import LOCAL
+from mesh.core.writes import SetRegister
 from mesh.features.backup import snapshots
 from mesh.node.node import open_node
+from mesh.worknode.reading import register
+from mesh.worknode.store import PROGRESS
 from tests.mesh.node.test_node import create, founded
 
 
@@ -25,3 +30,20 @@ async def test_snapshots_bound_the_log_tail_and_are_rate_limited(
             if number < 600:
                 assert node.replica.snapshot_n == (0 if number < 300 else 300)
         assert node.replica.snapshot_n == saved
+
+
+async def test_a_periodic_snapshot_keeps_progress_reports_out_of_the_log(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(snapshots, "TAIL_ENTRIES_MAX", 300)
+    async with open_node(founded(tmp_path / "a"), listen=(), mdns=False) as node:
+        for number in range(2, 301):
+            await create(node, str(number))
+        root = node.replica.store.root
+        await node.submit([SetRegister(root, *PROGRESS, 40)], level=LOCAL)
+        await snapshots.SnapshotScheduler(node).save_if_due()
+        assert node.replica.snapshot_n == node.replica.table.last == 300
+        # A copy of the files is what a crash would leave.
+        shutil.copytree(node.home.path, tmp_path / "crashed")
+    async with open_node(tmp_path / "crashed", listen=(), mdns=False) as node:
+        assert register(node.replica, root, *PROGRESS) == 40
