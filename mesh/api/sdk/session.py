@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from abc import abstractmethod
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -28,11 +29,13 @@ if TYPE_CHECKING:
 
 #: Operations that end this session's claim on a task.
 _ENDING_OPERATIONS: Final = frozenset({"ask", "done", "fail", "release"})
-#: Events that may make work available or end a claim.
+#: Events that may make work available.
 _NODE_EVENTS: Final = ("node.created", "node.updated", "node.moved", "node.archived")
 _TASK_EVENTS: Final = ("task.claimed", "task.released", "task.completed", "task.failed")
 #: The delay before resubscribing to events.
 _RETRY_S: Final = 1.0
+#: How often the claim of a running block is checked.
+CHECK_S: Final = 1.0
 _numbers: Final = count(1)
 
 
@@ -235,18 +238,32 @@ class SessionState:
     abandoned: list[Stream] = field(factory=list)
     _changed: anyio.Event = field(factory=anyio.Event)
     _is_listening: bool = False
+    _seekers: int = 0
+
+    @contextmanager
+    def seeking(self) -> Iterator[None]:
+        """Mark the session as looking for work. It follows events only for as long as it is."""
+        self._seekers += 1
+        try:
+            yield
+        finally:
+            self._seekers -= 1
+
+    def listen(self) -> bool:
+        """Follow the events for `next_change`. Return whether the session already did."""
+        was_listening, self._is_listening = self._is_listening, True
+        if not was_listening:
+            self.group.start_soon(self._watch_events)
+        return was_listening
 
     def next_change(self) -> anyio.Event:
         """An event that is set by the next change that may make work available."""
-        self._listen()
         return self._changed
 
     def begin(self, task: ClaimedTask) -> None:
         """Watch *task*, and cancel its block if the claim is lost."""
-        self._listen()
         self.running[task.id] = task
-        # The claim may have been lost before the subscription started.
-        self.group.start_soon(self._verify_claim, task)
+        self.group.start_soon(self._watch_claim, task)
 
     def end(self, task: ClaimedTask) -> None:
         self.running.pop(task.id, None)
@@ -269,22 +286,27 @@ class SessionState:
         while self.abandoned:
             await self.abandoned.pop().aclose()
 
-    def _listen(self) -> None:
-        if not self._is_listening:
-            self._is_listening = True
-            self.group.start_soon(self._watch_events)
-
     async def _watch_events(self) -> None:
         while True:
             with suppress(MeshError):
                 async with self.session.events(types=[*_NODE_EVENTS, *_TASK_EVENTS]) as events:
-                    async for event in events:
+                    async for _ in events:
                         self._changed.set()
                         self._changed = anyio.Event()
-                        task = self.running.get(event.node)
-                        if task is not None and event.type in {*_TASK_EVENTS, "node.updated"}:
-                            self.group.start_soon(self._verify_claim, task)
+                        if not self._seekers:
+                            self._is_listening = False
+                            return
             await anyio.sleep(_RETRY_S)
+
+    async def _watch_claim(self, task: ClaimedTask) -> None:
+        """Poll while the task's block runs. Following events would cost O(size of the mesh)."""
+        while True:
+            await anyio.sleep(CHECK_S)
+            if self.running.get(task.id) is not task or task.is_lost:
+                return
+            # A progress report also notices a lost claim.
+            if time.monotonic() >= task.reported_s + CHECK_S:
+                await self._verify_claim(task)
 
     async def _verify_claim(self, task: ClaimedTask) -> None:
         """Check whether this session still holds *task*."""

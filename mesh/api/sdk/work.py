@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 
 #: The polling interval without events, which notices due retries and expired leases.
 POLL_S: Final = 5.0
+#: The first wait is shorter, because a change may have come just before the subscription.
+_FIRST_POLL_S: Final = 0.5
 #: Random delay before claiming, so that programs that see another's claim can skip theirs.
 _JITTER_S: Final = 0.1
 #: How long a program that is being stopped may take to release its task.
@@ -231,16 +233,17 @@ class Work:
     async def take(self) -> dict[str, Any] | None:
         """Wait for the next task and claim it; return None if there will be no more."""
         session = self._session
-        while True:
-            changed = session.state.next_change()
-            task = await session.claim_best(**self._filters, waits=True)
-            if task is not None:
-                return task
-            if self._until_empty and await self._is_empty():
-                return None
-            with anyio.move_on_after(POLL_S):
-                await changed.wait()
-            await anyio.sleep(random.uniform(0, _JITTER_S))  # noqa: S311 - no secret
+        with session.state.seeking():
+            while True:
+                changed = session.state.next_change()
+                task = await session.claim_best(**self._filters, waits=True)
+                if task is not None:
+                    return task
+                if self._until_empty and await self._is_empty():
+                    return None
+                with anyio.move_on_after(POLL_S if session.state.listen() else _FIRST_POLL_S):
+                    await changed.wait()
+                await anyio.sleep(random.uniform(0, _JITTER_S))  # noqa: S311 - no secret
 
     async def _is_empty(self) -> bool:
         counts = await self._session.ask("backlog", **self._filters)

@@ -96,6 +96,29 @@ async def test_a_lost_task_cancels_its_block(tmp_path: Path) -> None:
         assert (await node.show(created)).status == "pending"
 
 
+async def test_an_agent_follows_events_only_while_it_waits_for_work(tmp_path: Path) -> None:
+    async def subscribers_become(count: int) -> None:
+        while node.status()["subscribers"] != count:  # noqa: ASYNC110
+            await trio.sleep(0.01)
+
+    async def work() -> None:
+        async for task in node.work():
+            async with task:
+                started.set()
+                await trio.sleep_forever()
+
+    started = trio.Event()
+    async with running(tmp_path) as node, trio.open_nursery() as nursery:
+        nursery.start_soon(work)
+        with trio.fail_after(20):
+            await subscribers_become(1)
+            await node.create("x")
+            await started.wait()
+            await node.create("y")
+            await subscribers_become(0)
+        nursery.cancel_scope.cancel()
+
+
 async def test_outcome_set_inside_the_block_is_kept(tmp_path: Path) -> None:
     async with running(tmp_path) as node:
         created = await node.create("x")
