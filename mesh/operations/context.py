@@ -106,9 +106,16 @@ class Context:
     def labels(self) -> Callable[[NodeKey], str]:
         """Return a lookup of member names: from the grant, else as the peer announced it."""
         node = self.node
-        announced = {**node.peer_names(), node.node_key: node.name}
+        announced: dict[NodeKey, str] = {}
 
         def label(author: NodeKey) -> str:
-            return node.replica.label(author) or announced.get(author, "")
+            if name := node.replica.label(author):
+                return name
+            if author == node.node_key:
+                return node.name
+            # Listing the peers costs more than most calls, so do it only when a name is missing.
+            if not announced:
+                announced.update(node.peer_names())
+            return announced.get(author, "")
 
         return label

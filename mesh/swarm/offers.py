@@ -81,18 +81,25 @@ class Offers:
     def _offered(
         self, regions: Collection[str] | None, in_regions: Callable[[WorknodeId], bool]
     ) -> Iterator[WorknodeId]:
-        backlog, missed = self.backlog, missing(self.beats, self.backlog, self.now)
-        claimed = backlog.claimed(missed) if missed else ()
-        abandoned = [
+        beats, backlog = self.beats, self.backlog
+        # Reading a claim is costly, and after a start all nodes are missing. So skip the nodes on
+        # which not even the shortest lease has expired, and read claims only as they are needed.
+        gone = [key for key in missing(beats, backlog, self.now) if beats.silent(key, lease_ms=1)]
+        abandoned = (
             task
-            for task in claimed
-            if is_silent(self.beats, backlog.store, task) and self.wanted(task) and in_regions(task)
-        ]
-        for task in filter(self.wanted, backlog.ready(self.now.wall_ms, regions)):
-            while abandoned and backlog.priority(abandoned[0]) < backlog.priority(task):
-                yield abandoned.pop(0)
+            for task in (backlog.claimed(gone) if gone else ())
+            if is_silent(beats, backlog.store, task) and self.wanted(task) and in_regions(task)
+        )
+        ready = filter(self.wanted, backlog.ready(self.now.wall_ms, regions))
+        first = next(abandoned, None)
+        for task in ready:
+            while first is not None and backlog.priority(first) < backlog.priority(task):
+                yield first
+                first = next(abandoned, None)
             yield task
-        yield from abandoned
+        if first is not None:
+            yield first
+            yield from abandoned
 
     # -- one ------------------------------------------------------------------------------------
 

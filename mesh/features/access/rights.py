@@ -26,6 +26,14 @@ class ExpiringGrant(TypedDict):
     expires_at: str
 
 
+def grant_end_ms(replica: Replica, entry: int) -> int:
+    """Return when the grant under which a log entry was written expires; 0 if it is revoked."""
+    ledger = replica.held.ledger
+    author, leaf = replica.table.authors[entry], replica.table.leaves[entry]
+    used = ledger.authority(leaf, author)
+    return 0 if used is None or ledger.retires(author) or ledger.cuts_of(leaf) else used.exp_ms
+
+
 def has_lost_permission(
     replica: Replica, entry: int, worknode_id: WorknodeId, perms: int, *, at_ms: int
 ) -> bool:
@@ -37,11 +45,11 @@ def has_lost_permission(
     """
     ledger = replica.held.ledger
     author, leaf = replica.table.authors[entry], replica.table.leaves[entry]
-    used = ledger.authority(leaf, author)
+    if at_ms < grant_end_ms(replica, entry):
+        return False
     if ledger.retires(author):
         return True
-    if used is not None and at_ms < used.exp_ms and not ledger.cuts_of(leaf):
-        return False
+    used = ledger.authority(leaf, author)
     is_revoked = any(act.cut is not None and act.cut.target == leaf for act in ledger.cuts_of(leaf))
     if used is not None and used.akind == SESSION and is_revoked:
         return True

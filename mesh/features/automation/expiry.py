@@ -14,13 +14,15 @@ from typing import Final
 import trio
 
 from capability.ids import WorknodeId, session_id
+from capability.limits import NEVER_MS
 from capability.ops import MODE_CONSENSUS
 from capability.permissions import CLAIM
 from crdt.cells import dot_entry
+from crdt.classes import define, field
 from mesh.core.effects import Log
 from mesh.core.errors import Conflict, DamagedRecord, Denied, MeshError
 from mesh.core.writes import ReleaseTask, SetRegister, Write
-from mesh.features.access.rights import has_lost_permission
+from mesh.features.access.rights import grant_end_ms, has_lost_permission
 from mesh.features.automation.ownership import was_set_with
 from mesh.features.automation.triggers import all_triggers
 from mesh.node.node import Node
@@ -28,7 +30,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import tokens_of
 from mesh.operations.tokens import Token
-from mesh.worknode.store import STATUS
+from mesh.worknode.store import STATUS, Store
 from mesh.worknode.text import id_text
 
 _INTERVAL_S: Final = 1.0
@@ -49,12 +51,47 @@ async def watch_expiry(node: Node) -> None:
             continue  # The node cannot write now, which the driver has logged.
 
 
+@define(eq=False)
+class _GrantEnds:
+    """An index of the claims whose grant ends, so that the others are never examined."""
+
+    _store: Store | None = None
+    _changed: set[WorknodeId] = field(factory=set)
+    #: The digest of all grants and revocations when the index was last updated.
+    _authority: bytes = b""
+    _ends_ms: dict[WorknodeId, int] = field(factory=dict)
+
+    def ended(self, node: Node, now_ms: int) -> list[WorknodeId]:
+        """
+        Return the claimed tasks whose grant has ended.
+
+        Only changed tasks are read, or all claimed ones after a new grant or revocation.
+        """
+        replica, backlog = node.replica, node.tasks
+        backlog.refresh()
+        if self._store is not replica.store:
+            self._store, self._changed, self._authority = replica.store, replica.store.follow(), b""
+        if (authority := replica.port.roots()[0]) != self._authority:
+            self._authority, self._ends_ms = authority, {}
+            self._changed.update(backlog.held.tasks(None))
+        for task_id in self._changed:
+            self._ends_ms.pop(task_id, None)
+            row = backlog.row(task_id)
+            if row is not None and row.holder is not None:
+                end_ms = grant_end_ms(replica, dot_entry(row.holder.at))
+                if end_ms < NEVER_MS:
+                    self._ends_ms[task_id] = end_ms
+        self._changed.clear()
+        return [task_id for task_id, end_ms in self._ends_ms.items() if end_ms <= now_ms]
+
+
 async def clean_up(node: Node) -> None:
-    """End the claims and triggers whose token or grant has ended. Cost: O(claims + tokens)."""
+    """End the claims and triggers whose token or grant has ended. Cost: O(own claims + tokens)."""
     await node.settled()
     tokens, now_ms = tokens_of(node), node.now().wall_ms
     valid, ended = tokens.valid(now_ms), tokens.ended(now_ms)
-    for task_id in node.tasks.claimed():
+    others = node.services.get(_GrantEnds).ended(node, now_ms)
+    for task_id in sorted({*node.tasks.claimed([node.node_key]), *others}):
         if cause := _why_orphaned(node, task_id, valid, ended):
             await _release(node, task_id, cause)
     for token in ended:

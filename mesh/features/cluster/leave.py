@@ -134,7 +134,7 @@ async def _hand_over_files(node: Node, deadline_s: float) -> None:
 async def _release_claims(node: Node) -> None:
     """Release the claims of this node's agents."""
     await node.settled()
-    for task in node.tasks.claimed():
+    for task in node.tasks.claimed([node.node_key]):
         replica = node.replica
         claim = replica.store.course(task).holder
         if claim is not None and replica.author_of(claim.at) == node.node_key:

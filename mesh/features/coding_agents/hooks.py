@@ -172,7 +172,8 @@ def _session_state(node: Node, session: str) -> _SessionState:
 def _claims_of(context: Context, caller: Caller) -> dict[WorknodeId, Step]:
     """Return the tasks that *caller* has claimed."""
     replica = context.node.replica
-    holders = ((task, replica.store.course(task).holder) for task in context.node.tasks.claimed())
+    claimed = context.node.tasks.claimed([caller.author])
+    holders = ((task, replica.store.course(task).holder) for task in claimed)
     return {
         task: claim
         for task, claim in holders

@@ -151,7 +151,7 @@ def held_by(context: Context, caller: Caller) -> list[WorknodeId]:
     """Return the tasks that *caller* has claimed, most urgent first."""
     replica = context.node.replica
     found = []
-    for task in context.node.tasks.claimed():
+    for task in context.node.tasks.claimed([caller.author]):
         holder = replica.store.course(task).holder
         if holder is not None and caller.has_made(replica, holder) and context.can_see(task):
             found.append(task)

@@ -60,6 +60,21 @@ async def test_a_claim_stays_while_another_token_has_its_session(tmp_path: Path)
         assert (await new.do("renew", node=task))["claim"]["won"]
 
 
+async def test_other_nodes_claims_are_not_read_on_every_pass(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as members:
+        anna, bob = members.anna, await members.join("bob")
+        await bob.do("claim", node=await bob.new("task"), session="coder")
+        await members.agree(anna, bob)
+        await clean_up(anna.node)
+        with pytest.MonkeyPatch.context() as patch:
+            for name in ("grant_end_ms", "has_lost_permission"):
+                patch.delattr(f"mesh.features.automation.expiry.{name}")
+            await clean_up(anna.node)
+        await anna.do("revoke", who="bob", yes=True)
+        await clean_up(anna.node)
+        assert await ready(anna) == {"task"}
+
+
 async def test_a_task_that_leaves_the_subtree_is_released(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as members:
         anna = members.anna
