@@ -321,8 +321,7 @@ async def open_node(
     """
     Run the node in *home* for the duration of the block.
 
-    However the block ends, pending writes are appended to the log and peers are notified, within
-    `SEAL_S_MAX` and the links' own timeout.
+    However the block ends, pending writes are appended (within `SEAL_S_MAX`) and peers notified.
 
     Args:
         home: A home created by `init_mesh` or `prepare_join`; it is locked while the node runs.

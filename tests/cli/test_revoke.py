@@ -99,10 +99,11 @@ def test_leaving_keeps_the_work_in_the_mesh_and_removes_the_key(
     anna, carl = two
     node = carl.ok("create", "Mine")["id"]
     assert "pass --yes" in carl.fails(2, "leave")["hint"]
+    carl.ok("search", "anything")
     shown = carl.run("leave", "--yes")
     assert (shown.returncode, shown.stdout) == (0, "✓ carl has left acme\n")
     assert "1 member keeps what was written here" in shown.stderr
-    assert not (carl.home / "identity.key").exists() and not (carl.home / "mesh.db").exists()
+    assert not (carl.home / "identity.key").exists() and not list(carl.home.glob("*.db*"))
     assert [item["id"] for item in anna.ok("list", "--kind", "task")] == [node]
     deadline_s = time.monotonic() + 20
     while anna.ok("peers") and time.monotonic() < deadline_s:

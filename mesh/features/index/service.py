@@ -397,6 +397,7 @@ class Index:
 
     def close(self) -> None:
         """Close the file. Called when the node closes."""
+        self.node.replica.store.finder = None
         if self._tables is not None and self._basis != basis_of(self.node.replica):
             self._discard()
         with suppress(MeshError), self._guarded():

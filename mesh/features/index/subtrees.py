@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from capability.ids import WORKNODE_BYTES, WorknodeId
 from mesh.features.index.items import State
-from mesh.features.index.service import Index, ready_index
+from mesh.features.index.service import Index, current_index, ready_index
 from mesh.node.node import Node
 from mesh.operations.timeslice import TimeSlices
 from mesh.worknode.files import is_internal
@@ -22,6 +22,8 @@ from mesh.worknode.view import walk
 PAGE_ROWS: Final = 1_024
 #: Parents whose position in the tree is cached during one query.
 _PARENTS_CACHED: Final = 4_096
+#: Finished tasks that a walk may read from the store without yielding: about a second.
+_WALKED_MAX: Final = 10_000
 _LISTED: Final = Struct(f"I{WORKNODE_BYTES}s")
 
 
@@ -183,9 +185,12 @@ async def descendants(
     Return the descendants of *root* at one instant, in the order of `walk`.
 
     Those that do not match *hint* may be left out, so the caller must still filter the result, and
-    cannot combine it with a *limit*. While the index is far behind, the store is read instead.
+    cannot combine it with a *limit*. While the index is far behind, the store is read instead if
+    that is quick.
     """
     listing, index = Listing(), await ready_index(node)
+    if index is None and _is_large(node.replica.store, root):
+        index = await current_index(node)
     if index is not None:
         await visit(
             index,
@@ -204,3 +209,16 @@ async def descendants(
         if internal_files or not is_internal(store, item):
             listing.add(depth, item)
     return listing
+
+
+def _is_large(store: Store, root: WorknodeId) -> bool:
+    """Return whether a walk below *root* might read too many finished tasks."""
+    if len(store.worknodes.finished) <= _WALKED_MAX:
+        return False
+    count, pending = 0, [root]
+    while pending:
+        children = store.tree.family(pending.pop())
+        if (count := count + len(children)) > _WALKED_MAX:
+            return True
+        pending += children
+    return False
