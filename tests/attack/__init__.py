@@ -1,1 +1,1 @@
-"""Attacks that were tried on this project, each of which must stay without success."""
+"""Regression tests for attacks on the protocol, each of which must keep failing."""

@@ -31,20 +31,20 @@ from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
 from mesh.storage import Home
 from mesh.transport import tcp
-from tests.mesh.node.test_node import LOOPBACK, equal, founded, ticket_from
+from tests.mesh.node.test_node import LOOPBACK, converge, founded, ticket_from
 from tests.mesh.replica.hand import Hand, put
 from tests.mesh.replica.world import Mesh
 
-#: Local writes while it lasts.
+#: Local writes made during the attack.
 WRITES = 50
-#: Batches until a write is answered: the one under way, its own, and one to spare.
+#: Batches until a write is answered: the current one, its own, and one to spare.
 BATCHES_MAX = 3
 MEMORY_KIB_MAX = 150 * 1024
-NAMED = {"driver.batch_failed", "driver.load_failed", "driver.effect_failed", "node.failed"}
+FAILURE_EVENTS = {"driver.batch_failed", "driver.load_failed", "driver.effect_failed", "node.failed"}
 
 
 async def garbage(address: Address) -> None:
-    """Handshakes that are none, and connections that say nothing."""
+    """Send invalid handshakes, and open connections that send nothing."""
     while True:
         try:
             async with await tcp.dial(address) as stream:
@@ -55,15 +55,15 @@ async def garbage(address: Address) -> None:
 
 
 def messages(signer: SeedSigner, mesh: Mesh, leaf: bytes, victim: bytes) -> list[bytes]:
-    """Good form, bad intent: void, deferred, undecided and far-future entries; dear questions."""
-    hand = Hand(signer, mesh, leaf)
-    twin = hand.twin()
+    """Return well-formed abuse: invalid, deferred and future entries, and costly requests."""
+    writer = Hand(signer, mesh, leaf)
+    twin = writer.twin()
     unknown = [put(os.urandom(16), "f", n) for n in range(200)]
-    entries = [hand.data(*unknown, hlc=pack(wall_ms(), n)).encode() for n in range(20)]
-    future = [hand.data(*unknown[:2], hlc=pack(2**46 + n, 0)).encode() for n in range(20)]
+    entries = [writer.data(*unknown, hlc=pack(wall_ms(), n)).encode() for n in range(20)]
+    future = [writer.data(*unknown[:2], hlc=pack(2**46 + n, 0)).encode() for n in range(20)]
     forks = [twin.twin().data(put(os.urandom(16), "f", n)).encode() for n in range(20)]
     gaps = [
-        hand.data(*unknown[:2], skip=5, hlc=pack(2**46 + 100 + n, 0)).encode() for n in range(9)
+        writer.data(*unknown[:2], skip=5, hlc=pack(2**46 + 100 + n, 0)).encode() for n in range(9)
     ]
     get = Get(1, tuple(Range(victim, 1, 1, 2**40) for _ in range(200)), 1 << 40)
     body = encode((99, b"\xdc" * 20_000, OP_REGISTER))
@@ -76,15 +76,15 @@ def messages(signer: SeedSigner, mesh: Mesh, leaf: bytes, victim: bytes) -> list
     ]
 
 
-async def flood(address: Address, keys: ChannelKeys, hello: bytes, said: list[bytes]) -> None:
-    """A member that says all this, and ends each round with bytes that are none; for ever."""
+async def flood(address: Address, keys: ChannelKeys, hello: bytes, payloads: list[bytes]) -> None:
+    """Send *payloads* as a member, end each round with undecodable bytes, and repeat forever."""
     while True:
         stream = None
         try:
             stream = await tcp.dial(address)
             channel = keys.channel(outbound=True)
             await shake_hands(stream, channel, keys, expected=None)
-            for data in (hello, *said, *said):
+            for data in (hello, *payloads, *payloads):
                 channel.send(data)
                 channel.ping(os.urandom(8))
                 with trio.move_on_after(1.0):
@@ -100,7 +100,7 @@ async def flood(address: Address, keys: ChannelKeys, hello: bytes, said: list[by
                 await trio.aclose_forcefully(stream)
 
 
-def held_of(node: Node, author: bytes) -> int:
+def stored_count(node: Node, author: bytes) -> int:
     lane = node.replica.held.ledger.lane(author, LANE_DATA)
     return 0 if lane is None else len(lane)
 
@@ -111,16 +111,16 @@ async def write(node: Node, number: int) -> None:
 
 @pytest.fixture
 def batches(monkeypatch: pytest.MonkeyPatch) -> Counter[Driver[Any]]:
-    """How many each driver has begun."""
-    found: Counter[Driver[Any]] = Counter()
+    """Count the batches that each driver has started."""
+    counts: Counter[Driver[Any]] = Counter()
     collect = Driver._collect
 
-    def counted(driver: Driver[Any], taken: list[Input]) -> list[Effect]:
-        found[driver] += 1
+    def counting_collect(driver: Driver[Any], taken: list[Input]) -> list[Effect]:
+        counts[driver] += 1
         return collect(driver, taken)
 
-    monkeypatch.setattr(Driver, "_collect", counted)
-    return found
+    monkeypatch.setattr(Driver, "_collect", counting_collect)
+    return counts
 
 
 async def test_a_node_under_one_bad_peers_load_keeps_working(
@@ -131,38 +131,38 @@ async def test_a_node_under_one_bad_peers_load_keeps_working(
         for name in ("b", "mal"):
             prepare_join(tmp_path / name, (await ticket_from(alpha)).encode(), name, wall_ms())
         (address,) = alpha.listen_addresses
-        # Mal joins as a member ought to; then its key falls into bad hands.
+        # Mal joins normally; then an attacker obtains its key.
         async with open_node(tmp_path / "mal", listen=LOOPBACK, mdns=False) as mal:
             signer = SeedSigner(Home(tmp_path / "mal").seed())
             while not alpha.replica.held.ledger.grants_to(signer.public):  # noqa: ASYNC110
                 await trio.sleep(0.01)
             leaf = alpha.replica.held.ledger.grants_to(signer.public)[0][0]
-            await equal(alpha, mal)
+            await converge(alpha, mal)
         genesis = alpha.replica.held.read(1)
         mesh = Mesh(signer, genesis)
         keys = ChannelKeys.create(signer, alpha.mesh_id)
         hello = _hello(alpha)
         async with open_node(tmp_path / "b", listen=LOOPBACK, mdns=False) as beta:
-            await equal(alpha, beta)
+            await converge(alpha, beta)
             before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
-            said = messages(signer, mesh, leaf, alpha.node_key)
+            payloads = messages(signer, mesh, leaf, alpha.node_key)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(garbage, address)
-                nursery.start_soon(flood, address, keys, hello, said)
+                nursery.start_soon(flood, address, keys, hello, payloads)
                 waited = []
-                # Until it has really got through: what Mal signed is held.
-                while len(waited) < WRITES or held_of(alpha, signer.public) <= 10:
-                    begun = batches[alpha._parts.driver]
+                # Wait until the attack has got through: entries signed by Mal are stored.
+                while len(waited) < WRITES or stored_count(alpha, signer.public) <= 10:
+                    batches_before = batches[alpha._parts.driver]
                     await write(alpha, len(waited))
-                    waited.append(batches[alpha._parts.driver] - begun)
+                    waited.append(batches[alpha._parts.driver] - batches_before)
                     await trio.sleep(0.02)
                 nursery.cancel_scope.cancel()
             assert max(waited) <= BATCHES_MAX
             await write(beta, -1)
-            await equal(alpha, beta)
+            await converge(alpha, beta)
             assert resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before < MEMORY_KIB_MAX
     lines = [json.loads(line) for line in (home / "node.log").read_text().splitlines()]
-    assert not [line for line in lines if line["event"] in NAMED]
+    assert not [line for line in lines if line["event"] in FAILURE_EVENTS]
     assert {line["event"] for line in lines if line["level"] == "error"} <= {"log.forked"}
 
 

@@ -17,9 +17,9 @@ from tests.mesh.swarm.caller import Caller
 from tests.mesh.swarm.world import World
 
 
-@pytest.mark.parametrize("shown", ["garbage", "nothing", "no join", "another's"])
-def test_member_that_presents_no_grant_chain_loses_its_membership(shown: str) -> None:
-    """Its chain is not looked at while it is a member, and must not be believed when it is none."""
+@pytest.mark.parametrize("presented", ["garbage", "nothing", "no join", "another's"])
+def test_member_that_presents_no_grant_chain_loses_its_membership(presented: str) -> None:
+    """A member's grant chain is not checked, so it must not be trusted once membership ends."""
     world = World()
     ann = world.hosts["ann"]
     lead, mal = SeedSigner(seed("lead")), SeedSigner(seed("mal"))
@@ -28,9 +28,9 @@ def test_member_that_presents_no_grant_chain_loses_its_membership(shown: str) ->
     request = IssueGrant(ann.next_request(), lead.public, MEMBER, (root,), perms, 8, NEVER_MS)
     leaf = ann.ask(request).value
     assert isinstance(leaf, bytes)
-    hand = Hand(lead, world.mesh, leaf)
-    twin = hand.twin()
-    grant, other = hand.grant(mal.public), twin.grant(SeedSigner(seed("other")).public)
+    writer = Hand(lead, world.mesh, leaf)
+    twin = writer.twin()
+    grant, other = writer.grant(mal.public), twin.grant(SeedSigner(seed("other")).public)
     chain = (*ann.engine.replica.port.chain_of(leaf), grant.encode())
     first = Caller(ann, mal)
     first.tell(first.hello(Join(chain, b"")))
@@ -42,7 +42,7 @@ def test_member_that_presents_no_grant_chain_loses_its_membership(shown: str) ->
         "no join": None,
         "another's": Join(chain[:-1], b""),
     }
-    again.tell(again.hello(joins[shown]))
+    again.tell(again.hello(joins[presented]))
     assert again.link in ann.engine.links
     low, high = sorted((grant.signed_header, other.signed_header), key=lambda half: half.id)
     code, _ = again.refusal(ForkProof(low, high))

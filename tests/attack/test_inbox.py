@@ -25,24 +25,24 @@ async def test_a_flood_of_one_link_delays_others_by_one_message_each() -> None:
 
 async def test_each_link_keeps_its_own_order() -> None:
     inbox = Inbox()
-    said = {link: [Received(link, b"%d" % n) for n in range(5 * link)] for link in (1, 2, 3)}
+    sent = {link: [Received(link, b"%d" % n) for n in range(5 * link)] for link in (1, 2, 3)}
     for number in range(15):
-        for items in said.values():
+        for items in sent.values():
             if number < len(items):
                 await inbox.put(items[number])
-    for link, items in said.items():
+    for link, items in sent.items():
         items.append(LinkClosed(link, "end"))  # type: ignore[arg-type]
         inbox.push(LinkClosed(link, "end"))
-    heard: dict[int, list[object]] = {1: [], 2: [], 3: []}
+    received: dict[int, list[object]] = {1: [], 2: [], 3: []}
     while (item := inbox.pop()) is not None:
-        heard[item.link].append(item)  # type: ignore[union-attr]
-    assert heard == said
+        received[item.link].append(item)  # type: ignore[union-attr]
+    assert received == sent
     assert len(inbox) == 0
     assert not inbox.is_full
 
 
 def spend(inbox: Inbox, count: int, costs_ms: dict[int, int]) -> list[int]:
-    """Whose items are served, each of which takes as long as its link's do."""
+    """Serve *count* items, each at its link's cost, and return their links in serving order."""
     served = []
     for _ in range(count):
         item = inbox.pop()
@@ -61,13 +61,13 @@ async def test_expensive_sender_waits_until_others_have_had_equal_time() -> None
 
 
 async def test_one_link_leaves_room_for_the_others() -> None:
-    for data, most in (b"", LINK_ITEMS_MAX), (bytes(LINK_BYTES_MAX // 4), 4):
+    for data, items_max in (b"", LINK_ITEMS_MAX), (bytes(LINK_BYTES_MAX // 4), 4):
         inbox = Inbox()
         async with trio.open_nursery() as nursery:
             for _ in range(2 * LINK_ITEMS_MAX):
                 nursery.start_soon(inbox.put, Received(1, data))
             await trio.testing.wait_all_tasks_blocked()
-            assert len(inbox) == most
+            assert len(inbox) == items_max
             assert not inbox.is_full
             await inbox.put(Received(2, b""))
             for _ in range(2 * LINK_ITEMS_MAX + 1):
@@ -102,7 +102,7 @@ async def test_requeued_message_is_first_regardless_of_its_source_usage() -> Non
 
 
 async def test_driver_reports_engine_processing_time(autojump_clock: object) -> None:
-    made = bench()
+    harness = bench()
     at_ms = 0
 
     class Slow(EchoEngine):
@@ -111,8 +111,8 @@ async def test_driver_reports_engine_processing_time(autojump_clock: object) -> 
             at_ms += 40 if isinstance(input, Received) else 1
             return super().handle(input, now)
 
-    engine = Slow(made.store)
-    driver: Driver[EchoEngine] = made.driver
+    engine = Slow(harness.store)
+    driver: Driver[EchoEngine] = harness.driver
     driver.engine, driver._clock = engine, lambda: Now(at_ms, at_ms)
 
     async def flood() -> None:
@@ -124,7 +124,7 @@ async def test_driver_reports_engine_processing_time(autojump_clock: object) -> 
         await trio.testing.wait_all_tasks_blocked()
         async with trio.open_nursery() as waiting:
             for _ in range(50):
-                waiting.start_soon(made.submit)
+                waiting.start_soon(harness.submit)
             await trio.testing.wait_all_tasks_blocked()
             await nursery.start(driver.run)
         writes = [at for at, item in enumerate(engine.handled) if isinstance(item, Submit)]

@@ -16,29 +16,29 @@ from tests.mesh.replica.world import TODAY_MS, Mesh, admit, new_mesh, node_of, s
 
 
 def long_scopes(mesh: Mesh) -> tuple[Scope, ...]:
-    """Sixty Worknodes, each born far below the root."""
-    found = []
+    """Return scopes for sixty Worknodes, each created far below the root."""
+    scopes = []
     for number in range(60):
         node, steps = root_worknode(mesh.id), []
         for step in range(25):
             key = b"%030d%030d" % (number, step)
             node = worknode_id(node, CLASS_SHARED, key)
             steps.append((CLASS_SHARED, key))
-        found.append(Scope(0, tuple(steps), node))
-    return tuple(sorted(found, key=lambda scope: scope.id))
+        scopes.append(Scope(0, tuple(steps), node))
+    return tuple(sorted(scopes, key=lambda scope: scope.id))
 
 
 @pytest.mark.parametrize("own_first", [True, False])
 def test_member_does_not_present_an_oversized_grant_chain(*, own_first: bool) -> None:
     mesh = new_mesh()
-    me, stranger = SeedSigner(seed("me")), SeedSigner(seed("stranger"))
+    own_signer, stranger = SeedSigner(seed("me")), SeedSigner(seed("stranger"))
     grants = []
     for is_own in (own_first, not own_first):
         if is_own:
-            grants.append(admit(mesh, me.public, exp_ms=TODAY_MS + 3_600_000))
+            grants.append(admit(mesh, own_signer.public, exp_ms=TODAY_MS + 3_600_000))
         else:
-            grants.append(admit(mesh, me.public, scopes=long_scopes(mesh), exp_ms=NEVER_MS))
-    node = node_of(mesh, me, grants)
+            grants.append(admit(mesh, own_signer.public, scopes=long_scopes(mesh), exp_ms=NEVER_MS))
+    node = node_of(mesh, own_signer, grants)
     hello = say(
         node.replica,
         MemoryStore(),
@@ -48,5 +48,5 @@ def test_member_does_not_present_an_oversized_grant_chain(*, own_first: bool) ->
     )
     assert len(encode_message(hello)) <= HELLO_BYTES_MAX
     assert hello.join is not None
-    evidence = read_chain(hello.join.chain, node_of(mesh, stranger).replica, me.public)
+    evidence = read_chain(hello.join.chain, node_of(mesh, stranger).replica, own_signer.public)
     assert evidence.grant is not None and evidence.grant.exp_ms == TODAY_MS + 3_600_000

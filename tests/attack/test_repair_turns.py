@@ -1,4 +1,4 @@
-"""A slow peer cannot monopolize the repair of lanes that other peers can also serve."""
+"""A slow peer cannot monopolize the fetching of logs that other peers can also serve."""
 
 from __future__ import annotations
 
@@ -15,28 +15,28 @@ from tests.mesh.gossip.world import SIZE_MAX, FakeReplica, chain, name
 
 ROOT = b"r" * 32
 VICTIM = name("victim")
-#: Ascends before the victim's, so that its own lane is the first of each window.
-LIAR = name("liar")
+#: Sorts before the victim's key, so that the attacker's log is first in each request window.
+ATTACKER = name("liar")
 LATE_MS = IN_FLIGHT_MS_MAX - 1
 
 
-class Asker:
-    """A node that lacks the victim's log, with links whose peers all promise it."""
+class Requester:
+    """A node that lacks the victim's log, linked to peers that all advertise it."""
 
     def __init__(self, *links: int) -> None:
         self.replica = FakeReplica()
         self.machine = Reconcile(name("a"), self.replica, encode_message)
-        self.said = chain(LIAR, 100)
-        #: Link → the window under way.
+        self.attacker_entries = chain(ATTACKER, 100)
+        #: The outstanding request on each link.
         self.windows: dict[int, Get] = {}
         self.warnings: list[Log] = []
         self.now = Now(0, 0)
         for link in links:
             self.machine.link_ready(link, name(f"peer {link}"), ROOT, ROOT, self.now)
-            promised = tuple(FrontierRow(author, 1, 50, ROOT, b"") for author in (LIAR, VICTIM))
-            self.look(self.machine.handle(link, Rows(1, b"", 0, True, promised), self.now).effects)
+            promised = tuple(FrontierRow(author, 1, 50, ROOT, b"") for author in (ATTACKER, VICTIM))
+            self.observe(self.machine.handle(link, Rows(1, b"", 0, True, promised), self.now).effects)
 
-    def look(self, effects: Sequence[Effect]) -> None:
+    def observe(self, effects: Sequence[Effect]) -> None:
         for effect in effects:
             if isinstance(effect, Log):
                 self.warnings.append(effect)
@@ -46,21 +46,21 @@ class Asker:
                     self.windows[effect.link] = message
 
     def answer_late(self, link: int) -> None:
-        """Just in time, one entry of a lane that nobody waits for, and "there is more"."""
+        """Answer just in time with one entry of an unimportant log, and claim there is more."""
         at_ms = self.now.mono_ms + LATE_MS
         while (due_ms := self.machine.deadline) is not None and due_ms <= at_ms:
             self.now = Now(max(due_ms, self.now.mono_ms), 0)
-            self.look(self.machine.tick(self.now))
+            self.observe(self.machine.tick(self.now))
         self.now = Now(at_ms, 0)
-        entry = self.said[self.replica.row(LIAR, 1).seq]
+        entry = self.attacker_entries[self.replica.row(ATTACKER, 1).seq]
         assert self.replica.take(entry) == "held"
         answer = Entries(self.windows.pop(link).request, (entry.encode(),), done=False)
         self.machine.handle(link, answer, self.now)
-        place = (LIAR, 1, entry.header.seq)
-        self.look(self.machine.entries_done(link, answer, [place], [], self.now))
+        position = (ATTACKER, 1, entry.header.seq)
+        self.observe(self.machine.entries_done(link, answer, [position], [], self.now))
 
     def asked_for_victim(self) -> list[int]:
-        """Links that are being asked for the victim's log."""
+        """Return the links on which the victim's log is being requested."""
         return [
             link
             for link, get in self.windows.items()
@@ -69,7 +69,7 @@ class Asker:
 
 
 def test_slow_peer_does_not_monopolize_lane_repair() -> None:
-    asker = Asker(1, 2)
+    asker = Requester(1, 2)
     assert asker.asked_for_victim() == [1]
     asker.answer_late(1)
     assert asker.asked_for_victim() == [1], "it goes on while it has its turn"
@@ -78,11 +78,11 @@ def test_slow_peer_does_not_monopolize_lane_repair() -> None:
 
 
 def test_two_slow_peers_cannot_alternate_to_monopolize_lane_repair() -> None:
-    asker = Asker(1, 2, 3)
-    turns = []
+    asker = Requester(1, 2, 3)
+    asked_links = []
     for _ in range(6):
         (link,) = asker.asked_for_victim()
-        turns.append(link)
+        asked_links.append(link)
         asker.answer_late(link)
-    assert turns == [1, 1, 2, 2, 3, 3]
+    assert asked_links == [1, 1, 2, 2, 3, 3]
     assert not asker.warnings, "who waited for its turn has failed nobody"

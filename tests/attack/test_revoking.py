@@ -28,8 +28,8 @@ def mesh() -> Mesh:
     return Mesh()
 
 
-def let_in(mesh: Mesh, *names: str, by: Log | None = None) -> list[Log]:
-    """Members by these names, who may do everything."""
+def admit_members(mesh: Mesh, *names: str, by: Log | None = None) -> list[Log]:
+    """Admit members with these names and all permissions."""
     logs = [mesh.log(name) for name in names]
     for log in logs:
         (by or mesh.root).grant(log)
@@ -41,7 +41,7 @@ def grant_to(mesh: Mesh, log: Log) -> Entry:
 
 
 def test_backdated_operation_of_a_revoked_key(mesh: Mesh) -> None:
-    (carl,) = let_in(mesh, "carl")
+    (carl,) = admit_members(mesh, "carl")
     honest = carl.data("before")
     early_ms = mesh.now_ms + 1
     mesh.now_ms += LATER_MS
@@ -52,8 +52,8 @@ def test_backdated_operation_of_a_revoked_key(mesh: Mesh) -> None:
 
 
 def test_backdated_operation_on_a_fork_of_valid_history(mesh: Mesh) -> None:
-    """It takes the place of honest work, with a smaller number than that of the revocation."""
-    (carl,) = let_in(mesh, "carl")
+    """It replaces honest work, at a lower sequence number than the revocation's cutoff."""
+    (carl,) = admit_members(mesh, "carl")
     carl.data("1")
     thief = carl.twin()
     honest = carl.data("2")
@@ -65,7 +65,7 @@ def test_backdated_operation_on_a_fork_of_valid_history(mesh: Mesh) -> None:
 
 
 def test_backdated_grant_of_a_revoked_key(mesh: Mesh) -> None:
-    carl, mallory = *let_in(mesh, "carl"), mesh.log("mallory")
+    carl, mallory = *admit_members(mesh, "carl"), mesh.log("mallory")
     honest = carl.data("before")
     early_ms = mesh.now_ms + 1
     mesh.now_ms += LATER_MS
@@ -77,7 +77,7 @@ def test_backdated_grant_of_a_revoked_key(mesh: Mesh) -> None:
 
 
 def test_mutual_revocation(mesh: Mesh) -> None:
-    anna, ben = let_in(mesh, "anna", "ben")
+    anna, ben = admit_members(mesh, "anna", "ben")
     anna.cut(grant_to(mesh, ben))
     ben.cut(grant_to(mesh, anna))
     after = anna.data("still here"), ben.data("still here")
@@ -88,34 +88,34 @@ def test_mutual_revocation(mesh: Mesh) -> None:
 
 
 def test_circular_revocation_among_three_keys(mesh: Mesh) -> None:
-    three = let_in(mesh, "anna", "ben", "carl")
+    three = admit_members(mesh, "anna", "ben", "carl")
     for at, log in enumerate(three):
         log.cut(grant_to(mesh, three[(at + 1) % 3]))
     assert [judged(mesh, log.data("still here")) for log in three] == [COUNTS] * 3
 
 
 def test_withheld_revocation(mesh: Mesh) -> None:
-    """Whoever hears of it late, and after much else, comes to the same."""
-    carl, ben = let_in(mesh, "carl", "ben")
+    """A replica that learns of the revocation late, after much else, reaches the same result."""
+    carl, ben = admit_members(mesh, "carl", "ben")
     honest = carl.data("before")
     cut = mesh.root.cut(grant_to(mesh, carl), honest)
     later = [carl.data("after"), ben.data("other"), carl.data("after that")]
-    sooner, late = mesh.ledger(), Ledger(mesh.id)
+    early, late = mesh.ledger(), Ledger(mesh.id)
     deliver(late, [entry for entry in mesh.entries if entry is not cut])
     assert late.judge(later[0].header, later[0].id) == COUNTS
     deliver(late, [cut])
     for entry in mesh.entries:
-        assert sooner.judge(entry.header, entry.id) == late.judge(entry.header, entry.id)
+        assert early.judge(entry.header, entry.id) == late.judge(entry.header, entry.id)
     assert late.judge(later[0].header, later[0].id) == void(Reason.REVOKED)
 
 
 def test_a_revoked_key_that_revokes_others(mesh: Mesh) -> None:
-    (carl,) = let_in(mesh, "carl")
-    (dan,) = let_in(mesh, "dan", by=carl)
+    (carl,) = admit_members(mesh, "carl")
+    (dan,) = admit_members(mesh, "dan", by=carl)
     tips = carl.tips[0], dan.data("before")
     assert tips[0] is not None
     mesh.root.cut(grant_to(mesh, carl), *(tip for tip in tips if tip))
-    erin = let_in(mesh, "erin")[0]
+    erin = admit_members(mesh, "erin")[0]
     revenge = carl.cut(grant_to(mesh, dan))
     assert judged(mesh, revenge) == void(Reason.REVOKED)
     assert judged(mesh, tips[1]) == COUNTS
@@ -123,38 +123,38 @@ def test_a_revoked_key_that_revokes_others(mesh: Mesh) -> None:
 
 
 def test_equivocation_at_one_log_position(mesh: Mesh) -> None:
-    """Nobody can tell which is meant, until somebody above has said."""
-    (carl,) = let_in(mesh, "carl")
+    """Neither entry is valid until a member of higher rank pins one of them."""
+    (carl,) = admit_members(mesh, "carl")
     first = carl.data("1")
     twin = carl.twin()
-    one, other = carl.data("to Anna"), twin.data("to Ben")
-    assert [judged(mesh, entry) for entry in (one, other)] == [void(Reason.FORKED)] * 2
+    one, second = carl.data("to Anna"), twin.data("to Ben")
+    assert [judged(mesh, entry) for entry in (one, second)] == [void(Reason.FORKED)] * 2
     mesh.root.pin(one)
-    assert [judged(mesh, e) for e in (first, one, other)] == [COUNTS, COUNTS, void(Reason.FORKED)]
+    assert [judged(mesh, e) for e in (first, one, second)] == [COUNTS, COUNTS, void(Reason.FORKED)]
 
 
 def test_a_key_that_forks_itself_to_erase_what_it_wrote(mesh: Mesh) -> None:
-    (carl,) = let_in(mesh, "carl")
+    (carl,) = admit_members(mesh, "carl")
     twin = carl.twin()
     promised = [carl.data(str(n)) for n in range(4)]
     mesh.root.pin(promised[2])
     twin.data("I never said that")
-    found = [judged(mesh, entry) for entry in promised]
-    assert found == [COUNTS] * 3 + [void(Reason.FORKED)]
+    verdicts = [judged(mesh, entry) for entry in promised]
+    assert verdicts == [COUNTS] * 3 + [void(Reason.FORKED)]
 
 
 def test_an_entry_replayed_in_another_mesh() -> None:
-    """Whoever is a member of two meshes said it in one: the signature names that one."""
+    """A member of two meshes wrote the entry in one of them, and the signature names that mesh."""
     stage = Stage()
-    said = stage.bob.twin().data(put(stage.task, "f", "meant for others"), mesh_id=bytes(32))
-    stage.offends(said.encode())
+    entry = stage.bob.twin().data(put(stage.task, "f", "meant for others"), mesh_id=bytes(32))
+    stage.assert_violation(entry.encode())
     before = stage.node.replica.state_hash()
     stage.node.receive([stage.bob.data(put(stage.task, "f", "meant for these"))])
     assert stage.node.replica.state_hash() != before
 
 
 def test_an_entry_replayed_in_its_own_mesh(mesh: Mesh) -> None:
-    (carl,) = let_in(mesh, "carl")
+    (carl,) = admit_members(mesh, "carl")
     entries = [carl.data(str(n)) for n in range(3)]
     ledger = mesh.ledger()
     before = ledger.covered(carl.author, LANE_DATA)
@@ -165,22 +165,22 @@ def test_an_entry_replayed_in_its_own_mesh(mesh: Mesh) -> None:
 
 
 def test_confused_deputy() -> None:
-    """An entry names one grant: what is allowed by another one does not help it."""
+    """An entry cites one grant; permissions from its author's other grants do not apply."""
     stage = Stage()
     carol = hand(stage.mesh, "carol")
     may_read = stage.root.grant(carol, perms=permissions.READ)
     may_write = stage.root.grant(carol, perms=permissions.READ | permissions.WRITE)
     stage.node.receive([may_read, may_write])
-    stage.stays(carol.data(put(stage.task, "f", "for Eve"), leaf=may_read.id))
+    stage.assert_no_effect(carol.data(put(stage.task, "f", "for Eve"), leaf=may_read.id))
     before = stage.node.replica.state_hash()
     stage.node.receive([carol.data(put(stage.task, "f", "for herself"), leaf=may_write.id)])
     assert stage.node.replica.state_hash() != before
 
 
 def test_honest_writes_that_arrive_after_the_revocation(mesh: Mesh) -> None:
-    (carl,) = let_in(mesh, "carl")
-    heard = carl.data("heard")
-    mesh.root.cut(grant_to(mesh, carl), heard)
+    (carl,) = admit_members(mesh, "carl")
+    replicated = carl.data("heard")
+    mesh.root.cut(grant_to(mesh, carl), replicated)
     honest, evil = carl.data("written off line"), carl.data("by the thief")
     assert judged(mesh, honest) == void(Reason.REVOKED)
     mesh.root.adopt((2, honest))
@@ -189,24 +189,24 @@ def test_honest_writes_that_arrive_after_the_revocation(mesh: Mesh) -> None:
 
 
 def test_lost_key(mesh: Mesh) -> None:
-    """Whoever let it in lets in another; what the old one wrote stays."""
-    (carl,) = let_in(mesh, "carl")
+    """The inviter admits a new key, and what the old key wrote stays valid."""
+    (carl,) = admit_members(mesh, "carl")
     before = carl.data("before")
-    (again,) = let_in(mesh, "carl's new laptop")
+    (again,) = admit_members(mesh, "carl's new laptop")
     assert judged(mesh, before) == judged(mesh, again.data("goes on")) == COUNTS
 
 
 def test_stolen_founder_key() -> None:
-    """The thief forks its log, so that whom it let in would be out; the recovery key decides."""
+    """The thief forks the founder's log to expel its members; the recovery key overrules that."""
     mesh = Mesh(recovery=Mesh.kept("paper"))
-    paper = mesh.log("paper")
+    recovery = mesh.log("paper")
     thief = mesh.root.twin()
-    (carl,) = let_in(mesh, "carl")
+    (carl,) = admit_members(mesh, "carl")
     honest = carl.data("before")
-    (eve,) = let_in(mesh, "eve", by=thief)
+    (eve,) = admit_members(mesh, "eve", by=thief)
     assert judged(mesh, honest)[0] is not COUNTS[0]
-    paper.rotate(grant_to(mesh, carl))
-    (ben,) = let_in(mesh, "ben", by=paper)
+    recovery.rotate(grant_to(mesh, carl))
+    (ben,) = admit_members(mesh, "ben", by=recovery)
     late = mesh.root.grant(mesh.log("mallory"))
     counting = [honest, carl.data("goes on"), ben.data("leads")]
     assert [judged(mesh, entry) for entry in counting] == [COUNTS] * 3
@@ -216,24 +216,24 @@ def test_stolen_founder_key() -> None:
 
 def test_founder_who_claims_to_supersede_others() -> None:
     mesh = Mesh(recovery=Mesh.kept("paper"))
-    (carl,) = let_in(mesh, "carl")
+    (carl,) = admit_members(mesh, "carl")
     for log in (mesh.root, carl):
         log.rotate()
     assert [judged(mesh, log.data("still here")) for log in (mesh.root, carl)] == [COUNTS] * 2
 
 
 def test_key_rotation_loses_nothing(mesh: Mesh) -> None:
-    (carl,) = let_in(mesh, "carl")
+    (carl,) = admit_members(mesh, "carl")
     written = [carl.data(str(n)) for n in range(5)]
-    let_in(mesh, "carl's new key")
+    admit_members(mesh, "carl's new key")
     mesh.root.cut(grant_to(mesh, carl), written[-1])
     assert [judged(mesh, entry) for entry in written] == [COUNTS] * 5
     assert judged(mesh, carl.data("by who found the old one")) == void(Reason.REVOKED)
 
 
 def test_a_flood_of_revocations(mesh: Mesh) -> None:
-    """Strangers' are not held, and equals' change nothing that would have to be judged anew."""
-    anna, ben, eve = *let_in(mesh, "anna", "ben"), mesh.log("eve")
+    """Strangers' revocations are not stored, and those by equals cause no revalidation."""
+    anna, ben, eve = *admit_members(mesh, "anna", "ben"), mesh.log("eve")
     ben.data("honest")
     ledger = mesh.ledger()
     stranger = eve.cut(grant_to(mesh, ben))
@@ -243,7 +243,7 @@ def test_a_flood_of_revocations(mesh: Mesh) -> None:
 
 
 def test_expired_grant_does_not_restore_access(mesh: Mesh) -> None:
-    """The stamp decides, and the revoked key chooses it; so its issuer draws the line as well."""
+    """The revoked key chooses its own timestamps, so the issuer must also set a cutoff."""
     carl = mesh.log("carl")
     until_ms = mesh.now_ms + 50
     grant = mesh.root.grant(carl, exp_ms=until_ms)

@@ -58,7 +58,7 @@ def test_idle_unauthenticated_peers_do_not_block_outbound_dials() -> None:
 
 
 def test_peer_that_never_sends_hello_is_disconnected() -> None:
-    """Whoever had said anything at all could stay for ever."""
+    """Regression: a peer that had sent any message at all could stay connected forever."""
     world, ann, _, _ = pair()
     caller = Caller(ann, SeedSigner(seed("stranger")))
     for _ in range(7):
@@ -84,19 +84,19 @@ def test_members_are_never_evicted() -> None:
 
 
 def test_deferred_entries_are_not_scanned_for_each_deadline() -> None:
-    stage = Stage()
+    scenario = Stage()
     ahead = TODAY_MS + 2 * SKEW_MS_MAX
-    parked = [stage.bob.data(inc(stage.task, "n", 1), hlc=pack(ahead + n, 0)) for n in range(1_000)]
-    stage.node.receive(parked)
-    held = stage.node.replica.held
-    assert len(held.table.parked) == len(parked)
-    with counted() as work:
+    parked = [scenario.bob.data(inc(scenario.task, "n", 1), hlc=pack(ahead + n, 0)) for n in range(1_000)]
+    scenario.node.receive(parked)
+    entry_store = scenario.node.replica.held
+    assert len(entry_store.table.parked) == len(parked)
+    with counted() as profile:
         for _ in range(100):
-            assert held.next_wake_ms() == ahead - SKEW_MS_MAX
-    assert work.calls < len(parked)
-    assert held.wake_parked(ahead - SKEW_MS_MAX + 499) == 500
-    assert held.next_wake_ms() == ahead + 500 - SKEW_MS_MAX
-    before = stage.node.replica.state_hash()
-    assert held.wake_parked(ahead + 1_000) == 500
-    assert held.next_wake_ms() is None
-    assert stage.node.replica.state_hash() != before
+            assert entry_store.next_wake_ms() == ahead - SKEW_MS_MAX
+    assert profile.calls < len(parked)
+    assert entry_store.wake_parked(ahead - SKEW_MS_MAX + 499) == 500
+    assert entry_store.next_wake_ms() == ahead + 500 - SKEW_MS_MAX
+    before = scenario.node.replica.state_hash()
+    assert entry_store.wake_parked(ahead + 1_000) == 500
+    assert entry_store.next_wake_ms() is None
+    assert scenario.node.replica.state_hash() != before

@@ -20,7 +20,7 @@ LINK = 1
 
 
 def linked(membership: Membership, replica: Replica, peer: bytes) -> Introductions:
-    """The machine of a node with one ready link."""
+    """Return the peer-exchange state machine of a node with one ready link."""
     machine = Introductions(membership, replica, encode_message)
     assert machine.ready(LINK, Peer(peer, 0, ()), Now(0, TODAY_MS)) == []
     return machine
@@ -28,76 +28,76 @@ def linked(membership: Membership, replica: Replica, peer: bytes) -> Introductio
 
 def test_peer_exchange_is_rate_limited_per_link() -> None:
     mesh = new_mesh()
-    me, other = SeedSigner(seed("me")), SeedSigner(seed("other"))
-    node = node_of(mesh, me, [admit(mesh, me.public), admit(mesh, other.public)])
-    membership = Membership(me.public, (), Random(1))
+    own_signer, other = SeedSigner(seed("me")), SeedSigner(seed("other"))
+    node = node_of(mesh, own_signer, [admit(mesh, own_signer.public), admit(mesh, other.public)])
+    membership = Membership(own_signer.public, (), Random(1))
     machine = linked(membership, node.replica, mesh.root.public)
     dialled = set()
     for port in range(1, 4 * PEERS_TOLD_MAX):
-        told = Peers((Told(other.public, (("192.0.2.1", port),)),))
-        effects = machine.handle(LINK, told, Now(port, TODAY_MS))
+        advertised = Peers((Told(other.public, (("192.0.2.1", port),)),))
+        effects = machine.handle(LINK, advertised, Now(port, TODAY_MS))
         dialled.update(effect.address for effect in effects)
     assert 0 < len(dialled) <= PEERS_TOLD_MAX
     assert machine.links[LINK].told == PEERS_TOLD_MAX
     later = Now(TOLD_INTERVAL_MS + 1, TODAY_MS)
-    machine.handle(LINK, told, later)
+    machine.handle(LINK, advertised, later)
     assert machine.links[LINK].told == 1, "after the while it is heard again"
 
 
 def test_advertised_non_member_is_not_dialled() -> None:
     mesh = new_mesh()
-    me, stranger = SeedSigner(seed("me")), SeedSigner(seed("stranger"))
-    node = node_of(mesh, me, [admit(mesh, me.public)])
-    membership = Membership(me.public, (), Random(1))
+    own_signer, stranger = SeedSigner(seed("me")), SeedSigner(seed("stranger"))
+    node = node_of(mesh, own_signer, [admit(mesh, own_signer.public)])
+    membership = Membership(own_signer.public, (), Random(1))
     machine = linked(membership, node.replica, mesh.root.public)
-    told = Peers((Told(stranger.public, (("192.0.2.1", 1),)),))
-    assert machine.handle(LINK, told, Now(1, TODAY_MS)) == []
+    advertised = Peers((Told(stranger.public, (("192.0.2.1", 1),)),))
+    assert machine.handle(LINK, advertised, Now(1, TODAY_MS)) == []
     assert membership.peers_view() == ()
 
 
 def test_advertised_peer_is_dialled_once_its_grant_arrives() -> None:
-    """A node that joins hears of all others before it knows who is a member, and only then."""
+    """A new node receives all addresses only once, before it knows who is a member."""
     mesh = new_mesh()
-    me, other = SeedSigner(seed("me")), SeedSigner(seed("other"))
-    node = node_of(mesh, me, [admit(mesh, me.public)])
-    membership = Membership(me.public, (), Random(1))
+    own_signer, other = SeedSigner(seed("me")), SeedSigner(seed("other"))
+    node = node_of(mesh, own_signer, [admit(mesh, own_signer.public)])
+    membership = Membership(own_signer.public, (), Random(1))
     machine = linked(membership, node.replica, mesh.root.public)
-    told = Peers((Told(other.public, (("192.0.2.1", 1),)),))
-    assert machine.handle(LINK, told, Now(1, TODAY_MS)) == []
+    advertised = Peers((Told(other.public, (("192.0.2.1", 1),)),))
+    assert machine.handle(LINK, advertised, Now(1, TODAY_MS)) == []
     first, later = Now(2, TODAY_MS), Now(2 + SETTLE_MS, TODAY_MS)
     assert machine.tick(first) == []
     node.receive([admit(mesh, other.public)])
     assert machine.tick(first) == []
-    found = machine.tick(later)
-    assert found == [Connect(("192.0.2.1", 1), other.public)]
+    effects = machine.tick(later)
+    assert effects == [Connect(("192.0.2.1", 1), other.public)]
     assert machine.links[LINK].unmet == {}
 
 
 def test_members_over_the_rate_limit_are_dialled_in_the_next_window() -> None:
     mesh = new_mesh()
-    me = SeedSigner(seed("me"))
+    own_signer = SeedSigner(seed("me"))
     keys = [SeedSigner(seed(f"{number}")).public for number in range(PEERS_TOLD_MAX + 3)]
-    node = node_of(mesh, me, [admit(mesh, key) for key in (me.public, *keys)])
-    membership = Membership(me.public, (), Random(1))
+    node = node_of(mesh, own_signer, [admit(mesh, key) for key in (own_signer.public, *keys)])
+    membership = Membership(own_signer.public, (), Random(1))
     machine = linked(membership, node.replica, mesh.root.public)
     for number, key in enumerate(keys):
-        told = Peers((Told(key, (("192.0.2.1", number + 1),)),))
-        machine.handle(LINK, told, Now(number, TODAY_MS))
-    met = {view.node for view in membership.peers_view()}
-    assert len(met) == PEERS_TOLD_MAX
+        advertised = Peers((Told(key, (("192.0.2.1", number + 1),)),))
+        machine.handle(LINK, advertised, Now(number, TODAY_MS))
+    known = {view.node for view in membership.peers_view()}
+    assert len(known) == PEERS_TOLD_MAX
     machine.tick(Now(TOLD_INTERVAL_MS, TODAY_MS))
-    assert {view.node for view in membership.peers_view()} - met == set(keys) - met
+    assert {view.node for view in membership.peers_view()} - known == set(keys) - known
 
 
 def test_advertised_non_members_are_limited_per_link() -> None:
     mesh = new_mesh()
-    me = SeedSigner(seed("me"))
-    node = node_of(mesh, me, [admit(mesh, me.public)])
-    membership = Membership(me.public, (), Random(1))
+    own_signer = SeedSigner(seed("me"))
+    node = node_of(mesh, own_signer, [admit(mesh, own_signer.public)])
+    membership = Membership(own_signer.public, (), Random(1))
     machine = linked(membership, node.replica, mesh.root.public)
     for number in range(3 * PEERS_TOLD_MAX):
-        told = Peers((Told(number.to_bytes(32, "big"), (("192.0.2.1", 1),)),))
+        advertised = Peers((Told(number.to_bytes(32, "big"), (("192.0.2.1", 1),)),))
         now = Now(number * TOLD_INTERVAL_MS, TODAY_MS)
-        machine.handle(LINK, told, now)
+        machine.handle(LINK, advertised, now)
     assert len(machine.links[LINK].unmet) == PEERS_TOLD_MAX
     assert membership.peers_view() == ()

@@ -1,7 +1,7 @@
 """
-A driver over the real engine and a store in memory, with every effect watched as it happens.
+A driver over the real engine and an in-memory store, with every effect checked as it happens.
 
-Whatever leaves the node (a message, an answer, an event) is held against the disk at that instant.
+Each message, reply and event that leaves the node is compared with the disk at that instant.
 """
 
 from __future__ import annotations
@@ -34,15 +34,15 @@ from tests.mesh.replica.world import TODAY_MS, Mesh, admit, new_mesh, seed
 LINK = 1
 
 
-class Slow(MemoryStore):
-    """A store whose commits take a while, and which may refuse the next one."""
+class SlowStore(MemoryStore):
+    """A store whose commits take time, and which can fail the next one."""
 
     __slots__ = ("is_committing", "stamps")
 
     def __init__(self) -> None:
         super().__init__()
         self.is_committing = False
-        #: Of the LOCAL rows that were ever committed.
+        #: The timestamps of all LOCAL writes that were ever committed.
         self.stamps: set[int] = set()
 
     def commit(self, records: Sequence[Record]) -> None:
@@ -53,10 +53,10 @@ class Slow(MemoryStore):
         return bool(self.entries_by_id([entry_id]))
 
 
-async def slowly(function: Callable[..., object], *args: object) -> object:
-    """In the place of a worker thread: others run meanwhile."""
+async def run_with_delay(function: Callable[..., object], *args: object) -> object:
+    """Stand in for a worker thread, letting other tasks run meanwhile."""
     store = getattr(function, "__self__", None)
-    if not isinstance(store, Slow):
+    if not isinstance(store, SlowStore):
         await trio.lowlevel.checkpoint()
         return function(*args)
     store.is_committing = True
@@ -66,10 +66,10 @@ async def slowly(function: Callable[..., object], *args: object) -> object:
 
 
 @define(eq=False)
-class Watch:
-    """Stands where links, doors and subscribers are; writes down what comes too early."""
+class EffectChecker:
+    """Stands in for links, interfaces and subscribers, and records premature effects."""
 
-    store: Slow
+    store: SlowStore
     author: bytes
     is_paused: bool = False
     next_number: int = 1
@@ -77,10 +77,10 @@ class Watch:
     seen: list[object] = field(factory=list)
     pushed: set[bytes] = field(factory=set)
 
-    def _note(self, what: object, *, is_durable: bool) -> None:
-        self.seen.append(what)
+    def _note(self, effect: object, *, is_durable: bool) -> None:
+        self.seen.append(effect)
         if self.store.is_committing or not is_durable:
-            self.early.append(repr(what)[:200])
+            self.early.append(repr(effect)[:200])
 
     def connect(self, address: Address, node: bytes | None) -> None:
         self._note(("connect", address), is_durable=True)
@@ -119,8 +119,8 @@ class Watch:
         self._note(reply, is_durable=is_durable)
 
 
-class Answers(Requests):
-    """Requests whose answers are watched."""
+class CheckedRequests(Requests):
+    """A request table that reports each reply to an `EffectChecker`."""
 
     __slots__ = ("watch",)
 
@@ -132,20 +132,20 @@ class Answers(Requests):
 
 @define(eq=False)
 class Bench:
-    """One node without sockets; `peer` is a member whose messages the test makes."""
+    """One node without sockets; `peer` is a member whose messages the test builds."""
 
     mesh: Mesh
     peer: SeedSigner
-    store: Slow
+    store: SlowStore
     driver: Driver[Engine]
-    watch: Watch
+    watch: EffectChecker
 
     @property
     def root(self) -> bytes:
         return root_worknode(self.mesh.id)
 
     async def link_up(self) -> None:
-        """The peer's link opens, and it says hello."""
+        """Open the peer's link and send its hello."""
         put = self.driver.inbox.put
         await put(LinkOpened(LINK, self.peer.public, False, None, b"h" * 32))
         roots = self.driver.engine.replica.port.roots()
@@ -158,7 +158,7 @@ class Bench:
         await self.driver.inbox.put(Received(LINK, encode_message(message)))
 
     async def settle(self) -> None:
-        """Return when all that waited is done."""
+        """Return once all queued inputs have been processed."""
         await trio.sleep(1)
 
     def sent(self, kind: type) -> list[object]:
@@ -166,10 +166,10 @@ class Bench:
 
 
 def bench(kind: type[Driver[Engine]] = Driver) -> Bench:
-    """A founder's node, not running yet."""
+    """Return a founder's node that is not running yet."""
     mesh, peer = new_mesh(), SeedSigner(seed("peer"))
     grant = admit(mesh, peer.public)
-    store = Slow()
+    store = SlowStore()
     store.commit(
         [
             PutMeta("mesh_id", mesh.id),
@@ -177,7 +177,7 @@ def bench(kind: type[Driver[Engine]] = Driver) -> Bench:
             PutEntry(2, grant, (), own=True),
         ]
     )
-    watch = Watch(store, mesh.root.public)
+    watch = EffectChecker(store, mesh.root.public)
     lines: list[Log] = []
 
     def now() -> Now:
@@ -188,7 +188,7 @@ def bench(kind: type[Driver[Engine]] = Driver) -> Bench:
         rng, config = random.Random(7), EngineConfig("alpha")
         return Engine.load(store, signer=mesh.root, rng=rng, config=config, now=at)
 
-    answers = Answers()
+    answers = CheckedRequests()
     answers.watch = watch
     driver = kind(
         load(Now(0, TODAY_MS + 1_000)),
@@ -198,7 +198,7 @@ def bench(kind: type[Driver[Engine]] = Driver) -> Bench:
         emit=watch.emit,
         log=lines.append,
         clock=now,
-        in_thread=slowly,
+        in_thread=run_with_delay,
         requests=answers,
     )
     return Bench(mesh, peer, store, driver, watch)
@@ -206,8 +206,8 @@ def bench(kind: type[Driver[Engine]] = Driver) -> Bench:
 
 @asynccontextmanager
 async def running(kind: type[Driver[Engine]] = Driver) -> AsyncIterator[Bench]:
-    made = bench(kind)
+    harness = bench(kind)
     async with trio.open_nursery() as nursery:
-        await nursery.start(made.driver.run)
-        yield made
+        await nursery.start(harness.driver.run)
+        yield harness
         nursery.cancel_scope.cancel()

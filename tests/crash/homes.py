@@ -1,4 +1,4 @@
-"""Two homes of one mesh on this machine, and what it takes to run nodes on them."""
+"""Helpers that create homes of one mesh on this machine and run nodes on them."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ from mesh.node.setup import init_mesh, prepare_join
 from mesh.storage import Home, SqliteStore
 
 LOOPBACK = (("127.0.0.1", 0),)
-#: Nodes on one machine agree in milliseconds; a test machine may have other things to do.
+#: Nodes on one machine converge in milliseconds, but a test machine may be busy.
 AGREE_S_MAX = 30.0
 
 
 def found(path: Path) -> Path:
-    """A home that founds a mesh."""
+    """Create a home that founds a new mesh."""
     init_mesh(path, "acme", wall_ms(), node_name=path.name)
     return path
 
 
 async def grant_join(node: Node, join_key: bytes, *, expires_ms: int) -> bytes:
-    """The grant behind a ticket for one new member."""
+    """Issue the grant behind a ticket for one new member."""
     granted = await node.issue_grant(
         join_key,
         akind=JOIN,
@@ -46,7 +46,7 @@ async def grant_join(node: Node, join_key: bytes, *, expires_ms: int) -> bytes:
 
 
 async def ticket_of(node: Node) -> str:
-    """A ticket of a founder's."""
+    """Return a ticket issued by a founder."""
     seed, expires_ms = os.urandom(32), wall_ms() + 600_000
     granted = await grant_join(node, SeedSigner(seed).public, expires_ms=expires_ms)
     with SqliteStore(node.home.database_path) as store:
@@ -66,7 +66,7 @@ async def ticket_of(node: Node) -> str:
 
 
 async def invite(node: Node, path: Path) -> Path:
-    """A home that is ready to join; nothing has been sent yet."""
+    """Create a home that is ready to join; nothing has been sent yet."""
     prepare_join(path, await ticket_of(node), path.name, wall_ms())
     return path
 
@@ -75,15 +75,15 @@ def signer_of(home: Path) -> SeedSigner:
     return SeedSigner(Home(home).seed())
 
 
-async def is_member(node: Node) -> None:
+async def wait_until_member(node: Node) -> None:
     """Return once the node may write."""
     with trio.fail_after(AGREE_S_MAX):
         while not node.replica.own_chain():  # noqa: ASYNC110
             await trio.sleep(0.005)
 
 
-async def agree(*nodes: Node) -> bytes:
-    """Return once all hold the same entries and have the same state hash."""
+async def converge(*nodes: Node) -> bytes:
+    """Return once all nodes have the same entries and the same state hash."""
     with trio.move_on_after(AGREE_S_MAX):
         while True:
             frontiers = {node.replica.frontier_hash() for node in nodes}
@@ -91,12 +91,12 @@ async def agree(*nodes: Node) -> bytes:
             if len(frontiers) == len(hashes) == 1:
                 return hashes.pop()
             await trio.sleep(0.01)
-    told = "\n".join(map(_standing, nodes))
-    raise AssertionError(f"not equal within {AGREE_S_MAX} s:\n{told}")
+    states = "\n".join(map(_describe, nodes))
+    raise AssertionError(f"not equal within {AGREE_S_MAX} s:\n{states}")
 
 
-def _standing(node: Node) -> str:
-    """Where a node stands, for the words of a failure."""
+def _describe(node: Node) -> str:
+    """Describe a node's state, for a failure message."""
     replica = node.replica
     hashes = (replica.frontier_hash().hex()[:8], replica.state_hash().hex()[:8])
     rows = [
@@ -105,13 +105,13 @@ def _standing(node: Node) -> str:
     ]
     status = node.status()
     names = ("writing", "blocked", "peers", "dials", "goodbyes", "refusals", "inputs_waiting")
-    told = {name: status[name] for name in names}
-    return f"{node.name} {hashes} {replica.counts()} {sorted(rows)} {told}"
+    summary = {name: status[name] for name in names}
+    return f"{node.name} {hashes} {replica.counts()} {sorted(rows)} {summary}"
 
 
 @contextmanager
 def full(node: Node) -> Iterator[None]:
-    """SQLite may not use one page more, as when the disk has none left."""
+    """Prevent SQLite from using any more pages, as on a full disk."""
     writer = node._parts.driver._store._writer
     writer.execute("PRAGMA wal_checkpoint(TRUNCATE)")
     (pages,) = writer.execute("PRAGMA page_count").fetchone()

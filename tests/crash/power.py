@@ -1,12 +1,14 @@
 """
-What a loss of power may leave of a home: worked out from a trace of what a process did to it.
+Simulation of power loss: what may remain of a home, computed from a trace of a process.
 
-`trace.c` writes down each write, truncation, sync and change of names in a folder, and between them
-what the process said. `Disk` replays that up to a point. What was synced is there; of what was not,
-each sector of each write may be there or not, whatever came before or after it, and so may each
-name that was made, changed or removed since its folder was synced. The order of the writes is not
-kept, as disks and file systems reorder them. A sector is whole: SQLite relies on that, too
-("powersafe overwrite"), and its log shares sectors between commits.
+`trace.c` records each write, truncation, sync and directory change in a folder, interleaved with
+the process's output. `Disk` replays that up to a point. Synced data survives. Each unsynced sector
+may or may not survive, independently of all others, and so may each name that was created, changed
+or removed since its folder was synced.
+
+The order of writes is not preserved, because disks and file systems reorder them. Sectors are
+atomic: SQLite also relies on that ("powersafe overwrite"), and its log shares sectors between
+commits.
 
 Source: Pillai et al., All File Systems Are Not Created Equal (OSDI 2014): what may be reordered.
 """
@@ -31,14 +33,14 @@ from attrs import define, field, frozen
 
 SOURCE: Final = Path(__file__).with_name("trace.c")
 SECTOR: Final = 512
-#: Not on the disk's account: shared memory, sockets, and what is locked but never read.
+#: Files that need not be durable: shared memory, sockets and the lock file.
 _IGNORED: Final = ("-shm", ".sock", "node.lock")
 _HEAD: Final = struct.Struct("=5Q")
 
 
 @cache
 def tracer() -> Path:
-    """The library to preload; skips where there is none to be had."""
+    """Return the tracing library to preload. Skips the test if it cannot be built."""
     compiler = shutil.which("cc")
     if sys.platform != "linux" or compiler is None:
         pytest.skip("needs Linux and a C compiler")
@@ -50,12 +52,12 @@ def tracer() -> Path:
 
 def traced(folder: Path, out: Path, *, full: tuple[int, int] = (0, 0)) -> dict[str, str]:
     """
-    The environment in which a process writes its trace of *folder* to *out*.
+    Return the environment in which a process writes its trace of *folder* to *out*.
 
     Args:
-        folder: Its files are watched.
+        folder: The folder whose files are traced.
         out: A new file.
-        full: From which write on the disk has no space, and for how many; (0, 0): it has.
+        full: The first write at which the disk is full, and for how many; (0, 0) for never.
     """
     return {
         "LD_PRELOAD": str(tracer()),
@@ -77,39 +79,39 @@ class Step:
 
 
 def read_trace(path: Path) -> list[Step]:
-    """All whole records; a process that is killed may leave a last one cut short."""
+    """Return all complete records; a killed process may leave a truncated last one."""
     raw = path.read_bytes()
     steps: list[Step] = []
     at = 0
     while at + _HEAD.size <= len(raw):
-        kind, inode, place, name_bytes, data_bytes = _HEAD.unpack_from(raw, at)
+        kind, inode, offset, name_bytes, data_bytes = _HEAD.unpack_from(raw, at)
         at += _HEAD.size
         end = at + name_bytes + data_bytes
         if end > len(raw):
             break
         name = os.fsdecode(raw[at : at + name_bytes])
-        steps.append(Step(chr(kind), inode, place, name, raw[at + name_bytes : end]))
+        steps.append(Step(chr(kind), inode, offset, name, raw[at + name_bytes : end]))
         at = end
     return steps
 
 
 @define
 class File:
-    """A file's synced bytes, and what was done to it since."""
+    """A file's synced bytes, and the changes since its last sync."""
 
     synced: bytearray = field(factory=bytearray)
-    #: (place, bytes), or (size, None) for a truncation.
-    since: list[tuple[int, bytes | None]] = field(factory=list)
+    #: (offset, bytes), or (size, None) for a truncation.
+    unsynced: list[tuple[int, bytes | None]] = field(factory=list)
 
     def sync(self) -> None:
-        for at, data in self.since:
+        for at, data in self.unsynced:
             _apply(self.synced, at, data)
-        self.since.clear()
+        self.unsynced.clear()
 
-    def left(self, chance: float, source: random.Random) -> bytes:
-        """The bytes after a loss of power; *chance* is that of each sector not yet synced."""
+    def after_power_loss(self, chance: float, source: random.Random) -> bytes:
+        """Return the bytes after a power loss; an unsynced sector survives with *chance*."""
         found = bytearray(self.synced)
-        for at, data in self.since:
+        for at, data in self.unsynced:
             if data is None:
                 if source.random() < chance:
                     _apply(found, at, None)
@@ -136,28 +138,28 @@ def _apply(found: bytearray, at: int, data: bytes | None) -> None:
         found[at : at + len(data)] = data
 
 
-#: A name and what it stands for from then on: a file, a folder (None), or nothing.
+#: Besides a file, a name can refer to a folder or to nothing.
 _FOLDER: Final = object()
 _GONE: Final = object()
 
 
 @define
 class Disk:
-    """A folder as the process saw it, and what of it is durable."""
+    """A folder as the process saw it, and the part of it that is durable."""
 
     root: Path
     files: dict[int, File] = field(factory=dict)
-    #: What each name stands for: as the process sees it, and as the disk has it.
+    #: What each name refers to: as the process sees it, and on the disk.
     seen: dict[str, object] = field(factory=dict)
-    kept: dict[str, object] = field(factory=dict)
-    #: Changes of names that were not synced yet: each is a set of names that change together.
-    since: list[dict[str, object]] = field(factory=list)
-    #: Lines that the process said so far.
-    said: bytearray = field(factory=bytearray)
+    durable: dict[str, object] = field(factory=dict)
+    #: Unsynced directory changes, each a set of names that change atomically.
+    unsynced: list[dict[str, object]] = field(factory=list)
+    #: The process's output so far.
+    output: bytearray = field(factory=bytearray)
 
     @classmethod
     def of(cls, root: Path) -> Disk:
-        """The folder as it is now, all of it durable."""
+        """Capture the folder as it is now, with everything durable."""
         disk = cls(root)
         for path in sorted([root, *root.rglob("*")]):
             if path.is_dir():
@@ -166,18 +168,18 @@ class Disk:
                 inode = path.stat().st_ino
                 disk.files[inode] = disk.files.get(inode) or File(bytearray(path.read_bytes()))
                 disk.seen[str(path)] = disk.files[inode]
-        disk.kept = dict(disk.seen)
+        disk.durable = dict(disk.seen)
         return disk
 
     def take(self, step: Step) -> None:
-        """The next record of the trace."""
+        """Apply the next record of the trace."""
         match step.kind:
             case "M":
-                self.said += step.data
+                self.output += step.data
             case "W":
-                self.files[step.inode].since.append((step.at, step.data))
+                self.files[step.inode].unsynced.append((step.at, step.data))
             case "T":
-                self.files[step.inode].since.append((step.at, None))
+                self.files[step.inode].unsynced.append((step.at, None))
             case "F" if self.seen.get(step.name) is not _FOLDER:
                 self.files[step.inode].sync()
             case "F":
@@ -203,34 +205,34 @@ class Disk:
                 raise AssertionError(f"no such record: {step.kind}")
 
     def _name(self, change: dict[str, object]) -> None:
-        self.since.append(change)
+        self.unsynced.append(change)
         _rename(self.seen, change)
 
     def _sync_folder(self, name: str) -> None:
         def is_here(change: dict[str, object]) -> bool:
             return any(str(Path(each).parent) == name for each in change)
 
-        for change in filter(is_here, self.since):
-            _rename(self.kept, change)
-        self.since = [change for change in self.since if not is_here(change)]
+        for change in filter(is_here, self.unsynced):
+            _rename(self.durable, change)
+        self.unsynced = [change for change in self.unsynced if not is_here(change)]
 
     def lose_power(self, to: Path, chance: float, source: random.Random) -> None:
-        """Put what is left into the new folder *to*; *chance* is that of what was not synced."""
-        names = dict(self.kept)
-        for change in self.since:
+        """Write what survives into the new folder *to*; unsynced data does with *chance*."""
+        names = dict(self.durable)
+        for change in self.unsynced:
             if source.random() < chance:
                 _rename(names, change)
         to.mkdir(mode=0o700)
         for name, what in sorted(names.items()):
-            place = to / Path(name).relative_to(self.root)
+            destination = to / Path(name).relative_to(self.root)
             if name.endswith(_IGNORED):
                 continue
             if what is _FOLDER:
-                place.mkdir(mode=0o700, exist_ok=True)
-            elif isinstance(what, File) and place.parent.exists():
-                handle = os.open(place, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+                destination.mkdir(mode=0o700, exist_ok=True)
+            elif isinstance(what, File) and destination.parent.exists():
+                handle = os.open(destination, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
                 with os.fdopen(handle, "wb") as out:
-                    out.write(what.left(chance, source))
+                    out.write(what.after_power_loss(chance, source))
 
 
 def _rename(names: dict[str, object], change: dict[str, object]) -> None:

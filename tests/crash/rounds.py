@@ -1,10 +1,11 @@
 """
-Rounds of: storm, kill, look at the disk, start again, agree with the peer.
+Crash test rounds: write heavily, kill, inspect the disk, restart, and converge with the peer.
 
-One node storms in a process of its own and is killed; its peer runs here and writes, too. A home
-is killed many times, and every promise of every round is looked at after each. A round may also
-take the power away: then what was not synced is lost or torn (`tests.crash.power`), at the kill
-and, to look only, at places of the storm before it.
+One node runs the workload in its own process and is killed; its peer runs here and also writes. A
+home is killed many times, and after each round the promises of all rounds are checked.
+
+A round may also simulate power loss, in which unsynced data is lost or torn (`tests.crash.power`):
+at the kill and, for inspection only, at earlier points of the workload.
 """
 
 from __future__ import annotations
@@ -36,12 +37,12 @@ from mesh.node.node import Node, open_node
 from mesh.replica.replica import Replica
 from mesh.storage import Home, SqliteStore
 from mesh.transport.tcp import text_of
-from tests.crash.homes import AGREE_S_MAX, LOOPBACK, agree, found, invite, is_member, signer_of
-from tests.crash.model import Story, broken_promises
+from tests.crash.homes import AGREE_S_MAX, LOOPBACK, converge, found, invite, wait_until_member, signer_of
+from tests.crash.model import Transcript, broken_promises
 from tests.crash.power import Disk, Step, read_trace, traced
 
 ROOT = Path(__file__).resolve().parents[2]
-#: A crash point that is not reached by then is a mistake of the test.
+#: If the crash point is not reached by then, the test itself is wrong.
 STORM_S_MAX = 60.0
 LANES = (LANE_AUTHORITY, LANE_DATA)
 
@@ -49,11 +50,11 @@ LANES = (LANE_AUTHORITY, LANE_DATA)
 @frozen
 class Kill:
     """
-    How one round ends: at a crash point, or so long after the interpreter is up.
+    How one round ends: at a crash point, or this long after the interpreter has started.
 
     Attributes:
-        outages: Losses of power that are worked out besides; none: the process alone dies.
-        full: From which write on the disk is full, and for how many writes.
+        outages: Power losses to simulate as well; with 0, only the process dies.
+        full: The first write at which the disk is full, and for how many writes.
     """
 
     point: str = ""
@@ -65,12 +66,12 @@ class Kill:
         return self.point or f"{self.after_s:.3f} s"
 
 
-#: How likely it is that a sector or a name that was not synced is there after all.
+#: Probabilities that an unsynced sector or name survives.
 CHANCES = (0.0, 0.5, 0.9, 1.0)
 
 
 class WithoutSnapshot:
-    """A store whose log is all that there is."""
+    """A store that hides its snapshot, so that the whole log is replayed."""
 
     def __init__(self, store: SqliteStore) -> None:
         self._store = store
@@ -83,8 +84,8 @@ class WithoutSnapshot:
 
 
 @define
-class Yard:
-    """A home that is killed again and again, and its peer."""
+class CrashHarness:
+    """A home that is killed repeatedly, and its peer."""
 
     home: Path
     peer: Node
@@ -92,28 +93,28 @@ class Yard:
     acknowledged: int = 0
     outages: int = 0
     refused: int = 0
-    story: list[Story] = field(factory=list)
-    #: Ids by local number, as of the last look.
+    transcripts: list[Transcript] = field(factory=list)
+    #: Entry ids by local number, as of the last inspection.
     log: list[bytes] = field(factory=list)
 
     async def round(self, kill: Kill, *, seed: int) -> None:
-        """One round; AssertionError says what was not kept."""
+        """Run one round. An AssertionError describes the broken promise."""
         self.rounds += 1
         trace = self.home.with_name(f"{self.home.name}.trace")
         before = Disk.of(self.home)
-        story = Story.read(await self._storm(kill, seed, trace))
-        for _, text in story.errors:
+        transcript = Transcript.read(await self._storm(kill, seed, trace))
+        for _, text in transcript.errors:
             assert kill.full[0] and text.startswith(("StorageError: ", "Unknown: ")), text
-        self.refused += len(story.errors)
+        self.refused += len(transcript.errors)
         if kill.outages:
             self._lose_power(before, read_trace(trace), kill.outages, random.Random(seed))
             trace.unlink()
-        self.story.append(story)
-        self.acknowledged += len(story.acknowledged) + len(story.grants)
-        await self._peer_is_alone()
-        self._look_at_disk(story)
-        self._look_at_peer()
-        await self._start_again()
+        self.transcripts.append(transcript)
+        self.acknowledged += len(transcript.acknowledged) + len(transcript.grants)
+        await self._wait_for_disconnect()
+        self._check_disk(transcript)
+        self._check_peer()
+        await self._restart()
 
     # -- the storm ------------------------------------------------------------------------------
 
@@ -132,21 +133,21 @@ class Yard:
             cwd=ROOT,
             env=environment,
         )
-        said = bytearray()
-        begun = trio.Event()
+        output = bytearray()
+        started = trio.Event()
 
         async def listen() -> None:
             assert child.stdout is not None
             async for part in child.stdout:
-                said.extend(part)
-                begun.set()
+                output.extend(part)
+                started.set()
 
-        with trio.move_on_after(STORM_S_MAX) as patience:
+        with trio.move_on_after(STORM_S_MAX) as timeout:
             try:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(listen)
                     if not kill.point:
-                        await begun.wait()
+                        await started.wait()
                         await trio.sleep(kill.after_s)
                         child.kill()
                     with_peer = trio.CancelScope()
@@ -156,17 +157,17 @@ class Yard:
             finally:
                 if child.returncode is None:
                     child.kill()
-        assert not patience.cancelled_caught, f"not reached within {STORM_S_MAX} s: {kill}"
-        # Without space for the write-ahead log's index a node does not start, and says so.
+        assert not timeout.cancelled_caught, f"not reached within {STORM_S_MAX} s: {kill}"
+        # Without space for the write-ahead log's index, a node fails to start and reports why.
         ended = [-signal.SIGKILL, 1] if kill.full[0] else [-signal.SIGKILL]
         assert child.returncode in ended, f"{kill}: ended by itself: {child.returncode}"
-        return bytes(said)
+        return bytes(output)
 
     async def _write_at_peer(self, scope: trio.CancelScope) -> None:
         root = root_worknode(self.peer.mesh_id)
         with scope:
-            made = await self.peer.submit([Create(root, "task", nonce=os.urandom(16))])
-            assert made is not None
+            submitted = await self.peer.submit([Create(root, "task", nonce=os.urandom(16))])
+            assert submitted is not None
             number = 0
             while True:
                 number += 1
@@ -174,12 +175,12 @@ class Yard:
                 await self.peer.submit([Append(root, 0, "peer", token)])
                 await trio.sleep(0.01)
 
-    async def _peer_is_alone(self) -> None:
-        """What the dead process sent has arrived, all of it."""
+    async def _wait_for_disconnect(self) -> None:
+        """Wait until everything that the killed process sent has arrived."""
         with trio.fail_after(60):
             while self._peer_is_busy():  # noqa: ASYNC110
                 await trio.sleep(0.005)
-            # A round through the engine, behind everything that waited.
+            # One request through the engine, queued behind all earlier inputs.
             await self.peer.sync_now()
 
     def _peer_is_busy(self) -> bool:
@@ -191,11 +192,11 @@ class Yard:
     def _lose_power(
         self, disk: Disk, steps: list[Step], outages: int, source: random.Random
     ) -> None:
-        """Look at what earlier outages would have left; then the home is what the last one left."""
-        places = sorted(source.choices(range(len(steps)), k=outages - 1))
+        """Check what earlier outages would have left, then replace the home with the last one."""
+        points = sorted(source.choices(range(len(steps)), k=outages - 1))
         at = 0
-        for place in [*places, len(steps)]:
-            while at < place:
+        for point in [*points, len(steps)]:
+            while at < point:
                 disk.take(steps[at])
                 at += 1
             image = self.home.with_name(f"{self.home.name}.image")
@@ -205,16 +206,16 @@ class Yard:
                 shutil.rmtree(self.home)
                 image.rename(self.home)
             else:
-                self._look_at_image(image, Story.read(bytes(disk.said)))
+                self._check_image(image, Transcript.read(bytes(disk.output)))
                 shutil.rmtree(image)
 
-    def _look_at_image(self, image: Path, story: Story) -> None:
-        seen = Yard(image, self.peer, story=[*self.story, story], log=list(self.log))
-        seen._look_at_disk(story)
+    def _check_image(self, image: Path, transcript: Transcript) -> None:
+        image_harness = CrashHarness(image, self.peer, transcripts=[*self.transcripts, transcript], log=list(self.log))
+        image_harness._check_disk(transcript)
 
     # -- the disk -------------------------------------------------------------------------------
 
-    def _look_at_disk(self, story: Story) -> None:
+    def _check_disk(self, transcript: Transcript) -> None:
         with SqliteStore(Home(self.home).database_path) as store:
             stored = list(store.entries())
             entries = [item.entry for item in stored]
@@ -222,15 +223,15 @@ class Yard:
             assert [item.n for item in stored] == list(range(1, len(stored) + 1))
             assert ids[: len(self.log)] == self.log, "a local number was used again"
             self.log = ids
-            self._look_at_chain(entries)
-            self._look_at_what_left(store, story)
-            for cursor, hlc, kind, node in story.events:
+            self._check_chain(entries)
+            self._check_sent(store, transcript)
+            for cursor, hlc, kind, node in transcript.events:
                 (event,) = store.events(cursor - 1, 1)
-                seen = (event.cursor, event.hlc, event.type, event.node.hex())
-                assert seen == (cursor, hlc, kind, node), "a cursor was used again"
+                image_harness = (event.cursor, event.hlc, event.type, event.node.hex())
+                assert image_harness == (cursor, hlc, kind, node), "a cursor was used again"
             signer, now = signer_of(self.home), Now(0, wall_ms())
             replica = Replica.load(store, signer=signer, now=now)
-            self._look_at_promises(replica)
+            self._check_promises(replica)
             from_scratch = Replica.load(WithoutSnapshot(store), signer=signer, now=now)
             assert from_scratch.state_hash() == replica.state_hash()
             assert store.check() == []
@@ -239,8 +240,8 @@ class Yard:
         author = signer_of(self.home).public
         return [e for e in entries if e.header.author == author and e.header.lane == lane]
 
-    def _look_at_chain(self, entries: list[Entry]) -> None:
-        """Own lanes are one chain each; no stamp was given out twice, whatever it stamped."""
+    def _check_chain(self, entries: list[Entry]) -> None:
+        """Check that each own log is a single chain, and that no timestamp was used twice."""
         stamps: list[int] = []
         for lane in LANES:
             own = self._own(entries, lane)
@@ -250,7 +251,7 @@ class Yard:
                 assert after.header.hlc > before.header.hlc
             stamps += [e.header.hlc for e in own]
         by_id = {entry.id.hex(): entry for entry in entries}
-        promises = [p for story in self.story for p in story.acknowledged]
+        promises = [p for transcript in self.transcripts for p in transcript.acknowledged]
         for promise in promises:
             if promise.entry:
                 assert promise.entry in by_id, "an acknowledged entry is lost"
@@ -258,46 +259,47 @@ class Yard:
             else:
                 stamps.append(promise.hlc)
         twice = {stamp for stamp, count in Counter(stamps).items() if count > 1}
-        whose = [promise for promise in promises if promise.hlc in twice]
-        assert not twice, f"a stamp was given out twice: {whose}"
-        for story in self.story:
-            assert set(story.grants) <= set(by_id), "an acknowledged grant is lost"
+        duplicates = [promise for promise in promises if promise.hlc in twice]
+        assert not twice, f"a stamp was given out twice: {duplicates}"
+        for transcript in self.transcripts:
+            assert set(transcript.grants) <= set(by_id), "an acknowledged grant is lost"
 
-    def _look_at_what_left(self, store: SqliteStore, story: Story) -> None:
-        """Whatever was sent of this node's log is on its disk, and was marked as sent."""
+    def _check_sent(self, store: SqliteStore, transcript: Transcript) -> None:
+        """Check that each own entry that was sent is on disk and was recorded as sent."""
         sent = store.meta("sent")
         marked = decode(sent, size_max=64) if sent is not None else (0, 0)
         assert isinstance(marked, tuple)
-        for lane, seq, key in story.left:
+        for lane, seq, key in transcript.sent:
             assert bytes.fromhex(key) in self.log, "something left that this node lost"
             assert seq <= marked[lane], "something left before it was marked"
 
-    def _look_at_peer(self) -> None:
-        """Whatever the peer holds of this node is on this node's disk."""
+    def _check_peer(self) -> None:
+        """Check that every entry of this node that the peer has is on this node's disk."""
         author = signer_of(self.home).public
         for lane in LANES:
             row = self.peer.replica.port.row(author, lane)
             assert row.seq == 0 or row.head in self.log, "the peer has what this node lost"
 
-    def _look_at_promises(self, replica: Replica) -> None:
-        for number, story in enumerate(self.story, start=1):
-            broken = broken_promises(story, replica)
+    def _check_promises(self, replica: Replica) -> None:
+        for number, transcript in enumerate(self.transcripts, start=1):
+            broken = broken_promises(transcript, replica)
             assert not broken, f"of round {number}: {broken}"
 
     # -- after it -------------------------------------------------------------------------------
 
-    async def _start_again(self) -> None:
+    async def _restart(self) -> None:
         options = {"listen": (), "mdns": False, "peers": self.peer.listen_addresses}
         async with open_node(self.home, **options) as node:
-            await is_member(node)
+            await wait_until_member(node)
             with trio.fail_after(AGREE_S_MAX):
-                # Rows that were found at the start wait for the peer's word before they are sealed.
+                # LOCAL writes found at start-up wait for the peer's report before they enter the
+                # log.
                 while len(node.replica.pending):
                     await node.seal()
                     await trio.sleep(0.005)
-            await agree(node, self.peer)
+            await converge(node, self.peer)
             for replica in (node.replica, self.peer.replica):
-                self._look_at_promises(replica)
+                self._check_promises(replica)
                 assert replica.forked() == []
                 assert replica.counts()["parked"] == replica.counts()["undecided"] == 0
             assert node.status()["blocked"] == ""
@@ -305,9 +307,9 @@ class Yard:
 
 
 @asynccontextmanager
-async def yard(folder: Path, *, storms: str) -> AsyncIterator[Yard]:
+async def crash_harness(folder: Path, *, storms: str) -> AsyncIterator[CrashHarness]:
     """
-    A founder and a member of whom one *storms*: "founder" or "member".
+    Start a founder and a member; *storms*, "founder" or "member", runs the workload.
 
     A member's first round begins before it has joined.
     """
@@ -315,10 +317,10 @@ async def yard(folder: Path, *, storms: str) -> AsyncIterator[Yard]:
     async with open_node(home, listen=LOOPBACK, mdns=False) as founder:
         await invite(founder, other)
         if storms == "member":
-            yield Yard(other, founder)
+            yield CrashHarness(other, founder)
             return
         peers = founder.listen_addresses
         async with open_node(other, listen=LOOPBACK, mdns=False, peers=peers) as member:
-            await agree(founder, member)
+            await converge(founder, member)
     async with open_node(other, listen=LOOPBACK, mdns=False) as member:
-        yield Yard(home, member)
+        yield CrashHarness(home, member)

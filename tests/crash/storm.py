@@ -1,18 +1,18 @@
 """
-A real node under a storm of writes, until it is killed: run as a process of its own.
+A real node under a heavy write workload until it is killed; runs in its own process.
 
     python -m tests.crash.storm HOME ROUND SEED HOST:PORT
 
-Each line on standard output is a JSON list. What is submitted is said before, what is acknowledged
-after; so whoever reads the pipe of the dead process knows what must be there and what may be.
+Each line on standard output is a JSON list. A request is printed before it is submitted and again
+after it is acknowledged, so the killed process's output shows what must survive and what may.
 
     ["begin"]                                the interpreter is up, nothing is open yet
-    ["submit", id, [step…]]                  about to be asked; see `tests.crash.model`
-    ["ack", id, hlc, entry]                  durable, as the node says
-    ["granted", id, grant]                   the same of an authority entry
+    ["submit", id, [step…]]                  about to be submitted; see `tests.crash.model`
+    ["ack", id, hlc, entry]                  acknowledged as durable
+    ["granted", id, grant]                   the same for an authority entry
     ["left", lane, seq, id]                  an own entry is about to be sent
-    ["event", cursor, hlc, type, node]       a subscriber was told
-    ["error", id, text]                      nothing of the sort is expected
+    ["event", cursor, hlc, type, node]       a subscriber received an event
+    ["error", id, text]                      an unexpected error
 """
 
 from __future__ import annotations
@@ -51,23 +51,23 @@ from mesh.node.links import Links
 from mesh.node.node import Node, open_node
 from mesh.replica.write.writer import Submitted
 from mesh.transport.tcp import parse_address
-from tests.crash.homes import grant_join, is_member, signer_of
+from tests.crash.homes import grant_join, wait_until_member, signer_of
 
 WRITERS = 4
 #: Pauses between two writes of one writer, so that batches of one and of many both occur.
 PAUSES_S = (0.0, 0.0, 0.0, 0.004)
 
-#: Pause after a refusal, which comes at once.
+#: Pause after a refusal, which is immediate.
 REFUSED_S = 0.02
 
 
-def say(*row: object) -> None:
-    # One write per line: a kill leaves whole lines, and a last one that is cut short.
+def report(*row: object) -> None:
+    # One write per line, so that a kill truncates at most the last line.
     os.write(1, json.dumps(row).encode() + b"\n")
 
 
 def step_of(write: Write, author: bytes) -> list[object]:
-    """A write as the model reads it."""
+    """Convert a write to the form that the model reads."""
     match write:
         case Create(parent=parent, nonce=nonce):
             assert nonce is not None
@@ -89,7 +89,7 @@ def step_of(write: Write, author: bytes) -> list[object]:
 
 @define(eq=False)
 class Writer:
-    """One task that writes, waits for the answer, and writes again; its cells are its own."""
+    """A task that writes to its own cells, waiting for each reply before the next write."""
 
     node: Node
     rnd: random.Random
@@ -103,8 +103,8 @@ class Writer:
         root = root_worknode(self.node.mesh_id)
         creates = [Create(root, "task", nonce=self.rnd.randbytes(16)) for _ in range(3)]
         author = self.node.node_key
-        places = [worknode_id(root, 0, author + (c.nonce or b"")) for c in creates]
-        self.task, *self.folders = places
+        created = [worknode_id(root, 0, author + (c.nonce or b"")) for c in creates]
+        self.task, *self.folders = created
         while not await self.submit(creates):
             pass
         for k in itertools.count(1):
@@ -117,7 +117,8 @@ class Writer:
                 await self.submit([self.rnd.choice(self.local_writes(k))], LOCAL)
             case 3:
                 label = f"{self.name}.{k}"
-                # Removing what was never added is no operation: its answer has no stamp of its own.
+                # Removing a value that was never added is a no-op, so its reply has no timestamp of
+                # its own.
                 if await self.submit([AddToSet(self.task, 0, "labels", label)]):
                     self.labels.append(label)
             case 4 if self.labels:
@@ -129,10 +130,10 @@ class Writer:
                 # As `mesh sync` does; this is also when a snapshot is taken.
                 await self.seal()
             case 5 | 6:
-                # Another session: a group of its own, and at first a grant of its own.
+                # Another session gets its own entry and, the first time, its own grant.
                 session = self.rnd.choice(["agent", f"agent-{self.name}-{k % 3}"])
-                said = [Append(self.task, 0, "said", f"{self.name}.{k}")]
-                await self.submit(said, session=session)
+                appends = [Append(self.task, 0, "said", f"{self.name}.{k}")]
+                await self.submit(appends, session=session)
             case _:
                 await self.submit(self.rnd.choice(self.shared_writes(k)))
 
@@ -159,24 +160,24 @@ class Writer:
     async def submit(
         self, writes: Sequence[Write], level: str = EVENTUAL, *, session: str = ""
     ) -> bool:
-        """Say it, ask for it, say what came of it; whether it was acknowledged."""
+        """Print the request, submit it and print the outcome. Return if it was acknowledged."""
         number = next(self.ids)
-        say("submit", number, [step_of(write, self.node.node_key) for write in writes])
+        report("submit", number, [step_of(write, self.node.node_key) for write in writes])
         try:
             done = await self.node.submit(writes, session=session, level=level)
         except MeshError as error:
-            say("error", number, f"{type(error).__name__}: {error} ({error.__cause__!r})")
+            report("error", number, f"{type(error).__name__}: {error} ({error.__cause__!r})")
             await trio.sleep(REFUSED_S)
             return False
         assert isinstance(done, Submitted)
-        say("ack", number, done.hlc, done.entry.hex())
+        report("ack", number, done.hlc, done.entry.hex())
         return True
 
     async def seal(self) -> None:
         try:
             await self.node.seal()
         except MeshError as error:
-            say("error", next(self.ids), f"{type(error).__name__}: {error} ({error.__cause__!r})")
+            report("error", next(self.ids), f"{type(error).__name__}: {error} ({error.__cause__!r})")
             await trio.sleep(REFUSED_S)
 
     async def grant(self) -> None:
@@ -185,44 +186,44 @@ class Writer:
         try:
             granted = await grant_join(self.node, key, expires_ms=wall_ms() + 600_000)
         except MeshError as error:
-            say("error", number, f"{type(error).__name__}: {error} ({error.__cause__!r})")
+            report("error", number, f"{type(error).__name__}: {error} ({error.__cause__!r})")
             return
-        say("granted", number, granted.hex())
+        report("granted", number, granted.hex())
 
 
-async def tell(node: Node) -> None:
-    """Say what subscribers are told."""
+async def report_events(node: Node) -> None:
+    """Print the events that subscribers receive."""
     with node.subscribe() as events:
         async for event in events:
-            say("event", event.cursor, event.hlc, event.type, event.node.hex())
+            report("event", event.cursor, event.hlc, event.type, event.node.hex())
 
 
-def tell_what_leaves(author: bytes) -> None:
-    """Say which own entries are handed to a link, before they are."""
+def report_sent_entries(author: bytes) -> None:
+    """Print each own entry before it is handed to a link."""
     send = Links.send
 
-    def telling(links: Links, number: int, data: bytes) -> bool:
+    def reporting_send(links: Links, number: int, data: bytes) -> bool:
         message = decode_message(data, size_max=len(data))
         if isinstance(message, Push | Entries):
             for raw in message.entries:
                 entry = decode_entry(raw)
                 if entry.header.author == author:
-                    say("left", entry.header.lane, entry.header.seq, entry.id.hex())
+                    report("left", entry.header.lane, entry.header.seq, entry.id.hex())
         return send(links, number, data)
 
-    # For all of this process, which runs one node.
-    Links.send = telling  # type: ignore[method-assign]
+    # Patched for the whole process, which runs only one node.
+    Links.send = reporting_send  # type: ignore[method-assign]
 
 
 async def storm(home: Path, number: int, seed: int, peer: str) -> None:
     rnd = random.Random(f"{seed}/{number}")
     ids = itertools.count(1)
-    say("begin")
-    tell_what_leaves(signer_of(home).public)
+    report("begin")
+    report_sent_entries(signer_of(home).public)
     options = {"listen": (), "mdns": False, "peers": [parse_address(peer)]}
     async with open_node(home, **options) as node, trio.open_nursery() as nursery:
-        await is_member(node)
-        nursery.start_soon(tell, node)
+        await wait_until_member(node)
+        nursery.start_soon(report_events, node)
         for index in range(WRITERS):
             own = random.Random(rnd.random())
             nursery.start_soon(Writer(node, own, f"{number}.{index}", ids).run)

@@ -15,27 +15,27 @@ import pytest
 from attrs import evolve
 
 from mesh.node import crashpoints
-from tests.crash.rounds import ROOT, Kill, yard
+from tests.crash.rounds import ROOT, Kill, crash_harness
 
 TALLY: Final = ROOT / ".slow" / "crash.jsonl"
 #: Pairs of homes in the long run; each is killed at all crash points and as often at random.
 CAMPAIGNS: Final = 8
 KILLS_MIN: Final = 200
-#: Outages worked out for each kill that has any: the last one is what the next round begins with.
+#: Outages simulated per kill that has any; the next round starts from the last one.
 OUTAGES: Final = 10
 
 
 def kills_of(seed: int, *, points: tuple[str, ...], at_random: int, outages: int = 0) -> list[Kill]:
     """
-    Each of *points* once, and so many at random times, in an order of the seed's.
+    Return a kill at each of *points* and *at_random* timed ones, in a seeded order.
 
-    Every other one with *outages*, if any; over four seeds each point with and without them.
+    Every other kill has *outages*, if any; over four seeds each point runs with and without them.
     """
     rnd = random.Random(seed)
     kills = [Kill(point=f"{point}:{rnd.randint(1, 40)}") for point in points]
     kills += [Kill(after_s=rnd.uniform(0.0, 0.5)) for _ in range(at_random)]
     if outages:
-        # Founder and member storm by turns, so each of them gets both halves in four seeds.
+        # Founder and member alternate as the victim, so each gets both halves within four seeds.
         half = seed // 2 % 2
         kills[half::2] = [evolve(kill, outages=outages) for kill in kills[half::2]]
     rnd.shuffle(kills)
@@ -47,23 +47,23 @@ async def test_acknowledged_writes_survive_sigkill(tmp_path: Path, storms: str) 
     seed = 48213 if storms == "founder" else 48214
     # Every other crash point here, the rest in the other case.
     points = crashpoints.NAMES[storms == "founder" :: 2]
-    async with yard(tmp_path, storms=storms) as made:
+    async with crash_harness(tmp_path, storms=storms) as harness:
         for kill in kills_of(seed, points=points, at_random=2):
-            await made.round(kill, seed=seed)
-        assert made.acknowledged > 10 * made.rounds
+            await harness.round(kill, seed=seed)
+        assert harness.acknowledged > 10 * harness.rounds
 
 
 async def campaign(folder: Path, seed: int) -> dict[str, int]:
-    """All crash points and as many random kills, on one home."""
+    """Kill one home at all crash points, and as often at random times."""
     points = crashpoints.NAMES
-    async with yard(folder, storms=("founder", "member")[seed % 2]) as made:
+    async with crash_harness(folder, storms=("founder", "member")[seed % 2]) as harness:
         for kill in kills_of(seed, points=points, at_random=len(points), outages=OUTAGES):
-            await made.round(kill, seed=seed)
+            await harness.round(kill, seed=seed)
         return {
             "seed": seed,
-            "kills": made.rounds,
-            "outages": made.outages,
-            "acknowledged": made.acknowledged,
+            "kills": harness.rounds,
+            "outages": harness.outages,
+            "acknowledged": harness.acknowledged,
         }
 
 
@@ -86,5 +86,5 @@ async def test_two_hundred_kills_lose_nothing(tmp_path: Path) -> None:
         "0 lost, 0 forks"
     )
     assert kills >= KILLS_MIN
-    # The next run begins anew.
+    # The next run starts from scratch.
     TALLY.unlink()

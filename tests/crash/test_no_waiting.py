@@ -29,11 +29,11 @@ from tests.crash.rounds import ROOT
 from tests.mesh.replica.world import TODAY_MS, admit, new_mesh, node_of, seed
 from tests.mesh.replica.world import Node as World
 
-#: Longer than the worst disk of a busy machine, shorter than any time-out of the network.
+#: Longer than the slowest disk of a busy machine, shorter than any network timeout.
 ANSWER_S_MAX = 3.0
 
 
-# By structure: the answer is among the effects of the write's own batch.
+# By construction: the reply is among the effects of the write's own batch.
 
 
 def engine_of(world: World) -> Engine:
@@ -42,7 +42,7 @@ def engine_of(world: World) -> Engine:
 
 
 def linked(engine: Engine, peer: bytes, now: Now) -> None:
-    """A link on which the peer has said hello and will say nothing more."""
+    """Open a link on which the peer sends its hello and nothing more."""
     engine.handle(LinkOpened(1, peer, False, None, b"h" * 32), now)
     roots = engine.replica.port.roots()
     hello = Hello(1, 1, 0, "test", 1, *roots, (None, None), (), "", TODAY_MS)
@@ -70,7 +70,7 @@ def test_write_response_needs_only_the_disk(level: str, network: str) -> None:
         effects += engine.flush(world.now)
         kinds = [type(effect) for effect in effects]
         assert effects[kinds.index(Reply)].request == number  # type: ignore[union-attr]
-        # First the disk, then the answer; whatever is sent or dialled is no condition of it.
+        # The commit precedes the reply, which depends on no send or dial.
         assert kinds.index(Persist) < kinds.index(Reply)
         assert not {Send, Connect} & set(kinds[: kinds.index(Reply)])
         world.run(effects)
@@ -92,7 +92,7 @@ async def write_often(node: Node, *, times: int) -> None:
 
 async def test_unresponsive_peers_delay_no_write(tmp_path: Path) -> None:
     home = found(tmp_path / "a")
-    # Nobody accepts, so the kernel does; and nobody is at the last one.
+    # The kernel accepts connections that no process reads; nothing listens on the last port.
     holes = await trio.open_tcp_listeners(0, host="127.0.0.1", backlog=8)
     port = holes[0].socket.getsockname()[1]
     peers = [("127.0.0.1", port), ("127.0.0.1", 1), ("192.0.2.1", 7)]
@@ -105,7 +105,7 @@ async def test_unresponsive_peers_delay_no_write(tmp_path: Path) -> None:
 
 @asynccontextmanager
 async def frozen(home: Path, node: Node) -> AsyncIterator[None]:
-    """A member in a process of its own that is linked, and then stopped in the midst of things."""
+    """Run a connected member in its own process, and suspend it while it is working."""
     (address,) = node.listen_addresses
     child = await trio.lowlevel.open_process(
         [sys.executable, "-m", "tests.crash.storm", str(home), "1", "1", text_of(address)],

@@ -18,25 +18,25 @@ from tests.mesh.replica.world import TODAY_MS, node_of, seed
 DAY_MS = 86_400_000
 
 
-async def everything(made: Bench) -> None:
-    """Writes of all kinds, a grant, entries of a peer, seals: together and one by one."""
-    await made.link_up()
-    other = node_of(made.mesh, made.peer, made.mesh.grants)
+async def run_all_request_kinds(harness: Bench) -> None:
+    """Submit all kinds of writes, a grant, peer entries and seals, together and one by one."""
+    await harness.link_up()
+    other = node_of(harness.mesh, harness.peer, harness.mesh.grants)
 
     async def submit(number: int, level: str = "eventual", session: str = "") -> None:
-        create = Create(made.root, "task", nonce=bytes([number]) * 16)
-        await made.driver.request(lambda n: Submit(n, (create,), session=session))
-        writes = (Increment(made.root, 0, "ticks", 1), Append(made.root, 0, "notes", number))
-        await made.driver.request(lambda n: Submit(n, writes, level, session))
+        create = Create(harness.root, "task", nonce=bytes([number]) * 16)
+        await harness.driver.request(lambda n: Submit(n, (create,), session=session))
+        writes = (Increment(harness.root, 0, "ticks", 1), Append(harness.root, 0, "notes", number))
+        await harness.driver.request(lambda n: Submit(n, writes, level, session))
 
     async def grant() -> None:
         key, exp_ms = seed("join"), TODAY_MS + DAY_MS
-        ask = (key, JOIN, (made.root,), MEMBER, 8, exp_ms)
-        await made.driver.request(lambda n: IssueGrant(n, *ask))
+        ask = (key, JOIN, (harness.root,), MEMBER, 8, exp_ms)
+        await harness.driver.request(lambda n: IssueGrant(n, *ask))
 
     async def from_peer(number: int) -> None:
-        other.write(Create(made.root, "task", nonce=bytes([number]) * 16))
-        await made.receive(other.log()[-1])
+        other.write(Create(harness.root, "task", nonce=bytes([number]) * 16))
+        await harness.receive(other.log()[-1])
 
     async with trio.open_nursery() as nursery:
         for number in range(8):
@@ -44,34 +44,34 @@ async def everything(made: Bench) -> None:
             nursery.start_soon(from_peer, 100 + number)
         nursery.start_soon(submit, 50, "eventual", "agent")
         nursery.start_soon(grant)
-        nursery.start_soon(made.driver.request, SyncNow)
-    await made.driver.request(Seal)
-    await made.settle()
+        nursery.start_soon(harness.driver.request, SyncNow)
+    await harness.driver.request(Seal)
+    await harness.settle()
 
 
 async def test_nothing_is_seen_before_it_is_on_disk(autojump_clock: object) -> None:
-    async with running() as made:
-        await everything(made)
-        assert made.watch.early == []
-        replies = made.sent(Reply)
+    async with running() as harness:
+        await run_all_request_kinds(harness)
+        assert harness.watch.early == []
+        replies = harness.sent(Reply)
         assert len(replies) >= 20
-        assert len(made.sent(tuple)) >= 10
-        own = [e.entry for e in made.store.entries() if e.entry.header.author == made.watch.author]
+        assert len(harness.sent(tuple)) >= 10
+        own = [e.entry for e in harness.store.entries() if e.entry.header.author == harness.watch.author]
         fresh = {entry.id for entry in own[2:]}
-        assert made.sent(Push)
-        assert fresh <= made.watch.pushed
+        assert harness.sent(Push)
+        assert fresh <= harness.watch.pushed
 
 
-class Hasty(Driver[Engine]):
-    """The effects first, the disk after them: the mistake that the promise forbids."""
+class EffectsFirstDriver(Driver[Engine]):
+    """A faulty driver that executes the effects before it commits."""
 
     async def _commit(self, effects: list[Effect]) -> None:
         self._execute_all(effects)
         await super()._commit(effects)
 
 
-class Parallel(Driver[Engine]):
-    """Answers while the disk still works."""
+class EarlyReplyDriver(Driver[Engine]):
+    """A faulty driver that replies while the commit is still in progress."""
 
     async def _commit(self, effects: list[Effect]) -> None:
         async with trio.open_nursery() as nursery:
@@ -81,7 +81,7 @@ class Parallel(Driver[Engine]):
 
 
 async def test_a_driver_that_does_not_wait_is_caught(autojump_clock: object) -> None:
-    for kind in (Hasty, Parallel):
-        async with running(kind) as made:
-            await everything(made)
-            assert len(made.watch.early) > 10, f"{kind.__name__} was not caught"
+    for kind in (EffectsFirstDriver, EarlyReplyDriver):
+        async with running(kind) as harness:
+            await run_all_request_kinds(harness)
+            assert len(harness.watch.early) > 10, f"{kind.__name__} was not caught"

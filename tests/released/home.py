@@ -1,12 +1,12 @@
 """
-A small home with something of everything in it, and what its version shows of it.
+A small sample home with every kind of data, and the output that its version gives for it.
 
-To keep one of a new format, run this with the Python of the version that is released:
+To record one in a new format, run this with the Python of the released version:
 
     python tests/released/home.py format-1
 
-It writes `format-1.tar.xz` and `format-1.json` beside this file. Only what all versions have is
-used here: commands, and the node in Python.
+It writes `format-1.tar.xz` and `format-1.json` next to this file. It uses only what all versions
+have: commands, and the node's Python API.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ from mesh.worknode.kinds import NS_CONFIG
 from mesh.worknode.schema import Field, Kind
 
 HERE = Path(__file__).parent
-#: What of `status` belongs to the home, and not to the moment.
-OF_THE_HOME = ("mesh_id", "mesh_name", "node_id", "name", "members", "entries", "worknodes")
-OF_THE_STATE = ("state_hash", "frontier_hash", "forks", "parked", "undecided", "blocked")
-#: Neither makes a home; a lock or a socket would be another process's.
-PASSING = ("run", "node.lock", "node.log", "mesh.db-shm")
+#: Keys of `status` that depend on the home rather than on the time.
+HOME_KEYS = ("mesh_id", "mesh_name", "node_id", "name", "members", "entries", "worknodes")
+STATE_KEYS = ("state_hash", "frontier_hash", "forks", "parked", "undecided", "blocked")
+#: Files that are not part of a home; a lock or socket would belong to another process.
+TRANSIENT = ("run", "node.lock", "node.log", "mesh.db-shm")
 IMPORTED = (
     {"id": "x-1", "title": "Landing page", "status": "open", "issue_type": "epic"},
     {
@@ -56,22 +56,22 @@ IMPORTED = (
 
 
 async def _views(home: Path) -> dict[str, Any]:
-    told: list[Any] = []
+    events: list[Any] = []
 
-    async def tell(item: Any) -> None:
-        told.append(item)
+    async def collect(item: Any) -> None:
+        events.append(item)
         await trio.lowlevel.checkpoint()
 
     async with open_node(home, listen=(), mdns=False, is_offline=True) as node:
-        context = Context(node, is_running=True, emit=tell, has_listener=True)
+        context = Context(node, is_running=True, emit=collect, has_listener=True)
 
         async def ask(name: str, **arguments: object) -> Any:
             return await perform(context, OPERATIONS[name], arguments)
 
         status = await ask("status")
         listed, archived = await ask("list"), await ask("list", archived=True)
-        found = {
-            "status": {key: status[key] for key in (*OF_THE_HOME, *OF_THE_STATE)},
+        results = {
+            "status": {key: status[key] for key in (*HOME_KEYS, *STATE_KEYS)},
             "list": listed,
             "archived": archived,
             "tree": await ask("tree"),
@@ -80,13 +80,13 @@ async def _views(home: Path) -> dict[str, Any]:
         }
         # The first event has the number 1.
         await ask("watch", cursor=0, limit=node.replica.next_cursor - 1)
-        return {**found, "events": told}
+        return {**results, "events": events}
 
 
 def views(home: Path) -> dict[str, Any]:
-    """All that is shown of *home* without the network, as JSON."""
-    found: dict[str, Any] = json.loads(json.dumps(trio.run(_views, home)))
-    return found
+    """Return everything that *home* shows without the network, as JSON."""
+    results: dict[str, Any] = json.loads(json.dumps(trio.run(_views, home)))
+    return results
 
 
 async def _define_a_kind(home: Path) -> None:
@@ -96,16 +96,16 @@ async def _define_a_kind(home: Path) -> None:
         await node.submit([SetRegister(node.replica.store.root, NS_CONFIG, "kind:survey", value)])
 
 
-def mesh(home: Path, *words: str) -> Any:
-    """The data that a command answers."""
-    command = [sys.executable, "-m", "cli", "--home", str(home), "--json", *words]
+def mesh(home: Path, *arguments: str) -> Any:
+    """Run a command and return the data of its response."""
+    command = [sys.executable, "-m", "cli", "--home", str(home), "--json", *arguments]
     run = subprocess.run(command, capture_output=True, text=True, check=False)
     assert run.returncode == 0, run
     return json.loads(run.stdout)["data"]
 
 
 def _work(home: Path, other: Path, imported: Path) -> None:
-    """Two members on loopback, each with a part in it."""
+    """Run two members on loopback, both of which write."""
     apart = ("--listen", "127.0.0.1:0", "--no-mdns")
     mesh(home, "init", "--name", "acme", "--node-name", "laptop")
     trio.run(_define_a_kind, home)
@@ -120,21 +120,21 @@ def _work(home: Path, other: Path, imported: Path) -> None:
     mesh(home, "import", "beads", str(imported))
     ticket = mesh(home, "invite")["tickets"][0]
     mesh(other, "join", ticket, "--name", "server", *apart)
-    # Apart from each other, both write to the same fields.
+    # While disconnected, both write to the same fields.
     mesh(other, "down")
-    for place, word in ((home, "one"), (other, "two")):
-        mesh(place, "update", plan, "--set", f"title={word}", "--add", f"labels={word}")
-        mesh(place, "update", plan, "--remove", "retry_count=1", "--set", "status=completed")
-        mesh(place, "update", survey, "--set", f"answers={word}")
+    for member, word in ((home, "one"), (other, "two")):
+        mesh(member, "update", plan, "--set", f"title={word}", "--add", f"labels={word}")
+        mesh(member, "update", plan, "--remove", "retry_count=1", "--set", "status=completed")
+        mesh(member, "update", survey, "--set", f"answers={word}")
     mesh(other, "create", "Made by the other", "--under", project, "--session", "builder")
     mesh(other, "up", *apart)
     mesh(other, "sync", "--wait")
-    gone = mesh(home, "create", "Not needed", "--session", "tidy")["id"]
-    mesh(home, "create", "Nor this", "--under", gone)
+    archived = mesh(home, "create", "Not needed", "--session", "tidy")["id"]
+    mesh(home, "create", "Nor this", "--under", archived)
     mesh(home, "move", survey, "--under", project)
-    mesh(home, "archive", gone)
+    mesh(home, "archive", archived)
     mesh(home, "sync", "--wait")
-    # The last write waits to be sealed when the node is killed.
+    # The last write is still pending when the node is killed.
     mesh(home, "down")
     pid = mesh(home, "up", *apart)["pid"]
     mesh(home, "update", survey, "--local", "--set", "progress=40")
@@ -142,7 +142,7 @@ def _work(home: Path, other: Path, imported: Path) -> None:
 
 
 def pack(name: str) -> None:
-    """Make the home, note what is shown of it, and keep both."""
+    """Create the home, record its output, and save both."""
     with tempfile.TemporaryDirectory() as folder:
         home, other = Path(folder, "home"), Path(folder, "other")
         imported = Path(folder, "export.jsonl")
@@ -151,17 +151,17 @@ def pack(name: str) -> None:
             _work(home, other, imported)
         finally:
             mesh(other, "down")
-        # As it was left, before anybody opens it again.
+        # Archive it as it was left, before anything opens it again.
         with tarfile.open(HERE / f"{name}.tar.xz", "w:xz") as archive:
             archive.add(home, "home", filter=archived_file)
-        shown = json.dumps(views(home), indent=1, ensure_ascii=False)
-        (HERE / f"{name}.json").write_text(shown + "\n")
+        output = json.dumps(views(home), indent=1, ensure_ascii=False)
+        (HERE / f"{name}.json").write_text(output + "\n")
 
 
 def archived_file(file: tarfile.TarInfo) -> tarfile.TarInfo | None:
     file.uid = file.gid = 0
     file.uname = file.gname = ""
-    return None if Path(file.name).name in PASSING else file
+    return None if Path(file.name).name in TRANSIENT else file
 
 
 def extract(path: Path, folder: Path) -> None:

@@ -37,18 +37,18 @@ def test_released_home_shows_the_same_state(release: str, home: Path) -> None:
 
 def test_released_home_can_be_written_and_reopened(release: str, home: Path) -> None:
     old = views(home)
-    some = next(each["id"] for each in old["list"] if each["title"] == "Read it")
-    perform(home, "update", {"node": some, "set": [["status", "completed"]]})
-    perform(home, "create", {"title": "Written today", "under": some})
+    task = next(item["id"] for item in old["list"] if item["title"] == "Read it")
+    perform(home, "update", {"node": task, "set": [["status", "completed"]]})
+    perform(home, "create", {"title": "Written today", "under": task})
     once = views(home)
-    assert {each["id"] for each in old["list"]} < {each["id"] for each in once["list"]}
+    assert {item["id"] for item in old["list"]} < {item["id"] for item in once["list"]}
     assert once["status"]["entries"] > old["status"]["entries"]
     assert once["status"]["state_hash"] != old["status"]["state_hash"]
     assert views(home) == once
 
 
 def test_upgraded_home_is_readable_without_its_first_page(home: Path) -> None:
-    """Tables that came later stand elsewhere in it than in a new home, which lends that page."""
+    """Tables added later are on other pages than in a new home, which supplies the first page."""
     entries = views(home)["status"]["entries"]
     with (home / "mesh.db").open("r+b") as file:
         file.write(bytes(4096))
@@ -56,12 +56,12 @@ def test_upgraded_home_is_readable_without_its_first_page(home: Path) -> None:
 
 
 async def test_task_history_matches_the_expected_values(home: Path) -> None:
-    """Its snapshot knows no courses, so it is folded anew."""
+    """Its snapshot has no task histories, so the log is replayed."""
     async with open_node(home, listen=(), mdns=False, is_offline=True) as node:
-        store, found = node.replica.store, []
+        store, histories = node.replica.store, []
         for task in store.worknodes:
             cell = store.cell(task, (*STATUS, REGISTER))
             if isinstance(cell, RegisterCell):
-                found.append(cell.value)
+                histories.append(cell.value)
                 assert store.course(task).status == cell.value
-    assert set(found) == {"completed", "pending"}
+    assert set(histories) == {"completed", "pending"}

@@ -19,7 +19,7 @@ from mesh.node.parts import replay
 from mesh.node.recorder import DATABASE, INPUTS, frames
 from mesh.node.recording_codec import pack
 from mesh.node.replay import ReplayResult
-from tests.crash.homes import LOOPBACK, agree, found, full, invite, is_member, signer_of
+from tests.crash.homes import LOOPBACK, converge, found, full, invite, wait_until_member, signer_of
 
 Frame = tuple[object, ...]
 
@@ -29,38 +29,38 @@ async def recorded(home: Path, record: Path, *peers: Node) -> AsyncIterator[Node
     addresses = [address for peer in peers for address in peer.listen_addresses]
     options = {"listen": LOOPBACK, "mdns": False, "peers": addresses, "record": record}
     async with open_node(home, **options) as node:
-        await is_member(node)
+        await wait_until_member(node)
         yield node
 
 
 async def work(node: Node, shared: bytes, *, session: str = "") -> None:
-    """One of each write, on a Worknode of its own and on one that all write."""
+    """Make one write of each kind, on the node's own Worknode and on a shared one."""
     root, nonce = root_worknode(node.mesh_id), os.urandom(16)
-    mine = worknode_id(root, 0, node.node_key + nonce)
+    own_item = worknode_id(root, 0, node.node_key + nonce)
     await node.submit([Create(root, "task", nonce=nonce)], session=session)
-    for at in (mine, shared):
+    for at in (own_item, shared):
         await node.submit([SetRegister(at, 0, "title", node.name)], session=session)
         await node.submit([AddToSet(at, 0, "labels", "a"), Increment(at, 0, "spent", 2)])
         await node.submit([RemoveFromSet(at, 0, "labels", "a"), Append(at, 0, "notes", "x")])
         await node.submit([Increment(at, 1, "ticks", 1)], level=LOCAL)
-    await node.submit([Move(shared, mine)])
+    await node.submit([Move(shared, own_item)])
 
 
-def cut(*nodes: Node) -> None:
-    """Every link of these is closed; they dial again by themselves."""
+def disconnect(*nodes: Node) -> None:
+    """Close all links of these nodes; they redial by themselves."""
     for node in nodes:
         node._parts.links.reset("cut by the test")
 
 
 async def linked(founder: Node, *members: Node) -> None:
-    """Every member has found the founder again; not all know of each other's addresses."""
+    """Wait until every member has reconnected to the founder, whose address all of them know."""
     with trio.fail_after(20):
         while len(founder._parts.links.open) < len(members):  # noqa: ASYNC110
             await trio.sleep(0.01)
 
 
 async def run_together(folder: Path, *, nodes: int) -> list[tuple[Path, Path]]:
-    """All write, are parted, write on, meet again; (home, recording) of each run of a node."""
+    """Write, partition, write again and reconnect; return (home, recording) for each run."""
     runs = [(folder / f"{i}", folder / f"rec{i}") for i in range(nodes)]
     runs.append((folder / "1", folder / "again"))
     found(folder / "0")
@@ -74,25 +74,25 @@ async def run_together(folder: Path, *, nodes: int) -> list[tuple[Path, Path]]:
             running.append(await stack.enter_async_context(recorded(home, record, running[0])))
         await invite(running[0], runs[1][0])
         async with recorded(*runs[1], running[0]) as second:
-            await agree(*running, second)
+            await converge(*running, second)
             for node in (*running, second):
                 await work(node, shared)
             await linked(*running, second)
-            cut(*running, second)
+            disconnect(*running, second)
             for node in (*running, second):
                 await work(node, shared, session="agent")
             await linked(*running, second)
             for node in (*running, second):
                 await node.seal()
-            await agree(*running, second)
-        # One is away for a while, with its own writes unseen.
+            await converge(*running, second)
+        # One node is away for a while, and the others have not seen its writes.
         for node in running:
             await work(node, shared)
         async with recorded(*runs[-1], *running) as second:
             await work(second, shared)
             for node in (*running, second):
                 await node.seal()
-            await agree(*running, second)
+            await converge(*running, second)
     return runs
 
 
@@ -117,7 +117,7 @@ async def test_recorded_run_replays_identically(tmp_path: Path, nodes: int) -> N
         assert result.state_hash == result.recorded_state_hash
         if record.name != "rec1":
             hashes.add(result.state_hash)
-    # They agreed, so their replays do; the first run of the second node ended before that.
+    # They converged, so their replays do; the second node's first run ended before that.
     assert len(hashes) == 1
 
 
@@ -139,7 +139,7 @@ async def test_run_with_disk_errors_replays_identically(tmp_path: Path) -> None:
 
 
 def rewrite(record: Path, to: Path, change: Callable[[list[Frame]], Sequence[Frame]]) -> Path:
-    """A recording like *record*, with other frames."""
+    """Copy the recording *record* to *to*, with changed frames."""
     to.mkdir()
     (to / DATABASE).write_bytes((record / DATABASE).read_bytes())
     with (to / INPUTS).open("wb") as file:
@@ -149,7 +149,7 @@ def rewrite(record: Path, to: Path, change: Callable[[list[Frame]], Sequence[Fra
     return to
 
 
-def places(recording: list[Frame], kind: type) -> list[int]:
+def indexes_of(recording: list[Frame], kind: type) -> list[int]:
     return [
         index
         for index, frame in enumerate(recording)
@@ -163,20 +163,20 @@ async def test_a_replay_that_misses_or_changes_an_input_is_noticed(tmp_path: Pat
 
     def dropping(kind: type, number: int) -> Callable[[list[Frame]], list[Frame]]:
         def change(recording: list[Frame]) -> list[Frame]:
-            del recording[places(recording, kind)[number]]
+            del recording[indexes_of(recording, kind)[number]]
             return recording
 
         return change
 
     def later(recording: list[Frame]) -> list[Frame]:
-        at = places(recording, Submit)[3]
+        at = indexes_of(recording, Submit)[3]
         kind, mono_ms, wall_ms, item = recording[at]
         assert isinstance(wall_ms, int)
         recording[at] = (kind, mono_ms, wall_ms + 1, item)
         return recording
 
     def swapped(recording: list[Frame]) -> list[Frame]:
-        first, second = places(recording, Submit)[2:4]
+        first, second = indexes_of(recording, Submit)[2:4]
         recording[first], recording[second] = recording[second], recording[first]
         return recording
 

@@ -1,4 +1,4 @@
-"""Two members of one mesh whose homes suffer, and how they are seen to be well again."""
+"""Helpers for tests that damage the homes of a mesh's members and check that they recover."""
 
 from __future__ import annotations
 
@@ -16,25 +16,25 @@ from mesh.core.writes import AddToSet, Append, Create, RemoveFromSet, SetRegiste
 from mesh.node.node import Node, open_node
 from mesh.replica.write.writer import Submitted
 from mesh.storage import Home, SqliteStore
-from tests.crash.homes import LOOPBACK, agree, found, invite, is_member
+from tests.crash.homes import LOOPBACK, converge, found, invite, wait_until_member
 
 HEAL_S_MAX = 30.0
 
 
 @asynccontextmanager
 async def up(home: Path, *peers: Node) -> AsyncIterator[Node]:
-    """A node that knows where *peers* listen."""
+    """Run a node that knows where *peers* listen."""
     addresses = [address for peer in peers for address in peer.listen_addresses]
     async with open_node(home, listen=LOOPBACK, mdns=False, peers=addresses) as node:
         yield node
 
 
 async def write(node: Node, token: str, *, session: str = "") -> Submitted:
-    """One acknowledged Worknode that carries *token* in fields of several kinds."""
+    """Create one Worknode with *token* in fields of several types, and wait for the reply."""
     root = root_worknode(node.mesh_id)
-    made = await node.submit([Create(root, "task", nonce=os.urandom(16))], session=session)
-    assert isinstance(made, Submitted)
-    (created,) = made.created
+    submitted = await node.submit([Create(root, "task", nonce=os.urandom(16))], session=session)
+    assert isinstance(submitted, Submitted)
+    (created,) = submitted.created
     await node.submit(
         [
             SetRegister(created, 0, "title", token),
@@ -50,56 +50,56 @@ async def write(node: Node, token: str, *, session: str = "") -> Submitted:
 
 
 def tokens(node: Node) -> list[str]:
-    """The tokens of `write` that stand in the append log of the root, sorted."""
+    """Return the tokens that `write` has appended to the root's log field, sorted."""
     cell = node.replica.store.cell(root_worknode(node.mesh_id), (0, "notes", LOG))
     return sorted(str(v) for _, v in cell.dots.values()) if isinstance(cell, DotCell) else []
 
 
 def labelled(node: Node) -> set[str]:
-    """The labels of all Worknodes: each token once, and nothing that was removed."""
-    found: set[str] = set()
-    for each, record in node.replica.store.worknodes.items():
+    """Return the labels of all Worknodes: each token once, and nothing that was removed."""
+    labels: set[str] = set()
+    for item, record in node.replica.store.worknodes.items():
         if record.creates:
-            cell = node.replica.store.cell(each, (0, "labels", SET))
-            found |= {str(v) for _, v in cell.dots.values()} if isinstance(cell, DotCell) else set()
-    return found
+            cell = node.replica.store.cell(item, (0, "labels", SET))
+            labels |= {str(v) for _, v in cell.dots.values()} if isinstance(cell, DotCell) else set()
+    return labels
 
 
-async def until(condition: Callable[[], bool], what: str) -> None:
+async def until(condition: Callable[[], bool], description: str) -> None:
     with trio.move_on_after(HEAL_S_MAX):
         while not condition():  # noqa: ASYNC110
             await trio.sleep(0.02)
         return
-    raise AssertionError(f"not within {HEAL_S_MAX} s: {what}")
+    raise AssertionError(f"not within {HEAL_S_MAX} s: {description}")
 
 
 async def pair(tmp_path: Path, *names: str, count: int = 3) -> tuple[Path, ...]:
-    """Homes of members who have met and agree; each has written *count* tokens."""
+    """Return the homes of converged members, each of which has written *count* tokens."""
     homes = [found(tmp_path / "a")]
     async with up(homes[0]) as alpha:
         homes += [await invite(alpha, tmp_path / name) for name in names or ("b",)]
         for home in homes[1:]:
             async with up(home, alpha) as node:
-                await is_member(node)
+                await wait_until_member(node)
                 for number in range(count):
                     await write(node, f"{home.name}{number}", session="s")
-                await agree(alpha, node)
+                await converge(alpha, node)
         for number in range(count):
             await write(alpha, f"a{number}")
         for home in homes[1:]:
             async with up(home, alpha) as node:
-                await agree(alpha, node)
+                await converge(alpha, node)
     return tuple(homes)
 
 
 def copy_home(home: Path, to: Path) -> None:
-    """As a back-up of a stopped node is made."""
+    """Copy the home of a stopped node, as a file backup does."""
     shutil.rmtree(to, ignore_errors=True)
     shutil.copytree(home, to, ignore=shutil.ignore_patterns("*.sock"))
 
 
-def settle(home: Path) -> Path:
-    """The database as one file, with nothing in the write-ahead log."""
+def checkpoint(home: Path) -> Path:
+    """Checkpoint the database into one file, leaving the write-ahead log empty."""
     path = Home(home).database_path
     SqliteStore(path).close()
     return path

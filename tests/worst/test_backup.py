@@ -16,7 +16,7 @@ from mesh.node.node import Node
 from mesh.node.repair import repair_home
 from mesh.node.restore import RestoreResult, restore_home
 from mesh.storage import Home, HomeExists
-from tests.crash.homes import agree, found
+from tests.crash.homes import converge, found
 from tests.worst.homes import pair, tokens, until, up, write
 
 
@@ -39,7 +39,7 @@ async def test_restored_node_recovers_later_entries_before_writing(tmp_path: Pat
         async with up(b, alpha) as beta:
             file = await trio.to_thread.run_sync(backed_up, b, tmp_path / "b.backup")
             await write(beta, "after the back-up", session="new")
-            before = await agree(alpha, beta)
+            before = await converge(alpha, beta)
         done = restored(file, tmp_path / "again")
         assert done.waits and done.node_key == beta.node_key
         async with up(done.home) as beta:
@@ -47,9 +47,9 @@ async def test_restored_node_recovers_later_entries_before_writing(tmp_path: Pat
                 await write(beta, "too early")
         async with up(done.home, alpha) as beta:
             await may_write(beta)
-            assert await agree(alpha, beta) == before
+            assert await converge(alpha, beta) == before
             await write(beta, "and on")
-            await agree(alpha, beta)
+            await converge(alpha, beta)
             assert tokens(alpha).count("after the back-up") == tokens(alpha).count("and on") == 1
             assert alpha.replica.forked() == beta.replica.forked() == []
 
@@ -61,17 +61,17 @@ async def test_restored_node_does_not_write_while_the_original_does(tmp_path: Pa
     async with up(a) as alpha:
         async with up(b, alpha) as original:
             await write(original, "by the original")
-            await agree(alpha, original)
+            await converge(alpha, original)
         async with up(again, alpha) as copy:
             await until(lambda: "still running" in copy.replica.writer.blocked, "it is noticed")
             with pytest.raises(Precondition, match="still running"):
                 await write(copy, "too early")
-        # The original is stopped for good, and the operator says so.
+        # The original is stopped permanently, and the operator confirms that.
         assert repair_home(Home(again)).waits
         async with up(again, alpha) as copy:
             await may_write(copy)
             await write(copy, "by the copy")
-            await agree(alpha, copy)
+            await converge(alpha, copy)
             assert tokens(alpha).count("by the copy") == tokens(alpha).count("by the original") == 1
             assert alpha.replica.forked() == []
 
@@ -90,7 +90,7 @@ async def test_backup_under_heavy_writes_is_a_consistent_snapshot(tmp_path: Path
             nursery.start_soon(storm)
             while len(written) < 20:  # noqa: ASYNC110
                 await trio.sleep(0.001)
-            # On a busy machine a back-up may be over before the next write.
+            # On a busy machine a backup may finish before the next write.
             for tries in count():
                 at_least = len(written)
                 assert at_least < 200, "it was written meanwhile"
@@ -102,17 +102,17 @@ async def test_backup_under_heavy_writes_is_a_consistent_snapshot(tmp_path: Path
     done = restored(file, tmp_path / "again")
     assert not done.waits, "nobody else has anything of a mesh of one"
     async with up(done.home) as node:
-        held = tokens(node)
-        assert at_least <= len(held) <= at_most
-        assert held == [f"t{number:03}" for number in range(len(held))], "without a gap"
+        present = tokens(node)
+        assert at_least <= len(present) <= at_most
+        assert present == [f"t{number:03}" for number in range(len(present))], "without a gap"
         await write(node, "and on")
 
 
 def test_corrupt_backup_is_refused_with_the_reason(tmp_path: Path) -> None:
     file = backed_up(found(tmp_path / "a"), tmp_path / "a.backup")
-    whole = file.read_bytes()
+    original = file.read_bytes()
     assert file.stat().st_mode & 0o077 == 0
-    for bad in (b"", b"text", whole[: len(whole) // 2], _flipped(whole, len(whole) // 3)):
+    for bad in (b"", b"text", original[: len(original) // 2], _flipped(original, len(original) // 3)):
         file.write_bytes(bad)
         with pytest.raises(Precondition, match="is damaged or is not a backup"):
             restored(file, tmp_path / "again")
@@ -121,8 +121,8 @@ def test_corrupt_backup_is_refused_with_the_reason(tmp_path: Path) -> None:
         archive.writestr("backup.json", "[]")
     with pytest.raises(Precondition, match="manifest is invalid"):
         restored(file, tmp_path / "again")
-    # What was refused leaves nothing in the way of a whole one.
-    file.write_bytes(whole)
+    # A refused restore leaves nothing that obstructs an intact one.
+    file.write_bytes(original)
     restored(file, tmp_path / "again")
 
 

@@ -23,7 +23,7 @@ from mesh.node.node import Node
 from mesh.storage import Home
 from mesh.transport.tcp import text_of
 from tests.cli.machine import APART, Machine
-from tests.crash.homes import agree
+from tests.crash.homes import converge
 from tests.mesh.replica.hand import Hand, put
 from tests.mesh.replica.world import admit, new_mesh, node_of, seed
 from tests.worst.homes import pair, tokens, until, up, write
@@ -45,33 +45,33 @@ def _flood(count: int) -> None:
     mesh, bob = new_mesh(), SeedSigner(seed("bob"))
     grant = admit(mesh, bob.public)
     node = node_of(mesh, mesh.root, [grant])
-    hand = Hand(bob, mesh, grant.id)
+    writer = Hand(bob, mesh, grant.id)
     root = node.replica.store.root
-    log = [hand.data(put(root, "f", number)).encode() for number in range(count)]
-    room = node.replica.admission.deferred
+    log = [writer.data(put(root, "f", number)).encode() for number in range(count)]
+    buffer = node.replica.admission.deferred
     tracemalloc.start()
     for first in range(1, count, 256):
         node.receive(log[first : first + 256])
-        assert len(room) <= DEFERRED_ENTRIES_MAX and room.size <= DEFERRED_BYTES_MAX
+        assert len(buffer) <= DEFERRED_ENTRIES_MAX and buffer.size <= DEFERRED_BYTES_MAX
     used, _ = tracemalloc.get_traced_memory()
     tracemalloc.stop()
-    # Two small objects and three places in tables for each; what is evicted leaves nothing.
+    # Each entry costs two small objects and three table slots; an evicted one leaves nothing.
     assert used < DEFERRED_ENTRIES_MAX * 6_000
-    assert room.evicted == count - 1 - DEFERRED_ENTRIES_MAX
+    assert buffer.evicted == count - 1 - DEFERRED_ENTRIES_MAX
     assert node.replica.port.row(bob.public, LANE_DATA).seq == 0
-    # Repair asks from the head on; what still waited is not asked for twice.
-    asked = 0
+    # Anti-entropy requests from the head on, and skips entries that are still buffered.
+    requested = 0
     while (seq := node.replica.port.row(bob.public, LANE_DATA).seq) < count:
         node.receive(log[seq : seq + 256])
-        asked += 256
-        assert asked <= count + 256
-    assert len(room) == 0 and room.size == 0
+        requested += 256
+        assert requested <= count + 256
+    assert len(buffer) == 0 and buffer.size == 0
     assert node.replica.forked() == []
 
 
 @asynccontextmanager
 async def frozen(home: Path, node: Node) -> AsyncIterator[None]:
-    """A member in a process of its own that is linked and writes, and is then stopped."""
+    """Run a connected member in its own process, let it write, and then suspend it."""
     (address,) = node.listen_addresses
     before = node.replica.counts()["worknodes"]
     child = await trio.lowlevel.open_process(
@@ -91,14 +91,14 @@ async def frozen(home: Path, node: Node) -> AsyncIterator[None]:
 
 
 async def test_peer_that_stops_reading_blocks_no_other(tmp_path: Path) -> None:
-    """A stopped process: its kernel takes what fits, then nothing."""
+    """The peer is a suspended process: its kernel buffers some data, and then no more."""
     a, b, c = await pair(tmp_path, "b", "c")
     async with up(a) as alpha, up(c, alpha) as gamma:
         async with frozen(b, alpha):
-            await agree(alpha, gamma)
+            await converge(alpha, gamma)
             root, value = root_worknode(alpha.mesh_id), "x" * 60_000
             worst_s = 0.0
-            # Twice what may wait for one peer, and more than its kernel takes.
+            # Twice one peer's outbox limit, and more than its kernel buffers.
             for number in range(2 * OUTBOX_BYTES_MAX // len(value)):
                 before = trio.current_time()
                 await alpha.submit([SetRegister(root, 1, f"f{number}", value)])
@@ -109,13 +109,13 @@ async def test_peer_that_stops_reading_blocks_no_other(tmp_path: Path) -> None:
                 )
             assert worst_s < 3
             await write(alpha, "past the flood")
-            await agree(alpha, gamma)
+            await converge(alpha, gamma)
             assert tokens(gamma).count("past the flood") == 1
             await until(lambda: _is_away(alpha, b.name), "it is not shown as connected")
         lines = Home(a).log_path.read_text()
         assert "no message for" in lines or "takes nothing" in lines, "the reason is named"
         async with up(b, alpha) as beta:
-            await agree(alpha, beta, gamma)
+            await converge(alpha, beta, gamma)
             assert tokens(beta).count("past the flood") == 1
             assert alpha.replica.forked() == []
 
@@ -128,7 +128,7 @@ def _is_away(node: Node, name: str) -> bool:
 
 @pytest.mark.parametrize("length", [90, 180])
 def test_home_whose_socket_path_is_too_long(tmp_path: Path, length: int) -> None:
-    """It works all the same: commands reach the socket by a shorter name."""
+    """It still works, because commands reach the socket through a shorter path."""
     folder = tmp_path / ("long-" * 40)[:length]
     machine = Machine(folder)
     machine.ok("init", "--name", "acme")
@@ -138,8 +138,8 @@ def test_home_whose_socket_path_is_too_long(tmp_path: Path, length: int) -> None
         assert (folder / "run" / "node.sock").is_socket()
         machine.ok("create", "by the running node")
         assert machine.ok("status")["running"]
-        found = machine.run("doctor")
-        assert "socket" in found.stdout and "BAD  socket" not in found.stdout
+        doctor = machine.run("doctor")
+        assert "socket" in doctor.stdout and "BAD  socket" not in doctor.stdout
         assert [row["title"] for row in machine.ok("list")] == ["by the running node"]
     finally:
         machine.run("down")

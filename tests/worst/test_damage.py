@@ -26,21 +26,21 @@ from mesh.replica.write.pending import Row
 from mesh.storage import Home, SqliteStore
 from mesh.storage.schema import repair_marker
 from tests.cli.machine import Machine
-from tests.crash.homes import agree, found, ticket_of
-from tests.worst.homes import labelled, pair, settle, tokens, until, up, write
+from tests.crash.homes import converge, found, ticket_of
+from tests.worst.homes import labelled, pair, checkpoint, tokens, until, up, write
 
 PAGE = 4096
 
 
 def flip(path: Path, at: int, length: int = 1) -> None:
     data = bytearray(path.read_bytes())
-    for place in range(at, min(at + length, len(data))):
-        data[place] ^= 0x55
+    for offset in range(at, min(at + length, len(data))):
+        data[offset] ^= 0x55
     path.write_bytes(data)
 
 
 def pages(path: Path, table: str) -> list[int]:
-    """Numbers of the pages of a table, from 0."""
+    """Return the page numbers of a table, from 0."""
     with closing(sqlite3.connect(path)) as connection:
         rows = connection.execute("SELECT pageno FROM dbstat WHERE name = ?", (table,)).fetchall()
     return [number - 1 for (number,) in rows]
@@ -54,7 +54,7 @@ def in_table(table: str, index: int) -> Callable[[Path], tuple[int, int]]:
 
 
 def in_entry(part: str) -> Callable[[Path], tuple[int, int]]:
-    """The middle of a part of the fourth entry from the end."""
+    """Locate the middle of one column of the fourth entry from the end."""
 
     def find(path: Path) -> tuple[int, int]:
         with closing(sqlite3.connect(path)) as connection:
@@ -65,15 +65,15 @@ def in_entry(part: str) -> Callable[[Path], tuple[int, int]]:
     return find
 
 
-def said(path: Path, token: bytes) -> int:
-    """Where the entry stands that says *token* first."""
+def offset_of(path: Path, token: bytes) -> int:
+    """Return the file offset of the first entry that contains *token*."""
     with closing(sqlite3.connect(path)) as connection:
         query = "SELECT body FROM log WHERE instr(body, ?) ORDER BY n LIMIT 1"
         ((body,),) = connection.execute(query, (b"\xa2" + token,)).fetchall()
     return path.read_bytes().index(body) + body.index(token)
 
 
-PLACES: dict[str, Callable[[Path], tuple[int, int]]] = {
+LOCATIONS: dict[str, Callable[[Path], tuple[int, int]]] = {
     "first page": lambda path: (0, PAGE),
     "a page of the log": in_table("log", -2),
     "the root of the log": in_table("log", 0),
@@ -87,7 +87,7 @@ PLACES: dict[str, Callable[[Path], tuple[int, int]]] = {
 }
 
 
-#: What a start does not read, or not check: named by `mesh doctor`, and when it is needed.
+#: Data that start-up does not read or verify; damage is reported by `mesh doctor`, or on use.
 ON_READ = {
     "the index of the log",
     "the names of Worknodes",
@@ -96,18 +96,18 @@ ON_READ = {
 }
 
 
-@pytest.mark.parametrize("place", PLACES)
+@pytest.mark.parametrize("location", LOCATIONS)
 async def test_corruption_is_reported_and_replicated_data_is_recovered(
-    tmp_path: Path, place: str
+    tmp_path: Path, location: str
 ) -> None:
     a, b = await pair(tmp_path)
-    path = settle(b)
-    flip(path, *PLACES[place](path))
+    path = checkpoint(b)
+    flip(path, *LOCATIONS[location](path))
     damaged = path.read_bytes()
     assert why_damaged(Home(b))
     findings = _doctor(Machine(b))
     assert any("mesh doctor --repair" in (row["remedy"] or "") for row in findings), findings
-    if place not in ON_READ:
+    if location not in ON_READ:
         with pytest.raises(StorageError) as caught:
             async with up(b):
                 pass
@@ -121,9 +121,9 @@ async def test_corruption_is_reported_and_replicated_data_is_recovered(
         with pytest.raises(Precondition, match="before it writes again"):
             await write(beta, "too early")
         await until(lambda: not beta.replica.writer.blocked, "it may write again")
-        assert await agree(alpha, beta) == before
+        assert await converge(alpha, beta) == before
         await write(beta, "and on")
-        await agree(alpha, beta)
+        await converge(alpha, beta)
         assert tokens(beta) == sorted([*(f"{n}{i}" for n in "ab" for i in range(3)), "and on"])
         assert labelled(beta) == set(tokens(beta))
         assert alpha.replica.forked() == beta.replica.forked() == []
@@ -135,8 +135,8 @@ def _doctor(machine: Machine) -> list[dict[str, Any]]:
 
     run = machine.run("--json", "doctor")
     assert run.returncode == 1, run
-    found: list[dict[str, Any]] = json.loads(run.stdout)["data"]
-    return found
+    findings: list[dict[str, Any]] = json.loads(run.stdout)["data"]
+    return findings
 
 
 async def test_unreplicated_entries_survive_nearby_corruption(tmp_path: Path) -> None:
@@ -144,30 +144,30 @@ async def test_unreplicated_entries_survive_nearby_corruption(tmp_path: Path) ->
     async with up(b) as beta:
         for number in range(3):
             await write(beta, f"off line {number}")
-    path = settle(b)
-    # The first token of B, long known to A; what nobody else has stands behind it.
-    flip(path, said(path, b"b1"))
+    path = checkpoint(b)
+    # Corrupt B's first token, which A has; the unreplicated entries come after it.
+    flip(path, offset_of(path, b"b1"))
     assert repair_home(Home(b)).kept >= 12
-    # Damaged once more before it has met anybody: what was set aside is not forgotten.
-    flip(path, said(settle(b), b"b0"))
+    # Damaged again before it has connected to any peer: set-aside entries must survive.
+    flip(path, offset_of(checkpoint(b), b"b0"))
     assert repair_home(Home(b)).kept >= 12
     async with up(a) as alpha, up(b, alpha) as beta:
         await until(lambda: not beta.replica.writer.blocked, "it may write again")
-        await agree(alpha, beta)
+        await converge(alpha, beta)
         for number in range(3):
             assert tokens(alpha).count(f"off line {number}") == 1
         assert alpha.replica.forked() == []
 
 
 async def test_corruption_anywhere_is_reported_or_harmless(tmp_path: Path) -> None:
-    """Random flips: the same state as before, or an error that names the file and the way out."""
+    """Random bit flips give the same state, or an error that names the file and the remedy."""
     _, b = await pair(tmp_path, count=8)
-    path = settle(b)
+    path = checkpoint(b)
     good = path.read_bytes()
     async with up(b) as beta:
         state = beta.replica.state_hash()
     source = random.Random(3)
-    named: list[MeshError] = []
+    reported: list[MeshError] = []
     for _ in range(40):
         length = source.choice([1, 16, PAGE])
         data = bytearray(good)
@@ -180,20 +180,20 @@ async def test_corruption_anywhere_is_reported_or_harmless(tmp_path: Path) -> No
             async with up(b) as beta:
                 assert beta.replica.state_hash() == state, (at, length)
         except MeshError as error:
-            named.append(error)
-    assert len(named) > 5
-    assert all(error.hint and str(path) in error.message for error in named)
+            reported.append(error)
+    assert len(reported) > 5
+    assert all(error.hint and str(path) in error.message for error in reported)
 
 
 async def test_interrupted_repair_resumes(tmp_path: Path) -> None:
     a, b = await pair(tmp_path)
-    path = settle(b)
+    path = checkpoint(b)
     good = path.read_bytes()
-    flip(path, *PLACES["a page of the log"](path))
+    flip(path, *LOCATIONS["a page of the log"](path))
     damaged = path.read_bytes()
     done = repair_home(Home(b))
     assert done.aside is not None
-    # As after a crash between the two renames: the mark stands, the old file is in its place.
+    # As after a crash between the two renames: the marker exists, and the old file is in place.
     repair_marker(path).write_text(done.aside.name)
     path.write_bytes(damaged)
     with pytest.raises(StorageError, match="a repair was interrupted") as caught:
@@ -203,18 +203,18 @@ async def test_interrupted_repair_resumes(tmp_path: Path) -> None:
     assert repair_home(Home(b)).entries == done.entries
     async with up(a) as alpha, up(b, alpha) as beta:
         await until(lambda: not beta.replica.writer.blocked, "it may write again")
-        await agree(alpha, beta)
+        await converge(alpha, beta)
     assert path.read_bytes() != damaged != good
 
 
 async def test_sole_founder_resumes_if_no_member_is_missing(tmp_path: Path) -> None:
-    """Whether there was ever another member a damaged home cannot say; the operator can."""
+    """A damaged home cannot tell whether there was ever another member, but the operator can."""
     home = found(tmp_path / "a")
     async with up(home) as alpha:
         for number in range(3):
             await write(alpha, f"a{number}")
-    path = settle(home)
-    flip(path, said(path, b"a1"))
+    path = checkpoint(home)
+    flip(path, offset_of(path, b"a1"))
     done = repair_home(Home(home))
     assert done.kept and done.unreadable == 1
     async with up(home) as alpha:
@@ -228,10 +228,10 @@ async def test_sole_founder_resumes_if_no_member_is_missing(tmp_path: Path) -> N
 
 
 async def test_last_surviving_node_resumes(tmp_path: Path) -> None:
-    """Nobody can say any more what others held, nor give a ticket for a new key."""
+    """No peer is left to report what it had, or to issue a ticket for a new key."""
     a, _gone = await pair(tmp_path)
-    path = settle(a)
-    flip(path, said(path, b"a1"))
+    path = checkpoint(a)
+    flip(path, offset_of(path, b"a1"))
     assert repair_home(Home(a), accept_absent=True).waits
     async with up(a) as alpha:
         with pytest.raises(Precondition, match="before it writes again"):
@@ -244,11 +244,11 @@ async def test_last_surviving_node_resumes(tmp_path: Path) -> None:
 
 
 def test_home_may_have_any_name(tmp_path: Path) -> None:
-    """What an address has other uses for must not make `mesh doctor` look at another file."""
+    """Characters that are special in a URI must not make `mesh doctor` open another file."""
     folder = tmp_path / "homes"
     home = found(folder / "a#b?c%41")
-    path = settle(home)
-    flip(path, *PLACES["the root of the log"](path))
+    path = checkpoint(home)
+    flip(path, *LOCATIONS["the root of the log"](path))
     (integrity,) = [row for row in _doctor(Machine(home)) if row["check"] == "integrity"]
     assert not integrity["ok"]
     assert list(folder.iterdir()) == [home]
@@ -256,10 +256,10 @@ def test_home_may_have_any_name(tmp_path: Path) -> None:
 
 async def test_corrupt_schema_is_reported_and_repaired(tmp_path: Path) -> None:
     _, b = await pair(tmp_path)
-    path = settle(b)
+    path = checkpoint(b)
     at = path.read_bytes().index(b"value BLOB NOT NULL) WITHOUT ROWID")
     data = bytearray(path.read_bytes())
-    # SQLite quotes it in an error that is no text then.
+    # SQLite quotes it in an error message, which is then not valid UTF-8.
     data[at + 15] = 0xBA
     path.write_bytes(data)
     findings = _doctor(Machine(b))
@@ -272,20 +272,20 @@ async def test_corrupt_schema_is_reported_and_repaired(tmp_path: Path) -> None:
     assert why_damaged(Home(b)) == ""
 
 
-@pytest.mark.parametrize("beside", ["row", "proof", META_KEPT, META_STRANDED, META_REISSUED])
-async def test_auxiliary_tables_are_read_skipping_corrupt_data(tmp_path: Path, beside: str) -> None:
-    """None of it has a hash, and a node does not start on what does not decode."""
+@pytest.mark.parametrize("table", ["row", "proof", META_KEPT, META_STRANDED, META_REISSUED])
+async def test_auxiliary_tables_are_read_skipping_corrupt_data(tmp_path: Path, table: str) -> None:
+    """None of this data has a hash, and a node does not start if any of it fails to decode."""
     a, b = await pair(tmp_path)
-    path = settle(b)
+    path = checkpoint(b)
     with SqliteStore(path) as store:
         entries = [stored.entry for stored in store.entries()][-3:]
         root = root_worknode(store.meta("mesh_id") or b"")
         rows = [Row("", at, Increment(root, 0, "spent", at)).encode() for at in (5, 6)]
-        kept = encode(tuple(e.encode() if n != 1 else b"damaged" for n, e in enumerate(entries)))
+        set_aside = encode(tuple(e.encode() if n != 1 else b"damaged" for n, e in enumerate(entries)))
         record = {
             "row": PutPending(3, b"damaged"),
             "proof": PutProof(b"a" * 32, 1, b"damaged"),
-        }.get(beside, PutMeta(beside, b"damaged" if beside == META_REISSUED else kept))
+        }.get(table, PutMeta(table, b"damaged" if table == META_REISSUED else set_aside))
         store.commit([PutPending(1, rows[0]), PutPending(2, rows[1]), record])
     findings = _doctor(Machine(b))
     assert any("cannot be read" in r["found"] and "--repair" in r["remedy"] for r in findings)
@@ -297,37 +297,37 @@ async def test_auxiliary_tables_are_read_skipping_corrupt_data(tmp_path: Path, b
     assert why_damaged(Home(b)) == ""
     with SqliteStore(path) as store:
         assert [data for _, data in store.pending()] == rows
-        if beside == META_STRANDED:
+        if table == META_STRANDED:
             left = decode_kept(store.meta(META_STRANDED) or b"")
             assert [entry.id for entry in left] == [entries[0].id, entries[2].id]
     async with up(a) as alpha, up(b, alpha) as beta:
         await until(lambda: not beta.replica.writer.blocked, "it may write again")
-        await agree(alpha, beta)
+        await converge(alpha, beta)
 
 
 @pytest.mark.parametrize(
-    ("pragma", "words", "remedy"),
+    ("pragma", "message", "remedy"),
     [
         ("user_version = 9", "written by a newer version", "upgrade worknode-mesh"),
         ("locking_mode = EXCLUSIVE", "database is locked", "another process holds the file"),
     ],
 )
 async def test_intact_but_unavailable_home_is_not_repaired(
-    tmp_path: Path, pragma: str, words: str, remedy: str
+    tmp_path: Path, pragma: str, message: str, remedy: str
 ) -> None:
     a, b = await pair(tmp_path)
     async with up(a) as alpha:
         ticket = await ticket_of(alpha)
-    path = settle(b)
+    path = checkpoint(b)
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:
         connection.execute(f"PRAGMA {pragma}")
         connection.execute("BEGIN EXCLUSIVE")
         connection.execute("INSERT INTO meta VALUES ('later', x'01')")
         connection.execute("COMMIT")
         assert not any("--repair" in (row["remedy"] or "") for row in _doctor(Machine(b)))
-        for mend in (repair_home, partial(rekey_home, ticket_text=ticket, wall_ms=wall_ms())):
-            with pytest.raises(StorageError, match=words) as caught:
-                mend(Home(b))
+        for repair in (repair_home, partial(rekey_home, ticket_text=ticket, wall_ms=wall_ms())):
+            with pytest.raises(StorageError, match=message) as caught:
+                repair(Home(b))
             assert remedy in caught.value.hint
         assert connection.execute("SELECT value FROM meta WHERE key = 'later'").fetchone()
     assert not list(b.glob("mesh.db.*")), "nothing was put aside"

@@ -24,7 +24,7 @@ from mesh.node.node import Node
 from mesh.storage import Home, SqliteStore
 from mesh.storage.wal import wal_of
 from tests.cli.machine import APART, Machine
-from tests.crash.homes import agree
+from tests.crash.homes import converge
 from tests.worst.homes import copy_home, pair, tokens, until, up, write
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -39,21 +39,21 @@ def _mount(*arguments: str) -> None:
 
 @pytest.fixture
 def disk(tmp_path: Path) -> Iterator[Path]:
-    """A disk of 3 MiB."""
+    """Mount a disk of 3 MiB."""
     if sys.platform != "linux" or os.geteuid() != 0:
         pytest.skip("a file system of its own needs Linux and root")
-    place = tmp_path / "disk"
-    place.mkdir()
-    _mount("-t", "tmpfs", "-o", f"size={DISK_BYTES},mode=700", "tmpfs", str(place))
+    mount_point = tmp_path / "disk"
+    mount_point.mkdir()
+    _mount("-t", "tmpfs", "-o", f"size={DISK_BYTES},mode=700", "tmpfs", str(mount_point))
     try:
-        yield place
+        yield mount_point
     finally:
-        subprocess.run(["umount", "--lazy", str(place)], check=True)
+        subprocess.run(["umount", "--lazy", str(mount_point)], check=True)
 
 
 @contextmanager
 def filled(disk: Path, *, leave: int = 0) -> Iterator[None]:
-    """No byte is left on *disk*, or only so many."""
+    """Fill *disk*, leaving only *leave* bytes free."""
     ballast = disk / "ballast"
     with ballast.open("wb", buffering=0) as file:
         try:
@@ -69,9 +69,9 @@ def filled(disk: Path, *, leave: int = 0) -> Iterator[None]:
 
 
 async def _fill(node: Node) -> tuple[int, StorageError]:
-    """Write until the disk refuses: how many were acknowledged, and the error."""
+    """Write until the disk is full; return the number of acknowledged writes and the error."""
     for number in range(40):
-        # The log may have room from before; each of these takes eight pages of it.
+        # The WAL may have space left from before; each of these writes takes eight pages of it.
         root = root_worknode(node.mesh_id)
         try:
             await node.submit([Append(root, 0, "notes", f"big{number:02}" + "x" * 30_000)])
@@ -100,7 +100,7 @@ async def test_full_disk_refuses_writes_loses_nothing_and_recovers(
             await until(lambda: beta.status()["writing"] == "ok", "it goes on by itself")
             await write(beta, "after")
             await beta.seal()
-            await agree(alpha, beta)
+            await converge(alpha, beta)
             big = [token[:5] for token in tokens(alpha) if token.startswith("big")]
             assert big == [f"big{number:02}" for number in range(count)]
             assert tokens(alpha).count("after") == 1
@@ -126,8 +126,8 @@ def test_read_only_home_is_reported(tmp_path: Path, disk: Path) -> None:
     machine.ok("init", "--name", "acme")
     machine.ok("create", "first")
     _mount("-o", "remount,ro", str(disk))
-    for words in (["create", "x"], ["list"], ["up", *APART], ["doctor", "--repair"]):
-        error = machine.fails(1, *words)
+    for arguments in (["create", "x"], ["list"], ["up", *APART], ["doctor", "--repair"]):
+        error = machine.fails(1, *arguments)
         assert "Read-only file system" in error["message"]
         assert f"check that you can write to {disk / 'a'}" in error["hint"]
     run = machine.run("doctor")
@@ -137,9 +137,9 @@ def test_read_only_home_is_reported(tmp_path: Path, disk: Path) -> None:
     assert [row["title"] for row in machine.ok("list")] == ["first"]
 
 
-#: A commit is so slow that the event loop comes round so often meanwhile, unless it is held up.
-SLOW_TURNS = 20
-HELD_UP_S = 30
+#: A commit lasts for this many iterations of the event loop, unless it blocks the loop.
+SLOW_ITERATIONS = 20
+BLOCKED_S = 30
 
 
 async def test_slow_fsync_does_not_stall_heartbeats(
@@ -147,31 +147,31 @@ async def test_slow_fsync_does_not_stall_heartbeats(
 ) -> None:
     a, b = await pair(tmp_path)
     commit = SqliteStore.commit
-    turns, held_up = 0, 0
+    iterations, stalls = 0, 0
 
     def slow(store: SqliteStore, records: object) -> None:
-        nonlocal held_up
-        before, until_s = turns, time.monotonic() + HELD_UP_S
-        while turns < before + SLOW_TURNS and not held_up:
-            held_up += time.monotonic() > until_s
+        nonlocal stalls
+        before, until_s = iterations, time.monotonic() + BLOCKED_S
+        while iterations < before + SLOW_ITERATIONS and not stalls:
+            stalls += time.monotonic() > until_s
             time.sleep(0.005)
         commit(store, records)  # type: ignore[arg-type]
 
     async with up(a) as alpha, up(b, alpha) as beta:
-        await agree(alpha, beta)
+        await converge(alpha, beta)
         await until(lambda: bool(alpha._parts.links.open), "linked")
         monkeypatch.setattr(SqliteStore, "commit", slow)
         links = set(alpha._parts.links.open), set(beta._parts.links.open)
         assert links[0] and links[1]
 
-        async def turn() -> None:
-            nonlocal turns
+        async def count_iterations() -> None:
+            nonlocal iterations
             while True:
                 await trio.sleep(0.01)
-                turns += 1
+                iterations += 1
 
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(turn)
+            nursery.start_soon(count_iterations)
             with trio.move_on_after(6):
                 number = 0
                 while True:
@@ -183,9 +183,9 @@ async def test_slow_fsync_does_not_stall_heartbeats(
                 rows += node.status()["peers"]  # type: ignore[arg-type]
             assert all(row["state"] == "connected" for row in rows)
             monkeypatch.undo()
-            await agree(alpha, beta)
+            await converge(alpha, beta)
             nursery.cancel_scope.cancel()
-        assert turns and not held_up, "a commit held up the event loop"
+        assert iterations and not stalls, "a commit held up the event loop"
         assert alpha.replica.forked() == []
 
 
@@ -226,41 +226,41 @@ trio.run(main)
 
 @pytest.mark.parametrize("junk", [b"", b"\0" * 5_000, os.urandom(9_000)])
 async def test_power_loss_keeps_what_was_acknowledged(tmp_path: Path, junk: bytes) -> None:
-    """All bytes after the last acknowledged sync are gone, or are anything."""
+    """All bytes after the last acknowledged sync are lost or replaced by garbage."""
     a, b = await pair(tmp_path)
-    kept = tmp_path / "kept"
-    kept.mkdir()
+    durable = tmp_path / "kept"
+    durable.mkdir()
     child = await trio.lowlevel.open_process(
-        [sys.executable, "-c", CHILD, str(b), str(kept)],
+        [sys.executable, "-c", CHILD, str(b), str(durable)],
         cwd=ROOT,
         env={**os.environ, "PYTHONPATH": str(ROOT)},
         stdout=subprocess.PIPE,
     )
-    said = b""
+    output = b""
     assert child.stdout is not None
     with trio.fail_after(30):
         async for part in child.stdout:
-            said += part
-            if said.count(b'"ack"') >= 15 and child.returncode is None:
+            output += part
+            if output.count(b'"ack"') >= 15 and child.returncode is None:
                 child.kill()
         await child.wait()
     assert child.returncode == -signal.SIGKILL
-    acknowledged = [int(line.split()[1][:-1]) for line in said.splitlines() if b'"ack"' in line]
+    acknowledged = [int(line.split()[1][:-1]) for line in output.splitlines() if b'"ack"' in line]
     path = Home(b).database_path
     for name in (path, wal_of(path)):
-        shutil.copyfile(kept / name.name, name)
+        shutil.copyfile(durable / name.name, name)
     path.with_name(path.name + "-shm").unlink(missing_ok=True)
     with wal_of(path).open("ab") as file:
         file.write(junk)
     async with up(a) as alpha, up(b, alpha) as beta:
-        await agree(alpha, beta)
-        held = tokens(beta)
+        await converge(alpha, beta)
+        present = tokens(beta)
         for number in acknowledged:
-            assert held.count(f"t{number:04}") == 1
-        assert set(held) <= {f"{n}{i}" for n in "ab" for i in range(3)} | {
+            assert present.count(f"t{number:04}") == 1
+        assert set(present) <= {f"{n}{i}" for n in "ab" for i in range(3)} | {
             f"t{number:04}" for number in range(len(acknowledged) + 1)
         }
         await write(beta, "and on")
-        await agree(alpha, beta)
+        await converge(alpha, beta)
         assert alpha.replica.forked() == beta.replica.forked() == []
         assert beta.replica.writer.blocked == ""

@@ -27,14 +27,14 @@ from mesh.node.repair import repair_home
 from mesh.storage import Home
 from mesh.transport.tcp import text_of
 from tests.cli.machine import APART, Machine
-from tests.crash.homes import agree, is_member, ticket_of
+from tests.crash.homes import converge, wait_until_member, ticket_of
 from tests.crash.rounds import ROOT
 from tests.worst.homes import copy_home, labelled, pair, tokens, until, up, write
 
 
-async def doubled(tmp_path: Path) -> tuple[Path, Path, Path, Path]:
+async def duplicated_home(tmp_path: Path) -> tuple[Path, Path, Path, Path]:
     """
-    B and its copy, which have both written and both been heard, each by another member.
+    Let B and its copy both write, and replicate each one's writes to a different member.
 
     Returns:
         The homes of A, of C, of B and of B's copy.
@@ -44,11 +44,11 @@ async def doubled(tmp_path: Path) -> tuple[Path, Path, Path, Path]:
     copy_home(b, copy)
     async with up(a) as alpha, up(b, alpha) as beta:
         await write(beta, "by the original", session="s")
-        await agree(alpha, beta)
+        await converge(alpha, beta)
     async with up(c) as gamma, up(copy, gamma) as other:
         await write(other, "by the copy", session="s")
         await count(other, 5)
-        await agree(gamma, other)
+        await converge(gamma, other)
     return a, c, b, copy
 
 
@@ -61,17 +61,17 @@ def total(node: Node) -> int:
     return cell.total if isinstance(cell, CounterCell) else 0
 
 
-async def said_again(node: Node, *peers: Node) -> None:
-    await is_member(node)
-    await until(lambda: not node.replica.reissue.is_active, "the work of the old key is said again")
-    await agree(node, *peers)
+async def wait_for_reissue(node: Node, *peers: Node) -> None:
+    await wait_until_member(node)
+    await until(lambda: not node.replica.reissue.is_active, "the work of the old key is reissued")
+    await converge(node, *peers)
 
 
 async def test_writes_of_a_duplicated_home_are_reissued_under_a_new_key(tmp_path: Path) -> None:
-    a, c, b, copy = await doubled(tmp_path)
+    a, c, b, copy = await duplicated_home(tmp_path)
     async with up(a) as alpha, up(c, alpha) as gamma:
-        # A and C hold one branch each; when they meet everybody knows of the fork.
-        await agree(alpha, gamma)
+        # A and C each have one branch; once they connect, everyone knows of the fork.
+        await converge(alpha, gamma)
         await until(lambda: bool(alpha.replica.forked()), "the fork is proven")
         assert "by the original" not in tokens(alpha), "nothing after the fork counts"
         old = Home(copy).seed()
@@ -82,18 +82,18 @@ async def test_writes_of_a_duplicated_home_are_reissued_under_a_new_key(tmp_path
         assert Home(copy).seed() != old
         async with up(copy, alpha, gamma) as other:
             assert other.node_key == done.node_key
-            await said_again(other, alpha, gamma)
+            await wait_for_reissue(other, alpha, gamma)
             for node in (alpha, gamma, other):
                 assert tokens(node).count("by the copy") == 1
                 assert "by the copy" in labelled(node) and "gone" not in labelled(node)
                 assert total(node) == 5
                 assert {f"b{n}" for n in range(3)} <= set(tokens(node)), "what counted before"
             await write(other, "and on")
-            await agree(other, alpha, gamma)
-            # Both copies do the same: the work of both is there once.
+            await converge(other, alpha, gamma)
+            # Both copies do the same, and the work of each appears once.
             rekey_home(Home(b), await ticket_of(alpha), wall_ms())
             async with up(b, alpha, gamma, other) as beta:
-                await said_again(beta, alpha, gamma, other)
+                await wait_for_reissue(beta, alpha, gamma, other)
                 for token in ("by the original", "by the copy", "and on"):
                     assert tokens(alpha).count(token) == 1
                 assert total(alpha) == 5
@@ -102,7 +102,7 @@ async def test_writes_of_a_duplicated_home_are_reissued_under_a_new_key(tmp_path
 async def test_loose_writes_keep_their_timestamps_and_others_get_new_ones(tmp_path: Path) -> None:
     a, b = await pair(tmp_path)
     async with up(b) as beta:
-        made = await write(beta, "off line")
+        submitted = await write(beta, "off line")
         node = next(
             n
             for n, r in beta.replica.store.worknodes.items()
@@ -114,12 +114,12 @@ async def test_loose_writes_keep_their_timestamps_and_others_get_new_ones(tmp_pa
     async with up(a) as alpha:
         rekey_home(Home(b), await ticket_of(alpha), wall_ms())
         async with up(b, alpha) as beta:
-            await said_again(beta, alpha)
+            await wait_for_reissue(beta, alpha)
             after = alpha.replica.store.cell(node, (0, "title", REGISTER))
             assert isinstance(after, RegisterCell)
             assert (after.hlc, after.value) == (before.hlc, "off line")
             creation = next(iter(alpha.replica.store.worknodes[node].creates.values()))
-            assert creation.hlc > made.hlc
+            assert creation.hlc > submitted.hlc
             row = alpha.replica.store.cell(node, (1, "row", REGISTER))
             assert isinstance(row, RegisterCell) and row.value == "local"
             assert alpha.replica.forked() == []
@@ -128,13 +128,13 @@ async def test_loose_writes_keep_their_timestamps_and_others_get_new_ones(tmp_pa
 async def test_rekey_waits_for_every_member_before_reissuing_stranded_writes(
     tmp_path: Path,
 ) -> None:
-    """C holds what the old key wrote, and is away: said again now, it would stand there twice."""
-    a, c, b, copy = await doubled(tmp_path)
+    """C has the old key's writes and is away, so reissuing now would duplicate them."""
+    a, c, b, copy = await duplicated_home(tmp_path)
     async with up(a) as alpha:
         rekey_home(Home(copy), await ticket_of(alpha), wall_ms())
         async with up(copy, alpha) as other:
-            await is_member(other)
-            await agree(other, alpha)
+            await wait_until_member(other)
+            await converge(other, alpha)
             await until(lambda: bool(other.replica.reissue.synced), "it has met A")
             assert other.replica.reissue.is_active
             assert other.status()["stranded"] == {
@@ -144,7 +144,7 @@ async def test_rekey_waits_for_every_member_before_reissuing_stranded_writes(
             # The new key may write meanwhile.
             await write(other, "in between")
             async with up(c, alpha) as gamma:
-                await said_again(other, alpha, gamma)
+                await wait_for_reissue(other, alpha, gamma)
                 for token in ("by the original", "by the copy", "in between"):
                     assert tokens(gamma).count(token) <= 1
                 assert tokens(gamma).count("by the copy") == 1
@@ -153,15 +153,15 @@ async def test_rekey_waits_for_every_member_before_reissuing_stranded_writes(
 
 
 async def test_operator_can_accept_confirmation_from_one_member(tmp_path: Path) -> None:
-    a, _, _, copy = await doubled(tmp_path)
+    a, _, _, copy = await duplicated_home(tmp_path)
     async with up(a) as alpha:
         rekey_home(Home(copy), await ticket_of(alpha), wall_ms(), accept_absent=True)
         async with up(copy, alpha) as other:
-            await said_again(other, alpha)
+            await wait_for_reissue(other, alpha)
             assert tokens(alpha).count("by the copy") == 1
 
 
-#: Less than the life of the grants, which are tested against stamps.
+#: Less than the lifetime of the grants, which is checked against timestamps.
 AHEAD_MS = 300_000
 FUTURE = """
 import sys
@@ -208,17 +208,17 @@ async def test_future_dated_log_is_ended_and_reissued(
             assert "from the future" not in tokens(alpha)
         rekey_home(Home(b), await ticket_of(alpha), wall_ms())
         async with up(b, alpha) as beta:
-            await said_again(beta, alpha)
+            await wait_for_reissue(beta, alpha)
             assert tokens(alpha).count("from the future") == 1
             assert "from the future" in labelled(alpha)
             assert total(alpha) == 7
             assert beta.status()["clock"]
             assert beta.replica.held.clock.last >> 16 < wall_ms() + 60_000
             await write(beta, "at its time")
-            await agree(alpha, beta)
+            await converge(alpha, beta)
             assert tokens(alpha).count("at its time") == 1
         before = alpha.replica.state_hash()
-    # When that time has come, nothing comes to count a second time.
+    # When that time arrives, nothing is applied a second time.
     monkeypatch.setattr("mesh.node.clock._offset_ms", AHEAD_MS + 120_000)
     async with up(a) as alpha:
         assert total(alpha) == 7
@@ -227,13 +227,13 @@ async def test_future_dated_log_is_ended_and_reissued(
 
 
 async def test_interrupted_rekey_is_completed(tmp_path: Path) -> None:
-    a, _, _, copy = await doubled(tmp_path)
+    a, _, _, copy = await duplicated_home(tmp_path)
     async with up(a) as alpha:
         ticket = await ticket_of(alpha)
     before = tmp_path / "before"
     copy_home(copy, before)
     done = rekey_home(Home(copy), ticket, wall_ms())
-    # As after a crash when only the database was in its place.
+    # As after a crash when only the database had been moved into place.
     key = Home(copy).key_path
     key.rename(key.with_name("identity.key.next"))
     shutil.copyfile(done.old_key, key)
@@ -243,8 +243,8 @@ async def test_interrupted_rekey_is_completed(tmp_path: Path) -> None:
     assert repair_home(Home(copy)).reason == "a change of key was interrupted"
     async with up(a) as alpha, up(copy, alpha) as other:
         assert other.node_key == done.node_key
-        await is_member(other)
-        await agree(alpha, other)
+        await wait_until_member(other)
+        await converge(alpha, other)
 
 
 async def test_interrupted_steps_resume(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -255,7 +255,7 @@ async def test_interrupted_steps_resume(tmp_path: Path, monkeypatch: pytest.Monk
             await write(beta, name, session="s")
     async with up(a) as alpha:
         rekey_home(Home(b), await ticket_of(alpha), wall_ms())
-        # The set's removals name additions that an earlier step has said.
+        # The set's removals refer to additions that an earlier step has reissued.
         monkeypatch.setattr("mesh.replica.repair.reissue.STEP_ENTRIES_MAX", 1)
         for stop in (2, 15, 30):
             async with up(b, alpha) as beta:
@@ -263,7 +263,7 @@ async def test_interrupted_steps_resume(tmp_path: Path, monkeypatch: pytest.Monk
                 await until(lambda: reissue.done >= stop, "some are said again")  # noqa: B023
                 assert reissue.is_active
         async with up(b, alpha) as beta:
-            await said_again(beta, alpha)
+            await wait_for_reissue(beta, alpha)
             for name in names:
                 assert tokens(alpha).count(name) == 1
             assert set(names) <= labelled(alpha) and "gone" not in labelled(alpha)
@@ -271,7 +271,7 @@ async def test_interrupted_steps_resume(tmp_path: Path, monkeypatch: pytest.Monk
 
 
 async def test_key_replaced_twice_is_not_awaited(tmp_path: Path) -> None:
-    """The first of the two new keys never met anybody, and nobody ever will meet it."""
+    """The first of the two new keys never connected to a peer, and never will."""
     a, b = await pair(tmp_path)
     async with up(b) as beta:
         await write(beta, "off line")
@@ -280,7 +280,7 @@ async def test_key_replaced_twice_is_not_awaited(tmp_path: Path) -> None:
         second = rekey_home(Home(b), await ticket_of(alpha), wall_ms())
         assert second.stranded == first.stranded > 0
         async with up(b, alpha) as beta:
-            await said_again(beta, alpha)
+            await wait_for_reissue(beta, alpha)
             assert tokens(alpha).count("off line") == 1
             # Nor would a repair wait for it.
             assert set(beta.replica.recovery.absent()) <= {alpha.node_key}
@@ -308,12 +308,12 @@ def free_port() -> int:
 
 
 def test_two_running_copies_end_as_two_members(tmp_path: Path) -> None:
-    """By the command, as a person does it: what both have written is there, once."""
+    """Using the real command: the writes of both copies appear exactly once."""
     a, b, copy = (Machine(tmp_path / name) for name in ("a", "b", "copy"))
-    place = ("--listen", f"127.0.0.1:{free_port()}", "--no-mdns")
+    network_options = ("--listen", f"127.0.0.1:{free_port()}", "--no-mdns")
     try:
         a.ok("init", "--name", "acme")
-        a.ok("up", *place)
+        a.ok("up", *network_options)
         b.ok("join", a.ok("invite")["ticket"], "--name", "b", *APART)
         b.ok("down")
         copy_home(b.home, copy.home)
@@ -322,12 +322,12 @@ def test_two_running_copies_end_as_two_members(tmp_path: Path) -> None:
             machine.ok("up", *APART)
             machine.ok("create", title)
             machine.ok("update", machine.ok("list")[0]["id"], "--set", f"priority={len(title) % 5}")
-        a.ok("up", *place)
+        a.ok("up", *network_options)
         stopped = _wait_for(lambda: [m for m in (b, copy) if m.ok("status")["blocked"]])
         assert len(stopped) == 1, "whoever came second"
         (late,) = stopped
-        found = late.run("doctor")
-        assert found.returncode == 1 and "BAD  log" in found.stdout
+        doctor = late.run("doctor")
+        assert doctor.returncode == 1 and "BAD  log" in doctor.stdout
         assert late.fails(2, "doctor", "--ticket", "x")["hint"].startswith("use it with")
         late.ok("down")
         old = late.ok("status")["node_id"]
@@ -352,19 +352,19 @@ def test_doctor_reports_a_future_dated_log(tmp_path: Path) -> None:
     machine = Machine(tmp_path / "a")
     machine.ok("init", "--name", "acme")
     machine.ok("create", "from the future", **{OFFSET_VARIABLE: str(3_600_000)})
-    found = machine.run("doctor").stdout
-    assert "BAD  stamps" in found and "in the future" in found
-    assert "mesh doctor --repair --ticket" in found
+    doctor = machine.run("doctor").stdout
+    assert "BAD  stamps" in doctor and "in the future" in doctor
+    assert "mesh doctor --repair --ticket" in doctor
 
 
 def _titles(machine: Machine) -> list[str]:
     return sorted(row["title"] for row in machine.ok("list"))
 
 
-def _wait_for(found: Callable[[], Any], seconds: float = 40.0) -> Any:
+def _wait_for(condition: Callable[[], Any], seconds: float = 40.0) -> Any:
     until_s = time.monotonic() + seconds
     while time.monotonic() < until_s:
-        if result := found():
+        if result := condition():
             return result
         time.sleep(0.1)
     raise AssertionError(f"not within {seconds} s")

@@ -16,10 +16,10 @@ from mesh.node.rekey import rekey_home
 from mesh.node.repair import repair_home
 from mesh.replica.write.pending import Row
 from mesh.storage import Home, SqliteStore
-from tests.crash.homes import agree, ticket_of
-from tests.worst.homes import copy_home, labelled, pair, settle, tokens, until, up, write
+from tests.crash.homes import converge, ticket_of
+from tests.worst.homes import copy_home, labelled, pair, checkpoint, tokens, until, up, write
 from tests.worst.test_copies import blocked
-from tests.worst.test_rekey import count, said_again, total
+from tests.worst.test_rekey import count, wait_for_reissue, total
 
 
 @pytest.mark.parametrize("stop", [0, 5])
@@ -43,14 +43,14 @@ async def test_home_restored_to_before_the_reissue_does_not_reissue_twice(
                     assert reissue.is_active
             copy_home(b, tmp_path / "backup")
         async with up(b, alpha) as beta:
-            await said_again(beta, alpha)
+            await wait_for_reissue(beta, alpha)
             await write(beta, "and on")
         copy_home(tmp_path / "backup", b)
         assert "restored from a copy" in await blocked(b, alpha)
         repair_home(Home(b))
         async with up(b, alpha) as beta:
             await until(lambda: not beta.replica.writer.blocked, "it may write again")
-            await said_again(beta, alpha)
+            await wait_for_reissue(beta, alpha)
             for name in (*names, "and on"):
                 assert tokens(alpha).count(name) == 1
                 assert name in labelled(alpha)
@@ -64,22 +64,22 @@ async def test_home_restored_to_before_the_reissue_does_not_reissue_twice(
 async def test_local_row_signed_by_the_original_is_not_rewritten_by_a_new_key(
     tmp_path: Path, is_sealed: bool, has_grown: bool
 ) -> None:
-    """Whether the row waits still in the copy, or an operation has sealed it off line."""
+    """Whether the write is still pending in the copy, or was forced into its log offline."""
     a, b = await pair(tmp_path)
     copy = tmp_path / "copy"
-    with SqliteStore(settle(b)) as store:
+    with SqliteStore(checkpoint(b)) as store:
         root = root_worknode(store.meta("mesh_id") or b"")
-        made = pack(wall_ms(), 0)
-        store.commit([PutPending(1, Row("", made, Increment(root, 0, "spent", 5)).encode())])
+        written_hlc = pack(wall_ms(), 0)
+        store.commit([PutPending(1, Row("", written_hlc, Increment(root, 0, "spent", 5)).encode())])
         copy_home(b, copy)
         if has_grown:
             store.commit(
-                [PutPending(1, Row("", made + 1, Increment(root, 0, "spent", 8)).encode())]
+                [PutPending(1, Row("", written_hlc + 1, Increment(root, 0, "spent", 8)).encode())]
             )
     async with up(a) as alpha:
         async with up(b, alpha) as beta:
             await until(lambda: total(alpha) > 0, "the original has sealed it")
-            await agree(alpha, beta)
+            await converge(alpha, beta)
         async with up(copy) as other:
             if is_sealed:
                 await write(other, "off line")
@@ -87,6 +87,6 @@ async def test_local_row_signed_by_the_original_is_not_rewritten_by_a_new_key(
         await blocked(copy, alpha)
         rekey_home(Home(copy), await ticket_of(alpha), wall_ms())
         async with up(copy, alpha) as other:
-            await said_again(other, alpha)
+            await wait_for_reissue(other, alpha)
             assert total(alpha) == (108 if has_grown else 105)
             assert tokens(alpha).count("off line") == is_sealed

@@ -22,29 +22,29 @@ from mesh.replica.replica import Replica
 from mesh.replica.state.snapshot import dump
 from mesh.storage import Home, SqliteStore
 from mesh.worknode.text import id_text
-from tests.crash.homes import agree, signer_of
+from tests.crash.homes import converge, signer_of
 from tests.mesh.replica.altered import altered
 from tests.worst.homes import pair, until, up
 
 
-def spoil(home: Path, node: bytes) -> None:
-    """Take a snapshot in which bytes that are no record stand for one Worknode."""
+def corrupt_record(home: Path, node: bytes) -> None:
+    """Take a snapshot in which one Worknode's record is replaced by invalid bytes."""
     with SqliteStore(Home(home).database_path) as store:
         replica = Replica.load(store, signer=signer_of(home), now=Now(0, wall_ms()))
         (persist,) = replica.snapshot(least=1)
         assert isinstance(persist, Persist)
         (record,) = persist.records
         assert isinstance(record, PutSnapshot)
-        # The first byte says what a look at it needs; behind it stands nothing of sense.
-        spoilt = altered(record.data, lambda w, r: r[:1] + b"\xc1" if w == node else r)
-        store.commit([PutSnapshot(record.n, spoilt)])
+        # Keep the first byte, which has the flags; the rest is garbage.
+        corrupted = altered(record.data, lambda w, r: r[:1] + b"\xc1" if w == node else r)
+        store.commit([PutSnapshot(record.n, corrupted)])
 
 
 async def with_task(tmp_path: Path) -> tuple[Path, Path, bytes, bytes]:
-    """Two homes, a Worknode that both know, and their state."""
+    """Return two homes, a Worknode that both have, and their state hash."""
     a, b = await pair(tmp_path)
     async with up(a) as alpha, up(b, alpha) as beta:
-        before = await agree(alpha, beta)
+        before = await converge(alpha, beta)
         worknodes = beta.replica.store.worknodes.items()
         node = next(n for n, r in worknodes if r.creates and n != beta.replica.store.root)
     return a, b, node, before
@@ -75,7 +75,7 @@ async def test_node_repairs_lost_entry_table_pages_automatically(
     with SqliteStore(Home(b).database_path) as store:
         replica = Replica.load(store, signer=signer_of(b), now=Now(0, wall_ms()))
         replica.held.claims.look()
-        replica.held.claims.open.clear()  # Or the start itself would find it.
+        replica.held.claims.open.clear()  # Otherwise start-up itself would detect it.
         store.commit([evolve(dump(replica.held, rules=1), pages=())])
     async with up(b) as beta, trio.open_nursery() as nursery:
         assert beta.replica.table.past.count
@@ -85,21 +85,21 @@ async def test_node_repairs_lost_entry_table_pages_automatically(
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.parametrize("how", ["read", "written"])
-async def test_log_is_replayed_when_a_record_is_invalid(tmp_path: Path, how: str) -> None:
+@pytest.mark.parametrize("access", ["read", "written"])
+async def test_log_is_replayed_when_a_record_is_invalid(tmp_path: Path, access: str) -> None:
     a, b, node, before = await with_task(tmp_path)
     async with up(b) as beta:
-        whole = await show(beta, node)
-    spoil(b, node)
+        intact = await show(beta, node)
+    corrupt_record(b, node)
     async with up(a) as alpha, up(b, alpha) as beta:
         await until(lambda: bool(beta._parts.links.open), "linked")
         with pytest.raises(DamagedRecord, match="cannot be read") as caught:
-            if how == "read":
+            if access == "read":
                 await show(beta, node)
             else:
                 await beta.submit([SetRegister(node, 0, "title", "anew")])
         assert node.hex() in caught.value.message
-        assert await shown(beta, node) == whole
-        assert await agree(alpha, beta) == before
+        assert await shown(beta, node) == intact
+        assert await converge(alpha, beta) == before
         await beta.submit([SetRegister(node, 0, "title", "anew")])
-        await agree(alpha, beta)
+        await converge(alpha, beta)

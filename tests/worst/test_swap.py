@@ -22,11 +22,11 @@ from tests.crash.homes import signer_of, ticket_of
 from tests.crash.power import read_trace, traced
 from tests.crash.rounds import ROOT
 from tests.crash.test_power import REKEY
-from tests.worst.homes import copy_home, pair, settle, up
+from tests.worst.homes import copy_home, pair, checkpoint, up
 
 
-def change(home: Path, trace: Path, ticket: str, full: tuple[int, int]) -> bool:
-    """Change the key in a process whose disk is full at some writes; whether it said it did."""
+def rekey_with_full_disk(home: Path, trace: Path, ticket: str, full: tuple[int, int]) -> bool:
+    """Rekey in a process whose disk is full at some writes; return whether it reported success."""
     environment = {**os.environ, "PYTHONPATH": str(ROOT), **traced(home, trace, full=full)}
     command = [sys.executable, "-c", REKEY, str(home), ticket]
     done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, check=False)
@@ -34,36 +34,36 @@ def change(home: Path, trace: Path, ticket: str, full: tuple[int, int]) -> bool:
     return done.returncode == 0
 
 
-def held_or_kept(home: Path) -> set[bytes]:
+def stored_or_set_aside(home: Path) -> set[bytes]:
     with SqliteStore(Home(home).database_path) as store:
         held = {stored.entry.id for stored in store.entries()}
         return held | {e.id for e in decode_kept(store.meta("stranded") or encode_set_aside(()))}
 
 
 async def test_full_disk_during_rekey_leaves_a_usable_home(tmp_path: Path) -> None:
-    """While the old home is read, and at the last writes, which decide."""
-    await _full_in_a_change(tmp_path, lambda writes: {writes // 8, writes - 1, writes})
+    """While the old home is read, and at the last writes, which commit the change."""
+    await _check_full_disk_at(tmp_path, lambda writes: {writes // 8, writes - 1, writes})
 
 
 @pytest.mark.slow
 async def test_full_disk_at_every_write_of_a_rekey(tmp_path: Path) -> None:
-    await _full_in_a_change(tmp_path, lambda writes: set(range(1, writes + 1)))
+    await _check_full_disk_at(tmp_path, lambda writes: set(range(1, writes + 1)))
 
 
-async def _full_in_a_change(tmp_path: Path, places: Callable[[int], set[int]]) -> None:
+async def _check_full_disk_at(tmp_path: Path, pick_writes: Callable[[int], set[int]]) -> None:
     a, b = await pair(tmp_path)
     async with up(a) as alpha:
         ticket = await ticket_of(alpha)
-    settle(b)
-    own, home = held_or_kept(b), tmp_path / "home"
+    checkpoint(b)
+    own, home = stored_or_set_aside(b), tmp_path / "home"
     old, names = signer_of(b).public, {path.name for path in b.iterdir()}
     copy_home(b, home)
-    assert change(home, tmp_path / "trace", ticket, (0, 0))
+    assert rekey_with_full_disk(home, tmp_path / "trace", ticket, (0, 0))
     writes = sum(step.kind == "W" for step in read_trace(tmp_path / "trace"))
-    for first in sorted(places(writes)):
+    for first in sorted(pick_writes(writes)):
         copy_home(b, home)
         (tmp_path / "trace").unlink()
-        is_changed = change(home, tmp_path / "trace", ticket, (first, writes))
+        is_changed = rekey_with_full_disk(home, tmp_path / "trace", ticket, (first, writes))
         if not is_changed and not repair_marker(Home(home).database_path).exists():
             left = {path.name for path in home.iterdir()} - names
             assert not [
@@ -74,11 +74,11 @@ async def _full_in_a_change(tmp_path: Path, places: Callable[[int], set[int]]) -
         repair_home(Home(home))
         is_new = signer_of(home).public != old
         assert is_new or not is_changed
-        assert own <= held_or_kept(home)
+        assert own <= stored_or_set_aside(home)
         if not is_new:
-            # The same command again, when there is space.
+            # Repeat the command once there is space.
             rekey_home(Home(home), ticket, wall_ms())
-            assert own <= held_or_kept(home)
+            assert own <= stored_or_set_aside(home)
 
 
 def interrupt(*_: object, **__: object) -> None:
@@ -91,18 +91,18 @@ async def test_interrupt_before_the_marker_leaves_the_old_home(
     a, b = await pair(tmp_path)
     async with up(a) as alpha:
         ticket = await ticket_of(alpha)
-    settle(b)
+    checkpoint(b)
     old = signer_of(b).public
-    for place in ("os.fsync", "shutil.copyfileobj", "os.link"):
+    for function in ("os.fsync", "shutil.copyfileobj", "os.link"):
         with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-            patch.setattr(f"mesh.node.swap.{place}", interrupt)
+            patch.setattr(f"mesh.node.swap.{function}", interrupt)
             rekey_home(Home(b), ticket, wall_ms())
         left = (new_database(Home(b)), new_key(Home(b)), b / PART)
         assert not any(path.exists() for path in left)
         assert repair_home(Home(b)).reason == "" and signer_of(b).public == old
     rekey_home(Home(b), ticket, wall_ms())
     assert signer_of(b).public != old
-    # Two names for the old key would be one too many.
+    # The old key must not be kept under two names.
     assert len(list(b.glob("identity.key.old-*"))) == 1
 
 

@@ -33,14 +33,14 @@ ROOT = Path(__file__).resolve().parents[2]
 
 @pytest.fixture(scope="module")
 def killed(tmp_path_factory: pytest.TempPathFactory) -> tuple[bytes, bytes]:
-    """The two files of a process that was killed after its last commit."""
+    """Return the database and WAL of a process that was killed after its last commit."""
     path = tmp_path_factory.mktemp("killed") / "mesh.db"
     child = subprocess.run([sys.executable, "-c", CHILD, str(path)], cwd=ROOT, check=False)
     assert child.returncode == -signal.SIGKILL
     return path.read_bytes(), wal_of(path).read_bytes()
 
 
-def lay(folder: Path, killed: tuple[bytes, bytes]) -> Path:
+def write_files(folder: Path, killed: tuple[bytes, bytes]) -> Path:
     path = folder / f"{os.urandom(4).hex()}.db"
     path.write_bytes(killed[0])
     wal_of(path).write_bytes(killed[1])
@@ -52,21 +52,21 @@ def flipped(data: bytes, at: int) -> bytes:
 
 
 def test_intact_wal_is_not_reported(tmp_path: Path, killed: tuple[bytes, bytes]) -> None:
-    path = lay(tmp_path, killed)
+    path = write_files(tmp_path, killed)
     assert lost_commits(path) == 0
     with SqliteStore(path) as store:
         assert store.meta(f"{COMMITS - 1:03}") is not None
 
 
-@pytest.mark.parametrize("where", ["magic", "salt", "page", "frame salt", "checksum", "data"])
+@pytest.mark.parametrize("location", ["magic", "salt", "page", "frame salt", "checksum", "data"])
 def test_corruption_before_the_last_commit_is_reported(
-    tmp_path: Path, killed: tuple[bytes, bytes], where: str
+    tmp_path: Path, killed: tuple[bytes, bytes], location: str
 ) -> None:
     frame = 32 + 10 * FRAME
-    at = {"magic": 2, "salt": 18, "page": 9}.get(where)
+    at = {"magic": 2, "salt": 18, "page": 9}.get(location)
     if at is None:
-        at = frame + {"frame salt": 9, "checksum": 20, "data": 24 + 1_000}[where]
-    path = lay(tmp_path, (killed[0], flipped(killed[1], at)))
+        at = frame + {"frame salt": 9, "checksum": 20, "data": 24 + 1_000}[location]
+    path = write_files(tmp_path, (killed[0], flipped(killed[1], at)))
     with pytest.raises(StorageError) as caught:
         SqliteStore(path)
     assert "the write-ahead log is damaged before" in caught.value.message
@@ -78,11 +78,11 @@ def test_corruption_before_the_last_commit_is_reported(
 def test_corrupt_block_is_reported_and_later_frames_are_read(
     tmp_path: Path, killed: tuple[bytes, bytes], block: int
 ) -> None:
-    """A disk loses whole blocks, which do not end where frames do."""
+    """A disk loses whole blocks, which are not aligned with frames."""
     source = random.Random(7)
     for at in range(0, len(killed[1]) * 9 // 10, len(killed[1]) // 12 // block * block):
         log = killed[1][:at] + source.randbytes(block) + killed[1][at + block :]
-        path = lay(tmp_path, (killed[0], log))
+        path = write_files(tmp_path, (killed[0], log))
         assert lost_commits(path) > 0, at
         heal(path)
         assert lost_commits(path) == 0
@@ -95,8 +95,8 @@ def test_corrupt_block_is_reported_and_later_frames_are_read(
 def test_corruption_is_reported_through_a_symlink(
     tmp_path: Path, killed: tuple[bytes, bytes]
 ) -> None:
-    """As of a home whose database was moved to a larger disk."""
-    path = lay(tmp_path, (killed[0], flipped(killed[1], 32 + 10 * FRAME + 500)))
+    """As for a home whose database was moved to a larger disk."""
+    path = write_files(tmp_path, (killed[0], flipped(killed[1], 32 + 10 * FRAME + 500)))
     link = tmp_path / "home" / "mesh.db"
     link.parent.mkdir()
     link.symlink_to(path)
@@ -107,7 +107,7 @@ def test_corruption_is_reported_through_a_symlink(
 def test_sqlite_silently_loses_commits_without_the_check(
     tmp_path: Path, killed: tuple[bytes, bytes]
 ) -> None:
-    path = lay(tmp_path, (killed[0], flipped(killed[1], 32 + 100 * FRAME + 500)))
+    path = write_files(tmp_path, (killed[0], flipped(killed[1], 32 + 100 * FRAME + 500)))
     connection = sqlite3.connect(path)
     (left,) = connection.execute("SELECT count(*) FROM meta").fetchone()
     connection.close()
@@ -117,7 +117,7 @@ def test_sqlite_silently_loses_commits_without_the_check(
 def test_repaired_copy_has_every_commit(tmp_path: Path, killed: tuple[bytes, bytes]) -> None:
     source = random.Random(11)
     for _ in range(20):
-        path = lay(tmp_path, (killed[0], flipped(killed[1], source.randrange(len(killed[1])))))
+        path = write_files(tmp_path, (killed[0], flipped(killed[1], source.randrange(len(killed[1])))))
         heal(path)
         connection = sqlite3.connect(path)
         (left,) = connection.execute("SELECT count(*) FROM meta").fetchone()
@@ -129,7 +129,7 @@ def test_repaired_copy_has_every_commit(tmp_path: Path, killed: tuple[bytes, byt
 def test_torn_tail_of_an_unacknowledged_commit_is_not_corruption(
     tmp_path: Path, killed: tuple[bytes, bytes], torn: int
 ) -> None:
-    path = lay(tmp_path, (killed[0], killed[1][:-torn] + b"\0" * torn))
+    path = write_files(tmp_path, (killed[0], killed[1][:-torn] + b"\0" * torn))
     assert lost_commits(path) == 0
     with SqliteStore(path) as store:
         assert store.meta(f"{COMMITS - 2:03}") is not None

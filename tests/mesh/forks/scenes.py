@@ -1,4 +1,4 @@
-"""Small stories of authors who fork: what all hold, and the pieces that come in any order."""
+"""Small fork scenarios: entries that all replicas have, and pieces that arrive in any order."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ MEMBER = permissions.MEMBER
 
 @define
 class Scene:
-    """A mesh, what everybody holds of it, and pieces that come later, to some, in some order."""
+    """A mesh, the entries that all replicas have, and pieces that arrive later in any order."""
 
     mesh: Mesh
     base: list[Entry]
@@ -27,7 +27,7 @@ class Scene:
 
 @define
 class _Author:
-    """A scene's root, and one member Mal with a Worknode."""
+    """A scenario's root, and one member, Mal, with a Worknode."""
 
     mesh: Mesh
     root: Hand
@@ -35,9 +35,9 @@ class _Author:
     base: list[Entry]
     node: bytes
 
-    def branch(self, word: str, length: int, after: Hand | None = None) -> list[Entry]:
+    def branch(self, label: str, length: int, after: Hand | None = None) -> list[Entry]:
         twin = (after or self.mal).twin()
-        return [twin.data(put(self.node, "a", f"{word}{n}")) for n in range(length)]
+        return [twin.data(put(self.node, "a", f"{label}{n}")) for n in range(length)]
 
 
 def one_forker(*, dead_max: int | None = None) -> _Author:
@@ -45,13 +45,13 @@ def one_forker(*, dead_max: int | None = None) -> _Author:
     base = members(mesh)
     root, mal = root_hand(mesh), hand(mesh, "mal")
     base.append(root.grant(mal))
-    made = create(root_worknode(mesh.id), shared=b"mal")
-    base.append(mal.data(made, put(made.node, "a", "trunk")))
-    return _Author(mesh, root, mal, base, made.node)
+    created = create(root_worknode(mesh.id), shared=b"mal")
+    base.append(mal.data(created, put(created.node, "a", "trunk")))
+    return _Author(mesh, root, mal, base, created.node)
 
 
 def three_branches() -> Scene:
-    """A data lane with three branches, one of them pinned twice, one once and too late."""
+    """A data log with three branches: one pinned twice, and one pinned once and too late."""
     by = one_forker()
     x, y, z = by.branch("x", 3), by.branch("y", 2), by.branch("z", 1)
     pins = [by.root.pin(x[0]), by.root.pin(y[1]), by.root.pin(x[2])]
@@ -59,51 +59,53 @@ def three_branches() -> Scene:
 
 
 def a_fork_below() -> Scene:
-    """Forks at three places of one lane, some known by their proofs alone."""
+    """Forks at three positions of one log, some known only by their proofs."""
     by = one_forker()
-    long = by.branch("x", 4)
+    long_branch = by.branch("x", 4)
     low = by.branch("y", 3)
     after = by.mal.twin()
-    after.tips[LANE_DATA] = (long[1].header.seq, long[1].id, long[1].header.hlc)
+    after.tips[LANE_DATA] = (long_branch[1].header.seq, long_branch[1].id, long_branch[1].header.hlc)
     high = by.branch("z", 2, after)
     lost = by.branch("w", 2, after)
-    halves = sorted((high[0].signed_header, lost[0].signed_header), key=lambda half: half.id)
-    return Scene(by.mesh, by.base, [long, low, [*long[:2], *high], [(halves[0], halves[1])]])
+    headers = sorted((high[0].signed_header, lost[0].signed_header), key=lambda half: half.id)
+    return Scene(by.mesh, by.base, [long_branch, low, [*long_branch[:2], *high], [(headers[0], headers[1])]])
 
 
 def two_grants() -> Scene:
-    """Mal acts by grants of two inviters, each of whom pins another branch of his lane."""
+    """Mal writes under grants from two inviters, each of whom pins a different branch."""
     by = one_forker()
     dan, eve = hand(by.mesh, "dan"), hand(by.mesh, "eve")
     base = [*by.base, by.root.grant(dan), by.root.grant(eve)]
     leaves = [dan.grant(by.mal.author), eve.grant(by.mal.author)]
     branches = []
-    for word, leaf in zip("xy", leaves, strict=True):
+    for label, leaf in zip("xy", leaves, strict=True):
         twin = by.mal.twin()
-        branches.append([twin.data(put(by.node, word, n), leaf=leaf.id) for n in range(2)])
+        branches.append([twin.data(put(by.node, label, n), leaf=leaf.id) for n in range(2)])
     pins = [[dan.pin(branches[0][1])], [eve.pin(branches[1][1])]]
     return Scene(by.mesh, [*base, *leaves], [*branches, *pins, [by.root.pin(branches[0][0])]])
 
 
 def an_authority_fork() -> Scene:
     """
-    Mal's authority lane forks, and with it who is introduced: on one branch a guest, who creates
-    what another's write lies below, on the other a second one. A grant stands second on a branch.
+    Mal's authority log forks, and each branch admits a different guest.
+
+    The first guest creates the parent of an item that another author writes to. One grant is the
+    second entry of its branch.
     """
     by = one_forker()
     left, right = by.mal.twin(), by.mal.twin()
     gus, hal = hand(by.mesh, "gus"), hand(by.mesh, "hal")
     first = [left.pin(by.base[0]), left.grant(gus, perms=MEMBER)]
     second = [right.grant(hal, perms=MEMBER), right.grant(hand(by.mesh, "ida"))]
-    born = create(by.node, own=(gus.author, 1))
-    guests = [gus.data(born, put(born.node, "b", "gus")), hal.data(put(by.node, "b", "hal"))]
-    below = [by.mal.data(put(born.node, "c", "below"))]
+    creation = create(by.node, own=(gus.author, 1))
+    guests = [gus.data(creation, put(creation.node, "b", "gus")), hal.data(put(by.node, "b", "hal"))]
+    below = [by.mal.data(put(creation.node, "c", "below"))]
     pin = [by.root.pin(first[1])]
     return Scene(by.mesh, by.base, [first, second, [*guests, *below], pin])
 
 
-def quarrelling_pins() -> Scene:
-    """Pins of three ranks on branches of an authority lane, whose pins themselves may be void."""
+def conflicting_pins() -> Scene:
+    """Pins of three ranks on branches of an authority log; the pins may themselves be invalid."""
     by = one_forker()
     dan = hand(by.mesh, "dan")
     base = [*by.base, by.root.grant(dan)]
@@ -111,19 +113,19 @@ def quarrelling_pins() -> Scene:
     granted = dan.grant(nan, perms=MEMBER)
     twins = [nan.twin() for _ in range(3)]
     guests = [hand(by.mesh, name) for name in ("one", "two", "six")]
-    made = [
+    created = [
         [twin.grant(guest, perms=MEMBER), twin.pin(by.base[0])]
         for twin, guest in zip(twins, guests, strict=True)
     ]
     other = dan.twin()
-    early, late = dan.pin(made[0][0]), dan.pin(made[1][1])
-    rival = other.pin(made[1][0])
-    pieces = [made[0], made[1], made[2], [early, late], [rival], [by.root.pin(early)]]
+    early, late = dan.pin(created[0][0]), dan.pin(created[1][1])
+    rival = other.pin(created[1][0])
+    pieces = [created[0], created[1], created[2], [early, late], [rival], [by.root.pin(early)]]
     return Scene(by.mesh, [*base, granted], pieces)
 
 
 def an_ended_lane() -> Scene:
-    """Data lanes end after two dead entries: by bogus leaves, and when a grant stops counting."""
+    """Data logs end after two invalid entries: by unknown grants, and by an invalidated grant."""
     by = one_forker(dead_max=2)
     gus = hand(by.mesh, "gus")
     twin = by.mal.twin()
@@ -139,7 +141,7 @@ def an_ended_lane() -> Scene:
 
 
 def a_bogus_suffix() -> Scene:
-    """A member writes by grants that nobody holds, beyond the limit, and forks there."""
+    """A member cites unknown grants beyond the limit of invalid entries, and forks there."""
     by = one_forker(dead_max=2)
     dead = [by.mal.data(put(by.node, "a", n), leaf=bytes([n]) * 32) for n in range(1, 5)]
     twin = by.mal.twin()
@@ -153,22 +155,22 @@ def a_bogus_suffix() -> Scene:
 
 
 def a_flood() -> Scene:
-    """More branches than a lane holds: which of them came first must not matter."""
+    """More branches than a replica stores for one log; their arrival order must not matter."""
     by = one_forker()
-    floods = [by.branch(word, 2) for word in "stuvw"]
+    floods = [by.branch(label, 2) for label in "stuvw"]
     tip = floods[3][1]
     return Scene(by.mesh, by.base, [*floods, [by.root.pin(tip)]])
 
 
 def strangers() -> Scene:
-    """Entries of unknown authors and behind gaps, more than the rooms hold."""
+    """More entries from unknown authors and behind gaps than the buffers can take."""
     by = one_forker()
     others = [hand(by.mesh, name) for name in ("gus", "hal", "ida")]
     grants = [by.mal.grant(other, perms=MEMBER) for other in others]
-    said = [
+    entries = [
         [other.data(put(by.node, other.author.hex()[:4], n)) for n in range(3)] for other in others
     ]
-    shuffled = [entry for three in zip(*said, strict=True) for entry in reversed(three)]
+    shuffled = [entry for three in zip(*entries, strict=True) for entry in reversed(three)]
     twin = others[0].write(KIND_DATA, b"\x90")
     return Scene(by.mesh, by.base, [shuffled, list(reversed(shuffled)), grants, [twin]])
 
@@ -178,7 +180,7 @@ SCENES: Sequence[Callable[[], Scene]] = (
     a_fork_below,
     two_grants,
     an_authority_fork,
-    quarrelling_pins,
+    conflicting_pins,
     an_ended_lane,
     a_bogus_suffix,
     a_flood,

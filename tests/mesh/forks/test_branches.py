@@ -17,19 +17,19 @@ from mesh.gossip.bisect import Fruitless
 from mesh.gossip.branch import BranchFetch
 from mesh.gossip.limits import HEADERS_MAX
 from tests.mesh.forks.scenes import one_forker
-from tests.mesh.forks.town import HOSTS, Town, required
+from tests.mesh.forks.town import HOSTS, ForkNetwork, required
 from tests.mesh.gossip.replicas import MESH, chain, name
 from tests.mesh.replica.hand import hand, put
 
 AUTHOR = name("author")
 
 
-def nothing(seq: int, entry_id: bytes) -> bool:
+def holds_nothing(seq: int, entry_id: bytes) -> bool:
     return seq == 0 and entry_id == MESH
 
 
-def begun(entries: Sequence[Entry]) -> tuple[BranchFetch, list[SignedHeader | None]]:
-    """A fetch of the whole chain, and what an honest peer says to its first question."""
+def start_fetch(entries: Sequence[Entry]) -> tuple[BranchFetch, list[SignedHeader | None]]:
+    """Start fetching the whole chain; return the fetch and an honest peer's first response."""
     fetch = BranchFetch((LANE_DATA, AUTHOR), len(entries), entries[-1].id, until_ms=0)
     return fetch, [entries[seq - 1].signed_header for seq in fetch.ask(1)]
 
@@ -37,82 +37,82 @@ def begun(entries: Sequence[Entry]) -> tuple[BranchFetch, list[SignedHeader | No
 @pytest.mark.parametrize("longer", [0, 1])
 def test_branch_of_one_request_and_of_one_header_more(longer: int) -> None:
     entries = chain(AUTHOR, HEADERS_MAX + longer)
-    fetch, headers = begun(entries)
-    assert fetch.answer(headers, nothing) is None
+    fetch, headers = start_fetch(entries)
+    assert fetch.answer(headers, holds_nothing) is None
     assert fetch.is_whole is not bool(longer)
     if longer:
         assert fetch.ask(2) == (1,)
-        assert fetch.answer([entries[0].signed_header], nothing) is None
+        assert fetch.answer([entries[0].signed_header], holds_nothing) is None
         assert fetch.is_whole
-    assert fetch.missing(nothing) == tuple(entry.id for entry in entries)
+    assert fetch.missing(holds_nothing) == tuple(entry.id for entry in entries)
 
 
-@pytest.mark.parametrize("lie", ["none", "fewer", "more", "of another branch", "shifted"])
-def test_peer_that_does_not_serve_the_branch_is_not_trusted(lie: str) -> None:
+@pytest.mark.parametrize("falsification", ["none", "fewer", "more", "of another branch", "shifted"])
+def test_peer_that_does_not_serve_the_branch_is_not_trusted(falsification: str) -> None:
     entries = chain(AUTHOR, HEADERS_MAX)
-    fetch, headers = begun(entries)
+    fetch, headers = start_fetch(entries)
     other = chain(AUTHOR, HEADERS_MAX, mark=b"y")
-    said: dict[str, list[SignedHeader | None]] = {
+    responses: dict[str, list[SignedHeader | None]] = {
         "none": [None] * len(headers),
         "fewer": headers[1:],
         "more": [*headers, headers[-1]],
         "of another branch": [other[0].signed_header, *headers[1:]],
         "shifted": [*headers[1:], headers[0]],
     }
-    assert isinstance(fetch.answer(said[lie], nothing), Fruitless)
+    assert isinstance(fetch.answer(responses[falsification], holds_nothing), Fruitless)
     assert not fetch.is_whole
 
 
 def test_branch_without_an_origin_ends_the_search() -> None:
-    fetch, headers = begun(chain(AUTHOR, HEADERS_MAX))
+    fetch, headers = start_fetch(chain(AUTHOR, HEADERS_MAX))
     failed = fetch.answer(headers, lambda *_: False)
     assert failed == Fruitless("a branch that begins nowhere")
 
 
-@given(length=st.integers(1, 40), most=st.integers(1, 20))
-def test_long_branch_is_fetched_completely_with_bounded_ids(length: int, most: int) -> None:
+@given(length=st.integers(1, 40), ids_max=st.integers(1, 20))
+def test_long_branch_is_fetched_completely_with_bounded_ids(length: int, ids_max: int) -> None:
     entries = chain(AUTHOR, length)
-    held = {(0, MESH)}
+    stored = {(0, MESH)}
 
     def holds(*at: object) -> bool:
-        return at in held
+        return at in stored
 
-    with mock.patch("mesh.gossip.branch.BRANCH_IDS_MAX", most):
-        for _ in range(-(-length // most)):
-            fetch, headers = begun(entries)
+    with mock.patch("mesh.gossip.branch.BRANCH_IDS_MAX", ids_max):
+        for _ in range(-(-length // ids_max)):
+            fetch, headers = start_fetch(entries)
             while not fetch.is_whole:
                 assert fetch.answer(headers, holds) is None
-                assert len(fetch.ids) <= most
+                assert len(fetch.ids) <= ids_max
                 headers = [entries[seq - 1].signed_header for seq in fetch.ask(2)]
             ids = fetch.missing(holds)
-            low = len(held)
-            assert ids == tuple(entry.id for entry in entries[low - 1 : low - 1 + most])
-            held.update((low + at, entry_id) for at, entry_id in enumerate(ids))
+            low = len(stored)
+            assert ids == tuple(entry.id for entry in entries[low - 1 : low - 1 + ids_max])
+            stored.update((low + at, entry_id) for at, entry_id in enumerate(ids))
             assert fetch.missing(holds) == ()
-    assert len(held) == length + 1
+    assert len(stored) == length + 1
 
 
 def test_a_long_pinned_branch_comes_in_parts() -> None:
     by = one_forker()
     left, right = by.branch("x", 9), by.branch("y", 3)
-    town = Town(by.mesh, by.base)
-    town.bring("ann", [*left, by.root.pin(left[-1])])
-    town.bring("bob", right)
+    network = ForkNetwork(by.mesh, by.base)
+    network.inject("ann", [*left, by.root.pin(left[-1])])
+    network.inject("bob", right)
     with mock.patch("mesh.gossip.branch.BRANCH_IDS_MAX", 2):
-        town.exchange()
-    assert {entry.id for entry in left} <= required(town.hosts["bob"])
-    town.follow_the_definitions()
+        network.exchange()
+    assert {entry.id for entry in left} <= required(network.hosts["bob"])
+    network.check_against_oracle()
 
 
 @pytest.mark.parametrize("beyond", [0, 1])
 def test_expected_entries_are_limited(beyond: int) -> None:
     by = one_forker()
-    held = Town(by.mesh, by.base).hosts["ann"].engine.replica.held
+    entry_store = ForkNetwork(by.mesh, by.base).hosts["ann"].engine.replica.held
     ids = [number.to_bytes(32, "big") for number in range(EXPECTED_MAX + beyond)]
-    held.expect(ids)
-    assert list(held.expected) == ids[beyond:]
-    held.expect(ids[beyond : beyond + 1])
-    assert next(iter(held.expected)) == ids[beyond + 1]
+    entry_store.expect(ids)
+    assert list(entry_store.expected) == ids[beyond:]
+    entry_store.expect(ids[beyond : beyond + 1])
+    assert next(iter(entry_store.expected)) == ids[beyond + 1]
 
 
 def test_author_voided_by_a_fork_is_served_by_id_and_restored() -> None:
@@ -120,52 +120,52 @@ def test_author_voided_by_a_fork_is_served_by_id_and_restored() -> None:
     gus = hand(by.mesh, "gus")
     twin = by.mal.twin()
     granted = [by.mal.grant(gus, perms=permissions.MEMBER)]
-    said = [gus.data(put(by.node, "b", number)) for number in range(3)]
+    entries = [gus.data(put(by.node, "b", number)) for number in range(3)]
     rival = [twin.pin(by.base[0])]
-    town = Town(by.mesh, by.base, HOSTS)
-    town.bring("ann", [*granted, *said])
-    town.bring("bob", granted)
-    before = town.hosts["ann"].engine.replica.state_hash()
-    town.bring("ann", rival)
-    ann = town.hosts["ann"].engine.replica
+    network = ForkNetwork(by.mesh, by.base, HOSTS)
+    network.inject("ann", [*granted, *entries])
+    network.inject("bob", granted)
+    before = network.hosts["ann"].engine.replica.state_hash()
+    network.inject("ann", rival)
+    ann = network.hosts["ann"].engine.replica
     assert not ann.held.ledger.introduced(gus.author)
     assert ann.port.row(gus.author, LANE_DATA).seq == 0
-    assert len(ann.port.entries_by_id([entry.id for entry in said], 1 << 20)) == len(said)
-    town.exchange()
-    assert town.hosts["cec"].engine.replica.port.row(gus.author, LANE_DATA).seq == 0
-    town.restart("ann", with_snapshot=True)
-    town.bring("cec", [by.root.pin(granted[0])])
-    town.exchange()
-    for host in town.hosts.values():
-        assert {entry.id for entry in said} <= required(host)
+    assert len(ann.port.entries_by_id([entry.id for entry in entries], 1 << 20)) == len(entries)
+    network.exchange()
+    assert network.hosts["cec"].engine.replica.port.row(gus.author, LANE_DATA).seq == 0
+    network.restart("ann", with_snapshot=True)
+    network.inject("cec", [by.root.pin(granted[0])])
+    network.exchange()
+    for host in network.hosts.values():
+        assert {entry.id for entry in entries} <= required(host)
         assert host.engine.replica.port.row(by.mal.author, LANE_AUTHORITY).head == granted[0].id
         assert host.engine.replica.state_hash() == before
-    town.follow_the_definitions()
+    network.check_against_oracle()
 
 
 def test_buffered_entries_of_an_author_introduced_by_a_proof_are_admitted() -> None:
     by = one_forker()
     ian, jan = hand(by.mesh, "ian"), hand(by.mesh, "jan")
     base = [*by.base, by.root.grant(ian), by.root.grant(jan)]
-    # Both have granted something to Mal, who forks; each pins another branch.
+    # Both have issued grants to Mal, who forks; each pins a different branch.
     gus, leaves = hand(by.mesh, "gus"), [ian.grant(by.mal), jan.grant(by.mal)]
     twin, other = by.mal.twin(), by.mal.twin()
     twin.leaf, other.leaf = (leaf.id for leaf in leaves)
     left, right = twin.grant(hand(by.mesh, "hal")), other.grant(gus)
     rival = ian.twin().grant(hand(by.mesh, "kim"))
-    theirs, stamp = jan.pin(right), ian.tips[LANE_AUTHORITY][2]
+    jans_pin, stamp = jan.pin(right), ian.tips[LANE_AUTHORITY][2]
     tries = (ian.twin().pin(left, hlc=stamp + at) for at in count(1))
-    # Of two that rank alike the one with the lesser id is heard.
-    mine = next(pin for pin in tries if pin.id < theirs.id)
-    town = Town(by.mesh, [*base, *leaves, left, right, mine, theirs])
-    said = [gus.data(put(by.node, "b", number)) for number in range(2)]
-    ann = town.hosts["ann"].engine.replica
-    town.bring("ann", said[:1])
+    # Of two pins of equal rank, the one with the lesser id wins.
+    ians_pin = next(pin for pin in tries if pin.id < jans_pin.id)
+    network = ForkNetwork(by.mesh, [*base, *leaves, left, right, ians_pin, jans_pin])
+    entries = [gus.data(put(by.node, "b", number)) for number in range(2)]
+    ann = network.hosts["ann"].engine.replica
+    network.inject("ann", entries[:1])
     assert not ann.held.ledger.introduced(gus.author)
-    proof = (mine.signed_header, rival.signed_header)
-    town.bring("ann", [proof])
+    proof = (ians_pin.signed_header, rival.signed_header)
+    network.inject("ann", [proof])
     assert ann.held.ledger.introduced(gus.author)
-    town.bring("bob", [proof, *said])
-    town.exchange()
-    assert {entry.id for entry in said} <= required(town.hosts["ann"])
-    town.follow_the_definitions()
+    network.inject("bob", [proof, *entries])
+    network.exchange()
+    assert {entry.id for entry in entries} <= required(network.hosts["ann"])
+    network.check_against_oracle()

@@ -13,50 +13,51 @@ from itertools import permutations, product
 import pytest
 
 from tests.mesh.forks.scenes import SCENES, Scene
-from tests.mesh.forks.town import HOSTS, Town, by_seed, first, last, small_buffers
+from tests.mesh.forks.town import HOSTS, ForkNetwork, by_seed, first, last, small_buffers
 
-#: Cases of each scene in a short run, spread evenly over all, and in a long one.
+#: Cases per scenario, evenly sampled, in a short run and in a long one.
 FEW, MANY = 25, 20_000
 
 
-def deals(scene: Scene) -> Iterator[tuple[tuple[int, ...], tuple[int, ...]]]:
-    """Which pieces come to whom, in which order; each comes to somebody."""
+def distributions(scene: Scene) -> Iterator[tuple[tuple[int, ...], tuple[int, ...]]]:
+    """Yield which pieces each replica receives, in order; every piece reaches at least one."""
     for owners in product((1, 2, 3), repeat=len(scene.pieces)):
-        mine = [at for at, owner in enumerate(owners) if owner & 1]
-        theirs = [at for at, owner in enumerate(owners) if owner & 2]
-        # The other's order is one of two: what matters is each one's order, and what both have.
-        for order in permutations(mine):
-            yield order, tuple(theirs)
-            if len(theirs) > 1:
-                yield order, tuple(reversed(theirs))
+        first_pieces = [at for at, owner in enumerate(owners) if owner & 1]
+        second_pieces = [at for at, owner in enumerate(owners) if owner & 2]
+        # The second replica gets only two orders: what matters is each one's order, and the
+        # overlap.
+        for order in permutations(first_pieces):
+            yield order, tuple(second_pieces)
+            if len(second_pieces) > 1:
+                yield order, tuple(reversed(second_pieces))
 
 
-def held(town: Town) -> tuple[object, ...]:
-    """What each has held, in which order, and what waits."""
-    replicas = [host.engine.replica for host in town.hosts.values()]
-    rooms = [(r.admission.deferred, r.admission.waiting) for r in replicas]
-    waiting = [tuple(tuple(room.entries) for room in both) for both in rooms]
+def stored_and_buffered(network: ForkNetwork) -> tuple[object, ...]:
+    """Return the entries that each replica has stored, in order, and those it has buffered."""
+    replicas = [host.engine.replica for host in network.hosts.values()]
+    buffers = [(r.admission.deferred, r.admission.waiting) for r in replicas]
+    waiting = [tuple(tuple(buffer.entries) for buffer in pair) for pair in buffers]
     return tuple(tuple(r.table.ids) for r in replicas), tuple(waiting)
 
 
-def run(make: Callable[[], Scene], most: int) -> int:
+def run(make: Callable[[], Scene], cases_max: int) -> int:
     scene = make()
-    start = Town(scene.mesh, scene.base)
-    cases = list(deals(scene))
+    start = ForkNetwork(scene.mesh, scene.base)
+    cases = list(distributions(scene))
     seen: set[object] = set()
     # Odd, so that both orders of the second replica come.
-    for number in range(0, len(cases), len(cases) // most | 1):
+    for number in range(0, len(cases), len(cases) // cases_max | 1):
         orders = cases[number]
-        town = start.copy()
+        network = start.copy()
         for name, order in zip(HOSTS, orders, strict=False):
             for at in order:
-                town.bring(name, scene.pieces[at])
-        situation = held(town), tuple(tuple(sorted(each)) for each in orders)
+                network.inject(name, scene.pieces[at])
+        situation = stored_and_buffered(network), tuple(tuple(sorted(each)) for each in orders)
         if situation in seen:
             continue
         seen.add(situation)
-        town.exchange((first, last, by_seed(number))[number % 3])
-        town.follow_the_definitions()
+        network.exchange((first, last, by_seed(number))[number % 3])
+        network.check_against_oracle()
     return len(seen)
 
 

@@ -1,8 +1,8 @@
 """
-A few engines over memory, entries brought to each in any order, and links that a schedule empties.
+An in-memory network of real engines, with scheduled messages and entries injected in any order.
 
-The classes are those of a node; only time and the network are made up. Buffers are as small as
-`small_buffers` makes them, so that a handful of entries fills them.
+The classes are those of a node; only time and the network are simulated. `small_buffers` shrinks
+the buffers, so that a handful of entries fills them.
 """
 
 from __future__ import annotations
@@ -34,13 +34,13 @@ from tests.mesh.replica.world import TODAY_MS, Mesh, seed
 from tests.mesh.swarm.host import Host
 
 Proof = tuple[SignedHeader, SignedHeader]
-#: What is brought together and in this order.
+#: Entries and proofs that are delivered together, in this order.
 Piece = Sequence[Entry | Proof]
-#: Chooses among the ends of links with something under way.
+#: Chooses which of the link ends with messages in transit receives next.
 Schedule = Callable[[Sequence[tuple[str, int]]], int]
 
 HOSTS = ("ann", "bob", "cec")
-#: A peer that cannot be believed for a while is left alone for a minute at most, twice here.
+#: An untrusted peer is ignored for at most a minute, which can happen twice here.
 QUIET_MS = 180_000
 
 
@@ -74,19 +74,19 @@ def founded(*, dead_max: int | None = None) -> Mesh:
 
 
 def members(mesh: Mesh) -> list[Entry]:
-    """The genesis, and the root's grants to all hosts."""
+    """Return the genesis, and the root's grants to all hosts."""
     root = root_hand(mesh)
     mesh.grants += [root.grant(SeedSigner(seed(name)).public) for name in HOSTS]
     return [mesh.genesis, *mesh.grants]
 
 
 @contextmanager
-def small_buffers(*, branch: int = 2, room: int = 2, proofs: int = 1) -> Iterator[None]:
-    """Let every buffer that a peer can fill be full soon."""
+def small_buffers(*, branch: int = 2, pending: int = 2, proofs: int = 1) -> Iterator[None]:
+    """Shrink every buffer that a peer can fill."""
     with (
         mock.patch("mesh.replica.state.load.Ledger", partial(Ledger, branch_entries_max=branch)),
-        mock.patch("mesh.replica.admission.DEFERRED_ENTRIES_MAX", room),
-        mock.patch("mesh.replica.admission.WAITING_ENTRIES_MAX", room),
+        mock.patch("mesh.replica.admission.DEFERRED_ENTRIES_MAX", pending),
+        mock.patch("mesh.replica.admission.WAITING_ENTRIES_MAX", pending),
         mock.patch("capability.lane.PROOFS_WAITING_MAX", proofs),
     ):
         yield
@@ -106,8 +106,8 @@ def by_seed(number: int) -> Schedule:
 
 
 @define
-class Town:
-    """Hosts that all hold *base*, and are apart until they `exchange`."""
+class ForkNetwork:
+    """Hosts that all have *base*, and are disconnected until they `exchange`."""
 
     mesh: Mesh
     base: Sequence[Entry]
@@ -115,9 +115,9 @@ class Town:
     now_ms: int = 0
     hosts: dict[str, Host] = field(factory=dict)
     _queues: dict[tuple[str, int], deque[bytes]] = field(factory=dict)
-    _far: dict[tuple[str, int], tuple[str, int]] = field(factory=dict)
+    _remote_end: dict[tuple[str, int], tuple[str, int]] = field(factory=dict)
     _links: int = 0
-    #: Everything that was ever brought.
+    #: Every entry that was ever injected.
     entries: dict[bytes, Entry] = field(factory=dict)
 
     def __attrs_post_init__(self) -> None:
@@ -129,7 +129,7 @@ class Town:
         for name in self.names:
             self._add(name, _copy_of(store))
         for name in self.names:
-            self.bring(name, self.base[1:])
+            self.inject(name, self.base[1:])
 
     def _add(self, name: str, store: MemoryStore) -> None:
         def clock() -> Now:
@@ -142,7 +142,7 @@ class Town:
         host.start()
 
     def restart(self, name: str, *, with_snapshot: bool = False) -> None:
-        """The process ends and begins again, its links with it."""
+        """Restart a host, which closes its links."""
         host = self.hosts[name]
         if with_snapshot:
             host._finish(host.engine.replica.snapshot(least=1), ())
@@ -150,17 +150,17 @@ class Town:
         host.current = None
         host.start()
 
-    def copy(self) -> Town:
-        """The same town once more, from its disks."""
+    def copy(self) -> ForkNetwork:
+        """Return a copy of the network, loaded from the hosts' stores."""
         other = copy.copy(self)
-        other.hosts, other._queues, other._far = {}, {}, {}
+        other.hosts, other._queues, other._remote_end = {}, {}, {}
         other.entries = dict(self.entries)
         for name, host in self.hosts.items():
             other._add(name, _copy_of(host.store))
         return other
 
-    def bring(self, name: str, piece: Piece) -> None:
-        """Show these to one host, as a peer that is gone again would."""
+    def inject(self, name: str, piece: Piece) -> None:
+        """Deliver *piece* to one host, as if from a peer that then disconnects."""
         host = self.hosts[name]
         replica = host.engine.replica
         for item in piece:
@@ -177,41 +177,41 @@ class Town:
     def _effect(self, host: Host, effect: Effect) -> None:
         match effect:
             case Send(link, data):
-                far = self._far.get((host.name, link))
-                if far is not None:
-                    self._queues[far].append(data)
+                remote = self._remote_end.get((host.name, link))
+                if remote is not None:
+                    self._queues[remote].append(data)
             case Disconnect(link, reason):
                 raise AssertionError(f"{host.name} ends link {link}: {reason}")
             case Connect():
                 pass
 
     def _unplug(self, host: Host) -> None:
-        for end in [end for end in self._far if end[0] == host.name]:
-            far = self._far.pop(end)
-            self._far.pop(far)
-            del self._queues[end], self._queues[far]
-            self.hosts[far[0]].batch([LinkClosed(far[1], "it restarts")])
+        for end in [end for end in self._remote_end if end[0] == host.name]:
+            remote = self._remote_end.pop(end)
+            self._remote_end.pop(remote)
+            del self._queues[end], self._queues[remote]
+            self.hosts[remote[0]].batch([LinkClosed(remote[1], "it restarts")])
 
-    def link(self, one: str, two: str) -> None:
-        """A link between two hosts, over which both have said hello soon."""
+    def link(self, first_host: str, second_host: str) -> None:
+        """Open a link between two hosts; their hellos are then in transit."""
         self._links += 2
         number = self._links
-        ends = (one, number), (two, number + 1)
-        for end, far in (ends, ends[::-1]):
-            self._far[end] = far
+        ends = (first_host, number), (second_host, number + 1)
+        for end, remote in (ends, ends[::-1]):
+            self._remote_end[end] = remote
             self._queues[end] = deque()
-        for (name, at), far in (ends, ends[::-1]):
-            peer = self.hosts[far[0]].signer.public
-            self.hosts[name].batch([LinkOpened(at, peer, name == one, None, bytes(32))])
+        for (name, at), remote in (ends, ends[::-1]):
+            peer = self.hosts[remote[0]].signer.public
+            self.hosts[name].batch([LinkOpened(at, peer, name == first_host, None, bytes(32))])
 
     def connect(self) -> None:
-        """Link all in a line, where they are not linked already."""
-        for one, two in zip(self.names, self.names[1:], strict=False):
-            if not any(end[0] == one and far[0] == two for end, far in self._far.items()):
-                self.link(one, two)
+        """Link all hosts in a line, unless they are already linked."""
+        for first_host, second_host in zip(self.names, self.names[1:], strict=False):
+            if not any(end[0] == first_host and remote[0] == second_host for end, remote in self._remote_end.items()):
+                self.link(first_host, second_host)
 
     def step(self, schedule: Schedule, steps: int) -> bool:
-        """Deliver so many of the messages under way; whether none is left."""
+        """Deliver up to *steps* messages in transit. Return whether none is left."""
         for _ in range(steps):
             ends = [end for end in sorted(self._queues) if self._queues[end]]
             if not ends:
@@ -222,11 +222,11 @@ class Town:
         return False
 
     def deliver(self, schedule: Schedule) -> None:
-        """Deliver what is under way, one message at a time, until nothing is."""
+        """Deliver messages one at a time until none is in transit."""
         assert self.step(schedule, 20_000), "the links do not come to rest"
 
     def exchange(self, schedule: Schedule = first) -> None:
-        """Let time pass until all agree and know it."""
+        """Advance time until all hosts have converged and know it."""
         self.connect()
         end_ms = self.now_ms + QUIET_MS
         self.deliver(schedule)
@@ -240,22 +240,22 @@ class Town:
                     host.batch([Tick()])
             self.deliver(schedule)
 
-    # -- what must be equal
+    # -- convergence
 
     def agree(self) -> bool:
         """Whether all links are in sync and all hosts are equal."""
         lines = [line for host in self.hosts.values() for line in host.engine.reconcile.status()]
-        return all(line.in_sync and not line.busy for line in lines) and self.differ() == ""
+        return all(line.in_sync and not line.busy for line in lines) and self.difference() == ""
 
-    def differ(self) -> str:
-        """In what the hosts differ, empty if in nothing that matters."""
-        for what, show in SHOWN.items():
-            if len({show(host) for host in self.hosts.values()}) > 1:
-                return what
+    def difference(self) -> str:
+        """Describe how the hosts differ; empty if they have converged."""
+        for aspect, extract in COMPARED.items():
+            if len({extract(host) for host in self.hosts.values()}) > 1:
+                return aspect
         return ""
 
-    def follow_the_definitions(self) -> None:
-        """Each says what follows from the entries and the proofs that it holds itself."""
+    def check_against_oracle(self) -> None:
+        """Check each host's state against the oracle, given its own entries and proofs."""
         for host in self.hosts.values():
             replica = host.engine.replica
             entries = [self.entries[entry_id] for entry_id in list(replica.table.ids)[1:]]
@@ -265,12 +265,12 @@ class Town:
                 if (proof := replica.port.fork_proof(author, lane)) is not None
             ]
             oracle = Oracle(self.mesh.id, entries, proofs, host.now.wall_ms)
-            assert counted(host) == oracle.result.counted
+            assert valid_entries(host) == oracle.result.counted
             assert required(host) == oracle.result.required
             assert replica.state_hash() == oracle.state_hash()
 
     def describe(self) -> str:
-        lines = [f"after {self.now_ms} ms they differ in {self.differ() or 'what they know'}"]
+        lines = [f"after {self.now_ms} ms they differ in {self.difference() or 'what they know'}"]
         for host in self.hosts.values():
             rows = [
                 (row.author.hex()[:4], row.lane, row.seq, row.head.hex()[:4], row.proof.hex()[:4])
@@ -285,20 +285,20 @@ class Town:
 def required(host: Host) -> frozenset[bytes]:
     replica = host.engine.replica
     table, ledger = replica.table, replica.held.ledger
-    found = (n for n in range(1, table.last + 1) if ledger.requires(table.header(n), table.ids[n]))
-    return frozenset(table.ids[n] for n in found)
+    numbers = (n for n in range(1, table.last + 1) if ledger.requires(table.header(n), table.ids[n]))
+    return frozenset(table.ids[n] for n in numbers)
 
 
-def counted(host: Host) -> frozenset[bytes]:
+def valid_entries(host: Host) -> frozenset[bytes]:
     table = host.engine.replica.table
     ids = range(1, table.last + 1)
     return frozenset(table.ids[n] for n in ids if table.verdicts[n] == Verdict.COUNTS)
 
 
-SHOWN: dict[str, Callable[[Host], object]] = {
+COMPARED: dict[str, Callable[[Host], object]] = {
     "roots": lambda host: host.engine.replica.port.roots(),
     "required": required,
-    "verdicts": counted,
+    "verdicts": valid_entries,
     "state": lambda host: host.engine.replica.state_hash(),
 }
 
@@ -308,5 +308,5 @@ def _copy_of(store: MemoryStore) -> MemoryStore:
     for slot in MemoryStore.__slots__:
         value = getattr(store, slot)
         setattr(other, slot, copy.copy(value))
-    other._touching = {node: list(found) for node, found in store._touching.items()}
+    other._touching = {node: list(numbers) for node, numbers in store._touching.items()}
     return other

@@ -11,24 +11,24 @@ from mesh.node.node import open_node
 from mesh.node.setup import prepare_join
 from tests.mesh.node.helpers import signer
 from tests.mesh.node.test_links import two
-from tests.mesh.node.test_node import LOOPBACK, create, equal, founded, ticket_from
+from tests.mesh.node.test_node import LOOPBACK, create, converge, founded, ticket_from
 
 
 async def test_machine_with_more_addresses_than_the_limit_is_admitted(tmp_path: Path) -> None:
-    many = [(f"127.0.0.{host}", 0) for host in range(1, ADDRESSES_MAX + 2)]
+    addresses = [(f"127.0.0.{host}", 0) for host in range(1, ADDRESSES_MAX + 2)]
     async with open_node(founded(tmp_path / "a"), listen=LOOPBACK, mdns=False) as a:
         ticket = await ticket_from(a)
         await create(a, "before")
         prepare_join(tmp_path / "b", ticket.encode(), "beta", wall_ms())
-        async with open_node(tmp_path / "b", listen=many, mdns=False) as b:
-            await equal(a, b)
+        async with open_node(tmp_path / "b", listen=addresses, mdns=False) as b:
+            await converge(a, b)
             ((_, link),) = a._parts.driver.engine.links.items()
             assert link.hello is not None
             assert link.hello.addresses == b.listen_addresses[:ADDRESSES_MAX]
 
 
 async def test_self_connection_is_distinguished_from_a_copied_home() -> None:
-    """Two machines with Docker have one address in common; two with one key are a fault."""
+    """Two machines with Docker share an address, which is normal; sharing a key is a fault."""
     async with two(numbers=(1, 1)) as (a, b, address):
         b.links.connect(address, signer(3).public)
         a.links.connect(address, None)

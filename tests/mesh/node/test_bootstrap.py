@@ -29,22 +29,22 @@ from mesh.storage import Home, SqliteStore
 from mesh.storage.bundles import pack_entries, unpack_entries
 from mesh.storage.rules import bundle_checksum, snapshot_checksum
 from tests.cli.machine import ROOT, Machine
-from tests.crash.homes import agree, found, invite
+from tests.crash.homes import converge, found, invite
 from tests.mesh.replica.altered import altered
 from tests.worst.homes import labelled, tokens, until, up, write
 
 
 @pytest.fixture(autouse=True)
 def _small(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """A log of any length is lent, in many parts; and whole, as those of an earlier version do."""
+    """Transfer a log of any length, in many parts and all at once, as earlier versions do."""
     monkeypatch.setattr(bootstrap, "FEATURE_STATES", 0)
     monkeypatch.setattr(sender, "LENT_ENTRIES_MIN", 1)
     monkeypatch.setattr(sender, "PART_BYTES", 100)
     return
 
 
-async def lent(alpha: Node, path: Path) -> Path:
-    """The home of a new member, which *alpha* has lent its log."""
+async def bootstrapped(alpha: Node, path: Path) -> Path:
+    """Create the home of a new member that has bootstrapped from *alpha*."""
     for number in range(3):
         await write(alpha, f"a{number}")
     home = await invite(alpha, path)
@@ -54,7 +54,7 @@ async def lent(alpha: Node, path: Path) -> Path:
     return home
 
 
-def is_checked(node: Node) -> bool:
+def is_verified(node: Node) -> bool:
     return node.replica.held.lent_n == 0
 
 
@@ -64,18 +64,18 @@ def in_log(node: Node, event: str) -> bool:
 
 async def test_bootstrapped_member_works_immediately_and_verifies_the_log(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as alpha:
-        home = await lent(alpha, tmp_path / "b")
+        home = await bootstrapped(alpha, tmp_path / "b")
         async with up(home) as beta:
-            # Before anybody has been met again.
+            # Before it has connected to any peer again.
             assert tokens(beta) == ["a0", "a1", "a2"]
             await write(beta, "b0")
-            await agree(alpha, beta)
-            await until(lambda: is_checked(beta), "it is checked")
+            await converge(alpha, beta)
+            await until(lambda: is_verified(beta), "it is checked")
             assert in_log(beta, "loan.checked") and tokens(alpha) == ["a0", "a1", "a2", "b0"]
             assert not home.joinpath("loan.check").exists()
         with SqliteStore(Home(home).database_path) as store:
             assert store.meta(META_LENT) is None and store.check() == []
-        # It lends it on, as its own.
+        # It can then bootstrap another member itself.
         async with up(home) as beta:
             other = await invite(alpha, tmp_path / "c")
             assert await borrow(other, beta.listen_addresses)
@@ -83,10 +83,10 @@ async def test_bootstrapped_member_works_immediately_and_verifies_the_log(tmp_pa
 
 async def test_previously_used_home_does_not_bootstrap(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as alpha:
-        home = await lent(alpha, tmp_path / "b")
+        home = await bootstrapped(alpha, tmp_path / "b")
         assert await borrow(home) == 0
         assert await borrow(alpha.home.path) == 0
-    assert await borrow(await_free(tmp_path)) == 0
+    assert await borrow(missing_home(tmp_path)) == 0
 
 
 @pytest.mark.parametrize("bound", ["PART_S_MAX", "TRANSFER_S_MAX"])
@@ -98,15 +98,15 @@ async def test_interrupted_bootstrap_leaves_the_home_unchanged(
         with monkeypatch.context() as patch:
             patch.setattr(bootstrap, bound, 1.0)
 
-            def falls_silent(_: int) -> None:
+            def stop_responding(_: int) -> None:
                 patch.setattr(sender.Lending, "handle", lambda *_: [])
 
-            assert await borrow(home, (), falls_silent) == 0
+            assert await borrow(home, (), stop_responding) == 0
         assert await borrow(home) == alpha.replica.table.last
 
 
-def await_free(tmp_path: Path) -> Path:
-    """A home that is not there."""
+def missing_home(tmp_path: Path) -> Path:
+    """Return the path of a home that does not exist."""
     return tmp_path / "nothing"
 
 
@@ -118,11 +118,11 @@ async def test_small_log_is_not_bootstrapped(
         home = await invite(alpha, tmp_path / "b")
         assert await borrow(home) == 0
         async with up(home) as beta:
-            await agree(alpha, beta)
+            await converge(alpha, beta)
 
 
 def falsify_state(path: Path) -> None:
-    """The snapshot says another value than the log, as who made it would have it."""
+    """Forge the snapshot, so that it has a different value than the log."""
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:
         ((n, data),) = connection.execute("SELECT n, data FROM snapshot").fetchall()
         data = altered(expand(data), lambda _, record: record.replace(b"a1", b"xx"))
@@ -131,7 +131,7 @@ def falsify_state(path: Path) -> None:
 
 
 def falsify_log(path: Path, at: int = -1) -> None:
-    """An entry says what its author has not signed."""
+    """Forge an entry, so that it has content that its author did not sign."""
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:
         ((n, last, data),) = connection.execute("SELECT n, seq, body FROM log").fetchall()
         entries = unpack_entries(data, last)
@@ -142,12 +142,12 @@ def falsify_log(path: Path, at: int = -1) -> None:
 
 
 def falsify_early_signature(path: Path) -> None:
-    """The entry is true, as the next one of its lane shows, but no peer would take it."""
+    """Corrupt only a signature: the hash chain confirms the entry, but peers would reject it."""
     falsify_log(path, 1)
 
 
 def falsify_bytes(path: Path) -> None:
-    """Nothing of the log can be read."""
+    """Make the whole log unreadable."""
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:
         row = (bundle_checksum(1, b"no log"), b"no log")
         connection.execute("UPDATE log SET id = ?, body = ?", row)
@@ -155,7 +155,7 @@ def falsify_bytes(path: Path) -> None:
 
 async def test_last_signature_of_a_log_is_verified_first(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as alpha:
-        path = Home(await lent(alpha, tmp_path / "b")).database_path
+        path = Home(await bootstrapped(alpha, tmp_path / "b")).database_path
     falsify_early_signature(path)
     assert find_problems(path, STATE) == {"log": "", "state": ""}
     assert "is not signed" in find_problems(path, SIGNATURES)["log"]
@@ -165,12 +165,12 @@ async def test_last_signature_of_a_log_is_verified_first(tmp_path: Path) -> None
 
 async def test_fork_not_signed_by_its_author_is_detected(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as alpha:
-        path = Home(await lent(alpha, tmp_path / "b")).database_path
-        true = alpha.replica.held.read(2)
-    twin = evolve(true.header, hlc=true.header.hlc + 1).encode()
-    proof = encode((true.signed_header.value(), (twin, true.signature)))
+        path = Home(await bootstrapped(alpha, tmp_path / "b")).database_path
+        genuine = alpha.replica.held.read(2)
+    twin = evolve(genuine.header, hlc=genuine.header.hlc + 1).encode()
+    proof = encode((genuine.signed_header.value(), (twin, genuine.signature)))
     with SqliteStore(path) as store:
-        store.commit([PutProof(true.header.author, true.header.lane, proof)])
+        store.commit([PutProof(genuine.header.author, genuine.header.lane, proof)])
     assert "is not signed" in find_problems(path, STATE)["log"]
 
 
@@ -179,7 +179,7 @@ async def test_missing_page_invalidates_the_state(
 ) -> None:
     monkeypatch.setattr("mesh.replica.state.paged_index.PAGE_ENTRIES", 2)
     async with up(found(tmp_path / "a")) as alpha:
-        path = Home(await lent(alpha, tmp_path / "b")).database_path
+        path = Home(await bootstrapped(alpha, tmp_path / "b")).database_path
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:
         assert connection.execute("DELETE FROM page WHERE number = 1").rowcount == 1
     assert "page 1" in find_problems(path, STATE)["state"]
@@ -187,14 +187,14 @@ async def test_missing_page_invalidates_the_state(
 
 async def test_false_bootstrap_state_is_rebuilt_from_the_log(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as alpha:
-        home = await lent(alpha, tmp_path / "b")
+        home = await bootstrapped(alpha, tmp_path / "b")
         falsify_state(Home(home).database_path)
         async with up(home) as beta:
             assert tokens(beta) == ["a0", "a2", "xx"]
             await write(beta, "mine")
             await until(lambda: in_log(beta, "loan.false"), "it is found out")
             await until(lambda: tokens(beta) == ["a0", "a1", "a2", "mine"], "it is right")
-            await agree(alpha, beta)
+            await converge(alpha, beta)
             assert labelled(beta) == labelled(alpha) == {"a0", "a1", "a2", "mine"}
 
 
@@ -207,14 +207,14 @@ async def test_false_state_is_discarded_even_while_the_disk_fails(
         is_paused.set()
         await refuse_for(driver, pause_s)
 
-    async def checked(copy: Path, what: str) -> dict[str, str]:
+    async def checked(copy: Path, check: str) -> dict[str, str]:
         await is_paused.wait()
-        return find_problems(copy, what)
+        return find_problems(copy, check)
 
     monkeypatch.setattr(Driver, "_refuse_for", pause)
     monkeypatch.setattr(bootstrap_verify, "_run_check", checked)
     async with up(found(tmp_path / "a")) as alpha:
-        home = await lent(alpha, tmp_path / "b")
+        home = await bootstrapped(alpha, tmp_path / "b")
     falsify_state(Home(home).database_path)
     commit = SqliteStore.commit
 
@@ -229,7 +229,7 @@ async def test_false_state_is_discarded_even_while_the_disk_fails(
             with suppress(MeshError):
                 await write(beta, "mine")
             await trio.sleep(0.01)
-        await until(lambda: is_checked(beta), "it is checked")
+        await until(lambda: is_verified(beta), "it is checked")
         assert "a1" in tokens(beta) and "xx" not in tokens(beta)
 
 
@@ -245,8 +245,8 @@ with store.in_bulk():
 """
     subprocess.run([sys.executable, "-c", program, home / "mesh.db"], cwd=ROOT, check=True)
     assert (home / "mesh.db-journal").exists()
-    said = Machine(home).run("doctor").stdout
-    assert "database: ok" in said and "--repair" not in said
+    output = Machine(home).run("doctor").stdout
+    assert "database: ok" in output and "--repair" not in output
 
 
 @pytest.mark.parametrize("falsify", [falsify_log, falsify_early_signature, falsify_bytes])
@@ -254,17 +254,17 @@ async def test_false_bootstrap_log_is_discarded_but_own_entries_are_kept(
     tmp_path: Path, falsify: object
 ) -> None:
     async with up(found(tmp_path / "a")) as alpha:
-        home = await lent(alpha, tmp_path / "b")
+        home = await bootstrapped(alpha, tmp_path / "b")
         falsify(Home(home).database_path)  # type: ignore[operator]
         async with up(home) as beta:
             await write(beta, "mine")
-            await until(lambda: is_checked(beta), "it is found out")
+            await until(lambda: is_verified(beta), "it is found out")
             assert in_log(beta, "loan.false")
             with trio.fail_after(30):
-                await agree(alpha, beta)
+                await converge(alpha, beta)
             await until(lambda: not beta.replica.writer.blocked, "it may write again")
             await write(beta, "and on")
-            await agree(alpha, beta)
+            await converge(alpha, beta)
             assert tokens(alpha) == ["a0", "a1", "a2", "and on", "mine"]
             assert alpha.replica.forked() == beta.replica.forked() == []
         with SqliteStore(Home(home).database_path) as store:

@@ -48,7 +48,7 @@ trio.run(main)
 
 
 def run(tmp_path: Path, setting: str) -> tuple[int, list[int], int]:
-    """Exit code, acknowledged writes, and what is on disk afterwards."""
+    """Return the exit code, the acknowledged writes and the count on disk afterwards."""
     from mesh.storage import SqliteStore
 
     database = tmp_path / "mesh.db"
@@ -62,12 +62,12 @@ def run(tmp_path: Path, setting: str) -> tuple[int, list[int], int]:
         timeout=30,
     )
     with SqliteStore(database) as store:
-        kept = int(store.meta("count") or b"0")
-    return done.returncode, [int(line) for line in done.stdout.split()], kept
+        committed = int(store.meta("count") or b"0")
+    return done.returncode, [int(line) for line in done.stdout.split()], committed
 
 
 @pytest.mark.parametrize(
-    ("setting", "acknowledged", "kept"),
+    ("setting", "acknowledged", "committed"),
     [
         ("before_commit:4", 2, 2),
         ("in_commit:3", 2, 2),
@@ -76,12 +76,12 @@ def run(tmp_path: Path, setting: str) -> tuple[int, list[int], int]:
     ],
 )
 def test_acknowledged_writes_survive_and_uncommitted_ones_do_not(
-    tmp_path: Path, setting: str, acknowledged: int, kept: int
+    tmp_path: Path, setting: str, acknowledged: int, committed: int
 ) -> None:
-    code, seen, found = run(tmp_path, setting)
+    code, seen, on_disk = run(tmp_path, setting)
     assert code == -signal.SIGKILL
     assert seen == list(range(1, acknowledged + 1))
-    assert found == kept
+    assert on_disk == committed
 
 
 def test_without_a_setting_nothing_is_armed(tmp_path: Path) -> None:

@@ -20,14 +20,14 @@ from mesh.replica.bootstrap.sender import Lending
 from mesh.replica.state.entry_store import META_FALSE, META_LENT
 from mesh.storage import Home, SqliteStore, bootstrap
 from mesh.storage.bundles import pack_entries
-from tests.crash.homes import agree, found, invite
-from tests.mesh.node.test_bootstrap import in_log, is_checked, lent
+from tests.crash.homes import converge, found, invite
+from tests.mesh.node.test_bootstrap import in_log, is_verified, bootstrapped
 from tests.worst.homes import tokens, until, up, write
 
 
 @pytest.fixture(autouse=True)
 def _small(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """A log of any length is lent, in many pieces and parts, and not before it is asked for."""
+    """Transfer a log of any length in many chunks and parts, and only on request."""
     monkeypatch.setattr(sender, "LENT_ENTRIES_MIN", 1)
     monkeypatch.setattr(sender, "PART_BYTES", 300)
     monkeypatch.setattr(bootstrap, "BUNDLE_ENTRIES", 3)
@@ -55,33 +55,33 @@ async def test_member_works_while_the_log_is_backfilled(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with up(found(tmp_path / "a")) as alpha:
-        home = await lent(alpha, tmp_path / "b")
+        home = await bootstrapped(alpha, tmp_path / "b")
         assert meta(home, META_BEHIND) is not None
         async with up(home) as beta:
             assert tokens(beta) == ["a0", "a1", "a2"]
             await write(beta, "b0")
-            await agree(alpha, beta)
+            await converge(alpha, beta)
             with pytest.raises(NotHereYet, match="new member"):
                 beta.replica.held.touching(some_task(beta))
             with pytest.raises(NotHereYet, match="would be incomplete"):
                 back_up(beta.home, tmp_path / "copy", wall_ms())
             assert not (tmp_path / "copy").exists()
             assert beta.status()["lent_by"] == alpha.node_key.hex()
-            # Else who has lent it could leave, and take the log along.
+            # Otherwise the sender could leave and take the only copy of the log with it.
             await until(lambda: in_sync(beta), "it was compared")
             assert not in_sync(alpha)
-        # Stopped before the log had come, it goes on.
+        # If it is stopped before the log has arrived, it resumes.
         monkeypatch.setattr(backfill, "FIRST_MS", 0)
         async with up(home) as beta:
             assert tokens(beta) == ["a0", "a1", "a2", "b0"]
-            await until(lambda: is_checked(beta), "it has come and is checked")
+            await until(lambda: is_verified(beta), "it has come and is checked")
             assert in_log(beta, "loan.whole") and in_log(beta, "loan.checked")
             machines = alpha._parts.driver.engine.machines.all
-            assert [each.loans for each in machines if isinstance(each, Lending)] == [{}]
+            assert [machine.loans for machine in machines if isinstance(machine, Lending)] == [{}]
             assert beta.replica.held.touching(some_task(beta))
             assert beta.status()["lent_by"] == ""
             await write(beta, "b1")
-            await agree(alpha, beta)
+            await converge(alpha, beta)
             await until(lambda: in_sync(alpha), "who has all could go on alone")
     with SqliteStore(Home(home).database_path) as store:
         assert store.meta(META_LENT) is store.meta(META_BEHIND) is None
@@ -95,26 +95,26 @@ async def test_false_log_is_discarded_but_own_entries_are_kept(
         return pack_entries([evolve(entry, signature=bytes(64)) for entry in entries])
 
     async with up(found(tmp_path / "a")) as alpha:
-        home = await lent(alpha, tmp_path / "b")
+        home = await bootstrapped(alpha, tmp_path / "b")
         monkeypatch.setattr(bootstrap, "pack_entries", unsigned)
         monkeypatch.setattr(backfill, "FIRST_MS", 0)
         async with up(home) as beta:
             await write(beta, "mine")
             await until(lambda: in_log(beta, "loan.false"), "it is found out")
-            await until(lambda: is_checked(beta), "it is thrown away")
-            await agree(alpha, beta)
+            await until(lambda: is_verified(beta), "it is thrown away")
+            await converge(alpha, beta)
             assert tokens(alpha) == tokens(beta) == ["a0", "a1", "a2", "mine"]
 
 
 async def test_entries_that_cannot_wait_for_backfill_arrive_by_repair(tmp_path: Path) -> None:
     async with up(found(tmp_path / "a")) as alpha:
-        home = await lent(alpha, tmp_path / "b")
+        home = await bootstrapped(alpha, tmp_path / "b")
         async with up(home) as beta:
             await write(beta, "mine")
             # As a revocation does.
             beta.replica.held.fold.fold_later({some_task(beta)})
-            await until(lambda: is_checked(beta), "the engine begins anew")
-            await agree(alpha, beta)
+            await until(lambda: is_verified(beta), "the engine begins anew")
+            await converge(alpha, beta)
             assert tokens(beta) == ["a0", "a1", "a2", "mine"]
             assert beta.replica.held.touching(some_task(beta))
 
@@ -127,16 +127,16 @@ async def test_departed_backfill_source_is_not_awaited(
     async with up(found(tmp_path / "a")) as alpha:
         other = await invite(alpha, tmp_path / "c")
         async with up(other) as gamma:
-            await agree(alpha, gamma)
-        home = await lent(alpha, tmp_path / "b")
+            await converge(alpha, gamma)
+        home = await bootstrapped(alpha, tmp_path / "b")
         async with up(home) as beta:
             await write(beta, "mine")
-            await agree(alpha, beta)
+            await converge(alpha, beta)
         async with up(other) as gamma:
-            await agree(alpha, gamma)
+            await converge(alpha, gamma)
     async with up(other) as gamma, up(home, gamma) as beta:
-        await until(lambda: is_checked(beta), "what was lent is thrown away")
-        await agree(gamma, beta)
+        await until(lambda: is_verified(beta), "what was lent is thrown away")
+        await converge(gamma, beta)
         assert tokens(beta) == ["a0", "a1", "a2", "mine"]
 
 
@@ -146,7 +146,7 @@ async def test_two_members_awaiting_the_same_log_keep_their_state(
     monkeypatch.setattr(backfill, "GONE_MS", 0)
     monkeypatch.setattr(backfill, "REACH_MS", 50)
     async with up(found(tmp_path / "a")) as alpha:
-        homes = [await lent(alpha, tmp_path / name) for name in "bc"]
+        homes = [await bootstrapped(alpha, tmp_path / name) for name in "bc"]
     async with up(homes[0]) as beta, up(homes[1], beta) as gamma:
         await write(gamma, "c0")
         await until(lambda: "c0" in tokens(beta), "they have met")

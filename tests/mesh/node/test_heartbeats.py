@@ -32,13 +32,13 @@ async def test_periodic_ping_and_pong_keep_both_sides_alive(
             before = link._pings_sent
             await trio.sleep(60)
             pings.append(link._pings_sent - before)
-        asks, answers = pings
-        assert 60 / PING_INTERVAL_S - 1 <= asks <= 60 / PING_INTERVAL_S + 1
-        assert answers <= 60 / MEASURE_S + 1
+        pings_sent, pongs = pings
+        assert 60 / PING_INTERVAL_S - 1 <= pings_sent <= 60 / PING_INTERVAL_S + 1
+        assert pongs <= 60 / MEASURE_S + 1
 
 
 async def test_side_that_gets_traffic_but_no_pings_sends_its_own(autojump_clock: object) -> None:
-    """Earlier versions do not ask whom they hear; the silence would end the link."""
+    """Earlier versions do not ping a peer that sends traffic, so the link would time out."""
     async with wired() as wire:
         wire.greet()
         (caller,) = wire.a.links.open.values()
@@ -53,23 +53,23 @@ async def test_side_that_gets_traffic_but_no_pings_sends_its_own(autojump_clock:
 
 
 async def test_one_timer_checks_all_links(autojump_clock: object) -> None:
-    """A process without links is not woken at all, and one with links at whole seconds."""
-    heart, looks = Keepalive({}), []
+    """A process without links is never woken, and one with links only at whole seconds."""
+    keepalive, checks = Keepalive({}), []
 
     class Quiet:
         def check_liveness(self, now_s: float) -> float:
-            looks.append(now_s)
+            checks.append(now_s)
             return now_s // 1 + 1
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(heart.run)
+        nursery.start_soon(keepalive.run)
         await trio.sleep(100.5)
-        assert not looks
-        heart.links = {number: Quiet() for number in range(3)}
-        heart.opened()
+        assert not checks
+        keepalive.links = {number: Quiet() for number in range(3)}
+        keepalive.opened()
         await trio.sleep(2)
         nursery.cancel_scope.cancel()
-    assert looks == [100.5] * 3 + [101] * 3 + [102] * 3
+    assert checks == [100.5] * 3 + [101] * 3 + [102] * 3
 
 
 async def test_silence_closes_a_link_in_time(autojump_clock: object) -> None:

@@ -15,8 +15,8 @@ from tests.mesh.node.helpers import End, event, running, signer
 ADDRESS = ("10.0.0.1", 1)
 
 
-class Clumsy(End):
-    """Makes a mistake when it is told to."""
+class FaultyEndpoint(End):
+    """An endpoint that raises an internal error on a trigger message."""
 
     async def put(self, item: Input) -> None:
         if isinstance(item, Received) and item.data == b"trip":
@@ -31,12 +31,12 @@ async def dial(end: End, stream: trio.abc.Stream) -> None:
 
 
 async def test_internal_error_closes_only_its_link(autojump_clock: object) -> None:
-    host, callers = Clumsy.of(9), [End.of(1), End.of(2)]
+    host, callers = FaultyEndpoint.of(9), [End.of(1), End.of(2)]
     async with trio.open_nursery() as nursery:
         for caller in callers:
-            near, far = trio.testing.memory_stream_pair()
-            nursery.start_soon(dial, caller, near)
-            nursery.start_soon(host.links.serve_stream, far, ADDRESS)
+            local, remote = trio.testing.memory_stream_pair()
+            nursery.start_soon(dial, caller, local)
+            nursery.start_soon(host.links.serve_stream, remote, ADDRESS)
             await caller.first(LinkOpened)
         await host.first(LinkOpened, 2)
         numbers = {opened.peer: opened.link for opened in host.all(LinkOpened)}
@@ -55,29 +55,29 @@ async def test_error_in_a_handshake_closes_only_its_connection(
     autojump_clock: object,
 ) -> None:
     host = End.of(9)
-    near, far = trio.testing.memory_stream_pair()
+    local, remote = trio.testing.memory_stream_pair()
 
-    async def trip(_most: int) -> bytes:
+    async def fail(_most: int) -> bytes:
         await trio.lowlevel.checkpoint()
         raise RuntimeError("a mistake")
 
-    far.receive_some = trip
-    await host.links.serve_stream(far, ADDRESS)
+    remote.receive_some = fail
+    await host.links.serve_stream(remote, ADDRESS)
     (line,) = host.lines
     assert (line.event, dict(line.fields)["reason"]) == ("link.failed", "RuntimeError: a mistake")
     assert host.inputs == []
     with trio.fail_after(1):
-        assert await near.receive_some() == b""
+        assert await local.receive_some() == b""
 
 
 async def test_error_in_a_dial_is_a_failed_dial(
     autojump_clock: object, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def trip(_address: object) -> trio.SocketStream:
+    async def fail(_address: object) -> trio.SocketStream:
         await trio.lowlevel.checkpoint()
         raise RuntimeError("a mistake")
 
-    monkeypatch.setattr(links_module, "dial", trip)
+    monkeypatch.setattr(links_module, "dial", fail)
     host = End.of(9)
     async with trio.open_nursery() as nursery:
         await nursery.start(host.links.run, [])
@@ -89,17 +89,17 @@ async def test_error_in_a_dial_is_a_failed_dial(
 
 
 async def test_failing_effect_does_not_affect_others(autojump_clock: object) -> None:
-    async with running() as made:
+    async with running() as harness:
 
-        def trip(_events: tuple[Event, ...]) -> None:
+        def fail(_events: tuple[Event, ...]) -> None:
             raise RuntimeError("a mistake")
 
-        heard, made.driver._emit = made.driver._emit, trip
-        assert await made.submit() == 1
-        (line,) = [line for line in made.lines if line.event == "driver.effect_failed"]
-        said = dict(line.fields)
-        assert (said["error"], said["effect"]) == ("RuntimeError: a mistake", "Emit")
-        made.driver._emit = heard
-        assert await made.submit() == 2
-        assert made.emitted == [event(2)]
-        assert made.driver.failure is None
+        emit, harness.driver._emit = harness.driver._emit, fail
+        assert await harness.submit() == 1
+        (line,) = [line for line in harness.lines if line.event == "driver.effect_failed"]
+        fields = dict(line.fields)
+        assert (fields["error"], fields["effect"]) == ("RuntimeError: a mistake", "Emit")
+        harness.driver._emit = emit
+        assert await harness.submit() == 2
+        assert harness.emitted == [event(2)]
+        assert harness.driver.failure is None

@@ -45,7 +45,7 @@ async def create(node: Node, title: str, *, level: str = "eventual") -> object:
 
 
 async def ticket_from(node: Node) -> Ticket:
-    """What `mesh invite` does."""
+    """Issue a ticket, as `mesh invite` does."""
     seed = os.urandom(32)
     expires = wall_ms() + 60_000
     grant = await node.issue_grant(
@@ -73,9 +73,9 @@ async def ticket_from(node: Node) -> Ticket:
     )
 
 
-async def equal(one: Node, other: Node) -> None:
+async def converge(first: Node, second: Node) -> None:
     with trio.fail_after(60):
-        while one.replica.state_hash() != other.replica.state_hash():  # noqa: ASYNC110
+        while first.replica.state_hash() != second.replica.state_hash():  # noqa: ASYNC110
             await trio.sleep(0.01)
 
 
@@ -108,12 +108,12 @@ async def test_home_runs_only_one_node(tmp_path: Path) -> None:
 
 
 async def test_a_busy_port_leaves_the_home_free(tmp_path: Path) -> None:
-    home, other = founded(tmp_path / "a"), founded(tmp_path / "b")
+    home, second = founded(tmp_path / "a"), founded(tmp_path / "b")
     async with open_node(home, listen=LOOPBACK, mdns=False) as node:
         with pytest.raises(AddressInUse):
-            async with open_node(other, listen=node.listen_addresses, mdns=False):
+            async with open_node(second, listen=node.listen_addresses, mdns=False):
                 pass
-        async with open_node(other, listen=LOOPBACK, mdns=False):
+        async with open_node(second, listen=LOOPBACK, mdns=False):
             pass
 
 
@@ -197,20 +197,20 @@ async def test_two_nodes_join_by_ticket_and_exchange_writes(tmp_path: Path) -> N
         await create(alpha, "before")
         prepare_join(tmp_path / "b", ticket.encode(), "beta", wall_ms())
         async with open_node(tmp_path / "b", listen=LOOPBACK, mdns=False) as beta:
-            await equal(alpha, beta)
+            await converge(alpha, beta)
             assert beta.replica.counts()["worknodes"] == 1
             await create(beta, "from beta")
             await create(alpha, "from alpha")
-            await equal(alpha, beta)
+            await converge(alpha, beta)
             with trio.fail_after(60):
                 while alpha.replica.counts()["worknodes"] < 3:  # noqa: ASYNC110
                     await trio.sleep(0.01)
-        # The other one is gone and comes back, at another port.
+        # The other node stops and comes back on another port.
         await create(alpha, "while away")
         async with open_node(
             tmp_path / "b", listen=LOOPBACK, mdns=False, peers=alpha.listen_addresses
         ) as beta:
-            await equal(alpha, beta)
+            await converge(alpha, beta)
             assert beta.replica.counts()["worknodes"] == 4
 
 
@@ -246,7 +246,7 @@ async def test_heartbeat_interval_out_of_range_is_refused(tmp_path: Path, beat_s
 async def test_moved_host_advertises_its_current_addresses(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its interface comes back with another address while the node runs; links are made anew."""
+    """An interface returns with another address while the node runs, and links are reopened."""
     own = ["192.0.2.7"]
     monkeypatch.setattr("mesh.node.parts.own_addresses", lambda: tuple(own))
     async with open_node(founded(tmp_path / "a"), listen=LOOPBACK, mdns=False) as a:
@@ -255,19 +255,19 @@ async def test_moved_host_advertises_its_current_addresses(
         async with open_node(tmp_path / "b", listen=(("0.0.0.0", 0),), mdns=False) as b:
             ((_, port),) = b.listen_addresses
 
-            async def told(host: str) -> None:
+            async def move_to(host: str) -> None:
                 with trio.fail_after(60):
-                    while heard() != [((host, port),)]:  # noqa: ASYNC110
+                    while advertised() != [((host, port),)]:  # noqa: ASYNC110
                         await trio.sleep(0.01)
 
-            def heard() -> list[object]:
+            def advertised() -> list[object]:
                 return [link.hello and link.hello.addresses for link in links.values()]
 
             links = a._parts.driver.engine.links
-            await told("192.0.2.7")
+            await move_to("192.0.2.7")
             own[:] = ["192.0.2.8"]
             b._parts.links.reset("the interface is gone")
-            await told("192.0.2.8")
+            await move_to("192.0.2.8")
             assert b.status()["advertised"] == [f"192.0.2.8:{port}"]
             assert [peer["address"] for peer in a.status()["peers"]] == [f"192.0.2.8:{port}"]
 
@@ -275,14 +275,14 @@ async def test_moved_host_advertises_its_current_addresses(
 async def test_a_recording_of_a_real_node_replays(tmp_path: Path) -> None:
     home = founded(tmp_path / "a")
     async with open_node(home, listen=LOOPBACK, mdns=False, record=tmp_path / "rec") as node:
-        made = await create(node, "one")
-        assert made is not None
+        submitted = await create(node, "one")
+        assert submitted is not None
         await create(node, "two", level=LOCAL)
         ticket = await ticket_from(node)
         prepare_join(tmp_path / "b", ticket.encode(), "beta", wall_ms())
         async with open_node(tmp_path / "b", listen=LOOPBACK, mdns=False) as beta:
             await beta.submit([SetRegister(root_worknode(node.mesh_id), 0, "title", "x")])
-            await equal(node, beta)
+            await converge(node, beta)
     result = await trio.to_thread.run_sync(replay, tmp_path / "rec", SeedSigner(Home(home).seed()))
     assert result.mismatch is None
     assert result.recorded_state_hash == result.state_hash != b""

@@ -21,7 +21,7 @@ from mesh.node.clock import wall_ms
 from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
 from mesh.storage import Home, SqliteStore
-from tests.mesh.node.test_node import LOOPBACK, create, equal, founded, ticket_from
+from tests.mesh.node.test_node import LOOPBACK, create, converge, founded, ticket_from
 
 ROOT = Path(__file__).resolve().parents[3]
 
@@ -42,7 +42,7 @@ trio.run(main)
 
 
 class Refusals:
-    """Makes the disk of one home refuse, from the store's point of view."""
+    """Makes the commits of one home's store fail."""
 
     def __init__(self, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.on = False
@@ -59,13 +59,13 @@ class Refusals:
         monkeypatch.setattr(SqliteStore, "commit", maybe)
 
 
-async def same_again(one: Node, other: Node) -> None:
+async def same_again(first: Node, second: Node) -> None:
     with trio.fail_after(20):
         while True:
-            if one.replica.counts()["worknodes"] == other.replica.counts()["worknodes"]:
+            if first.replica.counts()["worknodes"] == second.replica.counts()["worknodes"]:
                 break
             await trio.sleep(0.02)
-    await equal(one, other)
+    await converge(first, second)
 
 
 async def test_a_full_disk_refuses_writes_and_loses_nothing(
@@ -78,13 +78,13 @@ async def test_a_full_disk_refuses_writes_and_loses_nothing(
         prepare_join(tmp_path / "b", ticket.encode(), "beta", wall_ms())
         async with open_node(tmp_path / "b", listen=LOOPBACK, mdns=False) as beta:
             await create(alpha, "one")
-            await equal(alpha, beta)
+            await converge(alpha, beta)
             before = alpha.replica.state_hash()
             disk.on = True
             for _ in range(3):
                 with pytest.raises(StorageError, match="full"):
                     await create(alpha, "refused")
-            # Reading goes on, of what is on disk and nothing else.
+            # Reads continue, and show only what is on disk.
             with trio.fail_after(60):
                 while alpha.replica.state_hash() != before:  # noqa: ASYNC110
                     await trio.sleep(0.01)
@@ -129,7 +129,7 @@ async def test_a_killed_node_has_what_it_acknowledged(
 
 
 async def test_a_stranger_with_a_key_of_its_own_gets_nothing(tmp_path: Path) -> None:
-    """It can finish the handshake, since keys are free; it is no member, and is shown the door."""
+    """Anyone can make a key and finish the handshake, but a non-member is then disconnected."""
     from mesh.core.inputs import LinkClosed, LinkOpened, Received
     from tests.mesh.node.helpers import End
 

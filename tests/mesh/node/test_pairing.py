@@ -17,7 +17,7 @@ TICKET = "wnjoin-a-ticket"
 
 
 class Screen:
-    """What the person at the newcomer sees, and says to it."""
+    """Simulates the person at the joining machine, who sees codes and confirms or rejects them."""
 
     def __init__(self, answer: Callable[[str], Awaitable[bool]]) -> None:
         self.codes: list[str] = []
@@ -45,11 +45,11 @@ async def listening() -> tuple[list[trio.SocketListener], Address]:
 
 
 async def test_matching_codes_admit_the_peer() -> None:
-    screen, got = Screen(yes), []
+    screen, tickets = Screen(yes), []
     listeners, address = await listening()
 
     async def join() -> None:
-        got.append(await Newcomer(screen).ticket(listeners))
+        tickets.append(await Newcomer(screen).ticket(listeners))
 
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
@@ -58,14 +58,14 @@ async def test_matching_codes_admit_the_peer() -> None:
             await screen.seen.wait()
             assert screen.codes == [offered.code]
             await offered.admit(TICKET)
-    assert got == [TICKET]
+    assert tickets == [TICKET]
 
 
 async def test_man_in_the_middle_causes_different_codes() -> None:
-    """It has a channel with each of them, and passes on what they say."""
+    """The attacker has a channel to each side, and relays their messages."""
     screen = Screen(no)
     listeners, address = await listening()
-    between, there = await listening()
+    relay_listeners, relay_address = await listening()
     codes = []
 
     async def relay(stream: trio.SocketStream) -> None:
@@ -74,7 +74,7 @@ async def test_man_in_the_middle_causes_different_codes() -> None:
             newcomer = await PairingChannel.begin(other, outbound=True)
             _, mesh, by = await member.receive(p.OFFER)
             own = bytes(32)
-            # What the member committed to holds for its own channel alone.
+            # The member's commitment is valid only for its own channel.
             await newcomer.send(p.OFFER, p.commitment(newcomer.handshake_hash, own), mesh, by)
             (nonce,) = await newcomer.receive(p.ANSWER)
             await member.send(p.ANSWER, nonce)
@@ -85,9 +85,9 @@ async def test_man_in_the_middle_causes_different_codes() -> None:
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_denied, Newcomer(screen), listeners)
-            nursery.start_soon(tcp.serve, between, relay, nursery)
+            nursery.start_soon(tcp.serve, relay_listeners, relay, nursery)
             for _ in range(ATTEMPTS_MAX):
-                offered = await Offered.to(there, "carl", mesh="acme", by="anna")
+                offered = await Offered.to(relay_address, "carl", mesh="acme", by="anna")
                 codes.append(offered.code)
                 await screen.seen.wait()
                 screen.seen = trio.Event()
@@ -103,17 +103,17 @@ async def _denied(newcomer: Newcomer, listeners: list[trio.SocketListener]) -> N
 
 
 async def test_code_guessing_is_limited() -> None:
-    """It knows the code before a person does, and hangs up if it is the wrong one."""
+    """The attacker learns the code before a person does, and disconnects if it is wrong."""
     screen = Screen(yes)
     listeners, address = await listening()
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_denied, Newcomer(screen), listeners)
             for _ in range(ATTEMPTS_MAX):
-                talk = await PairingChannel.begin(await tcp.dial(address), outbound=True)
-                await talk.send(p.OFFER, bytes(32), "acme", "anna")
-                await talk.receive(p.ANSWER)
-                await talk.end()
+                connection = await PairingChannel.begin(await tcp.dial(address), outbound=True)
+                await connection.send(p.OFFER, bytes(32), "acme", "anna")
+                await connection.receive(p.ANSWER)
+                await connection.end()
     assert screen.codes == []
     with pytest.raises(Unavailable, match="does not answer"):
         await Offered.to(address, "carl", mesh="acme", by="anna")
@@ -126,10 +126,10 @@ async def test_nonce_that_breaks_its_commitment_is_refused() -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_denied, Newcomer(screen), listeners)
             for _ in range(ATTEMPTS_MAX):
-                talk = await PairingChannel.begin(await tcp.dial(address), outbound=True)
-                await talk.send(p.OFFER, bytes(32), "acme", "anna")
-                await talk.receive(p.ANSWER)
-                await talk.send(p.REVEAL, b"7" * 32)
-                assert not await talk.stream.receive_some(1)
-                await talk.end()
+                connection = await PairingChannel.begin(await tcp.dial(address), outbound=True)
+                await connection.send(p.OFFER, bytes(32), "acme", "anna")
+                await connection.receive(p.ANSWER)
+                await connection.send(p.REVEAL, b"7" * 32)
+                assert not await connection.stream.receive_some(1)
+                await connection.end()
     assert screen.codes == []

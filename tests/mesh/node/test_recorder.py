@@ -31,7 +31,7 @@ from tests.mesh.node.helpers import DISK_FULL, EchoEngine, FakeLinks, FakeStore,
 
 @define(eq=False)
 class FileStore(FakeStore):
-    """A small store that can be copied: the database is the count in a file."""
+    """A fake store that can be copied: its database is a file with the count."""
 
     def backup_to(self, path: Path) -> None:
         path.write_bytes(self.metas.get("count", b"0"))
@@ -109,7 +109,7 @@ async def test_recording_replays_identically(
     assert result.state_hash == result.recorded_state_hash == b"8"
     assert result.batches >= 3
     assert result.inputs >= 9
-    # Nothing of the recording was changed by it.
+    # The replay did not modify the recording.
     assert replay(tmp_path / "r") == result
 
 
@@ -166,7 +166,7 @@ def test_non_empty_folder_is_left_alone(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "thing",
+    "item",
     [
         Measured(3, 1e-300),
         Submit(1, (SetRegister(b"n" * 16, 0, "t", (0, (1, "a", b"b", None, True))),)),
@@ -174,8 +174,8 @@ def test_non_empty_folder_is_left_alone(tmp_path: Path) -> None:
         Received(1, bytes(1 << 20)),
     ],
 )
-def test_inputs_round_trip(thing: object) -> None:
-    assert recording_codec.unpack(recording_codec.pack(thing)) == thing
+def test_inputs_round_trip(item: object) -> None:
+    assert recording_codec.unpack(recording_codec.pack(item)) == item
 
 
 @pytest.mark.parametrize(
@@ -187,9 +187,9 @@ def test_a_foreign_recording_is_a_storage_error(data: bytes) -> None:
 
 
 def test_a_digest_covers_every_effect_and_their_order() -> None:
-    one, two = PutMeta("a", b"1"), PutEvents(())
+    first, second = PutMeta("a", b"1"), PutEvents(())
     digests = {
-        recording_codec.digest(x) for x in ([one, two], [two, one], [one], [one, {"a": 1}], [])
+        recording_codec.digest(x) for x in ([first, second], [second, first], [first], [first, {"a": 1}], [])
     }
     assert len(digests) == 5
     assert recording_codec.digest([{"b": 1, "a": 2.0}]) == recording_codec.digest(

@@ -41,7 +41,7 @@ SEED = b"s" * 32
 
 
 def ticket_of(home: Path, *, before_ms: int = NOW + 1000, perms: int = ALL) -> Ticket:
-    """An invitation by the root of the mesh in *home*."""
+    """Return a ticket issued by the root of the mesh in *home*."""
     with SqliteStore(Home.open(home).database_path) as store:
         genesis = store.entry(1)
     assert genesis is not None
@@ -89,16 +89,16 @@ def chain_of(store: SqliteStore) -> list[Entry]:
 
 
 def test_a_new_mesh_has_its_genesis_on_disk(tmp_path: Path) -> None:
-    made = setup.init_mesh(tmp_path / "a", "acme", NOW, node_name="alpha")
+    created = setup.init_mesh(tmp_path / "a", "acme", NOW, node_name="alpha")
     with SqliteStore(Home.open(tmp_path / "a").database_path) as store:
         entry = store.entry(1)
         assert entry is not None
-        assert entry.id == made.mesh_id == store.meta("mesh_id")
-        assert (entry.header.kind, entry.header.author) == (KIND_GENESIS, made.node_key)
-        assert decode_genesis(entry.body).roots == (made.node_key,)
+        assert entry.id == created.mesh_id == store.meta("mesh_id")
+        assert (entry.header.kind, entry.header.author) == (KIND_GENESIS, created.node_key)
+        assert decode_genesis(entry.body).roots == (created.node_key,)
         assert decode_genesis(entry.body).name == "acme"
         assert store.meta("name") == b"alpha"
-        verify_entry(entry, made.mesh_id)
+        verify_entry(entry, created.mesh_id)
 
 
 def test_home_belongs_to_one_mesh_permanently(tmp_path: Path) -> None:
@@ -107,7 +107,7 @@ def test_home_belongs_to_one_mesh_permanently(tmp_path: Path) -> None:
         setup.init_mesh(tmp_path / "a", "other", NOW)
     for name in "bc":
         setup.init_mesh(tmp_path / name, name, NOW)
-    # Whose own mesh is empty may still join one.
+    # A home whose own mesh is empty can still join another.
     joined = setup.prepare_join(tmp_path / "a", ticket_of(tmp_path / "b").encode(), "x", NOW)
     assert joined.replaced == "acme"
     with pytest.raises(Conflict, match="the ticket is for"):
@@ -116,8 +116,8 @@ def test_home_belongs_to_one_mesh_permanently(tmp_path: Path) -> None:
 
 def test_an_interrupted_start_keeps_its_identity(tmp_path: Path) -> None:
     home = Home.create(tmp_path / "a")
-    made = setup.init_mesh(tmp_path / "a", "acme", NOW)
-    assert made.node_key == SeedSigner(home.seed()).public
+    created = setup.init_mesh(tmp_path / "a", "acme", NOW)
+    assert created.node_key == SeedSigner(home.seed()).public
 
 
 def test_used_key_is_not_reused_after_its_database_is_lost(tmp_path: Path) -> None:
@@ -135,22 +135,23 @@ def test_used_key_is_not_reused_after_its_database_is_lost(tmp_path: Path) -> No
 def test_a_member_has_its_grant_on_disk_before_it_dials(tmp_path: Path) -> None:
     founded = setup.init_mesh(tmp_path / "a", "acme", NOW)
     ticket = ticket_of(tmp_path / "a")
-    made = setup.prepare_join(tmp_path / "b", ticket.encode(), "beta", NOW)
-    assert made.mesh_id == founded.mesh_id
-    assert made.node_key != founded.node_key
+    created = setup.prepare_join(tmp_path / "b", ticket.encode(), "beta", NOW)
+    assert created.mesh_id == founded.mesh_id
+    assert created.node_key != founded.node_key
     with SqliteStore(Home.open(tmp_path / "b").database_path) as store:
-        # The log holds the genesis alone: the links have no place in it before repair.
-        assert [stored.entry.id for stored in store.entries()] == [made.mesh_id]
+        # The log has only the genesis: the chain's other entries need anti-entropy to fill the
+        # gaps.
+        assert [stored.entry.id for stored in store.entries()] == [created.mesh_id]
         _, join, member = chain_of(store)
         assert store.meta("join_seed") == SEED
         assert setup.read_addresses(store.meta("tickets_peers")) == (("192.0.2.1", 7700),)
     assert join.id == ticket.grant
     grant = decode_grant(member.body)
     assert (member.header.author, member.header.seq) == (SeedSigner(SEED).public, 1)
-    assert (grant.audience, grant.akind, grant.label) == (made.node_key, MEMBER, "beta")
+    assert (grant.audience, grant.akind, grant.label) == (created.node_key, MEMBER, "beta")
     assert grant.perms == READ | WRITE
-    verify_entry(member, made.mesh_id)
-    authority = root_authority(made.mesh_id)
+    verify_entry(member, created.mesh_id)
+    authority = root_authority(created.mesh_id)
     for entry in (join, member):
         derived = derive(
             authority, decode_grant(entry.body), header=entry.header, grant_id=entry.id
@@ -163,7 +164,7 @@ def test_retry_presents_the_same_bytes(tmp_path: Path) -> None:
     setup.init_mesh(tmp_path / "a", "acme", NOW)
     text = ticket_of(tmp_path / "a").encode()
     tries = []
-    # The second comes after the ticket has expired: what was made in time stays made.
+    # The retry comes after the ticket has expired; a grant that was made in time stays valid.
     for wall_ms in (NOW, NOW + 5000):
         setup.prepare_join(tmp_path / "b", text, "beta", wall_ms)
         with SqliteStore(Home.open(tmp_path / "b").database_path) as store:

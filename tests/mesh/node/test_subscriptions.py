@@ -109,12 +109,12 @@ async def test_cursor_of_another_home_is_reported() -> None:
 
 async def test_subscribers_are_limited_and_release_their_slots() -> None:
     _, hub = hub_with()
-    held = [hub.subscribe() for _ in range(subscriptions.SUBSCRIBERS_MAX)]
+    open_subscriptions = [hub.subscribe() for _ in range(subscriptions.SUBSCRIBERS_MAX)]
     with pytest.raises(BackPressure):
         hub.subscribe()
-    held[0].close()
+    open_subscriptions[0].close()
     hub.subscribe().close()
-    held.clear()
+    open_subscriptions.clear()
     assert len(hub) == 0
 
 

@@ -1,4 +1,4 @@
-"""Snapshots in which some records are others, as a worn disk or who lends one would have it."""
+"""Snapshots with modified records, as a failing disk or a malicious sender would produce."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from mesh.worknode.pages import apart
 
 
 def altered(data: bytes, change: Callable[[bytes, bytes], bytes]) -> bytes:
-    """The snapshot *data* after *change* of each (Worknode, record), of which one is another."""
+    """Apply *change* to each (Worknode, record) in the snapshot *data*; one must differ."""
     value: Any = decode(data, size_max=len(data), depth_max=32)
     pages = []
     for nodes, leaves, marks, packed in value[5]:
         rows = tuple(map(change, apart(nodes, WORKNODE_BYTES), _decoded(expand(packed))))
         pages.append((nodes, leaves, marks, encode(rows)))
-    made = encode((*value[:5], tuple(pages), *value[6:]), depth_max=32)
-    assert made != data
-    return made
+    modified = encode((*value[:5], tuple(pages), *value[6:]), depth_max=32)
+    assert modified != data
+    return modified
 
 
 def _decoded(data: bytes) -> Any:

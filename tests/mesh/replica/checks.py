@@ -1,4 +1,4 @@
-"""Ways to bring a set of entries to a replica, and what two replicas must then agree on."""
+"""Helpers that deliver a set of entries to a replica, and check what replicas must agree on."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ from capability.keys import SeedSigner
 from capability.verdict import Verdict
 from tests.capability.oracle import Proof
 from tests.mesh.replica.histories import History
-from tests.mesh.replica.oracle import Oracle, shown
+from tests.mesh.replica.oracle import Oracle, state_of
 from tests.mesh.replica.world import Mesh, Node, node_of, seed
 
 
 def observer(mesh: Mesh) -> Node:
-    """A replica whose key is no member's, so that it only listens."""
+    """Return a replica whose key is not a member's, so that it only receives."""
     return node_of(mesh, SeedSigner(seed("observer")))
 
 
 def deliver(node: Node, entries: Sequence[Entry], proofs: Sequence[Proof], random: Random) -> None:
-    """Shuffled, doubled, in batches of any size, again and again until nothing moves."""
+    """Deliver shuffled, duplicated and in batches of any size, until nothing changes."""
     before = None
     while before != (before := situation(node)):
         waiting: list[Entry | Proof] = [*entries, *proofs]
@@ -30,20 +30,20 @@ def deliver(node: Node, entries: Sequence[Entry], proofs: Sequence[Proof], rando
             size = random.choice((1, 1, 2, 7, 40))
             batch, waiting = waiting[:size], waiting[size:]
             effects = []
-            listed = [item.encode() for item in batch if isinstance(item, Entry)]
-            _, more, offence = node.replica.receive(listed, node.now)
-            assert not offence, offence
-            effects += more
+            encoded = [item.encode() for item in batch if isinstance(item, Entry)]
+            _, new_effects, violation = node.replica.receive(encoded, node.now)
+            assert not violation, violation
+            effects += new_effects
             for item in batch:
                 if not isinstance(item, Entry):
-                    _, more, offence = node.replica.receive_proof(*item, node.now)
-                    assert not offence, offence
-                    effects += more
+                    _, new_effects, violation = node.replica.receive_proof(*item, node.now)
+                    assert not violation, violation
+                    effects += new_effects
             node.run(effects)
 
 
 def situation(node: Node) -> tuple[object, ...]:
-    """All on which replicas with the same set must agree."""
+    """Return everything on which replicas with the same entries must agree."""
     replica = node.replica
     table = replica.table
     verdicts = {table.ids[n]: table.verdicts[n] for n in range(1, table.last + 1)}
@@ -60,7 +60,7 @@ def situation(node: Node) -> tuple[object, ...]:
         replica.port.roots(),
         parked,
         waiting,
-        shown(replica),
+        state_of(replica),
         replica.state_hash(),
     )
 
@@ -70,7 +70,7 @@ def oracle_of(history: History, node: Node) -> Oracle:
 
 
 def check_against(oracle: Oracle, node: Node) -> None:
-    """The replica says of everything that is required what the definitions say."""
+    """Check that the replica matches the oracle for every required entry."""
     verdicts, rows, _, parked, _, state, state_hash = situation(node)
     result = oracle.result
     counted = {entry_id for entry_id, verdict in verdicts.items() if verdict == Verdict.COUNTS}

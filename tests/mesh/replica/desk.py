@@ -1,4 +1,4 @@
-"""A member's node over a memory store, ready to be written on."""
+"""A member's node over an in-memory store, ready for writes."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from mesh.core.writes import Create, SetRegister, Write
 from mesh.replica.write.writer import Submitted
 from tests.mesh.replica.checks import observer
 from tests.mesh.replica.hand import Hand, hand, root_hand
-from tests.mesh.replica.oracle import shown
+from tests.mesh.replica.oracle import state_of
 from tests.mesh.replica.world import Mesh, Node, new_mesh, node_of
 
 
 @define
 class Desk:
-    """Bob's node in a mesh where he is a member, with one task."""
+    """Bob's node in a mesh of which he is a member, with one task."""
 
     mesh: Mesh = field(factory=new_mesh)
     root: Hand = field(init=False)
@@ -53,7 +53,7 @@ class Desk:
         """A node that gets this one's log, and this one after a restart, are of the same state."""
         other = observer(self.mesh)
         other.receive(self.node.log())
-        assert shown(other.replica) == shown(self.node.replica)
+        assert state_of(other.replica) == state_of(self.node.replica)
         assert other.replica.state_hash() == self.node.replica.state_hash()
         self.node.reload()
         assert other.replica.state_hash() == self.node.replica.state_hash()
@@ -64,5 +64,5 @@ def entries_of(effects: list[Effect]) -> list[Entry]:
     return [r.entry for r in records if isinstance(r, PutEntry)]
 
 
-def field_of(desk: Desk, name: str, value: int | str = 1) -> SetRegister:
-    return SetRegister(desk.task, 0, name, value)
+def field_of(harness: Desk, name: str, value: int | str = 1) -> SetRegister:
+    return SetRegister(harness.task, 0, name, value)

@@ -1,4 +1,4 @@
-"""Hands that write signed entries by themselves, honest or not, past every check of the replica."""
+"""Raw writers that sign entries directly, valid or not, bypassing the replica's checks."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ Tip = tuple[int, bytes, int]
 
 @define
 class Hand:
-    """One author at the ends of its lanes; `twin` goes on from the same place and so forks."""
+    """One author at the heads of its two logs; a `twin` continues from there too, and so forks."""
 
     signer: SeedSigner
     mesh: Mesh
@@ -64,7 +64,7 @@ class Hand:
         prev: bytes | None = None,
         mesh_id: bytes | None = None,
     ) -> Entry:
-        """The next entry of its lane; *skip* leaves a gap, *prev* names something else."""
+        """Sign the next entry; *skip* leaves a gap, and *prev* overrides its predecessor."""
         lane = LANE_DATA if kind >= KIND_DATA else LANE_AUTHORITY
         seq, last, stamp = self.tips[lane]
         entry = make_entry(
@@ -82,15 +82,15 @@ class Hand:
         return entry
 
     def data(
-        self, *listed: Op, session: bytes = b"", refs: Sequence[bytes] = (), **where: object
+        self, *operations: Op, session: bytes = b"", refs: Sequence[bytes] = (), **options: object
     ) -> Entry:
-        body = encode_data(build_data(listed, session=session, refs=tuple(refs)))
-        return self.write(KIND_DATA, body, **where)  # type: ignore[arg-type]
+        body = encode_data(build_data(operations, session=session, refs=tuple(refs)))
+        return self.write(KIND_DATA, body, **options)  # type: ignore[arg-type]
 
     def grant(
-        self, to: Hand | bytes, *, entry: dict[str, object] | None = None, **what: object
+        self, to: Hand | bytes, *, entry: dict[str, object] | None = None, **overrides: object
     ) -> Entry:
-        """Pass on a member's rights at the root, but for what *what* says otherwise."""
+        """Grant a member's permissions over the root; *overrides* change the grant's fields."""
         fields: dict[str, object] = {
             "audience": to.author if isinstance(to, Hand) else to,
             "akind": MEMBER,
@@ -102,35 +102,35 @@ class Hand:
             "caveats": (),
             "label": "",
         }
-        body = Grant(**(fields | what)).encode()  # type: ignore[arg-type]
-        made = self.write(KIND_GRANT, body, **(entry or {}))  # type: ignore[arg-type]
+        body = Grant(**(fields | overrides)).encode()  # type: ignore[arg-type]
+        signed = self.write(KIND_GRANT, body, **(entry or {}))  # type: ignore[arg-type]
         if isinstance(to, Hand) and not to.leaf:
-            to.leaf = made.id
-        return made
+            to.leaf = signed.id
+        return signed
 
-    def pin(self, tip: Entry, **where: object) -> Entry:
+    def pin(self, tip: Entry, **options: object) -> Entry:
         at = (tip.header.seq, tip.id)
         auth, data = (None, at) if tip.header.lane == LANE_DATA else (at, None)
         body = Pin((PinRow(tip.header.author, auth, data),), 0).encode()
-        return self.write(KIND_PIN, body, **where)  # type: ignore[arg-type]
+        return self.write(KIND_PIN, body, **options)  # type: ignore[arg-type]
 
-    def cut(self, grant: bytes, tips: Sequence[Hand], **where: object) -> Entry:
-        """Revoke a grant: what these hands have written until now goes on counting."""
+    def cut(self, grant: bytes, tips: Sequence[Hand], **options: object) -> Entry:
+        """Revoke a grant, keeping valid what these writers have written so far."""
         rows = {}
-        for one in tips:
-            ends = ((seq, tip) if seq else None for seq, tip, _ in (one.tips[0], one.tips[1]))
-            rows[one.author] = PinRow(one.author, *ends)
+        for writer in tips:
+            heads = ((seq, tip) if seq else None for seq, tip, _ in (writer.tips[0], writer.tips[1]))
+            rows[writer.author] = PinRow(writer.author, *heads)
         body = Cut(grant, (), tuple(rows[author] for author in sorted(rows)), 0, "").encode()
-        return self.write(KIND_REVOKE, body, **where)  # type: ignore[arg-type]
+        return self.write(KIND_REVOKE, body, **options)  # type: ignore[arg-type]
 
-    def adopt(self, first: int, tip: Entry, **where: object) -> Entry:
-        """Take in an author's data up to *tip*."""
+    def adopt(self, first: int, tip: Entry, **options: object) -> Entry:
+        """Adopt an author's data entries up to *tip*."""
         row = Adoption(tip.header.author, first, tip.header.seq, tip.id)
-        return self.write(KIND_ADOPT, Adopt((row,)).encode(), **where)  # type: ignore[arg-type]
+        return self.write(KIND_ADOPT, Adopt((row,)).encode(), **options)  # type: ignore[arg-type]
 
 
 def root_hand(mesh: Mesh) -> Hand:
-    """The root's hand, after its genesis and grants."""
+    """Return a writer for the root key, positioned after its genesis and grants."""
     last = mesh.grants[-1] if mesh.grants else mesh.genesis
     at = (last.header.seq, last.id, last.header.hlc)
     start = (0, mesh.id, pack(TODAY_MS, 0))
@@ -138,7 +138,7 @@ def root_hand(mesh: Mesh) -> Hand:
 
 
 def hand(mesh: Mesh, name: str) -> Hand:
-    """A hand that holds no grant yet."""
+    """Return a writer that has no grant yet."""
     return Hand(SeedSigner(seed(name)), mesh)
 
 
@@ -151,7 +151,7 @@ def create(
     age: int = 0,
     pos: bytes = b"",
 ) -> Op:
-    """A create by a shared key, or by an (author, number)'s own."""
+    """Return a create operation with a shared key, or the own key of an (author, number)."""
     if shared is not None:
         key_class, key = CLASS_SHARED, shared
     else:

@@ -1,8 +1,8 @@
 """
-The state by its definitions: a SET of entries and fork proofs in, the whole state out, no order.
+A reference model of the state: a set of entries and fork proofs in, the whole state out.
 
-Slow and plain on purpose, and written without the fold that it judges: it shares the decoders with
-it and takes the verdicts on entries from their own oracle.
+It is deliberately slow and simple, and independent of the replica code that it checks. It shares
+only the decoders, and takes the validity of entries from the capability tests' oracle.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ from tests.capability.chains import grant_of
 from tests.capability.oracle import Proof, Result, evaluate
 
 SKEW_MS = 60_000
-#: A Worknode in canonical form: creates, place, cells.
+#: A Worknode in canonical form: creates, position, cells.
 Shape = tuple[Value, Value, Value]
-#: What orders operations: (hlc, author, seq, entry id, index).
+#: The sort key of operations: (hlc, author, seq, entry id, index).
 Key = tuple[int, bytes, int, bytes, int]
 NS_BITS = {0: "WRITE", 1: "WRITE", 2: "COMMENT", 3: "PLAN", 4: "APPROVE", 5: "OWN", 6: "ADMIN"}
 
@@ -47,17 +47,17 @@ class Oracle:
     def __init__(
         self, mesh_id: bytes, entries: Iterable[Entry], proofs: Iterable[Proof], wall_ms: int
     ) -> None:
-        given = {entry.id: entry for entry in entries}
+        by_id = {entry.id: entry for entry in entries}
         self.mesh_id, self.wall_ms = mesh_id, wall_ms
         self.root = root_worknode(mesh_id)
-        self.result: Result = evaluate(mesh_id, given.values(), proofs)
-        self.entries = {i: given[i] for i in self.result.held}
+        self.result: Result = evaluate(mesh_id, by_id.values(), proofs)
+        self.entries = {i: by_id[i] for i in self.result.held}
         self.bodies = {i: _body(entry) for i, entry in self.entries.items()}
-        self.births: dict[bytes, ops.Create] = {}
+        self.origins: dict[bytes, ops.Create] = {}
         for entry_id, body in self.bodies.items():
             for op in _ops(body) if entry_id in self.result.required else ():
                 if op is not None and isinstance(op.payload, ops.Create):
-                    self.births[op.node] = op.payload
+                    self.origins[op.node] = op.payload
         self.nodes: dict[bytes, _Node] = {}
         self.undecided = 0
         self._fold()
@@ -74,7 +74,7 @@ class Oracle:
             if body is None or not counts or self.parked(entry):
                 continue
             for index, op in enumerate(_ops(body)):
-                if op is None or not self.may(entry, body, op):
+                if op is None or not self.is_authorized(entry, body, op):
                     continue
                 header = entry.header
                 key = (header.hlc - op.age, header.author, header.seq, entry_id, index)
@@ -82,13 +82,13 @@ class Oracle:
                     moves.append((key, op))
                 else:
                     self._join(entry, body, op, key)
-        place = {node: (birth.parent, None) for node, birth in self.births.items()}
+        place = {node: (origin.parent, None) for node, origin in self.origins.items()}
         for _, op in sorted(moves, key=lambda item: item[0]):
             assert isinstance(op.payload, ops.Move)
-            here: bytes | None = op.payload.parent
-            while here is not None and here != op.node:
-                here = place.get(here, (None, None))[0]  # type: ignore[assignment]
-            if here is None:
+            current: bytes | None = op.payload.parent
+            while current is not None and current != op.node:
+                current = place.get(current, (None, None))[0]  # type: ignore[assignment]
+            if current is None:
                 place[op.node] = (op.payload.parent, op.payload.pos)  # type: ignore[assignment]
                 self.node(op.node).place = place[op.node]
 
@@ -101,35 +101,35 @@ class Oracle:
         at = _dot(entry.id, key[4])
         node, payload = self.node(op.node), op.payload
         if isinstance(payload, ops.Create):
-            shown = (payload.kind, payload.schema, payload.mode, payload.pos)
-            node.creates.append((at, *shown, key[0]))
+            creation = (payload.kind, payload.schema, payload.mode, payload.pos)
+            node.creates.append((at, *creation, key[0]))
             return
         assert not isinstance(payload, ops.Move | ops.Reserved | ops.EmitEvent)
         cell = (payload.ns, payload.name, ops.OP_ADD if op.code == ops.OP_REMOVE else op.code)
         for dot in getattr(payload, "kills", ()):
-            target = self.named(entry, body, dot)
+            target = self.dot_name(entry, body, dot)
             assert target is not None
             node.kills.add((cell, target))
         value = getattr(payload, "value", getattr(payload, "amount", None))
         if op.code != ops.OP_REMOVE:
             node.cells.setdefault(cell, []).append((key, at, value))
 
-    def named(self, entry: Entry, body: Data, dot: WireDot) -> bytes | None:
-        """The dot's name, None if it names a seq below 1."""
+    def dot_name(self, entry: Entry, body: Data, dot: WireDot) -> bytes | None:
+        """Return the global name of a referenced operation; None if its seq is below 1."""
         r, index = dot
         if r > 0:
             return _dot(body.refs[r - 1], index)
-        here = entry
+        current = entry
         for _ in range(-r):
-            if here.header.seq == 1:
+            if current.header.seq == 1:
                 return None
-            here = self.entries[here.header.prev]
-        return _dot(here.id, index)
+            current = self.entries[current.header.prev]
+        return _dot(current.id, index)
 
-    # -- who may ----------------------------------------------------------------------------------
+    # -- authorization ---------------------------------------------------------------------------------
 
-    def may(self, entry: Entry, body: Data, op: Op) -> bool:
-        """Whether a well-formed op of a counted entry counts."""
+    def is_authorized(self, entry: Entry, body: Data, op: Op) -> bool:
+        """Return whether a well-formed operation of a valid entry is authorized."""
         strict = op.code in (1, 2, 9, 10, 11, 13)
         dots = (*op.cites, *getattr(op.payload, "kills", ()))
         if isinstance(op.payload, ops.Reserved | ops.EmitEvent) or (strict and op.age):
@@ -160,12 +160,12 @@ class Oracle:
         leaf = grant_of(self.entries[entry.header.leaf])
         assert leaf is not None
         caveats: list[tuple[int, Value]] = []
-        here = entry.header.leaf
-        while here:
-            grant = grant_of(self.entries[here])
+        current = entry.header.leaf
+        while current:
+            grant = grant_of(self.entries[current])
             assert grant is not None
             caveats += [pair for pair in grant.caveats if pair[0] not in (9, 10, 11)]
-            here = self.entries[here].header.leaf
+            current = self.entries[current].header.leaf
         return leaf.perms, {scope.id for scope in leaf.scopes}, caveats
 
     def permitted(self, author: bytes, op: Op, perms: int, scopes: set[bytes]) -> bool:
@@ -183,23 +183,23 @@ class Oracle:
                 return op.node != self.root and has("WRITE") and all(both)
             case payload:
                 ns: int = payload.ns  # type: ignore[union-attr]
-        birth = self.births.get(op.node)
-        own = birth is not None and birth.key_class == 0 and birth.key[:32] == author
+        origin = self.origins.get(op.node)
+        own = origin is not None and origin.key_class == 0 and origin.key[:32] == author
         by_owning = ns in (0, 1, 2, 5) and own and has("OWN")
         by_right = ns != 5 and has(NS_BITS[ns])
         return (by_owning or by_right) and self.under(op.node, scopes)
 
     def under(self, node: bytes, scopes: set[bytes]) -> bool:
         while node not in scopes:
-            if node not in self.births:
+            if node not in self.origins:
                 return False
-            node = self.births[node].parent
+            node = self.origins[node].parent
         return True
 
-    # -- what stands ------------------------------------------------------------------------------
+    # -- state ------------------------------------------------------------------------------------
 
     def state(self) -> dict[bytes, Shape]:
-        """Each Worknode that is not empty, in the order and form of the state hash."""
+        """Return each non-empty Worknode, in the order and form of the state hash."""
         found = {}
         for node_id, node in self.nodes.items():
             cells = []
@@ -250,8 +250,8 @@ def _dot(entry_id: bytes, index: int) -> bytes:
     return entry_id + index.to_bytes(2, "big")
 
 
-def shown(replica: Replica) -> dict[bytes, Shape]:
-    """A replica's state in the oracle's form."""
+def state_of(replica: Replica) -> dict[bytes, Shape]:
+    """Return a replica's state in the oracle's form."""
     store = replica.store
     found = {}
     for node, record in store.worknodes.items():

@@ -1,4 +1,4 @@
-"""A mesh with one member's Worknode, and an observer to whom bad things are brought."""
+"""A mesh with one member's Worknode, and an observer replica that receives bad input."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ class Stage:
         self.root = root_hand(self.mesh)
         self.bob = hand(self.mesh, "bob")
         self.node = observer(self.mesh)
-        born = create(self.top, own=(self.bob.author, 1))
-        self.task = born.node
+        creation = create(self.top, own=(self.bob.author, 1))
+        self.task = creation.node
         grant = self.root.grant(self.bob)
-        self.first = self.bob.data(born, put(self.task, "f", "good"), add(self.task, "s", "a"))
+        self.first = self.bob.data(creation, put(self.task, "f", "good"), add(self.task, "s", "a"))
         self.node.receive([grant, self.first])
 
     @property
@@ -40,8 +40,8 @@ class Stage:
     def refused(self) -> dict[str, int]:
         return self.node.replica.held.fold.refused
 
-    def stays(self, *entries: Entry, reason: str = "") -> None:
-        """They come in, the state is as before, the reason is counted; so also after a restart."""
+    def assert_no_effect(self, *entries: Entry, reason: str = "") -> None:
+        """Check that *entries* leave the state unchanged and count *reason*, also on restart."""
         before = self.node.replica.state_hash()
         self.node.receive(entries)
         assert self.node.replica.state_hash() == before
@@ -50,8 +50,8 @@ class Stage:
         self.node.reload()
         assert self.node.replica.state_hash() == before
 
-    def offends(self, data: bytes) -> None:
-        """The sender is to be cut off, and nothing of it is kept."""
+    def assert_violation(self, data: bytes) -> None:
+        """Check that *data* is a protocol violation, and that none of it is stored."""
         replica = self.node.replica
         before = replica.state_hash(), replica.counts()
         _, effects, offence = replica.receive([data], self.node.now)

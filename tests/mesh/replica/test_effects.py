@@ -37,26 +37,26 @@ def lines(effects: list[Effect]) -> list[Log]:
 
 
 def listen(node: Node, entries: Sequence[Entry]) -> list[Event]:
-    """What subscribers hear of *entries*, until nothing more is due."""
+    """Return the events that subscribers receive for *entries*, until nothing more is due."""
     replica = node.replica
     _, effects, _ = replica.receive([entry.encode() for entry in entries], node.now)
     replica.look_at_clocks(node.now)
     node.tick(PLACES_MS)
     effects += replica.wake(node.now)
     node.run(effects)
-    return [event for each in effects if isinstance(each, Emit) for event in each.events]
+    return [event for effect in effects if isinstance(effect, Emit) for event in effect.events]
 
 
 # Received.
 
 
 def test_rejections_and_forks_are_logged() -> None:
-    stage = Stage()
-    author = stage.bob.author.hex()
-    twin = stage.bob.twin()
-    stale = stage.bob.twin().data(put(stage.task, "f", 1), hlc=stage.first.header.hlc)
-    batch = [stale, stage.bob.data(put(stage.task, "f", 1)), twin.data(put(stage.task, "f", 2))]
-    _, effects, _ = stage.node.replica.receive([e.encode() for e in batch], stage.node.now)
+    scenario = Stage()
+    author = scenario.bob.author.hex()
+    twin = scenario.bob.twin()
+    stale = scenario.bob.twin().data(put(scenario.task, "f", 1), hlc=scenario.first.header.hlc)
+    batch = [stale, scenario.bob.data(put(scenario.task, "f", 1)), twin.data(put(scenario.task, "f", 2))]
+    _, effects, _ = scenario.node.replica.receive([e.encode() for e in batch], scenario.node.now)
     at = (("author", author), ("lane", LANE_DATA))
     reason = ("reason", "stamp not after the one before it")
     assert lines(effects) == [
@@ -66,181 +66,181 @@ def test_rejections_and_forks_are_logged() -> None:
 
 
 def test_a_home_that_is_a_copy_is_logged_as_an_error() -> None:
-    desk = Desk()
-    mine = Hand(desk.bob.signer, desk.mesh, desk.bob.leaf)
-    own = desk.node.log()[-1]
-    mine.tips[LANE_DATA] = (own.header.seq, own.id, own.header.hlc)
-    more = mine.data(put(desk.task, "f", 1)).encode()
-    _, effects, _ = desk.node.replica.receive([more], desk.node.now)
+    harness = Desk()
+    own_writer = Hand(harness.bob.signer, harness.mesh, harness.bob.leaf)
+    own = harness.node.log()[-1]
+    own_writer.tips[LANE_DATA] = (own.header.seq, own.id, own.header.hlc)
+    own_entry = own_writer.data(put(harness.task, "f", 1)).encode()
+    _, effects, _ = harness.node.replica.receive([own_entry], harness.node.now)
     assert lines(effects) == [Log("error", "home.restored", ())]
 
 
 def test_proof_is_stored_separately_only_if_the_log_lacks_a_half() -> None:
-    """Whichever of two forked lanes comes first."""
-    stage = Stage()
-    carol, dave = hand(stage.mesh, "carol"), hand(stage.mesh, "dave")
-    entries = [stage.root.grant(one) for one in (carol, dave)]
-    halves = {}
-    for one in (carol, dave):
-        entries += [one.twin().data(put(stage.task, "f", at)) for at in range(2)]
-        halves[one.author] = sorted(
-            (one.twin().data(put(stage.task, "f", at)).signed_header for at in range(2, 4)),
+    """Whichever of two forked logs comes first."""
+    scenario = Stage()
+    carol, dave = hand(scenario.mesh, "carol"), hand(scenario.mesh, "dave")
+    entries = [scenario.root.grant(author) for author in (carol, dave)]
+    headers = {}
+    for author in (carol, dave):
+        entries += [author.twin().data(put(scenario.task, "f", at)) for at in range(2)]
+        headers[author.author] = sorted(
+            (author.twin().data(put(scenario.task, "f", at)).signed_header for at in range(2, 4)),
             key=lambda half: half.id,
         )
-    stage.node.receive(entries)
-    replica = stage.node.replica
-    settled = {(one.author, LANE_DATA) for one in (carol, dave)}
+    scenario.node.receive(entries)
+    replica = scenario.node.replica
+    settled = {(author.author, LANE_DATA) for author in (carol, dave)}
     assert set(replica.forked()) == settled
     assert replica._proofs(Outcome(settled=settled)) == []
-    for one in (carol, dave):
+    for author in (carol, dave):
         bare = Stage()
         bare.node.receive(entries[:2])
-        other = dave if one is carol else carol
+        other = dave if author is carol else carol
         bare.node.receive([e for e in entries[2:] if e.header.author == other.author])
-        first, second = halves[one.author]
+        first, second = headers[author.author]
         _, effects, _ = bare.node.replica.receive_proof(first, second, bare.node.now)
-        proof = PutProof(one.author, LANE_DATA, encode((first.value(), second.value())))
+        proof = PutProof(author.author, LANE_DATA, encode((first.value(), second.value())))
         assert effects[0] == Persist((proof,))
         assert bare.node.replica._proofs(Outcome(settled=settled)) == [proof]
 
 
 def test_each_use_of_a_ticket_in_a_batch_is_pinned_under_its_own_grant() -> None:
-    desk = Desk()
-    now = desk.node.now
-    desk.node.receive([desk.root.grant(desk.bob.author, perms=permissions.ALL)])
-    doors, leaves = [], []
+    harness = Desk()
+    now = harness.node.now
+    harness.node.receive([harness.root.grant(harness.bob.author, perms=permissions.ALL)])
+    ticket_keys, leaves = [], []
     for name, perms in (("one", permissions.MEMBER), ("two", permissions.ALL)):
-        door = SeedSigner(seed(name))
-        request = IssueGrant(1, door.public, JOIN, (desk.top,), perms, 8, NEVER_MS)
-        effects, grant_id = desk.node.replica.issue_grant(request, now)
-        desk.node.run(effects)
+        ticket_key = SeedSigner(seed(name))
+        request = IssueGrant(1, ticket_key.public, JOIN, (harness.top,), perms, 8, NEVER_MS)
+        effects, grant_id = harness.node.replica.issue_grant(request, now)
+        harness.node.run(effects)
         leaves.append(entries_of(effects)[0].header.leaf)
-        doors.append(Hand(door, desk.mesh, grant_id))
+        ticket_keys.append(Hand(ticket_key, harness.mesh, grant_id))
     assert len(set(leaves)) == 2
     uses = [
-        door.grant(hand(desk.mesh, "guest"), entry={"hlc": pack(now.wall_ms, 9)}) for door in doors
+        ticket_key.grant(hand(harness.mesh, "guest"), entry={"hlc": pack(now.wall_ms, 9)}) for ticket_key in ticket_keys
     ]
-    _, effects, _ = desk.node.replica.receive([use.encode() for use in uses], now)
+    _, effects, _ = harness.node.replica.receive([use.encode() for use in uses], now)
     pins = [entry for entry in entries_of(effects) if entry.header.kind == KIND_PIN]
-    named = {row.author: pin.header.leaf for pin in pins for row in decode_pin(pin.body).rows}
-    assert named == {door.author: leaf for door, leaf in zip(doors, leaves, strict=True)}
+    pin_grants = {row.author: pin.header.leaf for pin in pins for row in decode_pin(pin.body).rows}
+    assert pin_grants == {ticket_key.author: leaf for ticket_key, leaf in zip(ticket_keys, leaves, strict=True)}
 
 
-# Events, and what a start takes over.
+# Events, and what a restart carries over.
 
 
 def test_event_numbering_continues_after_a_restart() -> None:
-    stage = Stage()
+    scenario = Stage()
     cursors: list[int] = []
     for at in range(3):
-        stage.node.reload()
-        entry = stage.bob.data(put(stage.task, "f", at), put(stage.top, "g", at))
-        _, effects, _ = stage.node.replica.receive([entry.encode()], stage.node.now)
-        stage.node.run(effects)
-        told = [event for e in effects if isinstance(e, Emit) for event in e.events]
-        cursors += [event.cursor for event in told]
+        scenario.node.reload()
+        entry = scenario.bob.data(put(scenario.task, "f", at), put(scenario.top, "g", at))
+        _, effects, _ = scenario.node.replica.receive([entry.encode()], scenario.node.now)
+        scenario.node.run(effects)
+        events = [event for e in effects if isinstance(e, Emit) for event in e.events]
+        cursors += [event.cursor for event in events]
     assert cursors == list(range(cursors[0], cursors[0] + 6))
-    assert cursors[-1] == stage.node.store.last_cursor()
+    assert cursors[-1] == scenario.node.store.last_cursor()
 
 
 def test_entry_waiting_for_its_grant_emits_events_once_valid() -> None:
-    stage = Stage()
-    grant = stage.root.grant(stage.bob)
-    born = create(stage.top, own=(stage.bob.author, 2))
-    task = stage.task
-    early = stage.bob.data(born, put(task, "f", "early"), leaf=grant.id)
-    told: list[tuple[str, bytes]] = []
+    scenario = Stage()
+    grant = scenario.root.grant(scenario.bob)
+    creation = create(scenario.top, own=(scenario.bob.author, 2))
+    task = scenario.task
+    early = scenario.bob.data(creation, put(task, "f", "early"), leaf=grant.id)
+    events: list[tuple[str, bytes]] = []
     for entry in (
         early,
         grant,
-        stage.bob.data(put(task, "f", "late")),
-        stage.root.grant(stage.bob),
+        scenario.bob.data(put(task, "f", "late")),
+        scenario.root.grant(scenario.bob),
     ):
-        _, effects, _ = stage.node.replica.receive([entry.encode()], stage.node.now)
-        stage.node.run(effects)
-        told += [
+        _, effects, _ = scenario.node.replica.receive([entry.encode()], scenario.node.now)
+        scenario.node.run(effects)
+        events += [
             (event.type, event.node) for e in effects if isinstance(e, Emit) for event in e.events
         ]
         if entry is early:
-            assert told == []
-    assert told == [("node.created", born.node), ("node.updated", task), ("node.updated", task)]
+            assert events == []
+    assert events == [("node.created", creation.node), ("node.updated", task), ("node.updated", task)]
 
 
 def test_entry_unparked_during_downtime_emits_events() -> None:
-    stage = Stage()
-    node = stage.node
-    far = pack(node.now.wall_ms + SKEW_MS_MAX + 5_000, 0)
-    entry = stage.bob.data(put(stage.task, "f", 1), hlc=far)
+    scenario = Stage()
+    node = scenario.node
+    future = pack(node.now.wall_ms + SKEW_MS_MAX + 5_000, 0)
+    entry = scenario.bob.data(put(scenario.task, "f", 1), hlc=future)
     assert listen(node, [entry]) == []
     for _ in range(2):
         node.tick(3_000)
         node.reload()
     assert node.replica.wake_mono_ms is not None
     assert node.replica.wake_mono_ms <= node.now.mono_ms
-    assert [(event.type, event.hlc) for event in listen(node, [])] == [("node.updated", far)]
+    assert [(event.type, event.hlc) for event in listen(node, [])] == [("node.updated", future)]
     node.reload()
     assert node.replica.wake_mono_ms is None
     assert listen(node, []) == []
 
 
 def test_rollback_emits_events() -> None:
-    """Else who follows by events would show for ever what a fork has undone."""
-    stage = Stage()
-    twin = stage.bob.twin()
-    told: list[Event] = []
+    """Otherwise a subscriber would forever show what a fork has undone."""
+    scenario = Stage()
+    twin = scenario.bob.twin()
+    events: list[Event] = []
 
     def receive(*entries: Entry) -> None:
-        _, effects, _ = stage.node.replica.receive([e.encode() for e in entries], stage.node.now)
-        stage.node.run(effects)
-        told.extend(event for e in effects if isinstance(e, Emit) for event in e.events)
+        _, effects, _ = scenario.node.replica.receive([e.encode() for e in entries], scenario.node.now)
+        scenario.node.run(effects)
+        events.extend(event for e in effects if isinstance(e, Emit) for event in e.events)
 
-    born = create(stage.top, own=(stage.bob.author, 2))
-    receive(stage.bob.data(born, put(stage.task, "f", 1)))
-    assert {event.actor for event in told} == {stage.bob.author}
-    told.clear()
-    receive(twin.data(put(stage.task, "f", 2)))
-    assert not stage.node.replica.store.exists(born.node)
-    taken_back = [(event.type, event.node, event.data) for event in told if not event.actor]
-    assert taken_back == [("node.updated", node, ()) for node in sorted((born.node, stage.task))]
-    assert told[-1].hlc >= twin.tips[LANE_DATA][2]
+    creation = create(scenario.top, own=(scenario.bob.author, 2))
+    receive(scenario.bob.data(creation, put(scenario.task, "f", 1)))
+    assert {event.actor for event in events} == {scenario.bob.author}
+    events.clear()
+    receive(twin.data(put(scenario.task, "f", 2)))
+    assert not scenario.node.replica.store.exists(creation.node)
+    corrections = [(event.type, event.node, event.data) for event in events if not event.actor]
+    assert corrections == [("node.updated", node, ()) for node in sorted((creation.node, scenario.task))]
+    assert events[-1].hlc >= twin.tips[LANE_DATA][2]
 
 
 def test_displaced_move_emits_an_event() -> None:
-    """Two put each of two Worknodes under the other: only the older move is done, on all nodes."""
-    stage = Stage()
-    carol = hand(stage.mesh, "carol")
-    one, two = (create(stage.top, own=(stage.bob.author, at)) for at in (2, 3))
-    stamp = stage.first.header.hlc
-    stage.node.receive([stage.root.grant(carol), stage.bob.data(one, two)])
-    late = stage.bob.data(move(one.node, two.node), hlc=stamp + 9)
-    early = carol.data(move(two.node, one.node), hlc=stamp + 5)
+    """Two authors move two items under each other; all nodes apply only the older move."""
+    scenario = Stage()
+    carol = hand(scenario.mesh, "carol")
+    first, second = (create(scenario.top, own=(scenario.bob.author, at)) for at in (2, 3))
+    stamp = scenario.first.header.hlc
+    scenario.node.receive([scenario.root.grant(carol), scenario.bob.data(first, second)])
+    late = scenario.bob.data(move(first.node, second.node), hlc=stamp + 9)
+    early = carol.data(move(second.node, first.node), hlc=stamp + 5)
     for order in ([late, early], [early, late]):
-        node = observer(stage.mesh)
-        node.receive([e for e in stage.node.log() if e.header.kind != KIND_GENESIS])
-        told = listen(node, [order[0]])
-        assert [event.type for event in told] == ["node.moved"]
-        told = listen(node, [order[1]])
-        assert node.replica.store.parent(one.node) == stage.top
-        assert [(event.type, event.node) for event in told if not event.actor] == [
-            ("node.updated", one.node)
+        node = observer(scenario.mesh)
+        node.receive([e for e in scenario.node.log() if e.header.kind != KIND_GENESIS])
+        events = listen(node, [order[0]])
+        assert [event.type for event in events] == ["node.moved"]
+        events = listen(node, [order[1]])
+        assert node.replica.store.parent(first.node) == scenario.top
+        assert [(event.type, event.node) for event in events if not event.actor] == [
+            ("node.updated", first.node)
         ]
         assert listen(node, []) == []
 
 
 def test_startup_reads_both_clocks() -> None:
-    stage = Stage()
-    far = stage.node.now.wall_ms + SKEW_MS_MAX + 5_000
-    stage.node.receive([stage.bob.data(put(stage.task, "f", 1), hlc=pack(far, 0))])
-    stage.node.now = Now(777, stage.node.now.wall_ms + 1_000)
-    stage.node.reload()
-    assert stage.node.replica.wake_mono_ms == 777 + 4_000
+    scenario = Stage()
+    future = scenario.node.now.wall_ms + SKEW_MS_MAX + 5_000
+    scenario.node.receive([scenario.bob.data(put(scenario.task, "f", 1), hlc=pack(future, 0))])
+    scenario.node.now = Now(777, scenario.node.now.wall_ms + 1_000)
+    scenario.node.reload()
+    assert scenario.node.replica.wake_mono_ms == 777 + 4_000
 
 
 @pytest.mark.parametrize("is_damaged", [False, True])
 def test_all_entry_reads_use_the_verifier_given_at_startup(*, is_damaged: bool) -> None:
-    """Also if the snapshot is good for nothing and all begins anew."""
-    stage = Stage()
-    node, last = stage.node, stage.node.replica.table.last
+    """Even if the snapshot is unusable and the whole log is replayed."""
+    scenario = Stage()
+    node, last = scenario.node, scenario.node.replica.table.last
     if is_damaged:
         labels = (snapshot.FOLD_VERSION, RULES_VERSION, (bytes(last + 1), bytes(last + 1)), ())
         node.store.commit([PutSnapshot(last, encode((*labels, 7, (), ())))])
@@ -262,19 +262,19 @@ def test_all_entry_reads_use_the_verifier_given_at_startup(*, is_damaged: bool) 
 
 @pytest.mark.parametrize("label", ["", "Ann"])
 def test_awaited_peers_are_named_and_nothing_is_stored_twice(label: str) -> None:
-    desk = Desk()
-    node = desk.node
-    node.receive([desk.root.grant(desk.root.author, label=label)])
+    harness = Desk()
+    node = harness.node
+    node.receive([harness.root.grant(harness.root.author, label=label)])
     node.store.commit([PutMeta(META_RECOVER, WAIT_FOR_ALL)])
     node.reload()
     replica = node.replica
     assert replica.finish() == []
-    key = desk.root.author.hex()[:8]
+    key = harness.root.author.hex()[:8]
     name = f"{label} ({key})" if label else key
     assert f"waits for {name} to report" in replica.writer.blocked
     own = node.log()[1:]
-    head = next(e for e in reversed(own) if e.header.author == desk.bob.author).signed_header
-    assert replica.check_heads([None, head], desk.root.author) == ""
+    head = next(e for e in reversed(own) if e.header.author == harness.bob.author).signed_header
+    assert replica.check_heads([None, head], harness.root.author) == ""
     persist, log = replica.finish()
     assert isinstance(persist, Persist) and persist.records
     assert not any(isinstance(record, PutEntry) for record in persist.records)

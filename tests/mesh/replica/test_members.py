@@ -31,7 +31,7 @@ from tests.mesh.replica.world import Node, new_mesh, node_of
 
 
 @define
-class Party:
+class Members:
     """The members' nodes, and every entry whose write was acknowledged."""
 
     random: Random
@@ -66,7 +66,7 @@ class Party:
                 return SetRegister(node, 0, name, value)
 
     def work(self, node: Node) -> None:
-        """One batch: some submits, one commit, which now and then fails."""
+        """Run one batch: some submits, and one commit that occasionally fails."""
         effects: list[Effect] = []
         for _ in range(self.random.randrange(1, 6)):
             self.requests += 1
@@ -91,13 +91,13 @@ class Party:
             node.reload()
         for reply in node.replies.values():
             assert isinstance(reply, Submitted)
-            self.known += [one for one in reply.created if one not in self.known]
+            self.known += [created for created in reply.created if created not in self.known]
             if reply.entry:
                 self.acknowledged.add(reply.entry)
 
-    def meet(self, giver: Node, taker: Node) -> None:
-        entries = giver.log()
-        taker.receive(entries[: self.random.randrange(len(entries) + 1)])
+    def sync(self, source: Node, target: Node) -> None:
+        entries = source.log()
+        target.receive(entries[: self.random.randrange(len(entries) + 1)])
 
     def step(self) -> None:
         node, other = self.random.sample(self.nodes, 2)
@@ -106,7 +106,7 @@ class Party:
         if roll < 6:
             self.work(node)
         elif roll < 8:
-            self.meet(node, other)
+            self.sync(node, other)
         elif roll < 9:
             node.run(node.replica.snapshot(least=1))
         else:
@@ -123,12 +123,12 @@ def test_members_converge_after_any_history(number: int) -> None:
     members = [hand(mesh, name) for name in ("bob", "carol", "dave")]
     grants = [root.grant(member) for member in members]
     nodes = [node_of(mesh, member.signer, grants) for member in members]
-    party = Party(random, nodes, [root_worknode(mesh.id)])
+    party = Members(random, nodes, [root_worknode(mesh.id)])
     for _ in range(30):
         party.step()
     for node in nodes:
         assert not node.replica.writer.blocked
-        # Rows that a restart has found wait for a peer's word, which a hello brings.
+        # LOCAL writes found at a restart wait for a peer's report, which its hello contains.
         assert node.replica.check_heads(node.replica.port.heads_of(node.replica.author)) == ""
         node.run(node.replica.seal_pending(node.now))
         assert node.replica.counts()["pending"] == 0

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from tests.mesh.replica.checks import check_against, deliver, observer, oracle_of, situation
 from tests.mesh.replica.hand import hand, put
 from tests.mesh.replica.histories import FUTURE_MS, history
-from tests.mesh.replica.oracle import shown
+from tests.mesh.replica.oracle import state_of
 from tests.mesh.replica.stage import Stage
 
 seeds = st.integers(0, 1 << 32)
@@ -20,25 +20,25 @@ seeds = st.integers(0, 1 << 32)
 
 @given(seeds)
 def test_every_order_gives_the_specified_state(number: int) -> None:
-    told = history(number)
+    generated = history(number)
     random = Random(number)
     for _ in range(2):
-        node = observer(told.mesh)
-        deliver(node, told.entries, told.proofs, random)
-        check_against(oracle_of(told, node), node)
+        node = observer(generated.mesh)
+        deliver(node, generated.entries, generated.proofs, random)
+        check_against(oracle_of(generated, node), node)
         node.tick(FUTURE_MS)
         node.run(node.replica.wake(node.now))
-        check_against(oracle_of(told, node), node)
+        check_against(oracle_of(generated, node), node)
 
 
 @given(seeds)
 def test_a_restart_at_any_time_changes_nothing(number: int) -> None:
-    told = history(number)
+    generated = history(number)
     random = Random(number)
-    node = observer(told.mesh)
+    node = observer(generated.mesh)
     for _ in range(3):
-        some = random.sample(told.entries, random.randrange(len(told.entries)))
-        deliver(node, some, told.proofs[: random.randrange(4)], random)
+        subset = random.sample(generated.entries, random.randrange(len(generated.entries)))
+        deliver(node, subset, generated.proofs[: random.randrange(4)], random)
         if random.randrange(2):
             node.run(node.replica.snapshot(least=1))
         before = situation(node)
@@ -47,9 +47,9 @@ def test_a_restart_at_any_time_changes_nothing(number: int) -> None:
             assert situation(node) == before
         node.tick(random.choice((0, 1000, FUTURE_MS)))
         node.run(node.replica.wake(node.now))
-    deliver(node, told.entries, told.proofs, random)
+    deliver(node, generated.entries, generated.proofs, random)
     node.reload()
-    check_against(oracle_of(told, node), node)
+    check_against(oracle_of(generated, node), node)
 
 
 def test_equal_stamps_are_settled_by_author_seq_and_index_and_not_by_arrival() -> None:
@@ -70,7 +70,7 @@ def test_equal_stamps_are_settled_by_author_seq_and_index_and_not_by_arrival() -
         node.receive([*stage.node.log()[1:], grant])
         for at in [*order, *order]:
             node.receive([writes[at]])
-        state = shown(node.replica)[stage.task]
+        state = state_of(node.replica)[stage.task]
         values = {name: value for _, name, _, (_, _, value) in state[2][:2]}
         assert values == {"f": "high", "g": "5"}
         hashes.add(node.replica.state_hash())
@@ -79,7 +79,7 @@ def test_equal_stamps_are_settled_by_author_seq_and_index_and_not_by_arrival() -
 
 @pytest.mark.parametrize("number", range(3))
 def test_long_histories_are_order_independent(number: int) -> None:
-    told = history(number, steps=120)
-    node = observer(told.mesh)
-    deliver(node, told.entries, told.proofs, Random(number))
-    check_against(oracle_of(told, node), node)
+    generated = history(number, steps=120)
+    node = observer(generated.mesh)
+    deliver(node, generated.entries, generated.proofs, Random(number))
+    check_against(oracle_of(generated, node), node)

@@ -1,4 +1,4 @@
-"""Small worlds for replica tests: meshes made by hand, replicas over memory stores."""
+"""Fixtures for replica tests: meshes built directly, and replicas over in-memory stores."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ TODAY_MS = 1_795_132_800_000
 
 
 def seed(name: str) -> bytes:
-    """A fixed key seed per name."""
+    """Return a fixed key seed for a name."""
     return hashlib.blake2b(name.encode(), digest_size=32).digest()
 
 
 @define
 class Mesh:
-    """A mesh and its root, with the entries by which others are members."""
+    """A mesh and its root, with the grants that admit its members."""
 
     root: SeedSigner
     genesis: Entry
@@ -46,7 +46,7 @@ class Mesh:
 def new_mesh(
     name: str = "acme", limits: tuple[tuple[int, int], ...] = (), recovery: bytes = ZERO_ID
 ) -> Mesh:
-    """A mesh whose root is the key of *name*."""
+    """Return a mesh whose root is the key of *name*."""
     root = SeedSigner(seed(name))
     body = Genesis(
         name=name,
@@ -83,7 +83,7 @@ def admit(
     exp_ms: int = NEVER_MS,
     caveats: tuple[tuple[int, int], ...] = (),
 ) -> Entry:
-    """A grant by the root to *audience*, next in the root's authority lane."""
+    """Return a grant from the root to *audience*, next in the root's authority log."""
     prev = mesh.grants[-1] if mesh.grants else mesh.genesis
     body = Grant(
         audience=audience,
@@ -113,7 +113,7 @@ def admit(
 
 @define
 class Node:
-    """A replica with its disk and two clocks that only move when told."""
+    """A replica with its store and two clocks that advance only on `tick`."""
 
     signer: SeedSigner
     store: MemoryStore
@@ -123,7 +123,7 @@ class Node:
     replies: dict[int, object] = field(factory=dict)
 
     def run(self, effects: Sequence[Effect]) -> None:
-        """Do what a driver does: all records in one commit, then the rest."""
+        """Act as the driver: commit all records at once, then run the other effects."""
         records = [r for e in effects if isinstance(e, Persist) for r in e.records]
         self.store.commit(records)
         self.replica.held.committed()
@@ -132,7 +132,7 @@ class Node:
                 self.replies[effect.request] = effect.value
 
     def write(self, *writes: Write, level: str = EVENTUAL, session: str = "") -> object:
-        """Submit, seal, commit; the reply."""
+        """Submit, sign and commit the writes, and return the reply."""
         self.requests += 1
         request = Submit(self.requests, writes, level, session)
         effects = self.replica.submit(request, self.now)
@@ -140,7 +140,7 @@ class Node:
         return self.replies[self.requests]
 
     def receive(self, entries: Sequence[Entry | bytes]) -> object:
-        """Take in entries of others."""
+        """Receive other authors' entries."""
         data = [e.encode() if isinstance(e, Entry) else e for e in entries]
         outcome, effects, offence = self.replica.receive(data, self.now)
         self.run(effects)
@@ -152,23 +152,23 @@ class Node:
         self.replica = Replica.load(self.store, signer=self.signer, now=self.now)
 
     def log(self) -> list[Entry]:
-        """All that is held, in order of arrival."""
+        """Return all stored entries, in order of arrival."""
         return [stored.entry for stored in self.store.entries()]
 
     def tick(self, ms: int) -> None:
-        """Let time pass on both clocks."""
+        """Advance both clocks."""
         self.now = Now(self.now.mono_ms + ms, self.now.wall_ms + ms)
 
 
 def node_of(mesh: Mesh, signer: SeedSigner, entries: Sequence[Entry] = ()) -> Node:
-    """A node that holds the genesis and *entries*."""
+    """Return a node that has the genesis and *entries*."""
     store = MemoryStore()
     store.commit([PutMeta("mesh_id", mesh.id), PutEntry(1, mesh.genesis, (), own=False)])
     now = Now(0, TODAY_MS + 1000)
     node = Node(signer, store, Replica.load(store, signer=signer, now=now), now)
     if entries:
         node.receive(entries)
-        # Some of them may be the node's own, made outside of it: that is no restored home.
+        # Some may be the node's own, signed outside it; that must not look like a restored home.
         store.commit([PutMeta("blocked", b"")])
     return node
 

@@ -1,5 +1,5 @@
 """
-Commits numbered batches to the store in argv[1] until it is killed; prints each that it was told.
+Commits numbered batches to the store in argv[1] until killed, printing each acknowledged one.
 
 Every batch changes several tables, so that a torn one would show.
 """

@@ -1,4 +1,4 @@
-"""What every store promises; `test_memory.py` and `test_sqlite.py` run it on theirs."""
+"""The contract of every store; `test_memory.py` and `test_sqlite.py` run it on theirs."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Store(LogReader, Protocol):
 
 
 def an_entry(seq: int, body: bytes = b"") -> Entry:
-    """An entry of its own for each *seq*; the chain does not matter to a store."""
+    """Return a distinct entry for each *seq*; stores do not check the chain."""
     return make_entry(
         ALICE,
         mesh_id=MESH,
@@ -64,7 +64,7 @@ def an_event(cursor: int) -> Event:
 
 
 def state(store: LogReader) -> tuple[object, ...]:
-    """All that a reader can see, for comparing before and after."""
+    """Return everything that a reader can see, for comparing before and after."""
     return (
         list(store.entries()),
         [store.touching(a_node(node)) for node in range(10)],
@@ -90,7 +90,7 @@ ONE_OF_EACH: list[Record] = [
 
 
 class StoreContract:
-    """Subclasses give the fixtures `store` and `fail_next_commit`."""
+    """Subclasses provide the fixtures `store` and `fail_next_commit`."""
 
     def test_empty_store_has_nothing(self, store: Store) -> None:
         assert store.last_n() == 0
@@ -116,9 +116,9 @@ class StoreContract:
         entry = an_entry(1, bytes(range(256)))
         store.commit([PutEntry(1, entry, (), own=False)])
         assert store.entry(1) == entry
-        found = store.entry(1)
-        assert found is not None
-        assert found.encode() == entry.encode()
+        stored = store.entry(1)
+        assert stored is not None
+        assert stored.encode() == entry.encode()
 
     def test_entries_ascend_and_begin_after_a_number(self, store: Store) -> None:
         store.commit([put(n) for n in range(1, 201)])
@@ -217,7 +217,7 @@ class StoreContract:
         assert store.touching(a_node(9)) == [3]
 
     @pytest.mark.parametrize(
-        "mistake",
+        "invalid",
         [
             [put(1), put(3)],
             [put(2)],
@@ -225,22 +225,22 @@ class StoreContract:
             [PutEvents((an_event(1), an_event(3)))],
         ],
     )
-    def test_wrong_number_is_our_own_mistake_and_applies_nothing(
-        self, store: Store, mistake: list[Record]
+    def test_wrong_number_is_an_internal_error_and_applies_nothing(
+        self, store: Store, invalid: list[Record]
     ) -> None:
         with pytest.raises(AssertionError):
-            store.commit([PutMeta("a", b"1"), *mistake])
+            store.commit([PutMeta("a", b"1"), *invalid])
         assert state(store)[5:] == ([None, None], None, [])
         assert store.last_n() == 0
         store.commit([put(1)])
 
-    def test_same_entry_twice_is_our_own_mistake_and_applies_nothing(self, store: Store) -> None:
+    def test_same_entry_twice_is_an_internal_error_and_applies_nothing(self, store: Store) -> None:
         store.commit([put(1)])
         again = PutEntry(2, an_entry(1), (), own=False)
         twice = PutEntry(3, an_entry(2), (), own=False)
-        for mistake in ([again], [put(2), twice]):
+        for invalid in ([again], [put(2), twice]):
             with pytest.raises(AssertionError):
-                store.commit([PutMeta("a", b"1"), *mistake])
+                store.commit([PutMeta("a", b"1"), *invalid])
         assert store.last_n() == 1
         assert store.meta("a") is None
 

@@ -30,23 +30,23 @@ def path(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def few(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Everything but the last entries is old."""
+def bundle_early(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Bundle all but the last few entries."""
     monkeypatch.setattr(transaction, "LOOSE_ENTRIES_MIN", 0)
     monkeypatch.setattr(transaction, "BUNDLE_ENTRIES", 2)
 
 
 @pytest.fixture
-def store(path: Path, few: None) -> Iterator[SqliteStore]:
+def store(path: Path, bundle_early: None) -> Iterator[SqliteStore]:
     with SqliteStore(path) as store:
         yield store
 
 
 class TestBundled(StoreContract):
-    """What holds for entries with rows of their own holds for bundles."""
+    """Bundled entries satisfy the same contract as entries with their own rows."""
 
-    # The database finds a double by a row of its own; of old entries the ledger does.
-    test_same_entry_twice_is_our_own_mistake_and_applies_nothing = None  # type: ignore[assignment]
+    # The database detects duplicates only among individual rows; the ledger covers older entries.
+    test_same_entry_twice_is_an_internal_error_and_applies_nothing = None  # type: ignore[assignment]
 
 
 @pytest.mark.parametrize("number", range(5))
@@ -55,8 +55,8 @@ def test_entries_of_all_kinds_round_trip(number: int) -> None:
     Random(number).shuffle(entries)
     assert unpack_entries(pack_entries(entries), len(entries)) == entries
     bundle = Bundle(pack_entries(entries), len(entries))
-    glances = [bundle.glance(at) for at in range(len(bundle))]
-    assert [(e.header.kind, e.body) for e in glances] == [(e.header.kind, e.body) for e in entries]
+    previews = [bundle.glance(at) for at in range(len(bundle))]
+    assert [(e.header.kind, e.body) for e in previews] == [(e.header.kind, e.body) for e in entries]
 
 
 def test_bundle_size_is_limited() -> None:
@@ -72,8 +72,8 @@ def _filled(path: Path) -> list[Entry]:
     entries = [an_entry(seq, b"some words %d" % seq) for seq in range(1, COUNT + 1)]
     with SqliteStore(path) as store:
         for at in range(0, COUNT, 100):
-            some = enumerate(entries[at : at + 100], at + 1)
-            store.commit([PutEntry(n, entry, (), own=False) for n, entry in some])
+            numbered = enumerate(entries[at : at + 100], at + 1)
+            store.commit([PutEntry(n, entry, (), own=False) for n, entry in numbered])
     return entries
 
 
@@ -91,21 +91,21 @@ def test_store_packs_old_entries_and_returns_them_all(
             entries[n - 1] for n in (1, 256, 257, 769, COUNT)
         ]
         assert store.entry(COUNT + 1) is None and store.check() == []
-    # What is read of a damaged file has them, too.
+    # Salvage reads bundled entries too.
     assert salvage(path).entries == entries
 
 
 def test_backfill_in_progress_does_not_pack_newer_entries(store: SqliteStore) -> None:
     entries = [an_entry(seq, b"some words %d" % seq) for seq in range(1, 10)]
     rows = [PutEntry(n, entry, (), own=False) for n, entry in enumerate(entries, 1)]
-    # Lent up to entry 5; the later ones were written meanwhile, and are old soon.
+    # The bootstrap covers entries up to 5; later ones were written meanwhile, and soon become old.
     store.commit([*rows[:5], PutMeta(META_BEHIND, b"somebody")])
     store.commit([PutLent(1, 2, pack_entries(entries[:2]))])
     store.commit(rows[5:8])
     store.commit([PutLent(3, 5, pack_entries(entries[2:5])), PutMeta(META_BEHIND, b"")])
     assert [stored.entry for stored in store.entries()] == entries[:8]
     store.commit(rows[8:])
-    # From then on they are packed as others are.
+    # After the backfill they are bundled like any others.
     assert store._rows("SELECT n FROM log ORDER BY n") == [(1,), (3,), (6,), (8,), (9,)]
 
 
@@ -117,15 +117,15 @@ def test_damaged_bundle_is_reported_and_affects_only_itself(
     with SqliteStore(path) as store:
         ((data,),) = store._rows("SELECT body FROM log WHERE n = 257")
         assert isinstance(data, bytes)
-        # Behind the signatures, which are believed one by one.
+        # Corrupt the data after the signatures, which are verified individually.
         at = 64 * BUNDLE_ENTRIES + 99
-        spoilt = data[:at] + bytes(8) + data[at + 8 :]
-        store._writer.execute("UPDATE log SET body = ? WHERE n = 257", (spoilt,))
+        corrupted = data[:at] + bytes(8) + data[at + 8 :]
+        store._writer.execute("UPDATE log SET body = ? WHERE n = 257", (corrupted,))
     with SqliteStore(path) as store:
         with pytest.raises(StorageError, match="entries 257 to 512"):
             store.entry(300)
         assert "257 to 512" in store.check()[0]
         assert store.entry(256) == entries[255] and store.entry(513) == entries[512]
-    found = salvage(path)
-    assert found.entries == entries[:256] + entries[512:]
-    assert found.unreadable == BUNDLE_ENTRIES
+    salvaged = salvage(path)
+    assert salvaged.entries == entries[:256] + entries[512:]
+    assert salvaged.unreadable == BUNDLE_ENTRIES

@@ -181,12 +181,12 @@ def test_lock_is_transferred_to_the_receiving_process(path: Path) -> None:
         "home.lock().release(); print('kept', flush=True); sys.stdin.read()"
     )
     with home.lock() as lock:
-        given = lock.fileno()
+        descriptor = lock.fileno()
         child = subprocess.Popen(
-            [sys.executable, "-c", program, path, str(given)],
+            [sys.executable, "-c", program, path, str(descriptor)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            pass_fds=[given],
+            pass_fds=[descriptor],
         )
     with child:
         assert child.stdout is not None
@@ -225,8 +225,8 @@ def test_longest_home_still_has_its_socket_inside() -> None:
 
 
 @pytest.fixture
-def short(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """In place of the folder below /tmp."""
+def short_folder(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Replace the short socket folder below /tmp."""
     folder = tmp_path_factory.mktemp("r") / "short"
     if len(str(folder)) > 60:
         pytest.skip(f"the temporary folder has too long a name: {folder}")
@@ -259,25 +259,25 @@ def test_socket_can_be_bound_again_after_a_crash_and_is_found(path: Path) -> Non
     assert mode_of(prepared.parent) == 0o700
 
 
-def test_long_home_socket_is_found_with_a_different_tmp(short: Path, tmp_path: Path) -> None:
-    """As from a service with a /tmp of its own, or after somebody has tidied up there."""
+def test_long_home_socket_is_found_with_a_different_tmp(short_folder: Path, tmp_path: Path) -> None:
+    """As for a service with a private /tmp, or after /tmp has been cleaned."""
     home = Home.create(tmp_path / LONG)
     bind(home.prepare_socket_folder())
     assert (home.path / "run" / "node.sock").is_socket()
     assert home.find_socket() == home.socket_path
-    shutil.rmtree(short)
-    found = home.find_socket()
-    assert found is not None and found.is_socket()
+    shutil.rmtree(short_folder)
+    socket_path = home.find_socket()
+    assert socket_path is not None and socket_path.is_socket()
 
 
 @pytest.mark.parametrize("has_runtime", [True, False])
 def test_a_running_node_of_version_0_1_is_found(
-    short: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_runtime: bool
+    short_folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_runtime: bool
 ) -> None:
     home = Home.create(tmp_path / LONG)
-    runtime = short.parent / "runtime"
+    runtime = short_folder.parent / "runtime"
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(runtime))
-    folder = runtime / "worknode-mesh" if has_runtime else short
+    folder = runtime / "worknode-mesh" if has_runtime else short_folder
     folder.mkdir(mode=0o700, parents=True)
     hashed = hashlib.blake2b(os.fsencode(home.path), digest_size=10).hexdigest()
     bind(folder / f"{hashed}.sock")
@@ -286,17 +286,17 @@ def test_a_running_node_of_version_0_1_is_found(
 
 @pytest.mark.parametrize("trap", ["open", "link", "foreign"])
 def test_socket_folder_that_others_prepared_is_refused(
-    short: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, trap: str
+    short_folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, trap: str
 ) -> None:
     home = Home.create(tmp_path / LONG)
     bind(home.prepare_socket_folder())
     if trap == "link":
-        short.rename(tmp_path / "real")
-        short.symlink_to(tmp_path / "real")
+        short_folder.rename(tmp_path / "real")
+        short_folder.symlink_to(tmp_path / "real")
     elif trap == "open":
-        short.chmod(0o777)
+        short_folder.chmod(0o777)
     else:
-        monkeypatch.setattr(os, "geteuid", lambda: short.stat().st_uid + 1)
+        monkeypatch.setattr(os, "geteuid", lambda: short_folder.stat().st_uid + 1)
     with pytest.raises(HomeRefused):
         home.find_socket()
     with pytest.raises(HomeRefused):

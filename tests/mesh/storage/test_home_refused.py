@@ -15,24 +15,24 @@ from mesh.core.errors import StorageError
 from mesh.storage.errors import HomeInUse, HomeRefused
 from mesh.storage.home import Home, default_home
 from mesh.storage.keyfile import read_key
-from tests.mesh.storage.users import NOBODY, bound_by_modes, closed, hand_over, open_folder
+from tests.mesh.storage.users import NOBODY, unprivileged, inaccessible, chown_unprivileged, open_folder
 
 
 @pytest.fixture
 def folder() -> Iterator[Path]:
-    with open_folder() as found:
-        yield found
+    with open_folder() as path:
+        yield path
 
 
 @pytest.fixture
-def theirs(folder: Path) -> Home:
-    """A home of the user that modes bind."""
+def user_home(folder: Path) -> Home:
+    """Return a home owned by a user to whom file permissions apply."""
     home = Home.create(folder / "home")
-    hand_over(home.path)
+    chown_unprivileged(home.path)
     return home
 
 
-# ---- paths that name no folder
+# ---- invalid paths
 
 
 def test_home_is_shown_by_its_actual_path(tmp_path: Path) -> None:
@@ -64,7 +64,7 @@ def test_a_user_without_a_folder_is_told_to_name_one(
     def no_folder() -> Path:
         raise RuntimeError("Could not determine home directory.")
 
-    # As for a container's user that no table lists, when HOME is not set.
+    # As for a container user with no passwd entry, when HOME is not set.
     monkeypatch.setattr(Path, "home", no_folder)
     monkeypatch.setattr(sys, "platform", platform)
     for name in ("MESH_HOME", "XDG_DATA_HOME"):
@@ -85,27 +85,27 @@ def test_overlong_name_is_not_a_permission_error(tmp_path: Path) -> None:
     assert "run as" not in caught.value.hint
 
 
-# ---- folders that another user closed
+# ---- inaccessible folders
 
 
-def test_inaccessible_home_is_not_reported_as_empty(theirs: Home) -> None:
-    with closed(theirs.path):
-        owner = theirs.path.stat().st_uid
-        with bound_by_modes(), pytest.raises(HomeRefused) as caught:
-            Home.open(theirs.path)
-    assert caught.value.message.endswith(f"may not access {theirs.path}: Permission denied")
+def test_inaccessible_home_is_not_reported_as_empty(user_home: Home) -> None:
+    with inaccessible(user_home.path):
+        owner = user_home.path.stat().st_uid
+        with unprivileged(), pytest.raises(HomeRefused) as caught:
+            Home.open(user_home.path)
+    assert caught.value.message.endswith(f"may not access {user_home.path}: Permission denied")
     assert caught.value.hint == f"run as its owner, user {owner}, or choose another --home"
-    with bound_by_modes():
-        assert Home.open(theirs.path).seed()
+    with unprivileged():
+        assert Home.open(user_home.path).seed()
 
 
 def test_first_inaccessible_ancestor_is_named(folder: Path) -> None:
     between = folder / "closed"
     between.mkdir()
     home = Home.create(between / "home")
-    with closed(between):
+    with inaccessible(between):
         owner = between.stat().st_uid
-        with bound_by_modes(), pytest.raises(HomeRefused) as caught:
+        with unprivileged(), pytest.raises(HomeRefused) as caught:
             Home.open(home.path)
     assert f"may not access {home.path}, nor {between}: " in caught.value.message
     assert f"run as its owner, user {owner}, " in caught.value.hint
@@ -115,10 +115,10 @@ def test_first_inaccessible_ancestor_is_named(folder: Path) -> None:
 def test_a_program_of_another_user_that_root_runs_does_not_name_a_wrong_owner(
     folder: Path,
 ) -> None:
-    """Its real id may enter, its effective one may not: whose it is cannot be looked up."""
+    """The real user id has access but the effective one does not, so the owner is unknown."""
     (folder / "closed").mkdir()
     path = folder / "closed" / "home"
-    with closed(folder / "closed"):
+    with inaccessible(folder / "closed"):
         os.seteuid(NOBODY)
         try:
             with pytest.raises(HomeRefused) as caught:
@@ -129,33 +129,33 @@ def test_a_program_of_another_user_that_root_runs_does_not_name_a_wrong_owner(
     assert caught.value.hint == "run as its owner, or choose another --home"
 
 
-def test_a_lock_that_another_user_made_is_named_and_left(theirs: Home) -> None:
-    """As after `sudo mesh up` on one's own home."""
+def test_a_lock_that_another_user_made_is_named_and_left(user_home: Home) -> None:
+    """As after `sudo mesh up` on the user's own home."""
     if os.geteuid() == 0:
-        os.chown(theirs.lock_path, 0, 0)
-    with closed(theirs.lock_path), bound_by_modes(), pytest.raises(StorageError) as caught:
-        theirs.lock()
-    path = theirs.lock_path
+        os.chown(user_home.lock_path, 0, 0)
+    with inaccessible(user_home.lock_path), unprivileged(), pytest.raises(StorageError) as caught:
+        user_home.lock()
+    path = user_home.lock_path
     assert caught.value.message == f"{path}: cannot open the lock: Permission denied"
     assert f"`ls -ld {path}`" in caught.value.hint
     assert "chown" in caught.value.hint
-    hand_over(theirs.path)
-    with bound_by_modes():
-        theirs.lock().release()
+    chown_unprivileged(user_home.path)
+    with unprivileged():
+        user_home.lock().release()
 
 
 def test_inaccessible_runtime_folder_is_tolerated(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As after `su`, which leaves XDG_RUNTIME_DIR as it was."""
+    """As after `su`, which leaves XDG_RUNTIME_DIR unchanged."""
     runtime = folder / "r"
     runtime.mkdir()
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(runtime))
-    with closed(runtime), bound_by_modes():
+    with inaccessible(runtime), unprivileged():
         assert Home(folder / ("a-long-name" * 10)).find_socket() is None
 
 
-# ---- things in the way
+# ---- obstructing files
 
 
 def test_a_file_in_place_of_the_sockets_folder_is_named_and_left(tmp_path: Path) -> None:
@@ -199,23 +199,23 @@ def test_folder_removed_during_inspection_is_named(
 ) -> None:
     home = Home.create(tmp_path / "home")
 
-    def look_then_remove(self: Home) -> bool:
+    def check_then_remove(self: Home) -> bool:
         shutil.rmtree(self.path)
         return True
 
-    monkeypatch.setattr(Home, "exists", property(look_then_remove))
+    monkeypatch.setattr(Home, "exists", property(check_then_remove))
     with pytest.raises(StorageError, match="cannot inspect the folder: No such file") as caught:
         Home.open(home.path)
     assert str(home.path) in caught.value.message
 
 
-# ---- a disk that takes no lock
+# ---- disk errors while locking
 
 
 def test_lock_is_released_after_a_disk_error(tmp_path: Path) -> None:
     home = Home.create(tmp_path / "home")
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
-    # Python ignores SIGXFSZ, so the process number cannot be written, as on a full disk.
+    # Python ignores SIGXFSZ, so writing the process id fails as on a full disk.
     resource.setrlimit(resource.RLIMIT_FSIZE, (0, hard))
     try:
         with pytest.raises(StorageError) as caught:

@@ -13,7 +13,7 @@ from mesh.core.errors import LocalError, StorageError
 from mesh.storage import keyfile
 from mesh.storage.errors import HomeExists, KeyFileRefused
 from mesh.storage.keyfile import create_key, read_key
-from tests.mesh.storage.users import bound_by_modes, closed, open_folder
+from tests.mesh.storage.users import unprivileged, inaccessible, open_folder
 
 
 @pytest.fixture
@@ -175,7 +175,7 @@ def test_unreadable_key_is_reported_and_kept() -> None:
     with open_folder() as folder:
         path = folder / "identity.key"
         seed = create_key(path)
-        with closed(path), bound_by_modes(), pytest.raises(StorageError) as caught:
+        with inaccessible(path), unprivileged(), pytest.raises(StorageError) as caught:
             read_key(path)
         assert caught.value.message == f"{path}: cannot open the key: Permission denied"
         assert caught.value.hint == f"check that you own {path} and can read it"

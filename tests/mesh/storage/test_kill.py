@@ -16,7 +16,7 @@ KILLS = 12
 
 
 def acknowledged_before_kill(path: Path, delay_s: float) -> int | None:
-    """Run the committer, kill it *delay_s* after its first batch may begin."""
+    """Run the committer, and kill it *delay_s* after it is ready for its first batch."""
     command = [sys.executable, "-m", "tests.mesh.storage.committer", str(path)]
     with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE) as child:
         assert child.stdout is not None
@@ -31,14 +31,14 @@ def test_acknowledged_commits_survive_kill_9_and_none_is_torn(tmp_path: Path) ->
     path = tmp_path / "mesh.db"
     rnd = random.Random(48213)
     acknowledged = kills = 0
-    # On a busy machine some are killed before their first commit: more follow.
+    # On a busy machine some are killed before their first commit, so more runs follow.
     while kills < KILLS or acknowledged <= KILLS:
         kills += 1
-        told = acknowledged_before_kill(path, rnd.uniform(0.0, 0.05))
-        acknowledged = max(acknowledged, told or 0)
+        reported = acknowledged_before_kill(path, rnd.uniform(0.0, 0.05))
+        acknowledged = max(acknowledged, reported or 0)
         with SqliteStore(path) as store:
             last = store.last_n()
-            # One more may be on disk: killed between the commit and its announcement.
+            # One more may be on disk, if the kill came between the commit and its report.
             assert acknowledged <= last <= acknowledged + 1
             acknowledged = last
             assert [stored.n for stored in store.entries()] == list(range(1, last + 1))

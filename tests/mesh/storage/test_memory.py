@@ -54,12 +54,12 @@ def test_failure_can_be_chosen(store: MemoryStore) -> None:
 
 @pytest.mark.parametrize("changed", ["copy", "original"])
 def test_copy_is_complete_and_independent(store: MemoryStore, changed: str) -> None:
-    """As a disk that is copied, and its copy run again: neither may reach into the other."""
+    """As with a copied disk, changing either store must not affect the other."""
     store.commit(ONE_OF_EACH)
     before = state(store)
     copy = store.copy()
     assert state(copy) == before
-    mine, other = (copy, store) if changed == "copy" else (store, copy)
+    modified, other = (copy, store) if changed == "copy" else (store, copy)
     changes: list[Record] = [
         put(3, 1, 2),
         DeletePending((7,)),
@@ -69,11 +69,11 @@ def test_copy_is_complete_and_independent(store: MemoryStore, changed: str) -> N
         PutProof(b"q" * 32, 1, b"another"),
         PutSnapshot(3, b"another"),
     ]
-    mine.commit(changes)
-    assert not any(now == then for now, then in zip(state(mine)[:4], before[:4], strict=True))
+    modified.commit(changes)
+    assert not any(now == then for now, then in zip(state(modified)[:4], before[:4], strict=True))
     assert state(other) == before
     other.commit(changes)
-    assert state(other) == state(mine)
+    assert state(other) == state(modified)
 
 
 def test_copy_has_no_pending_failure(store: MemoryStore) -> None:

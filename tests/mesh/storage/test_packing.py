@@ -29,16 +29,16 @@ VALUES = st.sampled_from([1, True, 0, False, "a", b"", None, (1,), (True,), ("st
     st.lists(st.tuples(st.integers(1, 3), st.sampled_from("ab"), VALUES), max_size=9),
     st.sampled_from([1, EVENTS_PER_ROW]),
 )
-def test_events_round_trip(first: int, made: list[tuple[int, str, object]], times: int) -> None:
+def test_events_round_trip(first: int, templates: list[tuple[int, str, object]], times: int) -> None:
     events = [
         Event(first + i, hlc, kind, bytes([i % 7]) * 16, b"a" * 32, b"", data)
-        for i, (hlc, kind, data) in enumerate(made * times)
+        for i, (hlc, kind, data) in enumerate(templates * times)
     ]
     rows = pack_events(events)
-    found = [event for start, _, data in rows for event in unpack_events(start, data)]
-    assert found == events
+    unpacked = [event for start, _, data in rows for event in unpack_events(start, data)]
+    assert unpacked == events
     # 1 == True, so the types are compared too.
-    assert [repr(event) for event in found] == [repr(event) for event in events]
+    assert [repr(event) for event in unpacked] == [repr(event) for event in events]
     assert [last for _, last, _ in rows] == [
         e.cursor for e in events[EVENTS_PER_ROW - 1 :: EVENTS_PER_ROW]
     ] + ([events[-1].cursor] if len(events) % EVENTS_PER_ROW else [])
@@ -100,9 +100,9 @@ def test_decompression_bomb_is_refused() -> None:
     with pytest.raises(CodecError, match="beyond the limit"):
         expand(zlib.compress(bytes(10_000_000)))
     small = zlib.compress(bytes(60_000))
-    many = b"\x01" + (b"\x01" + len(small).to_bytes(8, "big") + small) * 1_000
+    bomb = b"\x01" + (b"\x01" + len(small).to_bytes(8, "big") + small) * 1_000
     with pytest.raises(CodecError, match="beyond the limit"):
-        expand(many)
+        expand(bomb)
     runs = squeeze(b"".join(b"%d words " % number for number in range(10_000)))
     for bad in (runs[:-1], runs[:1] + b"\x02" + runs[2:], runs[:8] + b"\xff" + runs[9:]):
         with pytest.raises(CodecError):

@@ -38,9 +38,9 @@ def fail_next_commit(store: SqliteStore) -> Iterator[Callable[[], None]]:
         roll_back = SqliteStore._roll_back
 
         def roll_back_and_free(self: SqliteStore, *, fenced: bool) -> bool:
-            certain = roll_back(self, fenced=fenced)
+            is_rolled_back = roll_back(self, fenced=fenced)
             store._writer.execute("PRAGMA max_page_count = 1000000")
-            return certain
+            return is_rolled_back
 
         patch.setattr(SqliteStore, "_roll_back", roll_back_and_free)
 
@@ -73,16 +73,16 @@ def test_full_disk_names_the_file_and_the_remedy(
     assert isinstance(caught.value.__cause__, sqlite3.OperationalError)
 
 
-@pytest.mark.parametrize("room", [0, 100, 5_000, 20_000])
+@pytest.mark.parametrize("space", [0, 100, 5_000, 20_000])
 def test_write_that_the_system_refuses_leaves_nothing(
-    store: SqliteStore, path: Path, room: int
+    store: SqliteStore, path: Path, space: int
 ) -> None:
     store.commit(ONE_OF_EACH)
     before = state(store)
     log = path.with_name("mesh.db-wal")
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     # Python ignores SIGXFSZ, so a write beyond the limit fails as on a full disk.
-    resource.setrlimit(resource.RLIMIT_FSIZE, (log.stat().st_size + room, hard))
+    resource.setrlimit(resource.RLIMIT_FSIZE, (log.stat().st_size + space, hard))
     try:
         with pytest.raises(StorageError):
             store.commit([PutEntry(3, an_entry(3, b"x" * 60_000), (), own=True)])
@@ -97,10 +97,10 @@ def test_write_that_the_system_refuses_leaves_nothing(
 
 
 def test_failed_sync_is_fenced_off(store: SqliteStore, monkeypatch: pytest.MonkeyPatch) -> None:
-    # SQLite lets nobody inject a failing fsync from here; a commit hook that refuses is the same
-    # to us: COMMIT fails. It refuses once, so that the fence goes through.
+    # SQLite offers no way to inject an fsync failure from here, but a failing commit hook has the
+    # same effect: COMMIT fails. It fails only once, so that the fence is written.
     refusals = [1, 0]
-    connection = Hooked(store._writer, refusals)
+    connection = FailingConnection(store._writer, refusals)
     monkeypatch.setattr(store, "_writer", connection)
     with pytest.raises(StorageError) as caught:
         store.commit([PutMeta("a", b"1")])
@@ -110,7 +110,7 @@ def test_failed_sync_is_fenced_off(store: SqliteStore, monkeypatch: pytest.Monke
 
 
 def test_failed_fence_is_reported(store: SqliteStore, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(store, "_writer", Hooked(store._writer, [1, 1]))
+    monkeypatch.setattr(store, "_writer", FailingConnection(store._writer, [1, 1]))
     with pytest.raises(StorageError) as caught:
         store.commit([PutMeta("a", b"1")])
     assert "may still bring it back" in str(caught.value)
@@ -118,8 +118,8 @@ def test_failed_fence_is_reported(store: SqliteStore, monkeypatch: pytest.Monkey
     assert store.meta("a") == b"2"
 
 
-class Hooked:
-    """A connection whose COMMIT, then fence, fail with an I/O error as long as told to."""
+class FailingConnection:
+    """A connection whose COMMIT, and then fence, fail with an I/O error as scripted."""
 
     def __init__(self, connection: sqlite3.Connection, refusals: list[int]) -> None:
         self._connection = connection
@@ -150,13 +150,13 @@ def test_read_only_database_is_a_storage_error(store: SqliteStore) -> None:
     assert "are writable" in caught.value.hint
 
 
-@pytest.mark.parametrize("where", ["missing/mesh.db", "file/mesh.db", "folder"])
-def test_unwritable_location_is_a_storage_error(tmp_path: Path, where: str) -> None:
+@pytest.mark.parametrize("location", ["missing/mesh.db", "file/mesh.db", "folder"])
+def test_unwritable_location_is_a_storage_error(tmp_path: Path, location: str) -> None:
     (tmp_path / "file").write_bytes(b"")
     (tmp_path / "folder").mkdir()
     with pytest.raises(StorageError, match="cannot open") as caught:
-        SqliteStore(tmp_path / where)
-    assert str(tmp_path / where) in caught.value.message
+        SqliteStore(tmp_path / location)
+    assert str(tmp_path / location) in caught.value.message
 
 
 def test_files_are_private_whatever_the_umask(store: SqliteStore, path: Path) -> None:
@@ -234,7 +234,7 @@ def test_flipped_bit_in_an_entry_is_found(store: SqliteStore, path: Path, column
 def test_column_of_the_wrong_type_is_corruption(
     store: SqliteStore, path: Path, statement: str, read: Callable[[SqliteStore], object]
 ) -> None:
-    """A flipped bit in the head of a row makes a number or a text of a blob."""
+    """A flipped bit in a row's header turns a blob into a number or a text."""
     with closing(sqlite3.connect(path)) as other, other:
         other.execute(statement)
     with pytest.raises(StorageError, match="cannot be read") as caught:

@@ -18,7 +18,7 @@ from mesh.storage.schema import repair_marker
 from mesh.storage.sqlite import SqliteStore
 from mesh.storage.wal import heal, lost_commits, wal_of
 from tests.mesh.storage.conformance import ONE_OF_EACH, a_node, an_event, put, state
-from tests.mesh.storage.users import bound_by_modes, closed, hand_over, open_folder
+from tests.mesh.storage.users import unprivileged, inaccessible, chown_unprivileged, open_folder
 
 
 @pytest.fixture
@@ -35,17 +35,17 @@ def store(path: Path) -> Iterator[SqliteStore]:
 
 
 @contextmanager
-def limited(what: int, most: int) -> Iterator[None]:
-    soft, hard = resource.getrlimit(what)
-    resource.setrlimit(what, (most, hard))
+def limited(kind: int, limit: int) -> Iterator[None]:
+    soft, hard = resource.getrlimit(kind)
+    resource.setrlimit(kind, (limit, hard))
     try:
         yield
     finally:
-        resource.setrlimit(what, (soft, hard))
+        resource.setrlimit(kind, (soft, hard))
 
 
-def files_open() -> int:
-    """The number that the next file gets, so that no other fits below it."""
+def next_descriptor() -> int:
+    """Return the next free file descriptor, so that a limit there allows no more files."""
     handle = os.dup(2)
     os.close(handle)
     return handle
@@ -79,7 +79,7 @@ def test_a_commit_while_another_process_writes_is_refused_and_can_be_repeated(
 def test_store_that_cannot_open_a_second_file_leaks_none(
     store: SqliteStore, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The process may open no more files once the connection that writes has its own."""
+    """The process runs out of file descriptors once the write connection has its own."""
     before = state(store)
     store.close()
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -87,11 +87,11 @@ def test_store_that_cannot_open_a_second_file_leaks_none(
 
     def open_then_no_more(path: Path) -> sqlite3.Connection:
         connection = open_writer(path)
-        resource.setrlimit(resource.RLIMIT_NOFILE, (files_open(), hard))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (next_descriptor(), hard))
         return connection
 
     monkeypatch.setattr(sqlite, "open_writer", open_then_no_more)
-    used = files_open()
+    used = next_descriptor()
     try:
         with pytest.raises(StorageError) as caught:
             SqliteStore(path)
@@ -101,7 +101,7 @@ def test_store_that_cannot_open_a_second_file_leaks_none(
     message = f"{path}: cannot open the database: unable to open database file"
     assert caught.value.message == message
     assert str(path) in caught.value.hint
-    assert files_open() == used, "the connection that writes is closed"
+    assert next_descriptor() == used, "the connection that writes is closed"
     assert not wal_of(path).exists()
     with SqliteStore(path) as again:
         assert state(again) == before
@@ -113,7 +113,7 @@ def test_a_file_system_without_shared_memory_is_refused(
     path.parent.mkdir()
 
     def connect(path: Path) -> sqlite3.Connection:
-        # This way of SQLite to the disk locks by files, and can share no memory.
+        # This SQLite VFS locks with dot files, and has no shared memory.
         return sqlite3.connect(
             f"file:{path}?vfs=unix-dotfile", uri=True, isolation_level=None, timeout=0
         )
@@ -124,7 +124,7 @@ def test_a_file_system_without_shared_memory_is_refused(
             SqliteStore(path)
     assert str(path) in caught.value.message
     assert caught.value.hint == "put the home on a local disk: --home or MESH_HOME"
-    assert [each.name for each in path.parent.iterdir()] == ["mesh.db"], "no lock is left"
+    assert [file.name for file in path.parent.iterdir()] == ["mesh.db"], "no lock is left"
     with SqliteStore(path) as store:
         store.commit(ONE_OF_EACH)
 
@@ -146,17 +146,17 @@ def test_file_system_with_wal_but_failing_shared_memory_is_refused(
 # ---- copies
 
 
-@pytest.mark.parametrize("room", [0, 4096, 20_000])
+@pytest.mark.parametrize("space", [0, 4096, 20_000])
 def test_failed_copy_is_not_left_behind(
-    store: SqliteStore, tmp_path: Path, path: Path, room: int
+    store: SqliteStore, tmp_path: Path, path: Path, space: int
 ) -> None:
     before = state(store)
     copy = tmp_path / "copy.db"
-    with limited(resource.RLIMIT_FSIZE, room), pytest.raises(StorageError) as caught:
+    with limited(resource.RLIMIT_FSIZE, space), pytest.raises(StorageError) as caught:
         store.backup_to(copy)
     assert caught.value.message == f"{copy}: cannot copy {path}: disk I/O error"
     assert "free space" in caught.value.hint
-    assert [each.name for each in tmp_path.iterdir()] == ["home"]
+    assert [file.name for file in tmp_path.iterdir()] == ["home"]
     assert state(store) == before
     store.backup_to(copy)
     with SqliteStore(copy) as other:
@@ -222,11 +222,11 @@ def test_unreadable_wal_is_reported_and_kept() -> None:
             store.commit(ONE_OF_EACH)
             before = state(store)
             saved = path.read_bytes(), wal_of(path).read_bytes()
-        # As a process leaves them that was killed.
+        # As a killed process leaves them.
         path.write_bytes(saved[0])
         wal_of(path).write_bytes(saved[1])
-        hand_over(path.parent)
-        with closed(wal_of(path)), bound_by_modes(), pytest.raises(StorageError) as caught:
+        chown_unprivileged(path.parent)
+        with inaccessible(wal_of(path)), unprivileged(), pytest.raises(StorageError) as caught:
             SqliteStore(path)
         start = f"{path}: cannot read the write-ahead log: "
         assert caught.value.message.startswith(start)
@@ -234,7 +234,7 @@ def test_unreadable_wal_is_reported_and_kept() -> None:
         assert str(wal_of(path)) in caught.value.message
         assert "are writable" in caught.value.hint
         assert (path.read_bytes(), wal_of(path).read_bytes()) == saved
-        with bound_by_modes(), SqliteStore(path) as store:
+        with unprivileged(), SqliteStore(path) as store:
             assert state(store) == before
 
 

@@ -1,4 +1,4 @@
-"""A user whom the modes of files bind, which they do not for root."""
+"""Helpers that run as a user to whom file permissions apply, which they do not to root."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ NOBODY = 65534
 
 
 @contextmanager
-def bound_by_modes() -> Iterator[None]:
-    """Root is nobody in here, but for its saved id, by which it comes back; others stay."""
+def unprivileged() -> Iterator[None]:
+    """If root, switch to the user nobody for the block; other users stay as they are."""
     if os.geteuid() != 0:
         yield
         return
@@ -29,16 +29,16 @@ def bound_by_modes() -> Iterator[None]:
         os.setresuid(0, 0, 0)
 
 
-def hand_over(folder: Path) -> None:
-    """Give *folder* and what is in it to the user that `bound_by_modes` makes of this one."""
+def chown_unprivileged(folder: Path) -> None:
+    """Give *folder* and its contents to the user that `unprivileged` switches to."""
     if os.geteuid() == 0:
         for path in (folder, *folder.rglob("*")):
             os.chown(path, NOBODY, -1, follow_symlinks=False)
 
 
 @contextmanager
-def closed(path: Path) -> Iterator[None]:
-    """*path* lets nobody in, unless modes do not bind."""
+def inaccessible(path: Path) -> Iterator[None]:
+    """Remove all permissions from *path* for the block."""
     mode = path.stat().st_mode
     path.chmod(0)
     try:
@@ -49,11 +49,11 @@ def closed(path: Path) -> Iterator[None]:
 
 @contextmanager
 def open_folder() -> Iterator[Path]:
-    """A folder on a way that every user may go; pytest's own lets in its owner alone."""
+    """Yield a folder that every user can reach; pytest's own admits only its owner."""
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name).resolve()
         folder.chmod(0o755)
-        with bound_by_modes():
+        with unprivileged():
             is_reached = os.access(folder, os.R_OK | os.X_OK)
         if not is_reached:
             pytest.skip(f"not everybody may go to {folder}")

@@ -46,16 +46,16 @@ def find(text: str) -> bytes:
 
 CLOSED = Kind("closed", 3, (Field("size", "register", "int", least=1),), open=False)
 REGISTRY = KindRegistry.from_config({"closed": CLOSED.to_value()})
-DOOR = ParseContext(REGISTRY, now_ms=1_000_000, find=find)
+PARSING = ParseContext(REGISTRY, now_ms=1_000_000, find=find)
 
 
-def updated(kind: str = "task", **acts: object) -> list[object]:
-    return list(update_writes(DOOR, kind, NODE, **acts))  # type: ignore[arg-type]
+def updated(kind: str = "task", **actions: object) -> list[object]:
+    return list(update_writes(PARSING, kind, NODE, **actions))  # type: ignore[arg-type]
 
 
 def test_a_create_carries_its_fields_and_knows_its_id() -> None:
-    made = create_writes(
-        DOOR,
+    composed = create_writes(
+        PARSING,
         author=AUTHOR,
         parent=NODE,
         kind="task",
@@ -65,8 +65,8 @@ def test_a_create_carries_its_fields_and_knows_its_id() -> None:
         after=[OTHER],
     )
     node = worknode_id(NODE, CLASS_OWN, own_key(AUTHOR, bytes(16)))
-    assert made.node == node
-    assert made.writes == (
+    assert composed.node == node
+    assert composed.writes == (
         Create(NODE, "task", nonce=bytes(16)),
         SetRegister(node, NS_PLAIN, "title", "Fix it"),
         SetRegister(node, NS_PLAIN, "priority", 1),
@@ -79,11 +79,11 @@ def test_a_create_carries_its_fields_and_knows_its_id() -> None:
 
 
 def test_a_key_gives_the_same_worknode_twice() -> None:
-    one, two = (
-        create_writes(DOOR, author=a, parent=NODE, kind="task", title="x", key=shared_key("k"))
+    first, second = (
+        create_writes(PARSING, author=a, parent=NODE, kind="task", title="x", key=shared_key("k"))
         for a in (AUTHOR, bytes(32))
     )
-    assert one == two
+    assert first == second
     assert shared_key("k") == b"k" and len(shared_key("k" * 100)) == 32
 
 
@@ -92,11 +92,11 @@ def test_a_key_gives_the_same_worknode_twice() -> None:
 )
 def test_a_create_without_title_or_known_kind_is_refused(title: str, kind: str) -> None:
     with pytest.raises(UsageError):
-        create_writes(DOOR, author=AUTHOR, parent=NODE, kind=kind, title=title, nonce=bytes(16))
+        create_writes(PARSING, author=AUTHOR, parent=NODE, kind=kind, title=title, nonce=bytes(16))
 
 
 @pytest.mark.parametrize(
-    ("field", "given", "value"),
+    ("field", "raw", "value"),
     [
         (Field("f"), "text", "text"),
         (Field("f"), "", ""),
@@ -127,14 +127,14 @@ def test_a_create_without_title_or_known_kind_is_refused(title: str, kind: str) 
         (Field("priority", value="int"), 1.0, 1),
     ],
 )
-def test_values_are_read_by_the_schema(field: Field, given: object, value: object) -> None:
-    found = parse(field, given, DOOR)
-    assert found == value and type(found) is type(value)
-    check_value(found)
+def test_values_are_read_by_the_schema(field: Field, raw: object, value: object) -> None:
+    parsed = parse(field, raw, PARSING)
+    assert parsed == value and type(parsed) is type(value)
+    check_value(parsed)
 
 
 @pytest.mark.parametrize(
-    ("field", "given"),
+    ("field", "raw"),
     [
         (Field("f"), 3),
         (Field("f", value="int"), "3.5"),
@@ -155,9 +155,9 @@ def test_values_are_read_by_the_schema(field: Field, given: object, value: objec
         (Field("f", value="any"), object()),
     ],
 )
-def test_invalid_value_is_refused_with_the_field_and_the_value(field: Field, given: object) -> None:
+def test_invalid_value_is_refused_with_the_field_and_the_value(field: Field, raw: object) -> None:
     with pytest.raises(UsageError, match="field 'f'"):
-        parse(field, given, DOOR)
+        parse(field, raw, PARSING)
 
 
 def test_invalid_priority_lists_the_valid_ones() -> None:
@@ -167,31 +167,31 @@ def test_invalid_priority_lists_the_valid_ones() -> None:
     assert "0 critical, 1 high" in caught.value.hint
 
 
-@pytest.mark.parametrize(("typed", "meant"), [("cancled", "cancelled"), ("finnished", "completed")])
-def test_invalid_choice_suggests_the_nearest_and_lists_all(typed: str, meant: str) -> None:
+@pytest.mark.parametrize(("typed", "suggestion"), [("cancled", "cancelled"), ("finnished", "completed")])
+def test_invalid_choice_suggests_the_nearest_and_lists_all(typed: str, suggestion: str) -> None:
     with pytest.raises(UsageError) as caught:
         updated(set={"status": typed})
-    assert f"did you mean {meant}?" in caught.value.hint
+    assert f"did you mean {suggestion}?" in caught.value.hint
     assert "in_progress" in caught.value.hint
 
 
 @pytest.mark.parametrize(
-    ("typed", "meant"), [("prioriy", "priority"), ("Label", "labels"), ("tags", "labels")]
+    ("typed", "suggestion"), [("prioriy", "priority"), ("Label", "labels"), ("tags", "labels")]
 )
-def test_a_field_name_like_a_known_one_is_stored_with_a_warning(typed: str, meant: str) -> None:
+def test_a_field_name_like_a_known_one_is_stored_with_a_warning(typed: str, suggestion: str) -> None:
     warnings: list[str] = []
-    door = ParseContext(REGISTRY, warn=warnings.append)
-    writes = update_writes(door, "task", NODE, set={typed: "1"}, add=[(typed, "2")])
+    parsing = ParseContext(REGISTRY, warn=warnings.append)
+    writes = update_writes(parsing, "task", NODE, set={typed: "1"}, add=[(typed, "2")])
     assert writes == (SetRegister(NODE, NS_PLAIN, typed, "1"), AddToSet(NODE, NS_PLAIN, typed, "2"))
     assert len(warnings) == 2
-    assert all(f"did you mean {meant}?" in text and f"new:{typed}" in text for text in warnings)
+    assert all(f"did you mean {suggestion}?" in text and f"new:{typed}" in text for text in warnings)
 
 
 def test_new_field_needs_confirming_only_once() -> None:
-    wanted = [SetRegister(NODE, NS_PLAIN, "tags", "1")]
-    assert updated(set={"new:tags": "1"}) == wanted
+    expected = [SetRegister(NODE, NS_PLAIN, "tags", "1")]
+    assert updated(set={"new:tags": "1"}) == expected
     reader = FieldReader({(NS_PLAIN, "tags", REGISTER): RegisterCell(1, 1, "0")}, ())
-    assert updated(set={"tags": "1"}, reader=reader) == wanted
+    assert updated(set={"tags": "1"}, reader=reader) == expected
 
 
 def test_comma_separated_members_are_split_in_every_action() -> None:
@@ -200,9 +200,9 @@ def test_comma_separated_members_are_split_in_every_action() -> None:
         AddToSet(NODE, NS_PLAIN, "labels", "b"),
         AddToSet(NODE, NS_PLAIN, "external_links", "https://x.org/?a=1,2"),
     ]
-    # An older version took the whole for one.
+    # An older version stored the whole text as one member.
     removed = updated(remove=[("labels", "a,b")])
-    assert removed == [RemoveFromSet(NODE, NS_PLAIN, "labels", each) for each in ("a,b", "a", "b")]
+    assert removed == [RemoveFromSet(NODE, NS_PLAIN, "labels", member) for member in ("a,b", "a", "b")]
 
 
 def test_setting_a_set_splits_on_commas() -> None:
@@ -215,7 +215,7 @@ def test_setting_a_set_splits_on_commas() -> None:
         RemoveFromSet(NODE, NS_PLAIN, "labels", "a"),
     ]
     assert updated(set={"labels": ""}, reader=reader) == [
-        RemoveFromSet(NODE, NS_PLAIN, "labels", each) for each in "ab"
+        RemoveFromSet(NODE, NS_PLAIN, "labels", member) for member in "ab"
     ]
 
 
@@ -256,14 +256,14 @@ def test_each_action_becomes_the_write_for_its_field() -> None:
 
 def test_a_multi_value_field_is_set() -> None:
     kind = Kind("m", 1, (Field("name", "multi"),))
-    door = ParseContext(KindRegistry.from_config({"m": kind.to_value()}))
-    assert update_writes(door, "m", NODE, set={"name": "a"}) == (
+    parsing = ParseContext(KindRegistry.from_config({"m": kind.to_value()}))
+    assert update_writes(parsing, "m", NODE, set={"name": "a"}) == (
         SetMulti(NODE, NS_PLAIN, "name", "a"),
     )
 
 
 @pytest.mark.parametrize(
-    "acts",
+    "actions",
     [
         {"set": {"comments": "a"}},
         {"add": [("title", "a")]},
@@ -277,10 +277,10 @@ def test_a_multi_value_field_is_set() -> None:
     ],
 )
 def test_action_that_does_not_fit_the_field_is_refused_with_a_remedy(
-    acts: dict[str, object],
+    actions: dict[str, object],
 ) -> None:
     with pytest.raises(UsageError):
-        updated(**acts)
+        updated(**actions)
 
 
 def test_an_open_kind_takes_unknown_fields_and_a_closed_one_does_not() -> None:

@@ -22,7 +22,7 @@ def test_concurrent_writers_contend() -> None:
     change(1)
     change(2, 1)
     assert tally_of(store, SHOP, "live") == Tally(2, 0)
-    # Both have seen the second one, and neither the other.
+    # Both have seen the second write, but not each other.
     value = counted(store, SHOP, "live").value
     store.kill(SHOP, cell, 3, dot(3, 0), [(dot(2, 0), b"")])
     for n in (3, 4):

@@ -25,7 +25,7 @@ def read(text: str, now: datetime = NOW) -> str:
 
 
 @pytest.mark.parametrize(
-    ("text", "found"),
+    ("text", "expected"),
     [
         ("2026-12-24", f"2026-12-24 {END}"),
         ("2026/12/24", f"2026-12-24 {END}"),
@@ -65,22 +65,22 @@ def read(text: str, now: datetime = NOW) -> str:
         ("next week", f"2026-12-23 {END}"),
     ],
 )
-def test_date_parses_to_its_usual_meaning(text: str, found: str) -> None:
-    assert read(text) == found
+def test_date_parses_to_its_usual_meaning(text: str, expected: str) -> None:
+    assert read(text) == expected
 
 
 @pytest.mark.parametrize(
-    ("text", "ways"),
+    ("text", "readings"),
     [
         ("03/04/2026", ("2026-04-03", "2026-03-04")),
         ("3-4-2026 10:00", ("2026-04-03", "2026-03-04")),
         ("next friday", ("2026-12-18", "2026-12-25")),
     ],
 )
-def test_ambiguous_date_is_refused_with_both_readings(text: str, ways: tuple[str, ...]) -> None:
+def test_ambiguous_date_is_refused_with_both_readings(text: str, readings: tuple[str, ...]) -> None:
     with pytest.raises(UsageError, match="two dates") as caught:
         read(text)
-    assert all(way in caught.value.hint for way in ways)
+    assert all(reading in caught.value.hint for reading in readings)
 
 
 @pytest.mark.parametrize(
@@ -154,8 +154,8 @@ def test_summer_date_uses_the_summer_offset(monkeypatch: pytest.MonkeyPatch) -> 
     time.tzset()
     try:
         now = round(datetime(2026, 12, 16, tzinfo=UTC).timestamp() * 1_000)
-        found = {text: parse_instant(text, now, LocalZone()) for text in ("1.7.2026", "1.1.2027")}
+        instants = {text: parse_instant(text, now, LocalZone()) for text in ("1.7.2026", "1.1.2027")}
     finally:
         monkeypatch.undo()
         time.tzset()
-    assert [datetime.fromtimestamp(ms / 1_000, UTC).hour for ms in found.values()] == [21, 22]
+    assert [datetime.fromtimestamp(ms / 1_000, UTC).hour for ms in instants.values()] == [21, 22]

@@ -162,14 +162,14 @@ def random_write(cluster, random):
 
 def mutate(state, write, stamp):
     """Perform *write* with the lattice's own mutator, bypassing operations and entries."""
-    me = b"local"
+    replica_id = b"local"
     name, mutator = {
-        SetRegister: ("registers", lambda s: s.write(replica=me, stamp=stamp, value=write.value)),
-        SetMulti: ("multi_values", lambda s: s.write(replica=me, value=write.value)),
-        AddToSet: ("sets", lambda s: s.add(replica=me, value=write.value)),
+        SetRegister: ("registers", lambda s: s.write(replica=replica_id, stamp=stamp, value=write.value)),
+        SetMulti: ("multi_values", lambda s: s.write(replica=replica_id, value=write.value)),
+        AddToSet: ("sets", lambda s: s.add(replica=replica_id, value=write.value)),
         RemoveFromSet: ("sets", lambda s: s.remove(value=write.value)),
-        Increment: ("counters", lambda s: s.increment(replica=me, amount=write.amount)),
-        Append: ("logs", lambda s: s.append(replica=me, stamp=stamp, value=write.value)),
+        Increment: ("counters", lambda s: s.increment(replica=replica_id, amount=write.amount)),
+        Append: ("logs", lambda s: s.append(replica=replica_id, stamp=stamp, value=write.value)),
     }[type(write)]
     delta = getattr(state, name).apply((write.node, write.ns, write.name), mutator)
     return state.join(Fields(**{name: delta}))

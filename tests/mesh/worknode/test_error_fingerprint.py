@@ -67,7 +67,7 @@ FAILED tests/test_shop.py::test_{} - assert {}
 
 
 @pytest.mark.parametrize(
-    ("one", "other"),
+    ("first", "second"),
     [
         (RUST, "error[E0308]: mismatched types\n --> C:\\work\\x.rs:1:1"),
         (RUST, "\x1b[1m\x1b[31merror[E0308]\x1b[0m: mismatched types\n  --> lib/y.rs:9:1"),
@@ -89,12 +89,12 @@ FAILED tests/test_shop.py::test_{} - assert {}
         ),
     ],
 )
-def test_paths_numbers_and_addresses_do_not_matter(one: str, other: str) -> None:
-    assert likeness(words_of(one), words_of(other)) >= SAME
+def test_paths_numbers_and_addresses_do_not_matter(first: str, second: str) -> None:
+    assert likeness(words_of(first), words_of(second)) >= SAME
 
 
 @pytest.mark.parametrize(
-    ("one", "other"),
+    ("first", "second"),
     [
         (RUST, "error[E0502]: cannot borrow `x` as mutable"),
         (PYTHON, "ValueError: invalid literal for int() with base 10: 'x'"),
@@ -102,8 +102,8 @@ def test_paths_numbers_and_addresses_do_not_matter(one: str, other: str) -> None
         ("", "error: x"),
     ],
 )
-def test_different_errors_do_not_match(one: str, other: str) -> None:
-    assert likeness(words_of(one), words_of(other)) < ALIKE
+def test_different_errors_do_not_match(first: str, second: str) -> None:
+    assert likeness(words_of(first), words_of(second)) < ALIKE
 
 
 @pytest.mark.parametrize(

@@ -22,11 +22,11 @@ from mesh.worknode.store import Birth, Store
 
 ROOT, TEAM, SHOP = b"r" * 16, b"t" * 16, b"s" * 16
 OLD, NEW = SeedSigner(b"o" * 32), SeedSigner(b"n" * 32)
-GROUPS = tuple(Voters(one.public[:16], (one.public,)).encode() for one in (OLD, NEW))
+GROUPS = tuple(Voters(signer.public[:16], (signer.public,)).encode() for signer in (OLD, NEW))
 
 
 class Mesh:
-    """A shop below a team, and what is written there, one entry after the other."""
+    """A store with a shop below a team, written one entry at a time."""
 
     def __init__(self) -> None:
         self.store = Store(ROOT, order=lambda n: (b"", n, b""), dot_id=lambda at: at.to_bytes(8))
@@ -39,35 +39,35 @@ class Mesh:
         self.n += 1
         return dot(self.n, 0)
 
-    def say(self, place: bytes, name: str, level: Level) -> None:
+    def set_level(self, node: bytes, name: str, level: Level) -> None:
         cell = (NS_CONFIG, LEVEL_PREFIX + name, REGISTER)
-        self.store.put(place, cell, self.n, self.next(), level.to_value())
+        self.store.put(node, cell, self.n, self.next(), level.to_value())
 
     def decide(self, signer: SeedSigner, index: int, value: str) -> None:
         register = register_id(signer.public[:16], SHOP, NS_PLAIN, "live")
         signature = signer.sign(statement(register, index, encode(value)))
-        made = Decision(NS_PLAIN, "live", value, index, ((signer.public, signature),))
-        self.store.add(SHOP, DECISIONS, self.n, self.next(), made.encode())
+        decision = Decision(NS_PLAIN, "live", value, index, ((signer.public, signature),))
+        self.store.add(SHOP, DECISIONS, self.n, self.next(), decision.encode())
 
-    def shown(self) -> object:
+    def decided_value(self) -> object:
         return decided_values(self.store, SHOP).get((NS_PLAIN, "live"))
 
 
 def test_nearest_ancestor_wins_and_then_the_kind() -> None:
     mesh = Mesh()
     assert level_of(mesh.store, SHOP, "live") is None
-    for place, name, said, now in (
+    for node, name, configured, now in (
         (ROOT, "project.live", "consensus", "consensus"),
         (TEAM, "live", "eventual", "eventual"),
         (TEAM, "project.live", "local", "local"),
         (TEAM, "task.live", "auto", "local"),
         (ROOT, "count", "local", "local"),
     ):
-        mesh.say(place, name, Level(said, place))  # type: ignore[arg-type]
+        mesh.set_level(node, name, Level(configured, node))  # type: ignore[arg-type]
         level = level_of(mesh.store, SHOP, "live")
         assert level is not None and level.name == now
-    found = levels_for(mesh.store, SHOP, "project")
-    assert {name: level.name for name, level in found.items()} == {
+    levels = levels_for(mesh.store, SHOP, "project")
+    assert {name: level.name for name, level in levels.items()} == {
         "count": "local",
         "live": "local",
     }
@@ -75,21 +75,21 @@ def test_nearest_ancestor_wins_and_then_the_kind() -> None:
 
 def test_new_voters_continue_from_the_previous_decisions() -> None:
     mesh = Mesh()
-    mesh.say(ROOT, "live", Level("consensus", ROOT, GROUPS[:1]))
+    mesh.set_level(ROOT, "live", Level("consensus", ROOT, GROUPS[:1]))
     for index, value in ((9, "b"), (3, "a")):
         mesh.decide(OLD, index, value)
-        assert mesh.shown() == "b"
+        assert mesh.decided_value() == "b"
     mesh.decide(NEW, 11, "forged")
-    assert mesh.shown() == "b", "nobody has named them yet"
+    assert mesh.decided_value() == "b", "nobody has named them yet"
     mesh = Mesh()
-    mesh.say(ROOT, "live", Level("consensus", ROOT, GROUPS))
+    mesh.set_level(ROOT, "live", Level("consensus", ROOT, GROUPS))
     mesh.decide(OLD, 9, "b")
     level = level_of(mesh.store, SHOP, "live")
-    assert level is not None and mesh.shown() == "b"
+    assert level is not None and mesh.decided_value() == "b"
     assert seen(mesh.store, SHOP, level, NS_PLAIN, "live") == 0, "it is the first for the new ones"
     mesh.decide(NEW, 2, "c")
     mesh.decide(OLD, 10, "late")
-    assert mesh.shown() == "c"
+    assert mesh.decided_value() == "c"
     assert seen(mesh.store, SHOP, level, NS_PLAIN, "live") == 2
-    mesh.say(ROOT, "live", Level("auto", ROOT, GROUPS))
-    assert mesh.shown() is None, "the register tells it"
+    mesh.set_level(ROOT, "live", Level("auto", ROOT, GROUPS))
+    assert mesh.decided_value() is None, "the register tells it"

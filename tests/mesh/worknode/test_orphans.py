@@ -13,11 +13,11 @@ ANNA, BO = b"a" * 32, b"b" * 32
 
 
 class Mesh:
-    """A store into which entries come, numbered as they do, with stamps of their own."""
+    """A store that receives entries numbered in arrival order, with arbitrary timestamps."""
 
     def __init__(self, author: bytes) -> None:
         self.store = Store(ROOT, order=lambda n: (b"", n, b""), dot_id=lambda at: at.to_bytes(8))
-        self.astray = OrphanIndex(self.store, author)
+        self.orphans = OrphanIndex(self.store, author)
         self._entries = 0
 
     def create(self, node: bytes, parent: bytes, *, hlc: int) -> None:
@@ -38,14 +38,14 @@ def test_later_item_is_orphaned_in_any_delivery_order() -> None:
         mesh.create(OLD, FOLDER, hlc=2)
         if is_archived_first:
             mesh.move(FOLDER, TRASH, hlc=3)
-            assert mesh.astray.find() == []
+            assert mesh.orphans.find() == []
         mesh.create(NEW, FOLDER, hlc=4)
-        # The topmost stands for what is below it.
+        # Only the topmost orphan is listed, and represents its subtree.
         mesh.create(BELOW, NEW, hlc=5)
         if not is_archived_first:
-            assert mesh.astray.find() == []
+            assert mesh.orphans.find() == []
             mesh.move(FOLDER, TRASH, hlc=3)
-        assert mesh.astray.find() == [NEW]
+        assert mesh.orphans.find() == [NEW]
         assert OrphanIndex(mesh.store, BO).find() == [NEW]
 
 
@@ -54,7 +54,7 @@ def test_archiver_is_notified_of_unseen_items() -> None:
     mesh.create(FOLDER, ROOT, hlc=1)
     mesh.move(FOLDER, TRASH, hlc=9)
     mesh.create(NEW, FOLDER, hlc=4)
-    assert mesh.astray.find() == [NEW]
+    assert mesh.orphans.find() == [NEW]
 
 
 def test_moved_item_is_no_longer_orphaned() -> None:
@@ -64,6 +64,6 @@ def test_moved_item_is_no_longer_orphaned() -> None:
         mesh.move(FOLDER, TRASH, hlc=3)
         mesh.create(NEW, ROOT, hlc=2)
         mesh.move(NEW, FOLDER, hlc=4, by=BO)
-        assert mesh.astray.find() == [NEW]
+        assert mesh.orphans.find() == [NEW]
         mesh.move(NEW, to, hlc=5)
-        assert mesh.astray.find() == []
+        assert mesh.orphans.find() == []

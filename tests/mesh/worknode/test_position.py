@@ -18,17 +18,17 @@ def test_the_first_leaves_room_on_both_sides() -> None:
 
 @given(st.lists(st.integers(0, 10_000), max_size=150), st.binary(max_size=4))
 @settings(max_examples=100, deadline=None)
-def test_insertions_anywhere_stay_in_order(places: list[int], jitter: bytes) -> None:
-    found: list[bytes] = []
-    for place in places:
-        at = place % (len(found) + 1)
-        left = found[at - 1] if at else None
-        right = found[at] if at < len(found) else None
-        found.insert(at, between(left, right, jitter=jitter))
-    assert found == sorted(found)
-    assert all(0 < len(position) <= POSITION_BYTES_MAX for position in found)
-    if len(places) <= 60:
-        assert len(set(found)) == len(found)
+def test_insertions_anywhere_stay_in_order(indexes: list[int], jitter: bytes) -> None:
+    positions: list[bytes] = []
+    for index in indexes:
+        at = index % (len(positions) + 1)
+        left = positions[at - 1] if at else None
+        right = positions[at] if at < len(positions) else None
+        positions.insert(at, between(left, right, jitter=jitter))
+    assert positions == sorted(positions)
+    assert all(0 < len(position) <= POSITION_BYTES_MAX for position in positions)
+    if len(indexes) <= 60:
+        assert len(set(positions)) == len(positions)
 
 
 @given(any_position | st.none(), any_position | st.none(), st.binary(max_size=80))
@@ -82,6 +82,6 @@ def test_one_gap_takes_hundreds_of_insertions_and_then_ties() -> None:
 
 
 def test_jitter_separates_two_authors() -> None:
-    one, two = (between(b"\x10", b"\x11", jitter=j) for j in (b"a", b"b"))
-    assert one != two
-    assert all(b"\x10" < position < b"\x11" for position in (one, two))
+    first, second = (between(b"\x10", b"\x11", jitter=j) for j in (b"a", b"b"))
+    assert first != second
+    assert all(b"\x10" < position < b"\x11" for position in (first, second))

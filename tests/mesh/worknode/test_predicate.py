@@ -11,7 +11,7 @@ from mesh.worknode.parsing import ParseContext
 from mesh.worknode.predicate import CONDITION_CHARACTERS_MAX, Predicate, quoted
 
 NOW_MS = 1_800_000_000_000  # 2027-01-15T08:00:00Z
-DOOR = ParseContext(now_ms=NOW_MS)
+PARSING = ParseContext(now_ms=NOW_MS)
 TASK = {
     "id": "k7f2aaaa",
     "short": "k7f2",
@@ -65,11 +65,11 @@ TASK = {
     ],
 )
 def test_conditions_evaluate_as_written(text: str, expected: bool) -> None:
-    assert Predicate(text, DOOR)(TASK) is expected
+    assert Predicate(text, PARSING)(TASK) is expected
 
 
 @pytest.mark.parametrize(
-    ("text", "why"),
+    ("text", "reason"),
     [
         ("", "is incomplete"),
         ("status =", "a value is missing"),
@@ -85,9 +85,9 @@ def test_conditions_evaluate_as_written(text: str, expected: bool) -> None:
         ("a" * (CONDITION_CHARACTERS_MAX + 1), "characters"),
     ],
 )
-def test_syntax_error_is_reported(text: str, why: str) -> None:
-    with pytest.raises(UsageError, match=why):
-        Predicate(text, DOOR)
+def test_syntax_error_is_reported(text: str, reason: str) -> None:
+    with pytest.raises(UsageError, match=reason):
+        Predicate(text, PARSING)
 
 
 PIECES = st.sampled_from(
@@ -98,13 +98,13 @@ PIECES = st.sampled_from(
 @given(st.one_of(st.text(max_size=60), st.lists(PIECES, max_size=20).map(" ".join)))
 def test_any_input_is_evaluated_or_refused(text: str) -> None:
     try:
-        found = Predicate(text, DOOR)
+        predicate = Predicate(text, PARSING)
     except UsageError:
         return
-    assert found(TASK) in {True, False}
+    assert predicate(TASK) in {True, False}
 
 
 @given(st.text())
 def test_quoted_value_is_literal(text: str) -> None:
     view = {**TASK, "title": text}
-    assert Predicate(f"title = {quoted(text[:900])}", DOOR)(view) is (len(text) <= 900)
+    assert Predicate(f"title = {quoted(text[:900])}", PARSING)(view) is (len(text) <= 900)

@@ -71,41 +71,41 @@ def node(i: int) -> bytes:
 
 
 def filled(count: int) -> RecordCache[Worknode]:
-    made = RecordCache(pack_record, unpack_record)
+    cache = RecordCache(pack_record, unpack_record)
     for i in range(count):
-        made[node(i)] = Worknode(updated=(i, i))
-    return made
+        cache[node(i)] = Worknode(updated=(i, i))
+    return cache
 
 
 def test_oldest_records_are_packed_and_unpacked_ones_are_modified(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(record_cache, "HOT_MAX", 2)
-    held = filled(5)
-    held.cool()
-    assert [held.packed(node(i)) is not None for i in range(5)] == [True, True, True, False, False]
-    warm = held.warm(node(0))
+    cache = filled(5)
+    cache.cool()
+    assert [cache.packed(node(i)) is not None for i in range(5)] == [True, True, True, False, False]
+    warm = cache.warm(node(0))
     assert warm is not None
     warm.updated = (9, 9)
-    held.cool()
-    held.cool()
-    assert {at: record.updated for at, record in held.items()} == {
+    cache.cool()
+    cache.cool()
+    assert {at: record.updated for at, record in cache.items()} == {
         node(i): (9, 9) if i == 0 else (i, i) for i in range(5)
     }
-    assert len(held) == 5
-    assert node(3) in held and node(7) not in held
-    assert held.warm(node(7)) is None and held.get(node(7)) is None
+    assert len(cache) == 5
+    assert node(3) in cache and node(7) not in cache
+    assert cache.warm(node(7)) is None and cache.get(node(7)) is None
 
 
 def test_earlier_reader_sees_a_change(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(record_cache, "HOT_MAX", 0)
-    held = filled(1)
-    held.cool()
-    assert held[node(0)].updated == (0, 0)
-    held[node(0)] = Worknode(updated=(1, 1))
-    assert held[node(0)].updated == (1, 1)
-    held.cool()
-    assert held[node(0)].updated == (1, 1)
+    cache = filled(1)
+    cache.cool()
+    assert cache[node(0)].updated == (0, 0)
+    cache[node(0)] = Worknode(updated=(1, 1))
+    assert cache[node(0)].updated == (1, 1)
+    cache.cool()
+    assert cache[node(0)].updated == (1, 1)
 
 
 def test_reads_open_pages_and_writes_rebuild_them(
@@ -113,52 +113,52 @@ def test_reads_open_pages_and_writes_rebuild_them(
 ) -> None:
     monkeypatch.setattr(record_cache, "HOT_MAX", 0)
     monkeypatch.setattr(pages, "PAGE_RECORDS", 2)
-    one = filled(5)
-    one.cool()
-    first = list(one.pages({node(0): b"leaf"}))
+    source = filled(5)
+    source.cool()
+    first = list(source.pages({node(0): b"leaf"}))
     assert [tuple(page.nodes) for page in first] == [
         (node(0), node(1)),
         (node(2), node(3)),
         (node(4),),
     ]
     assert first[0].leaves == b"leaf" + bytes(32)
-    held = RecordCache(pack_record, unpack_record)
-    held.restore(first)
-    assert len(held) == 5 and held.mark(node(3)) == 0 and held.mark(node(7)) is None
-    assert held[node(3)].updated == (3, 3)
-    assert list(held.pages({})) == first
-    # One is changed, one is new: only what stood with them is packed again.
-    warm = held.warm(node(2))
+    cache = RecordCache(pack_record, unpack_record)
+    cache.restore(first)
+    assert len(cache) == 5 and cache.mark(node(3)) == 0 and cache.mark(node(7)) is None
+    assert cache[node(3)].updated == (3, 3)
+    assert list(cache.pages({})) == first
+    # One record is changed and one is new; only the pages that contain them are packed again.
+    warm = cache.warm(node(2))
     assert warm is not None
     warm.updated = (9, 9)
-    held[node(8)] = Worknode(updated=(8, 8))
-    assert sorted(held.resting(lambda _: True)) == [node(0), node(1), node(3), node(4)]
-    second = list(held.pages({}))
+    cache[node(8)] = Worknode(updated=(8, 8))
+    assert sorted(cache.resting(lambda _: True)) == [node(0), node(1), node(3), node(4)]
+    second = list(cache.pages({}))
     assert second[:2] == [first[0], first[2]]
     assert [tuple(page.nodes) for page in second[2:]] == [(node(3),), (node(2), node(8))]
     again = RecordCache(pack_record, unpack_record)
     again.restore(second)
-    assert dict(again) == dict(held) and len(again) == 6
+    assert dict(again) == dict(cache) and len(again) == 6
 
 
 def test_snapshot_packs_changes_and_leaves_few_short_pages() -> None:
-    held, count = filled(0), 0
+    cache, count = filled(0), 0
     for _ in range(20):
-        before = {page for page in held.pages({}) if page.is_full}
+        before = {page for page in cache.pages({}) if page.is_full}
         for _ in range(pages.PAGE_RECORDS + 1):
             count += 1
-            held[node(count)] = Worknode(updated=(count, count))
-        after = list(held.pages({}))
-        assert not held.hot() and before <= set(after)
+            cache[node(count)] = Worknode(updated=(count, count))
+        after = list(cache.pages({}))
+        assert not cache.hot() and before <= set(after)
         assert sum(not page.is_full for page in after) <= record_cache._SHORT_PAGES_MAX + 1
-    assert sorted(record.updated[0] for _, record in held.items()) == list(range(1, count + 1))
+    assert sorted(record.updated[0] for _, record in cache.items()) == list(range(1, count + 1))
 
 
 def test_invalid_page_is_reported_with_the_requested_record() -> None:
-    one = filled(2)
-    (page,) = one.pages({})
+    source = filled(2)
+    (page,) = source.pages({})
     page.marks = b"\1\0"
-    held = RecordCache(pack_record, unpack_record)
-    held.restore([page])
+    cache = RecordCache(pack_record, unpack_record)
+    cache.restore([page])
     with pytest.raises(DamagedRecord, match=node(1).hex()):
-        held.get(node(1))
+        cache.get(node(1))

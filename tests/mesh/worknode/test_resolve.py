@@ -24,7 +24,7 @@ def a_node() -> Node:
     return node_of(mesh, mesh.root)
 
 
-def made(node: Node, title: str, *, under: bytes | None = None, key: str = "") -> bytes:
+def create_item(node: Node, title: str, *, under: bytes | None = None, key: str = "") -> bytes:
     parent = node.replica.store.root if under is None else under
     name = (key or title).encode()
     child = worknode_id(parent, CLASS_SHARED, name)
@@ -49,32 +49,32 @@ def test_invalid_id_is_refused(text: str) -> None:
 
 def test_ids_prefixes_and_paths_find_a_worknode() -> None:
     node = a_node()
-    one = made(node, "engineering")
-    two = made(node, "a/b c", under=one)
+    first = create_item(node, "engineering")
+    second = create_item(node, "a/b c", under=first)
     replica = node.replica
     for text in ("/", ".", "/acme", "acme", id_text(replica.store.root)):
         assert resolve(replica, text) == replica.store.root
-    for text in (id_text(two), id_text(two).upper(), id_text(two)[:8], id_text(two)[:12], " a "):
+    for text in (id_text(second), id_text(second).upper(), id_text(second)[:8], id_text(second)[:12], " a "):
         if text != " a ":
-            assert resolve(replica, text) == two
+            assert resolve(replica, text) == second
     for text in ("/acme/engineering", "/engineering", "engineering", "acme/engineering/"):
-        assert resolve(replica, text) == one
-    assert resolve(replica, "/acme/engineering/a-b c") == two
+        assert resolve(replica, text) == first
+    assert resolve(replica, "/acme/engineering/a-b c") == second
 
 
 def test_the_case_of_a_name_matters_only_where_two_differ_in_it() -> None:
     node = a_node()
-    one = made(node, "Größe")
-    assert resolve(node.replica, "/ACME/größe") == resolve(node.replica, "GRÖSSE") == one
-    two = made(node, "größe")
-    assert [resolve(node.replica, text) for text in ("Größe", "größe")] == [one, two]
+    first = create_item(node, "Größe")
+    assert resolve(node.replica, "/ACME/größe") == resolve(node.replica, "GRÖSSE") == first
+    second = create_item(node, "größe")
+    assert [resolve(node.replica, text) for text in ("Größe", "größe")] == [first, second]
     with pytest.raises(UsageError, match="2 items"):
         resolve(node.replica, "GRÖSSE")
 
 
 def test_missing_worknode_is_not_found_with_a_remedy() -> None:
     node = a_node()
-    made(node, "x")
+    create_item(node, "x")
     for text in ("zzzz", "/acme/nothing", "a" * 26, "/x/y", "x/y/z", "//", "abc"):
         with pytest.raises(NotFound) as caught:
             resolve(node.replica, text)
@@ -85,16 +85,16 @@ def test_missing_worknode_is_not_found_with_a_remedy() -> None:
 
 def test_an_ambiguous_name_names_the_candidates() -> None:
     node = a_node()
-    one, two = made(node, "twin", key="1"), made(node, "twin", key="2")
+    first, second = create_item(node, "twin", key="1"), create_item(node, "twin", key="2")
     with pytest.raises(UsageError) as caught:
         resolve(node.replica, "/twin")
-    for twin in (one, two):
+    for twin in (first, second):
         assert short_id(node.replica, twin) in caught.value.message
 
 
 def test_origin_without_a_create_is_not_a_candidate() -> None:
     node = a_node()
-    task = made(node, "x")
+    task = create_item(node, "x")
     ghost = task[:15] + bytes((task[15] ^ 1,))
     node.replica.store.birth(ghost, Birth(node.replica.store.root, 1, b"?"))
     assert resolve(node.replica, id_text(task)[:8]) == task
@@ -105,7 +105,7 @@ def test_origin_without_a_create_is_not_a_candidate() -> None:
 
 def test_archived_items_are_found_by_id_and_in_the_trash() -> None:
     node = a_node()
-    task = made(node, "x")
+    task = create_item(node, "x")
     node.write(Move(task, TRASH))
     assert resolve(node.replica, id_text(task)) == resolve(node.replica, "/.trash/x") == task
     with pytest.raises(NotFound):
@@ -114,8 +114,8 @@ def test_archived_items_are_found_by_id_and_in_the_trash() -> None:
 
 def test_child_of_the_root_may_share_the_mesh_name() -> None:
     node = a_node()
-    inner = made(node, "acme")
-    leaf = made(node, "leaf", under=inner)
+    inner = create_item(node, "acme")
+    leaf = create_item(node, "leaf", under=inner)
     assert resolve(node.replica, "/acme/acme/leaf") == resolve(node.replica, "/acme/leaf") == leaf
 
 
@@ -125,11 +125,11 @@ def test_prefixes_agree_with_a_scan(ids: list[bytes], data: st.DataObject) -> No
     node = a_node()
     store = node.replica.store
     index_of(store)
-    for born in ids:
-        store.birth(born, Birth(store.root, 1, b""))
+    for created in ids:
+        store.birth(created, Birth(store.root, 1, b""))
     text = id_text(data.draw(st.sampled_from(ids)))[: data.draw(st.integers(1, 26))]
     known = [*ids, store.root]
     assert prefixed(store, text) == sorted(n for n in known if id_text(n).startswith(text))
-    for born in ids:
-        short = short_id(node.replica, born)
-        assert [n for n in known if id_text(n).startswith(short)] == [born]
+    for created in ids:
+        short = short_id(node.replica, created)
+        assert [n for n in known if id_text(n).startswith(short)] == [created]

@@ -16,7 +16,7 @@ ROOT = b"r" * 16
 PARENTS = (ROOT, b"p" * 16, b"q" * 16)
 NODES = tuple(bytes((n,)) * 16 for n in range(24))
 
-acts = st.one_of(
+actions = st.one_of(
     st.tuples(st.just("born"), st.sampled_from(NODES), st.sampled_from(PARENTS)),
     st.tuples(st.just("created"), st.sampled_from(NODES), st.integers(0, 3)),
     st.tuples(st.just("moved"), st.sampled_from(NODES), st.sampled_from(PARENTS)),
@@ -25,56 +25,56 @@ acts = st.one_of(
 )
 
 
-def told(store: Store, at: int, act: tuple[str, bytes, object]) -> None:
-    what, node, how = act
-    if what == "born" and node not in store.births:
-        assert isinstance(how, bytes)
-        store.birth(node, Birth(how, 0, b""))
-    elif what == "created":
-        assert isinstance(how, int)
-        store.create(node, at << 16, Creation("task", 1, 0, bytes((how,)), at % 5))
-    elif what == "moved":
-        assert isinstance(how, bytes)
-        store.move([(Move((at,), node, how, bytes((at % 4,))), at, at << 16)])
-    elif what == "cleared":
+def apply_action(store: Store, at: int, action: tuple[str, bytes, object]) -> None:
+    kind, node, argument = action
+    if kind == "born" and node not in store.births:
+        assert isinstance(argument, bytes)
+        store.birth(node, Birth(argument, 0, b""))
+    elif kind == "created":
+        assert isinstance(argument, int)
+        store.create(node, at << 16, Creation("task", 1, 0, bytes((argument,)), at % 5))
+    elif kind == "moved":
+        assert isinstance(argument, bytes)
+        store.move([(Move((at,), node, argument, bytes((at % 4,))), at, at << 16)])
+    elif kind == "cleared":
         store.clear(node)
-    elif what == "read":
-        assert isinstance(how, bytes)
-        store.siblings(how)
+    elif kind == "read":
+        assert isinstance(argument, bytes)
+        store.siblings(argument)
 
 
-@given(st.lists(acts, max_size=60), st.integers(0, 3))
+@given(st.lists(actions, max_size=60), st.integers(0, 3))
 def test_cached_order_equals_the_sorted_order(
-    happened: list[tuple[str, bytes, object]], least: int
+    history: list[tuple[str, bytes, object]], cached_min: int
 ):
     store = Store(ROOT, order=lambda n: (b"", n, b""), dot_id=lambda at: at.to_bytes(8, "big"))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(siblings, "KEPT_MIN", least)
+        patch.setattr(siblings, "KEPT_MIN", cached_min)
         patch.setattr(siblings, "PARENTS_MAX", 2)
         for parent in PARENTS[1:]:
             store.birth(parent, Birth(ROOT, 0, b""))
-        for at, act in enumerate(happened, 1):
-            told(store, at, act)
+        for at, action in enumerate(history, 1):
+            apply_action(store, at, action)
         for parent in PARENTS:
             assert store.siblings(parent) == sorted(store.tree.family(parent), key=store._place)
 
 
 def test_new_sibling_does_not_read_the_others() -> None:
-    kept = Siblings()
+    siblings = Siblings()
     looked: list[bytes] = []
 
     def place(node: bytes) -> bytes:
         looked.append(node)
         return node
 
-    family = {n.to_bytes(2, "big") for n in range(1_000)}
-    assert kept.of(ROOT, family, place) == sorted(family)
+    children = {n.to_bytes(2, "big") for n in range(1_000)}
+    assert siblings.of(ROOT, children, place) == sorted(children)
     assert len(looked) == 1_000
-    family.add(b"new")
-    kept.touch(ROOT, b"new")
+    children.add(b"new")
+    siblings.touch(ROOT, b"new")
     looked.clear()
-    assert kept.of(ROOT, family, place) == sorted(family)
+    assert siblings.of(ROOT, children, place) == sorted(children)
     assert len(looked) < 16
-    family.discard(b"new")
+    children.discard(b"new")
     looked.clear()
-    assert kept.of(ROOT, family, place) == sorted(family) and not looked
+    assert siblings.of(ROOT, children, place) == sorted(children) and not looked

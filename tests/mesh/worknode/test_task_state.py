@@ -22,195 +22,195 @@ CODES = {
     "release": OP_RELEASE,
     "done": OP_RESULT,
     "fail": OP_RESULT,
-    "word": OP_REGISTER,
+    "status": OP_REGISTER,
 }
 
 
-class Act(NamedTuple):
-    """One step of a story. `cites` are places in it."""
+class Action(NamedTuple):
+    """One operation in a task's history. `cites` are indexes into that history."""
 
-    who: str
-    what: str
+    agent: str
+    operation: str
     attempt: int = 0
     status: str = ""
     cites: tuple[int, ...] = ()
-    #: Whether a release may give back what others hold.
+    #: Whether a release may end another agent's claim.
     approves: bool = False
 
 
-def claim(who: str, attempt: int) -> Act:
-    return Act(who, "claim", attempt)
+def claim(agent: str, attempt: int) -> Action:
+    return Action(agent, "claim", attempt)
 
 
-def done(who: str, attempt: int) -> Act:
-    return Act(who, "done", attempt)
+def done(agent: str, attempt: int) -> Action:
+    return Action(agent, "done", attempt)
 
 
-def fail(who: str, attempt: int) -> Act:
-    return Act(who, "fail", attempt)
+def fail(agent: str, attempt: int) -> Action:
+    return Action(agent, "fail", attempt)
 
 
-def release(who: str, *cites: int, approves: bool = False) -> Act:
-    return Act(who, "release", cites=cites, approves=approves)
+def release(agent: str, *cites: int, approves: bool = False) -> Action:
+    return Action(agent, "release", cites=cites, approves=approves)
 
 
-def word(status: str, *cites: int, who: str = "pat") -> Act:
-    return Act(who, "word", status=status, cites=cites)
+def set_status(status: str, *cites: int, agent: str = "pat") -> Action:
+    return Action(agent, "status", status=status, cites=cites)
 
 
-def author(act: Act) -> bytes:
-    return act.who.encode().ljust(32, b"\0")
+def author(action: Action) -> bytes:
+    return action.agent.encode().ljust(32, b"\0")
 
 
-def steps_of(story: Sequence[Act]) -> list[Step]:
-    """Each act is an entry of its own, numbered and stamped by its place."""
+def steps_of(history: Sequence[Action]) -> list[Step]:
+    """Convert each action to its own entry, numbered and timestamped by its index."""
     steps = []
-    for place, act in enumerate(story):
+    for index, action in enumerate(history):
         value = {
             "claim": 45_000,
-            "release": act.approves,
+            "release": action.approves,
             "done": (True, None),
             "fail": (False, None),
-            "word": act.status or None,
-        }[act.what]
-        cites = tuple(dot(at + 1, 0) for at in act.cites)
-        code, at = CODES[act.what], dot(place + 1, 0)
-        steps.append(Step(place + 1, at, code, b"", act.attempt, value, cites))
+            "status": action.status or None,
+        }[action.operation]
+        cites = tuple(dot(at + 1, 0) for at in action.cites)
+        code, at = CODES[action.operation], dot(index + 1, 0)
+        steps.append(Step(index + 1, at, code, b"", action.attempt, value, cites))
     return steps
 
 
-def course_of(story: Sequence[Act], order: Sequence[int] | None = None) -> TaskState:
-    """What a replica makes of it that hears the acts in this *order*."""
+def state_of(history: Sequence[Action], order: Sequence[int] | None = None) -> TaskState:
+    """Return the task state of a replica that receives the actions in this *order*."""
 
-    def place(n: int) -> tuple[bytes, int, bytes]:
-        return author(story[n - 1]), n, b""
+    def entry_order(n: int) -> tuple[bytes, int, bytes]:
+        return author(history[n - 1]), n, b""
 
-    record, steps = Worknode(), steps_of(story)
-    for at in range(len(story)) if order is None else order:
+    record, steps = Worknode(), steps_of(history)
+    for at in range(len(history)) if order is None else order:
         record.step(steps[at])
-        record.course(place)
-    return record.course(place)
+        record.course(entry_order)
+    return record.course(entry_order)
 
 
-def summary(story: Sequence[Act], order: Sequence[int] | None = None) -> dict[str, object]:
-    course = course_of(story, order)
+def summary(history: Sequence[Action], order: Sequence[int] | None = None) -> dict[str, object]:
+    state = state_of(history, order)
 
     def at(step: Step | None) -> int | None:
         return None if step is None else step.hlc - 1
 
     return {
-        "status": course.status,
-        "holder": at(course.holder),
-        "result": at(course.result),
-        "alternates": [at(step) for step in course.alternates],
-        "counts": (course.failures, course.lapses, course.top),
-        "told": [course.fates[step.at] for step in steps_of(story)],
+        "status": state.status,
+        "holder": at(state.holder),
+        "result": at(state.result),
+        "alternates": [at(step) for step in state.alternates],
+        "counts": (state.failures, state.lapses, state.top),
+        "told": [state.fates[step.at] for step in steps_of(history)],
     }
 
 
-# -- one rule after the other
+# -- each rule on its own
 
 
 ANN = claim("ann", 1)
 DONE = (ANN, done("ann", 1))
 
-RULES: dict[str, tuple[tuple[Act, ...], str, int | None, str]] = {
-    # what: (story, status, who holds, what each act came to)
-    "nothing was said": ((), "pending", None, ""),
+RULES: dict[str, tuple[tuple[Action, ...], str, int | None, str]] = {
+    # name: (history, status, index of the holder's claim, outcome of each action)
+    "an empty history is pending": ((), "pending", None, ""),
     "a claim holds": ((ANN,), "claimed", 0, "holds"),
     "numbers may have gaps": ((claim("ann", ATTEMPTS_SKIPPED_MAX),), "claimed", 0, "holds"),
-    "but are not used up": ((claim("ann", 1_001),), "pending", None, "refused"),
+    "a claim cannot exhaust the numbers": ((claim("ann", 1_001),), "pending", None, "refused"),
     "of two equal claims the earlier holds": (
         (ANN, claim("bob", 1)), "claimed", 0, "holds, lost"),
     "the next number takes over": ((ANN, claim("bob", 2)), "claimed", 1, "taken over, holds"),
     "nobody claims what has ended": (
-        (word("cancelled"), ANN), "cancelled", None, "counts, cancelled"),
+        (set_status("cancelled"), ANN), "cancelled", None, "counts, cancelled"),
     "a release frees": ((ANN, release("ann", 0)), "pending", None, "released, counts"),
-    "not what somebody else holds": ((ANN, release("bob", 0)), "claimed", 0, "holds, counts"),
-    "but with the right to": (
+    "a release does not free another agent's claim": ((ANN, release("bob", 0)), "claimed", 0, "holds, counts"),
+    "a release with APPROVE frees another agent's claim": (
         (ANN, release("bob", 0, approves=True)), "pending", None, "released, counts"),
-    "not who holds by a later claim": (
+    "a release does not free a later claim": (
         (ANN, claim("ann", 2), release("ann", 0)), "claimed", 1, "taken over, holds, counts"),
-    "what is blocked stays so": (
-        (ANN, word("blocked", 0), release("ann", 0)), "blocked", None, "released, counts, counts"),
+    "a released blocked task stays blocked": (
+        (ANN, set_status("blocked", 0), release("ann", 0)), "blocked", None, "released, counts, counts"),
     "work completes": (DONE, "completed", None, "completed, counts"),
-    "whoever has claimed may finish": (
+    "any earlier claimant may finish": (
         (ANN, claim("bob", 2), done("ann", 1)), "completed", None, "taken over, completed, counts"),
-    "who has not may not": ((ANN, done("bob", 1)), "claimed", 0, "holds, refused"),
+    "an agent without a claim may not finish": ((ANN, done("bob", 1)), "claimed", 0, "holds, refused"),
     "the second result is an alternate": (
         (ANN, claim("bob", 2), done("ann", 1), done("bob", 2)),
         "completed", None, "taken over, completed, counts, alternate"),
     "a failure frees": ((ANN, fail("ann", 1)), "pending", None, "failed, counts"),
-    "not by who has lost": (
+    "a failure of a lost claim does not free": (
         (ANN, claim("bob", 2), fail("ann", 1)), "claimed", 1, "taken over, holds, counts"),
-    "a mark leaves the holder": ((ANN, word("in_progress")), "in_progress", 0, "holds, counts"),
-    "who knows the holder frees": ((ANN, word("pending", 0)), "pending", None, "freed, counts"),
-    "who does not frees nobody": (
-        (ANN, word("pending")), "claimed", 0, "holds, claimed meanwhile"),
-    "an unset status is pending": ((word("blocked"), word("")), "pending", None, "counts, counts"),
-    "an end needs no knowledge": ((ANN, word("cancelled")), "cancelled", None, "cancelled, counts"),
-    "a result outlasts who did not know it": (
-        (*DONE, word("cancelled")), "completed", None, "completed, counts, completed meanwhile"),
-    "and who only repeats it": (
-        (*DONE, word("completed", 1)), "completed", None, "completed, counts, completed meanwhile"),
-    "who knew it reopens": (
-        (*DONE, word("pending", 1)), "pending", None, "completed, counts, reopened"),
-    "who knew an alternate, too": (
-        (ANN, claim("bob", 2), done("bob", 2), done("ann", 1), word("blocked", 3)),
+    "setting in_progress keeps the holder": ((ANN, set_status("in_progress")), "in_progress", 0, "holds, counts"),
+    "pending that cites the claim frees": ((ANN, set_status("pending", 0)), "pending", None, "freed, counts"),
+    "pending that does not cite the claim does not free": (
+        (ANN, set_status("pending")), "claimed", 0, "holds, claimed meanwhile"),
+    "an unset status is pending": ((set_status("blocked"), set_status("")), "pending", None, "counts, counts"),
+    "cancelling need not cite the claim": ((ANN, set_status("cancelled")), "cancelled", None, "cancelled, counts"),
+    "a result survives a concurrent status": (
+        (*DONE, set_status("cancelled")), "completed", None, "completed, counts, completed meanwhile"),
+    "a result survives a repeated completion": (
+        (*DONE, set_status("completed", 1)), "completed", None, "completed, counts, completed meanwhile"),
+    "a status that cites the result reopens": (
+        (*DONE, set_status("pending", 1)), "pending", None, "completed, counts, reopened"),
+    "a status that cites an alternate reopens": (
+        (ANN, claim("bob", 2), done("bob", 2), done("ann", 1), set_status("blocked", 3)),
         "blocked", None, "taken over, completed, counts, alternate, reopened"),
     "work from before a reopening does not complete": (
-        (ANN, claim("bob", 2), done("ann", 1), word("pending", 2), done("bob", 2)),
+        (ANN, claim("bob", 2), done("ann", 1), set_status("pending", 2), done("bob", 2)),
         "pending", None, "taken over, completed, counts, reopened, alternate"),
-    "but what was claimed after it does": (
-        (*DONE, word("pending", 1), claim("bob", 2), done("bob", 2)),
+    "work claimed after a reopening completes": (
+        (*DONE, set_status("pending", 1), claim("bob", 2), done("bob", 2)),
         "completed", None, "completed, counts, reopened, completed, counts"),
     "a claim on what has ended uses up its number": (
-        (*DONE, claim("bob", 2), word("pending", 1), claim("bob", 2)),
+        (*DONE, claim("bob", 2), set_status("pending", 1), claim("bob", 2)),
         "pending", None, "completed, counts, completed, reopened, lost"),
     "a claim that comes late undoes no work that was claimed after a reopening": (
-        (*DONE, claim("bob", 2), word("pending", 1), claim("ann", 2), done("ann", 2)),
+        (*DONE, claim("bob", 2), set_status("pending", 1), claim("ann", 2), done("ann", 2)),
         "completed", None, "completed, counts, completed, reopened, lost, counts"),
 }  # fmt: skip
 
 
 @pytest.mark.parametrize("rule", RULES)
 def test_rule(rule: str) -> None:
-    story, status, holder, told = RULES[rule]
-    found = summary(story)
-    assert (found["status"], found["holder"]) == (status, holder)
-    assert found["told"] == (told.split(", ") if told else [])
-    assert found == naive(story)
+    history, status, holder, outcomes = RULES[rule]
+    result = summary(history)
+    assert (result["status"], result["holder"]) == (status, holder)
+    assert result["told"] == (outcomes.split(", ") if outcomes else [])
+    assert result == naive(history)
 
 
 def test_failures_and_takeovers_are_counted_until_a_forced_release() -> None:
-    story = [ANN, fail("ann", 1), claim("bob", 2), claim("cec", 3)]
-    assert course_of(story).failures == course_of(story).lapses == 1
-    assert course_of([*story, word("pending", 3)]).failures == 0
-    assert course_of([*story, word("pending", 3)]).lapses == 0
+    history = [ANN, fail("ann", 1), claim("bob", 2), claim("cec", 3)]
+    assert state_of(history).failures == state_of(history).lapses == 1
+    assert state_of([*history, set_status("pending", 3)]).failures == 0
+    assert state_of([*history, set_status("pending", 3)]).lapses == 0
 
 
 def test_the_holders_token_is_the_greatest() -> None:
-    story = [ANN, claim("bob", 1), claim("cec", 2), claim("bob", 2)]
-    course = course_of(story)
+    history = [ANN, claim("bob", 1), claim("cec", 2), claim("bob", 2)]
+    state = state_of(history)
 
-    def place(n: int) -> tuple[bytes, int, bytes]:
-        return author(story[n - 1]), n, b""
+    def entry_order(n: int) -> tuple[bytes, int, bytes]:
+        return author(history[n - 1]), n, b""
 
-    tokens = {token_of(step, place): step for step in course.claims.values()}
+    tokens = {token_of(step, entry_order): step for step in state.claims.values()}
     assert len(tokens) == 4
     assert {len(token) for token in tokens} == {40}
-    assert tokens[max(tokens)] is course.holder
+    assert tokens[max(tokens)] is state.holder
 
 
 # -- all of them, in any order
 
 
 @define
-class Task:
-    """What a story has come to so far; acts are named by their places."""
+class Model:
+    """The naive model's state so far; actions are identified by their index."""
 
-    story: Sequence[Act]
-    told: list[str] = field(factory=list)
+    history: Sequence[Action]
+    outcomes: list[str] = field(factory=list)
     status: str = "pending"
     holder: int | None = None
     result: int | None = None
@@ -224,130 +224,130 @@ class Task:
     def free(self) -> str:
         return "blocked" if self.status == "blocked" else "pending"
 
-    def holds(self, act: Act) -> bool:
-        """Whether it is the holder's claim on which *act* reports."""
-        return self.holder is not None and self.claims.get((act.who, act.attempt)) == self.holder
+    def holds(self, action: Action) -> bool:
+        """Return whether *action* reports on the holder's claim."""
+        return self.holder is not None and self.claims.get((action.agent, action.attempt)) == self.holder
 
-    def gives_back(self, act: Act) -> bool:
-        if self.holder is None or self.holder not in act.cites:
+    def releases(self, action: Action) -> bool:
+        if self.holder is None or self.holder not in action.cites:
             return False
-        return act.approves or self.story[self.holder].who == act.who
+        return action.approves or self.history[self.holder].agent == action.agent
 
-    def undoes(self, act: Act) -> bool:
-        """Whether a word knows a result that could complete the task now."""
-        known = [n for n in (self.result, *self.alternates) if n in act.cites and n is not None]
-        return act.status != "completed" and any(map(self.is_new, known))
+    def undoes(self, action: Action) -> bool:
+        """Return whether a status change cites a result that could complete the task now."""
+        known = [n for n in (self.result, *self.alternates) if n in action.cites and n is not None]
+        return action.status != "completed" and any(map(self.is_new, known))
 
     def is_new(self, n: int) -> bool:
         """Whether the work of result *n* was claimed after the last reopening."""
-        return self.claims[self.story[n].who, self.story[n].attempt] > self.reopened
+        return self.claims[self.history[n].agent, self.history[n].attempt] > self.reopened
 
 
 FREE, ENDED = ("", "pending", "ready"), ("completed", "failed", "cancelled", "expired")
-When = Callable[[Task, Act], object]
-Then = Callable[[Task, Act, int], dict[str, object]]
+When = Callable[[Model, Action], object]
+Then = Callable[[Model, Action, int], dict[str, object]]
 
 
-def same(_task: Task, _act: Act, _at: int) -> dict[str, object]:
+def unchanged(_task: Model, _action: Action, _at: int) -> dict[str, object]:
     return {}
 
 
-#: What is done, if, what it comes to, what the holder is told, what is different then. The first
-#: row counts; where it comes to "reopened", the next one that fits does as well.
+#: Columns: operation, condition, its outcome, the holder's outcome, and the state change. The first
+#: matching row applies; if its outcome is "reopened", the next matching one applies too.
 TABLE: tuple[tuple[str, When, str, str, Then], ...] = (
-    ("claim", lambda t, a: a.attempt > t.top + 1_000, "refused", "", same),
+    ("claim", lambda t, a: a.attempt > t.top + 1_000, "refused", "", unchanged),
     ("claim", lambda t, _: t.status in ENDED, "{status}", "",
         lambda t, a, _: {"top": max(t.top, a.attempt)}),
-    ("claim", lambda t, a: a.attempt <= t.top, "lost", "", same),
+    ("claim", lambda t, a: a.attempt <= t.top, "lost", "", unchanged),
     ("claim", lambda t, _: t.holder is None, "holds", "",
         lambda _t, a, at: {"status": "claimed", "holder": at, "top": a.attempt}),
     ("claim", lambda *_: True, "holds", "taken over", lambda t, a, at: {
         "status": "claimed", "holder": at, "top": a.attempt, "lapses": t.lapses + 1}),
-    ("release", Task.gives_back, "counts", "released", lambda t, *_: {"status": t.free()}),
-    ("fail", Task.holds, "counts", "failed",
+    ("release", Model.releases, "counts", "released", lambda t, *_: {"status": t.free()}),
+    ("fail", Model.holds, "counts", "failed",
         lambda t, *_: {"status": t.free(), "failures": t.failures + 1}),
-    ("done", lambda t, a: (a.who, a.attempt) not in t.claims, "refused", "", same),
-    ("done", lambda t, a: t.result is not None or t.claims[a.who, a.attempt] < t.reopened,
+    ("done", lambda t, a: (a.agent, a.attempt) not in t.claims, "refused", "", unchanged),
+    ("done", lambda t, a: t.result is not None or t.claims[a.agent, a.attempt] < t.reopened,
         "alternate", "",
         lambda t, _, at: {"alternates": [*t.alternates, at]}),
     ("done", lambda *_: True, "counts", "completed",
         lambda _t, _a, at: {"status": "completed", "result": at}),
-    ("word", lambda t, a: t.result is not None and not t.undoes(a), "completed meanwhile", "",
-        same),
-    ("word", lambda t, _: t.result is not None, "reopened", "", lambda t, _, at: {
+    ("status", lambda t, a: t.result is not None and not t.undoes(a), "completed meanwhile", "",
+        unchanged),
+    ("status", lambda t, _: t.result is not None, "reopened", "", lambda t, _, at: {
         "alternates": [*t.alternates, t.result], "result": None, "reopened": at}),
-    ("word", lambda t, a: a.status in FREE and t.holder is not None and t.holder not in a.cites,
-        "claimed meanwhile", "", same),
-    ("word", lambda _, a: a.status in FREE, "counts", "freed",
+    ("status", lambda t, a: a.status in FREE and t.holder is not None and t.holder not in a.cites,
+        "claimed meanwhile", "", unchanged),
+    ("status", lambda _, a: a.status in FREE, "counts", "freed",
         lambda _t, a, _: {"status": a.status or "pending", "failures": 0, "lapses": 0}),
-    ("word", lambda _, a: a.status in ENDED, "counts", "{new}",
+    ("status", lambda _, a: a.status in ENDED, "counts", "{new}",
         lambda _t, a, _: {"status": a.status}),
-    ("word", lambda *_: True, "counts", "", lambda _t, a, _: {"status": a.status}),
-    ("", lambda *_: True, "counts", "", same),
+    ("status", lambda *_: True, "counts", "", lambda _t, a, _: {"status": a.status}),
+    ("", lambda *_: True, "counts", "", unchanged),
 )  # fmt: skip
 
 
-def naive(story: Sequence[Act]) -> dict[str, object]:
-    """The rules of docs/internals/formats/log.md as a decision table."""
-    task = Task(story)
-    for at, act in enumerate(story):
-        came_to = ""
-        for what, when, comes_to, holder_is_told, then in TABLE:
-            if not act.what.startswith(what) or not when(task, act):
+def naive(history: Sequence[Action]) -> dict[str, object]:
+    """Apply the rules of docs/internals/formats/log.md as a decision table."""
+    task = Model(history)
+    for at, action in enumerate(history):
+        outcome = ""
+        for operation, when, new_outcome, holder_outcome, then in TABLE:
+            if not action.operation.startswith(operation) or not when(task, action):
                 continue
-            came_to = came_to or comes_to.format(status=task.status)
-            changes = then(task, act, at)
-            if holder_is_told:
+            outcome = outcome or new_outcome.format(status=task.status)
+            changes = then(task, action, at)
+            if holder_outcome:
                 if task.holder is not None:
-                    task.told[task.holder] = holder_is_told.format(new=act.status)
+                    task.outcomes[task.holder] = holder_outcome.format(new=action.status)
                 task.holder = None
             task = evolve(task, **changes)
-            if comes_to != "reopened":
+            if new_outcome != "reopened":
                 break
-        task.told.append(came_to)
-        if act.what == "claim" and came_to != "refused":
-            task.claims[act.who, act.attempt] = at
+        task.outcomes.append(outcome)
+        if action.operation == "claim" and outcome != "refused":
+            task.claims[action.agent, action.attempt] = at
     return {
         "status": task.status,
         "holder": task.holder,
         "result": task.result,
         "alternates": task.alternates,
         "counts": (task.failures, task.lapses, task.top),
-        "told": task.told,
+        "told": task.outcomes,
     }
 
 
-ACTS = st.builds(
-    Act,
-    who=st.sampled_from(["ann", "bob", "cec"]),
-    what=st.sampled_from(["claim", "claim", "release", "done", "fail", "word", "word"]),
+ACTIONS = st.builds(
+    Action,
+    agent=st.sampled_from(["ann", "bob", "cec"]),
+    operation=st.sampled_from(["claim", "claim", "release", "done", "fail", "status", "status"]),
     attempt=st.sampled_from([1, 2, 3, 4, 1_500]),
     status=st.sampled_from(["", "pending", "in_progress", "blocked", "completed", "cancelled"]),
     cites=st.sets(st.integers(0, 11), max_size=3).map(lambda found: tuple(sorted(found))),
     approves=st.booleans(),
 )
-STORIES = st.lists(ACTS, max_size=12).map(
-    lambda story: [
-        act._replace(cites=tuple(at for at in act.cites if at < place))
-        for place, act in enumerate(story)
+HISTORIES = st.lists(ACTIONS, max_size=12).map(
+    lambda history: [
+        action._replace(cites=tuple(at for at in action.cites if at < place))
+        for place, action in enumerate(history)
     ]
 )
 
 
-@given(STORIES, st.randoms(use_true_random=False))
-def test_replicas_agree_on_task_state_in_any_order(story: list[Act], random: Random) -> None:
-    order = list(range(len(story)))
+@given(HISTORIES, st.randoms(use_true_random=False))
+def test_replicas_agree_on_task_state_in_any_order(history: list[Action], random: Random) -> None:
+    order = list(range(len(history)))
     random.shuffle(order)
-    assert summary(story, order) == summary(story) == naive(story)
+    assert summary(history, order) == summary(history) == naive(history)
 
 
 def test_every_order_of_a_race_gives_the_same_state() -> None:
-    story = [ANN, claim("bob", 1), done("bob", 1), release("bob", 1), word("pending", 0)]
-    for order in permutations(range(len(story))):
-        assert summary(story, order) == naive(story)
+    history = [ANN, claim("bob", 1), done("bob", 1), release("bob", 1), set_status("pending", 0)]
+    for order in permutations(range(len(history))):
+        assert summary(history, order) == naive(history)
 
 
-@given(STORIES)
-def test_packed_record_keeps_its_steps(story: list[Act]) -> None:
-    record = Worknode(steps=steps_of(story))
+@given(HISTORIES)
+def test_packed_record_keeps_its_steps(history: list[Action]) -> None:
+    record = Worknode(steps=steps_of(history))
     assert unpack_record(pack_record(record)) == record

@@ -11,8 +11,8 @@ from crdt.text import has_conflict
 from mesh.worknode.text_versions import VERSION_CELLS, TextHistory, live_versions, new_version
 
 FIELD, BASE = "description", [f"old {n}" for n in range(6)]
-REPLICA, PLACE = st.integers(0, 2), st.integers(0, 20)
-STEPS = st.lists(st.tuples(st.sampled_from(["insert", "replace", "sync"]), REPLICA, PLACE))
+REPLICA, POSITION = st.integers(0, 2), st.integers(0, 20)
+STEPS = st.lists(st.tuples(st.sampled_from(["insert", "replace", "sync"]), REPLICA, POSITION))
 
 
 def read(edits):
@@ -22,8 +22,8 @@ def read(edits):
     cells = {VERSION_CELLS[FIELD]: DotCell(live)}
     texts = ["\n".join(BASE), *(edits[dot][0] for dot in sorted(edits))]
     payloads = [ops.Register(ops.NS_PLAIN, FIELD, text) for text in texts]
-    payloads += [ops.MultiValue(*VERSION_CELLS[FIELD][:2], one[1], ()) for one in edits.values()]
-    history = TextHistory(FIELD, [SimpleNamespace(payload=one) for one in payloads])
+    payloads += [ops.MultiValue(*VERSION_CELLS[FIELD][:2], item[1], ()) for item in edits.values()]
+    history = TextHistory(FIELD, [SimpleNamespace(payload=item) for item in payloads])
     versions = live_versions(cells, FIELD, texts[-1])
     return cells, texts[-1], history.merged(versions) if versions else texts[-1]
 
@@ -31,14 +31,14 @@ def read(edits):
 @given(STEPS)
 def test_replicas_converge_and_lose_no_edit(steps):
     replicas, added, removed = [{}, {}, {}], set(BASE), set()
-    for dot, (action, who, place) in enumerate(steps):
-        edits = replicas[who]
+    for dot, (action, replica_index, position) in enumerate(steps):
+        edits = replicas[replica_index]
         if action == "sync":
-            edits.update(replicas[place % 3])
+            edits.update(replicas[position % 3])
             continue
         cells, stored, text = read(edits)
         lines = text.split("\n")
-        at = place % len(lines)
+        at = position % len(lines)
         if action == "replace" and lines[at][:1].isalpha():
             removed.add(lines.pop(at))
         added.add(f"new {dot}")

@@ -12,16 +12,16 @@ from mesh.worknode.task_state import TaskState
 AT_MS = 1_000_000
 
 
-def until_ms(said: str | None, *, status: str = "pending", top: int = 2) -> int:
-    """With a course that is free here, and *said* in the register by who gave it back."""
-    course = TaskState(lambda _: (b"", 0, b""), status=status, top=top)
-    cell = RegisterCell(hlc=AT_MS << COUNTER_BITS, dot=1, value=said)
-    return _in_transit_ms(cell, course)
+def until_ms(stored: str | None, *, status: str = "pending", top: int = 2) -> int:
+    """Return the deferral of a task that is free here, but whose status register is *stored*."""
+    state = TaskState(lambda _: (b"", 0, b""), status=status, top=top)
+    cell = RegisterCell(hlc=AT_MS << COUNTER_BITS, dot=1, value=stored)
+    return _in_transit_ms(cell, state)
 
 
-@pytest.mark.parametrize("said", ["completed", "claimed", "cancelled"])
-def test_release_citing_missing_entries_defers_the_task(said: str) -> None:
-    assert until_ms(said) == AT_MS + IN_TRANSIT_MS
+@pytest.mark.parametrize("stored", ["completed", "claimed", "cancelled"])
+def test_release_citing_missing_entries_defers_the_task(stored: str) -> None:
+    assert until_ms(stored) == AT_MS + IN_TRANSIT_MS
 
 
 def test_released_task_is_available_immediately() -> None:

@@ -48,7 +48,7 @@ def a_node() -> Node:
     return node_of(mesh, mesh.root)
 
 
-def made(node: Node, title: str, *, under: bytes | None = None, kind: str = "task") -> bytes:
+def create_item(node: Node, title: str, *, under: bytes | None = None, kind: str = "task") -> bytes:
     parent = node.replica.store.root if under is None else under
     key = title.encode()[:64]
     child = worknode_id(parent, CLASS_SHARED, key)
@@ -68,8 +68,8 @@ def test_the_root_is_the_mesh_itself() -> None:
 
 def test_a_task_shows_the_documented_keys_as_json() -> None:
     node = a_node()
-    project = made(node, "Engine/room", kind="project")
-    task = made(node, "Fix it", under=project)
+    project = create_item(node, "Engine/room", kind="project")
+    task = create_item(node, "Fix it", under=project)
     node.write(
         SetRegister(task, NS_PLAIN, "priority", 1),
         SetRegister(task, NS_PLAIN, "due", (4, 0)),
@@ -102,14 +102,14 @@ def test_a_task_shows_the_documented_keys_as_json() -> None:
 
 def test_by_gives_the_name_of_a_member() -> None:
     node = a_node()
-    task = made(node, "x")
+    task = create_item(node, "x")
     view = worknode_view(node.replica, task, label=lambda author: "ana")
     assert view["created"]["by"] == f"ana ({node.signer.public.hex()[:8]})"
 
 
 def test_pending_rows_overlay_the_sealed_state() -> None:
     node = a_node()
-    task = made(node, "x")
+    task = create_item(node, "x")
     node.write(SetRegister(task, NS_WORK, "progress", 10))
     node.tick(5)
     node.write(
@@ -134,7 +134,7 @@ def test_concurrent_values_of_a_multi_value_field_all_show() -> None:
     signers = [SeedSigner(seed(name)) for name in ("one", "other")]
     grants = [admit(mesh, signer.public) for signer in signers]
     first, second = (node_of(mesh, signer, grants) for signer in signers)
-    task = made(first, "x")
+    task = create_item(first, "x")
     second.receive(first.log()[3:])
     first.write(SetMulti(task, NS_PLAIN, "name", "a"))
     second.write(SetMulti(task, NS_PLAIN, "name", "b"))
@@ -144,7 +144,7 @@ def test_concurrent_values_of_a_multi_value_field_all_show() -> None:
 
 def test_unset_registers_and_emptied_sets_do_not_show() -> None:
     node = a_node()
-    task = made(node, "x")
+    task = create_item(node, "x")
     node.write(SetRegister(task, NS_PLAIN, "due", (4, 0)), AddToSet(task, NS_PLAIN, "labels", "a"))
     node.write(
         SetRegister(task, NS_PLAIN, "due", None), RemoveFromSet(task, NS_PLAIN, "labels", "a")
@@ -154,7 +154,7 @@ def test_unset_registers_and_emptied_sets_do_not_show() -> None:
 
 def test_two_cells_of_one_name_show_beside_each_other() -> None:
     node = a_node()
-    task = made(node, "x")
+    task = create_item(node, "x")
     node.write(
         SetRegister(task, NS_PLAIN, "status", "mine"),
         SetRegister(task, NS_WORK, "status", "completed"),
@@ -166,14 +166,14 @@ def test_two_cells_of_one_name_show_beside_each_other() -> None:
 
 def test_interface_fields_are_hidden() -> None:
     node = a_node()
-    task = made(node, "x")
+    task = create_item(node, "x")
     node.write(SetRegister(task, NS_PLAIN, "_import", 1))
     assert set(worknode_view(node.replica, task)["fields"]) == {"title"}
 
 
 def test_a_record_appended_twice_with_its_own_time_shows_once() -> None:
     node = a_node()
-    task = made(node, "x")
+    task = create_item(node, "x")
     comment = (1, ("at", (4, 0)), ("author", "ana"), ("text", "hi"))
     node.write(*[Append(task, NS_COMMENT, "comments", comment)] * 2)
     assert worknode_view(node.replica, task)["fields"]["comments"] == [
@@ -182,21 +182,21 @@ def test_a_record_appended_twice_with_its_own_time_shows_once() -> None:
 
 
 def titles(node: Node, under: bytes | None = None, *, depth_max: int | None = None) -> list[str]:
-    """Of all that exists below *under*, as the walk comes to it."""
-    top = node.replica.store.root if under is None else under
-    found = walk(node.replica.store, top, depth_max=depth_max)
-    return [title_of(node.replica, at) for _, at in found]
+    """Return the titles of all items below *under*, in walk order."""
+    start = node.replica.store.root if under is None else under
+    walked = walk(node.replica.store, start, depth_max=depth_max)
+    return [title_of(node.replica, at) for _, at in walked]
 
 
 def test_a_walk_is_depth_first_in_the_order_of_creation() -> None:
     node = a_node()
-    one = made(node, "1", kind="project")
-    two = made(node, "2", kind="project")
-    made(node, "1.1", under=one)
-    made(node, "2.1", under=two)
-    made(node, "1.2", under=one)
+    first = create_item(node, "1", kind="project")
+    two = create_item(node, "2", kind="project")
+    create_item(node, "1.1", under=first)
+    create_item(node, "2.1", under=two)
+    create_item(node, "1.2", under=first)
     assert titles(node) == ["1", "1.1", "1.2", "2", "2.1"]
-    assert titles(node, one) == ["1.1", "1.2"]
+    assert titles(node, first) == ["1.1", "1.2"]
     assert titles(node, depth_max=1) == ["1", "2"]
     assert titles(node, depth_max=0) == []
     assert [depth for depth, _ in walk(node.replica.store, node.replica.store.root)] == [
@@ -210,7 +210,7 @@ def test_a_walk_is_depth_first_in_the_order_of_creation() -> None:
 
 def test_positions_come_before_the_order_of_creation() -> None:
     node = a_node()
-    first, second = made(node, "1"), made(node, "2")
+    first, second = create_item(node, "1"), create_item(node, "2")
     node.write(Move(first, node.replica.store.root, b"\x80"))
     node.write(Move(second, node.replica.store.root, b"\x40"))
     assert titles(node) == ["2", "1"]
@@ -218,8 +218,8 @@ def test_positions_come_before_the_order_of_creation() -> None:
 
 def test_archived_items_are_listed_under_the_trash() -> None:
     node = a_node()
-    project = made(node, "p", kind="project")
-    task = made(node, "t", under=project)
+    project = create_item(node, "p", kind="project")
+    task = create_item(node, "t", under=project)
     node.write(Move(project, TRASH))
     view = worknode_view(node.replica, task)
     assert (view["archived"], view["path"]) == (True, "/.trash/p/t")
@@ -229,12 +229,12 @@ def test_archived_items_are_listed_under_the_trash() -> None:
 
 
 def test_path_restarts_at_the_depth_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Else a chain of 4,000 that a member signed made 100 views of its end take 3.5 s."""
+    """Regression: with a chain of 4,000 items, 100 views of its end took 3.5 s."""
     monkeypatch.setattr(names, "PATH_NAMES_MAX", 2)
     node = a_node()
-    chain = [made(node, "1")]
+    chain = [create_item(node, "1")]
     for number in range(2, 6):
-        chain.append(made(node, str(number), under=chain[-1]))
+        chain.append(create_item(node, str(number), under=chain[-1]))
     views = Views(node.replica)
     expected = ["/acme/1", "/acme/1/2", "/…/3", "/…/3/4", "/…/5"]
     for order in (chain, chain[::-1]):

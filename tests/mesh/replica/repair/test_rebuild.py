@@ -57,8 +57,8 @@ def rebuilt(host: Host, *, is_damaged: bool = False, **meta: bytes) -> Rebuilt:
     return rebuild(remains, author=author, mode=WAIT_FOR_ALL, is_signed=is_signed)
 
 
-def put_back() -> tuple[World, Host]:
-    """Bob, whose copy is from before his first entry, has written one that nobody has."""
+def restored_host() -> tuple[World, Host]:
+    """Return Bob, restored to before his first entry, after he wrote one that no peer has."""
     world = World(seed=3)
     world.join("bob", by="ann")
     check.converges(world)
@@ -77,7 +77,7 @@ def put_back() -> tuple[World, Host]:
 
 
 def test_intact_home_without_a_sent_mark_has_sent_nothing() -> None:
-    _, bob = put_back()
+    _, bob = restored_host()
     assert bob.store.meta("sent") is None
     result = rebuilt(bob)
     assert result.kept == 1
@@ -86,14 +86,14 @@ def test_intact_home_without_a_sent_mark_has_sent_nothing() -> None:
 
 
 def test_unreadable_sent_mark_assumes_entries_were_sent() -> None:
-    _, bob = put_back()
+    _, bob = restored_host()
     result = rebuilt(bob, sent=b"\xc1")
     assert result.kept == 0
     assert result.entries == bob.store.last_n()
 
 
 def test_damaged_home_keeps_entries_that_extend_its_log() -> None:
-    _, bob = put_back()
+    _, bob = restored_host()
     assert rebuilt(bob, is_damaged=True).kept == 0
 
 
@@ -107,13 +107,13 @@ def test_the_genesis_stays_in_its_place() -> None:
     assert store.entry(1) == ann.store.entry(1)
 
 
-# By hand: what can be read of Bob's home, who has written his `Stage` entry and two more.
+# Built directly: the salvaged contents of Bob's home, with his first entry and two more.
 
 
-def read_of(stage: Stage, *entries: Entry, **what: object) -> Remains:
+def salvaged_home(scenario: Stage, *entries: Entry, **overrides: object) -> Remains:
     fields = {
-        "mesh_id": stage.mesh.id,
-        "entries": [*stage.node.log(), *entries],
+        "mesh_id": scenario.mesh.id,
+        "entries": [*scenario.node.log(), *entries],
         "meta": {"sent": encode((0, 9)), "name": b"bob"},
         "pending": [(4, b"row")],
         "peers": [(b"p" * 32, b"peer")],
@@ -121,12 +121,12 @@ def read_of(stage: Stage, *entries: Entry, **what: object) -> Remains:
         "unreadable": 0,
         "is_damaged": False,
     }
-    return Remains(**(fields | what))  # type: ignore[arg-type]
+    return Remains(**(fields | overrides))  # type: ignore[arg-type]
 
 
-def made_of(stage: Stage, found: Remains, *, signed: bool = True) -> Rebuilt:
-    author = stage.bob.author
-    return rebuild(found, author=author, mode=WAIT_FOR_ONE, is_signed=lambda entry: signed)
+def rebuild_as_bob(scenario: Stage, salvaged: Remains, *, signed: bool = True) -> Rebuilt:
+    author = scenario.bob.author
+    return rebuild(salvaged, author=author, mode=WAIT_FOR_ONE, is_signed=lambda entry: signed)
 
 
 def metas(result: Rebuilt) -> dict[str, bytes]:
@@ -138,19 +138,19 @@ def logged(result: Rebuilt) -> list[bytes]:
 
 
 def test_intact_home_is_copied_completely() -> None:
-    stage = Stage()
-    result = made_of(stage, read_of(stage))
+    scenario = Stage()
+    result = rebuild_as_bob(scenario, salvaged_home(scenario))
     entries = [r for r in result.records if isinstance(r, PutEntry)]
     assert [(r.n, r.entry, r.own) for r in entries] == [
-        (n, entry, entry.header.author == stage.bob.author)
-        for n, entry in enumerate(stage.node.log(), start=1)
+        (n, entry, entry.header.author == scenario.bob.author)
+        for n, entry in enumerate(scenario.node.log(), start=1)
     ]
-    assert [set(r.touched) for r in entries] == [set(), set(), {stage.task}]
+    assert [set(r.touched) for r in entries] == [set(), set(), {scenario.task}]
     assert (result.entries, result.kept, result.unreadable, result.waits) == (3, 0, 0, True)
     assert metas(result) == {
         "sent": encode((0, 9)),
         "name": b"bob",
-        "mesh_id": stage.mesh.id,
+        "mesh_id": scenario.mesh.id,
         META_RECOVER: WAIT_FOR_ONE,
     }
     assert result.records[-3:] == (
@@ -161,100 +161,100 @@ def test_intact_home_is_copied_completely() -> None:
 
 
 def test_unsent_own_entries_are_set_aside() -> None:
-    stage = Stage()
-    more = [stage.bob.data(put(stage.task, "f", at)) for at in range(2)]
-    grant = stage.bob.grant(b"k" * 32)
+    scenario = Stage()
+    extra = [scenario.bob.data(put(scenario.task, "f", at)) for at in range(2)]
+    grant = scenario.bob.grant(b"k" * 32)
     meta = {"sent": encode((0, 2))}
-    result = made_of(stage, read_of(stage, *more, grant, meta=meta))
+    result = rebuild_as_bob(scenario, salvaged_home(scenario, *extra, grant, meta=meta))
     assert (result.entries, result.kept) == (4, 2)
-    assert metas(result)[META_KEPT] == encode_set_aside([more[1], grant])
-    assert more[0].id in logged(result)
-    # What a damaged home has lost may stand between: nothing is set aside that has its place.
-    damaged = made_of(stage, read_of(stage, *more, grant, meta=meta, is_damaged=True))
+    assert metas(result)[META_KEPT] == encode_set_aside([extra[1], grant])
+    assert extra[0].id in logged(result)
+    # A damaged home may have lost entries in between, so none that fits the log is set aside.
+    damaged = rebuild_as_bob(scenario, salvaged_home(scenario, *extra, grant, meta=meta, is_damaged=True))
     assert (damaged.entries, damaged.kept) == (6, 0)
 
 
 def test_out_of_order_entries_are_placed_correctly() -> None:
-    stage = Stage()
-    more = [stage.bob.data(put(stage.task, "f", at)) for at in range(3)]
-    found = read_of(stage)
-    mixed = evolve(found, entries=[more[2], more[0], *reversed(found.entries), more[1]])
-    result = made_of(stage, mixed)
+    scenario = Stage()
+    extra = [scenario.bob.data(put(scenario.task, "f", at)) for at in range(3)]
+    salvaged = salvaged_home(scenario)
+    shuffled = evolve(salvaged, entries=[extra[2], extra[0], *reversed(salvaged.entries), extra[1]])
+    result = rebuild_as_bob(scenario, shuffled)
     assert (result.entries, result.kept) == (6, 0)
     numbers = [r.n for r in result.records if isinstance(r, PutEntry)]
     assert numbers == list(range(1, 7))
 
 
 def test_only_own_disconnected_entries_are_kept() -> None:
-    stage = Stage()
-    stage.bob.data(put(stage.task, "f", 1))
-    mine = stage.bob.data(put(stage.task, "f", 2))
-    carol = hand(stage.mesh, "carol").data(put(stage.task, "f", 3))
-    result = made_of(stage, read_of(stage, mine, carol, is_damaged=True))
-    assert metas(result)[META_KEPT] == encode_set_aside([mine])
+    scenario = Stage()
+    scenario.bob.data(put(scenario.task, "f", 1))
+    own_entry = scenario.bob.data(put(scenario.task, "f", 2))
+    carol = hand(scenario.mesh, "carol").data(put(scenario.task, "f", 3))
+    result = rebuild_as_bob(scenario, salvaged_home(scenario, own_entry, carol, is_damaged=True))
+    assert metas(result)[META_KEPT] == encode_set_aside([own_entry])
     assert (result.entries, result.kept) == (3, 1)
 
 
 def test_signed_entries_set_aside_by_an_earlier_repair_are_kept() -> None:
-    stage = Stage()
-    kept = stage.bob.data(put(stage.task, "f", 1))
-    meta = {"sent": encode((0, 9)), META_KEPT: encode_set_aside([kept, stage.first])}
-    found = read_of(stage, meta=meta)
-    assert metas(made_of(stage, found))[META_KEPT] == encode_set_aside([kept])
-    assert META_KEPT not in metas(made_of(stage, found, signed=False))
-    broken = evolve(found, meta={**meta, META_KEPT: b"\xc1"}, unreadable=2)
-    result = made_of(stage, broken)
+    scenario = Stage()
+    set_aside = scenario.bob.data(put(scenario.task, "f", 1))
+    meta = {"sent": encode((0, 9)), META_KEPT: encode_set_aside([set_aside, scenario.first])}
+    salvaged = salvaged_home(scenario, meta=meta)
+    assert metas(rebuild_as_bob(scenario, salvaged))[META_KEPT] == encode_set_aside([set_aside])
+    assert META_KEPT not in metas(rebuild_as_bob(scenario, salvaged, signed=False))
+    broken = evolve(salvaged, meta={**meta, META_KEPT: b"\xc1"}, unreadable=2)
+    result = rebuild_as_bob(scenario, broken)
     assert (result.unreadable, result.kept) == (3, 0)
     assert META_KEPT not in metas(result)
 
 
-def alone(stage: Stage, **what: object) -> Remains:
-    """A founder's home: the genesis and what its one member wrote."""
-    root = stage.root.data(put(stage.task, "f", 1))
-    fields = {"entries": [stage.mesh.genesis, root], "peers": (), "meta": {}}
-    return read_of(stage, **(fields | what))
+def lone_founder(scenario: Stage, **overrides: object) -> Remains:
+    """Return a founder's home with the genesis and the entries of its only member."""
+    root = scenario.root.data(put(scenario.task, "f", 1))
+    fields = {"entries": [scenario.mesh.genesis, root], "peers": (), "meta": {}}
+    return salvaged_home(scenario, **(fields | overrides))
 
 
-def founders(stage: Stage, found: Remains) -> Rebuilt:
-    author = stage.root.author
-    return rebuild(found, author=author, mode=WAIT_FOR_ALL, is_signed=lambda entry: True)
+def rebuild_as_founder(scenario: Stage, salvaged: Remains) -> Rebuilt:
+    author = scenario.root.author
+    return rebuild(salvaged, author=author, mode=WAIT_FOR_ALL, is_signed=lambda entry: True)
 
 
 def test_home_without_known_peers_does_not_wait() -> None:
-    stage = Stage()
+    scenario = Stage()
     blocked = {META_BLOCKED: b"because", META_RECOVER: b"", "sent": encode((0, 0))}
-    found = alone(stage, meta=blocked, entries=[stage.mesh.genesis])
-    result = founders(stage, found)
+    salvaged = lone_founder(scenario, meta=blocked, entries=[scenario.mesh.genesis])
+    result = rebuild_as_founder(scenario, salvaged)
     assert not result.waits
-    assert metas(result) == {"sent": encode((0, 0)), "mesh_id": stage.mesh.id}
-    for more in (
+    assert metas(result) == {"sent": encode((0, 0)), "mesh_id": scenario.mesh.id}
+    for extra in (
         {"peers": [(b"p" * 32, b"peer")]},
         {"unreadable": 1},
         {"meta": {"sent": encode((1, 0))}},
         {"meta": {"sent": b"\xc1"}},
         {"is_damaged": True, "meta": {}},
-        {"is_damaged": True, "entries": stage.node.log()[:2]},
-        # Another is a member, though nothing was sent and nothing is set aside.
-        {"is_damaged": True, "entries": stage.node.log()[:2], "meta": {"sent": encode((0, 0))}},
-        {"entries": stage.node.log()[:2]},
+        {"is_damaged": True, "entries": scenario.node.log()[:2]},
+        # There is another member, although nothing was sent and nothing is set aside.
+        {"is_damaged": True, "entries": scenario.node.log()[:2], "meta": {"sent": encode((0, 0))}},
+        {"entries": scenario.node.log()[:2]},
     ):
-        result = founders(stage, evolve(found, **more))
-        assert result.waits, more
+        result = rebuild_as_founder(scenario, evolve(salvaged, **extra))
+        assert result.waits, extra
         assert metas(result)[META_RECOVER] == WAIT_FOR_ALL
 
 
 def test_lone_founder_waits_if_own_entries_are_set_aside() -> None:
-    stage = Stage()
-    result = founders(stage, alone(stage))
+    scenario = Stage()
+    result = rebuild_as_founder(scenario, lone_founder(scenario))
     assert (result.entries, result.kept, result.waits) == (1, 1, True)
 
 
 def test_sent_marks_are_two_numbers_or_unknown() -> None:
-    stage = Stage()
+    scenario = Stage()
 
     def marks(data: bytes | None, *, is_damaged: bool = False) -> tuple[int, int] | None:
         meta = {} if data is None else {"sent": data}
-        return sent_heights(read_of(stage, meta=meta, is_damaged=is_damaged))
+        return sent_heights(salvaged_home(scenario, meta=meta, is_damaged=is_damaged))
 
     assert marks(encode((3, 4))) == (3, 4)
     assert marks(None) == (0, 0)
@@ -266,13 +266,13 @@ def test_sent_marks_are_two_numbers_or_unknown() -> None:
 
 
 def test_set_aside_entries_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    stage = Stage()
-    more = stage.bob.data(put(stage.task, "f", 1))
-    found = read_of(stage, more, meta={"sent": encode((0, 1))})
-    size = len(encode_set_aside([more]))
+    scenario = Stage()
+    extra = scenario.bob.data(put(scenario.task, "f", 1))
+    salvaged = salvaged_home(scenario, extra, meta={"sent": encode((0, 1))})
+    size = len(encode_set_aside([extra]))
     monkeypatch.setattr(rebuilding, "SET_ASIDE_BYTES_MAX", size)
-    assert made_of(stage, found).kept == 1
+    assert rebuild_as_bob(scenario, salvaged).kept == 1
     monkeypatch.setattr(rebuilding, "SET_ASIDE_BYTES_MAX", size - 1)
     with pytest.raises(StorageError, match="1 unreplicated local log entries") as caught:
-        made_of(stage, found)
+        rebuild_as_bob(scenario, salvaged)
     assert caught.value.hint

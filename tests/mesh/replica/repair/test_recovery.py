@@ -47,21 +47,21 @@ def body(entry: Entry) -> bytes:
     return entry.body
 
 
-class Home:
-    """Bob's home, which waits for its log; `mine` writes as Bob did, after what is held here."""
+class RecoveringHome:
+    """Bob's recovering home; `own_writer` signs the entries that Bob wrote after its last one."""
 
-    def __init__(self, mode: bytes = WAIT_FOR_ALL, kept: tuple[Entry, ...] = ()) -> None:
-        self.desk = Desk()
-        self.held = self.desk.node.replica.held
-        self.me = self.desk.bob.author
-        self.recovery = Recovery(self.held, self.me, mode, kept)
-        self.own = self.desk.node.log()[-1]
-        self.mine = Hand(self.desk.bob.signer, self.desk.mesh, self.desk.bob.leaf)
-        self.mine.tips[LANE_DATA] = (self.own.header.seq, self.own.id, self.own.header.hlc)
+    def __init__(self, mode: bytes = WAIT_FOR_ALL, set_aside: tuple[Entry, ...] = ()) -> None:
+        self.harness = Desk()
+        self.held = self.harness.node.replica.held
+        self.author = self.harness.bob.author
+        self.recovery = Recovery(self.held, self.author, mode, set_aside)
+        self.own = self.harness.node.log()[-1]
+        self.own_writer = Hand(self.harness.bob.signer, self.harness.mesh, self.harness.bob.leaf)
+        self.own_writer.tips[LANE_DATA] = (self.own.header.seq, self.own.id, self.own.header.hlc)
 
-    def finish(self, *kept: Entry) -> tuple[Persist, list[Entry], dict[str, object]]:
-        self.recovery.kept = kept
-        effects, fresh = self.recovery.finish(self.desk.bob.signer, self.desk.mesh.id, body)
+    def finish(self, *set_aside: Entry) -> tuple[Persist, list[Entry], dict[str, object]]:
+        self.recovery.kept = set_aside
+        effects, fresh = self.recovery.finish(self.harness.bob.signer, self.harness.mesh.id, body)
         persist, log = effects
         assert isinstance(persist, Persist) and isinstance(log, Log)
         assert (log.level, log.event) == ("info", "node.recovered")
@@ -72,13 +72,13 @@ class Home:
         return [parse_op(data, index) for index in range(len(data.ops))]
 
 
-# Whom it waits for.
+# Which peers it waits for.
 
 
 def test_every_other_member_must_report() -> None:
-    home = Home()
-    root, carol = home.desk.root, hand(home.desk.mesh, "carol")
-    home.desk.node.receive([root.grant(carol)])
+    home = RecoveringHome()
+    root, carol = home.harness.root, hand(home.harness.mesh, "carol")
+    home.harness.node.receive([root.grant(carol)])
     assert home.recovery.absent() == sorted((root.author, carol.author))
     assert not home.recovery.is_over()
     assert home.recovery.note(root.author, (None, home.own.signed_header))
@@ -90,15 +90,15 @@ def test_every_other_member_must_report() -> None:
 
 
 def test_own_former_key_is_not_awaited() -> None:
-    home = Home()
-    home.recovery.former = frozenset({home.desk.root.author})
+    home = RecoveringHome()
+    home.recovery.former = frozenset({home.harness.root.author})
     assert home.recovery.absent() == []
-    # Somebody has to speak all the same.
+    # At least one peer must still report.
     assert not home.recovery.is_over()
 
 
 def test_one_peer_may_be_enough() -> None:
-    home = Home(WAIT_FOR_ONE)
+    home = RecoveringHome(WAIT_FOR_ONE)
     assert not home.recovery.is_over()
     assert home.recovery.note(b"p" * 32, (None, None))
     assert home.recovery.absent()
@@ -106,58 +106,58 @@ def test_one_peer_may_be_enough() -> None:
 
 
 def test_home_without_known_peers_does_not_wait() -> None:
-    home = Home(WAIT_FOR_ONE)
+    home = RecoveringHome(WAIT_FOR_ONE)
     home.recovery.has_no_peers = True
     assert not home.recovery.is_over(), "there is another member"
-    home.recovery.former = frozenset({home.desk.root.author})
+    home.recovery.former = frozenset({home.harness.root.author})
     assert home.recovery.is_over()
 
 
 def test_reported_entries_must_have_arrived() -> None:
-    home = Home(WAIT_FOR_ONE)
-    ahead = home.mine.data(put(home.desk.task, "f", 1))
+    home = RecoveringHome(WAIT_FOR_ONE)
+    ahead = home.own_writer.data(put(home.harness.task, "f", 1))
     assert home.recovery.note(b"p" * 32, (None, ahead.signed_header))
     assert home.recovery.note(b"q" * 32, (None, home.own.signed_header))
     assert not home.recovery.holds_all_stated()
     assert not home.recovery.is_over()
-    home.desk.node.receive([ahead])
+    home.harness.node.receive([ahead])
     assert home.recovery.holds_all_stated()
     assert home.recovery.is_over()
 
 
 def test_latest_report_of_a_peer_wins() -> None:
-    home = Home(WAIT_FOR_ONE)
-    ahead = home.mine.data(put(home.desk.task, "f", 1))
+    home = RecoveringHome(WAIT_FOR_ONE)
+    ahead = home.own_writer.data(put(home.harness.task, "f", 1))
     home.recovery.note(b"p" * 32, (None, ahead.signed_header))
     home.recovery.note(b"p" * 32, (None, None))
     assert home.recovery.is_over()
 
 
 def test_two_entries_at_one_position_are_a_fork() -> None:
-    home = Home()
-    other = hand(home.desk.mesh, "bob")
-    other.leaf = home.desk.bob.leaf
-    elsewhere = other.data(put(home.desk.task, "f", 1))
+    home = RecoveringHome()
+    other = hand(home.harness.mesh, "bob")
+    other.leaf = home.harness.bob.leaf
+    elsewhere = other.data(put(home.harness.task, "f", 1))
     assert not home.recovery.note(b"p" * 32, (None, elsewhere.signed_header))
     assert not home.recovery.note(b"p" * 32, (elsewhere.signed_header, None))
     assert home.recovery.note(b"p" * 32, (None, home.own.signed_header))
 
 
 def test_message_names_three_peers_and_counts_the_rest() -> None:
-    recovery = Home().recovery
-    waits = "this home is being repaired: before it writes again it waits for "
-    assert recovery.sentence(()) == f"{waits}its own entries to come back from its peers"
-    says = " to report how much of its log they have"
-    assert recovery.sentence(["ann"]) == f"{waits}ann{says}"
-    assert recovery.sentence(["ann", "ben", "cec"]) == f"{waits}ann, ben, cec{says}"
+    recovery = RecoveringHome().recovery
+    prefix = "this home is being repaired: before it writes again it waits for "
+    assert recovery.sentence(()) == f"{prefix}its own entries to come back from its peers"
+    suffix = " to report how much of its log they have"
+    assert recovery.sentence(["ann"]) == f"{prefix}ann{suffix}"
+    assert recovery.sentence(["ann", "ben", "cec"]) == f"{prefix}ann, ben, cec{suffix}"
     assert recovery.sentence(["ann", "ben", "cec", "dan", "eve"]) == (
-        f"{waits}ann, ben, cec and 2 more{says}"
+        f"{prefix}ann, ben, cec and 2 more{suffix}"
     )
 
 
-# What was set aside.
+# Entries that were set aside.
 def test_log_is_unchanged_when_nothing_is_set_aside() -> None:
-    home = Home()
+    home = RecoveringHome()
     assert home.recovery.is_active
     persist, fresh, fields = home.finish()
     assert persist.records == tuple(
@@ -169,186 +169,186 @@ def test_log_is_unchanged_when_nothing_is_set_aside() -> None:
 
 
 def test_entry_that_extends_the_log_is_appended_unchanged() -> None:
-    home = Home()
-    kept = [home.mine.data(put(home.desk.task, "f", at)) for at in range(2)]
-    persist, fresh, fields = home.finish(*reversed(kept))
-    assert fresh == kept
+    home = RecoveringHome()
+    set_aside = [home.own_writer.data(put(home.harness.task, "f", at)) for at in range(2)]
+    persist, fresh, fields = home.finish(*reversed(set_aside))
+    assert fresh == set_aside
     assert fields == {"entries": 2, "signed_anew": 0}
     last = home.held.table.last
-    touched = (home.desk.task,)
+    touched = (home.harness.task,)
     assert persist.records[:2] == (
-        PutEntry(last - 1, kept[0], touched, own=True),
-        PutEntry(last, kept[1], touched, own=True),
+        PutEntry(last - 1, set_aside[0], touched, own=True),
+        PutEntry(last, set_aside[1], touched, own=True),
     )
-    assert home.desk.value("f") == 1
+    assert home.harness.value("f") == 1
 
 
 def test_stored_entry_is_not_appended_again() -> None:
-    home = Home()
+    home = RecoveringHome()
     _, fresh, fields = home.finish(home.own)
     assert (fresh, fields) == ([], {"entries": 0, "signed_anew": 0})
 
 
 def test_displaced_entry_is_signed_again_with_its_old_stamps() -> None:
-    home = Home()
-    other = home.mine.twin()
-    kept = home.mine.data(put(home.desk.task, "f", 1, age=3), move(home.desk.task, home.desk.top))
-    came = [other.data(put(home.desk.task, "g", at)) for at in range(2)]
-    home.desk.node.receive(came)
-    _, (made,), fields = home.finish(kept)
+    home = RecoveringHome()
+    other = home.own_writer.twin()
+    set_aside = home.own_writer.data(put(home.harness.task, "f", 1, age=3), move(home.harness.task, home.harness.top))
+    from_peers = [other.data(put(home.harness.task, "g", at)) for at in range(2)]
+    home.harness.node.receive(from_peers)
+    _, (appended,), fields = home.finish(set_aside)
     assert fields == {"entries": 1, "signed_anew": 1}
-    verify_entry(made, home.desk.mesh.id)
-    header = made.header
-    assert (header.seq, header.prev) == (came[1].header.seq + 1, came[1].id)
-    assert (header.kind, header.leaf, header.lane) == (KIND_DATA, kept.header.leaf, LANE_DATA)
-    assert header.hlc > came[1].header.hlc
-    loose, strict = home.ops(made)
+    verify_entry(appended, home.harness.mesh.id)
+    header = appended.header
+    assert (header.seq, header.prev) == (from_peers[1].header.seq + 1, from_peers[1].id)
+    assert (header.kind, header.leaf, header.lane) == (KIND_DATA, set_aside.header.leaf, LANE_DATA)
+    assert header.hlc > from_peers[1].header.hlc
+    loose, strict = home.ops(appended)
     assert loose is not None and strict is not None
-    assert header.hlc - loose.age == kept.header.hlc - 3
+    assert header.hlc - loose.age == set_aside.header.hlc - 3
     assert strict.age == 0
-    assert home.desk.value("f") == 1
+    assert home.harness.value("f") == 1
 
 
 def test_next_stamp_is_later_than_set_aside_entries() -> None:
-    home = Home()
-    other = home.mine.twin()
-    kept = home.mine.data(put(home.desk.task, "f", 1), hlc=home.own.header.hlc + (9_000 << 16))
-    home.desk.node.receive([other.data(put(home.desk.task, "g", 1))])
-    _, (made,), _ = home.finish(kept)
-    assert made.header.hlc > kept.header.hlc
-    assert made.header.hlc < kept.header.hlc + (1 << 16)
+    home = RecoveringHome()
+    other = home.own_writer.twin()
+    set_aside = home.own_writer.data(put(home.harness.task, "f", 1), hlc=home.own.header.hlc + (9_000 << 16))
+    home.harness.node.receive([other.data(put(home.harness.task, "g", 1))])
+    _, (appended,), _ = home.finish(set_aside)
+    assert appended.header.hlc > set_aside.header.hlc
+    assert appended.header.hlc < set_aside.header.hlc + (1 << 16)
 
 
 def test_references_between_set_aside_entries_are_remapped() -> None:
-    """By id where it refers, by distance where it counts back; what stood before stays there."""
-    home = Home()
-    task = home.desk.task
-    before = home.mine.data(add(task, "s", "old"))
-    home.desk.node.receive([before])
-    other = home.mine.twin()
-    first = home.mine.data(add(task, "s", "one"))
-    second = home.mine.data(
+    """References by id and by distance are both remapped; those to earlier entries stay."""
+    home = RecoveringHome()
+    task = home.harness.task
+    before = home.own_writer.data(add(task, "s", "old"))
+    home.harness.node.receive([before])
+    other = home.own_writer.twin()
+    first = home.own_writer.data(add(task, "s", "one"))
+    second = home.own_writer.data(
         add(task, "s", "two", [(0, 0)]),
         rem(task, "s", [(-2, 0), (-1, 0), (0, 0), (1, 0), (2, 0)]),
         multi(task, "m", "x", [(-2, 0), (-1, 0)]),
         inc(task, "n", 1),
         refs=(first.id, before.id),
     )
-    home.desk.node.receive([other.data(put(task, "g", at)) for at in range(3)])
-    _, made, _ = home.finish(first, second)
+    home.harness.node.receive([other.data(put(task, "g", at)) for at in range(3)])
+    _, appended, _ = home.finish(first, second)
     seq = second.header.seq
-    assert [entry.header.seq for entry in made] == [seq + 2, seq + 3]
-    assert decode_data(made[1].body).refs == (made[0].id, before.id)
-    _, removed, several, _ = home.ops(made[1])
+    assert [entry.header.seq for entry in appended] == [seq + 2, seq + 3]
+    assert decode_data(appended[1].body).refs == (appended[0].id, before.id)
+    _, removed, several, _ = home.ops(appended[1])
     assert removed is not None and isinstance(removed.payload, ops.SetRemove)
-    # Two places back was before all that moved: three more now.
+    # The target two entries back precedes all moved entries, so it is now three further back.
     assert removed.payload.kills == ((-5, 0), (-1, 0), (0, 0), (1, 0), (2, 0))
     assert several is not None and isinstance(several.payload, ops.MultiValue)
     assert several.payload.kills == ((-5, 0), (-1, 0))
 
 
 def test_cites_are_remapped_like_kills() -> None:
-    home = Home()
-    task = home.desk.task
-    other = home.mine.twin()
+    home = RecoveringHome()
+    task = home.harness.task
+    other = home.own_writer.twin()
     cited = Op(ops.OP_REGISTER, 0, task, ((-1, 0),), ops.Register(0, "f", 1))
-    kept = home.mine.data(cited)
-    home.desk.node.receive([other.data(put(task, "g", at)) for at in range(2)])
-    _, (made,), _ = home.finish(kept)
-    (op,) = home.ops(made)
+    set_aside = home.own_writer.data(cited)
+    home.harness.node.receive([other.data(put(task, "g", at)) for at in range(2)])
+    _, (appended,), _ = home.finish(set_aside)
+    (op,) = home.ops(appended)
     assert op is not None and op.cites == ((-3, 0),)
 
 
 def test_unreadable_body_is_signed_again_unchanged() -> None:
-    home = Home()
-    other = home.mine.twin()
+    home = RecoveringHome()
+    other = home.own_writer.twin()
     odd = [
-        home.mine.write(KIND_DATA, b"\xc1"),
-        home.mine.write(KIND_ENCRYPTED, b"secret"),
+        home.own_writer.write(KIND_DATA, b"\xc1"),
+        home.own_writer.write(KIND_ENCRYPTED, b"secret"),
     ]
-    home.desk.node.receive([other.data(put(home.desk.task, "g", 1))])
-    _, made, _ = home.finish(*odd)
-    assert [entry.body for entry in made] == [entry.body for entry in odd]
-    assert [entry.header.kind for entry in made] == [KIND_DATA, KIND_ENCRYPTED]
+    home.harness.node.receive([other.data(put(home.harness.task, "g", 1))])
+    _, appended, _ = home.finish(*odd)
+    assert [entry.body for entry in appended] == [entry.body for entry in odd]
+    assert [entry.header.kind for entry in appended] == [KIND_DATA, KIND_ENCRYPTED]
 
 
 def test_operations_of_later_versions_are_reissued_unchanged() -> None:
-    home = Home()
-    other = home.mine.twin()
+    home = RecoveringHome()
+    other = home.own_writer.twin()
     rows = ((99, "later"), (99, 1, 0), "none", (6, 0, 0, "no dots"), (6, "old", 0, (), 0, 0, 5))
     headed = (99, 7, 0, ((-1, 0),))
-    value = (b"", (), 0, b"", (home.desk.task,), ("s",), (*rows, headed))
-    kept = home.mine.write(KIND_DATA, encode(value))
-    home.desk.node.receive([other.data(put(home.desk.task, "g", 1))])
-    _, (made,), _ = home.finish(kept)
-    # What has the head of an operation keeps its time, and names what it named.
-    age = 7 + made.header.hlc - kept.header.hlc
-    assert decode_data(made.body).ops == (*rows, (99, age, 0, ((-2, 0),)))
+    value = (b"", (), 0, b"", (home.harness.task,), ("s",), (*rows, headed))
+    set_aside = home.own_writer.write(KIND_DATA, encode(value))
+    home.harness.node.receive([other.data(put(home.harness.task, "g", 1))])
+    _, (appended,), _ = home.finish(set_aside)
+    # Anything with a valid operation header keeps its time and its references.
+    age = 7 + appended.header.hlc - set_aside.header.hlc
+    assert decode_data(appended.body).ops == (*rows, (99, age, 0, ((-2, 0),)))
 
 
 def test_list_value_is_not_treated_as_dots() -> None:
-    home = Home()
-    other = home.mine.twin()
-    kept = home.mine.data(put(home.desk.task, "f", (0, 1, 2)))
-    home.desk.node.receive([other.data(put(home.desk.task, "g", 1))])
-    home.finish(kept)
-    assert home.desk.value("f") == (0, 1, 2)
+    home = RecoveringHome()
+    other = home.own_writer.twin()
+    set_aside = home.own_writer.data(put(home.harness.task, "f", (0, 1, 2)))
+    home.harness.node.receive([other.data(put(home.harness.task, "g", 1))])
+    home.finish(set_aside)
+    assert home.harness.value("f") == (0, 1, 2)
 
 
 def test_later_entries_use_the_reissued_grant() -> None:
-    home = Home()
-    desk = home.desk
-    other = home.mine.twin()
-    grant = home.mine.grant(desk.bob.author, perms=permissions.WRITE)
-    by_it = home.mine.data(put(desk.task, "f", 1), leaf=grant.id)
-    desk.node.receive([other.pin(home.own)])
-    persist, (again, data), fields = home.finish(by_it, grant)
+    home = RecoveringHome()
+    harness = home.harness
+    other = home.own_writer.twin()
+    grant = home.own_writer.grant(harness.bob.author, perms=permissions.WRITE)
+    under_grant = home.own_writer.data(put(harness.task, "f", 1), leaf=grant.id)
+    harness.node.receive([other.pin(home.own)])
+    persist, (again, data), fields = home.finish(under_grant, grant)
     assert fields == {"entries": 2, "signed_anew": 2}
     assert (again.header.kind, again.header.lane) == (KIND_GRANT, LANE_AUTHORITY)
     assert again.body == grant.body
     assert again.header.leaf == grant.header.leaf
-    # It would continue the log, but for the grant that it cites.
+    # It would continue the log unchanged, except for the grant that it cites.
     assert data.header.leaf == again.id
-    assert (data.header.seq, data.header.prev) == (by_it.header.seq, by_it.header.prev)
+    assert (data.header.seq, data.header.prev) == (under_grant.header.seq, under_grant.header.prev)
     assert len(persist.records) == 6
-    assert desk.value("f") == 1
+    assert harness.value("f") == 1
 
 
 def test_only_outstanding_writes_are_reissued() -> None:
-    home = Home()
-    first, second = (home.mine.data(put(home.desk.task, "f", at)) for at in range(2))
-    less = home.mine.twin().data(put(home.desk.task, "f", 9)).body
+    home = RecoveringHome()
+    first, second = (home.own_writer.data(put(home.harness.task, "f", at)) for at in range(2))
+    remainder = home.own_writer.twin().data(put(home.harness.task, "f", 9)).body
     home.recovery.kept = (first, second)
     _, fresh = home.recovery.finish(
-        home.desk.bob.signer, home.desk.mesh.id, lambda e: less if e is first else e.body
+        home.harness.bob.signer, home.harness.mesh.id, lambda e: remainder if e is first else e.body
     )
     (op,) = home.ops(fresh[0])
     assert op is not None and op.payload == ops.Register(0, "f", 9)
     assert fresh[0].header.seq == first.header.seq
-    # What follows has another entry before it now.
+    # The following entry now has a different predecessor.
     assert (fresh[1].header.seq, fresh[1].header.prev) == (second.header.seq, fresh[0].id)
 
 
 def test_the_first_entry_of_a_log_follows_the_mesh() -> None:
-    home = Home()
-    carol = hand(home.desk.mesh, "carol")
-    home.desk.node.receive([home.desk.root.grant(carol)])
-    kept = carol.data(create(home.desk.top, shared=b"new"), prev=b"p" * 32)
-    recovery = Recovery(home.held, carol.author, WAIT_FOR_ONE, (kept,))
-    _, (made,) = recovery.finish(carol.signer, home.desk.mesh.id, body)
-    assert (made.header.seq, made.header.prev) == (1, home.desk.mesh.id)
+    home = RecoveringHome()
+    carol = hand(home.harness.mesh, "carol")
+    home.harness.node.receive([home.harness.root.grant(carol)])
+    set_aside = carol.data(create(home.harness.top, shared=b"new"), prev=b"p" * 32)
+    recovery = Recovery(home.held, carol.author, WAIT_FOR_ONE, (set_aside,))
+    _, (appended,) = recovery.finish(carol.signer, home.harness.mesh.id, body)
+    assert (appended.header.seq, appended.header.prev) == (1, home.harness.mesh.id)
 
 
 # On disk.
 
 
 def test_set_aside_entries_round_trip() -> None:
-    home = Home()
-    kept = tuple(home.mine.data(put(home.desk.task, "f", at)) for at in range(2))
-    assert decode_kept(encode_set_aside(kept)) == kept
+    home = RecoveringHome()
+    set_aside = tuple(home.own_writer.data(put(home.harness.task, "f", at)) for at in range(2))
+    assert decode_kept(encode_set_aside(set_aside)) == set_aside
     assert decode_kept(encode_set_aside(())) == ()
     assert decode_kept(encode(7)) == ()
-    assert decode_kept(encode((7, kept[0].encode()))) == kept[:1]
+    assert decode_kept(encode((7, set_aside[0].encode()))) == set_aside[:1]
     with pytest.raises(CodecError):
         decode_kept(b"\xc1")
     with pytest.raises(CapabilityError):
@@ -356,28 +356,28 @@ def test_set_aside_entries_round_trip() -> None:
 
 
 def test_recovery_state_is_loaded_after_a_restart() -> None:
-    home = Home()
-    store, kept = home.desk.node.store, home.mine.data(put(home.desk.task, "f", 1))
-    fresh = Recovery.load(store, home.held, home.me)
+    home = RecoveringHome()
+    store, set_aside = home.harness.node.store, home.own_writer.data(put(home.harness.task, "f", 1))
+    fresh = Recovery.load(store, home.held, home.author)
     assert (fresh.is_active, fresh.kept, fresh.former) == (False, (), frozenset())
     store.commit(
         [
             PutMeta(META_RECOVER, WAIT_FOR_ONE),
-            PutMeta(META_KEPT, encode_set_aside((kept,))),
+            PutMeta(META_KEPT, encode_set_aside((set_aside,))),
             PutMeta(META_FORMER_KEYS, b"a" * 32 + b"b" * 32),
         ]
     )
-    found = Recovery.load(store, home.held, home.me)
-    assert (found.mode, found.kept, found.author) == (WAIT_FOR_ONE, (kept,), home.me)
-    assert found.former == {b"a" * 32, b"b" * 32}
+    loaded = Recovery.load(store, home.held, home.author)
+    assert (loaded.mode, loaded.kept, loaded.author) == (WAIT_FOR_ONE, (set_aside,), home.author)
+    assert loaded.former == {b"a" * 32, b"b" * 32}
 
 
 def test_home_with_a_peer_or_sent_entries_is_not_alone() -> None:
-    home = Home()
+    home = RecoveringHome()
     for record in (None, PutPeer(b"p" * 32, b"peer"), PutMeta("sent", encode((1, 1)))):
         store = MemoryStore()
         store.commit([record] if record else [])
-        assert Recovery.load(store, home.held, home.me).has_no_peers is (record is None)
+        assert Recovery.load(store, home.held, home.author).has_no_peers is (record is None)
 
 
 def test_damaged_set_aside_entry_is_reported_with_a_remedy() -> None:

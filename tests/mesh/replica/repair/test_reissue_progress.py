@@ -21,92 +21,92 @@ from mesh.replica.repair.reissue import (
 )
 from mesh.replica.repair.rekeyed_rows import SealedRowFilter
 from tests.mesh.replica.hand import add, create, inc, put, rem
-from tests.mesh.replica.repair.test_reissue import Heir, said
+from tests.mesh.replica.repair.test_reissue import RekeyedNode, operations_of
 
-BEGUN = encode((1, 0, ()))
+STARTED = encode((1, 0, ()))
 
 
 @pytest.fixture
-def heir() -> Heir:
-    return Heir()
+def rekeyed() -> RekeyedNode:
+    return RekeyedNode()
 
 
-def found_of(heir: Heir, *entries: Entry) -> list[tuple[int, int]]:
-    return already_reissued(SealedRowFilter(heir.replica.held), heir.desk.bob.author, entries)
+def matches_of(rekeyed: RekeyedNode, *entries: Entry) -> list[tuple[int, int]]:
+    return already_reissued(SealedRowFilter(rekeyed.replica.held), rekeyed.harness.bob.author, entries)
 
 
-def test_each_entry_matches_once_and_no_other_write_matches_it(heir: Heir) -> None:
-    task, bob = heir.task, heir.desk.bob.author
+def test_each_entry_matches_once_and_no_other_write_matches_it(rekeyed: RekeyedNode) -> None:
+    task, bob = rekeyed.task, rekeyed.harness.bob.author
     entries = [
-        heir.old.data(inc(task, "n", 1)),
-        heir.old.data(inc(task, "n", 1)),
-        heir.old.write(KIND_DATA, b"\xc1"),
-        heir.old.data(create(heir.desk.top, own=(heir.old.author, 1)), put(task, "f", 1, age=3)),
-        heir.old.data(add(task, "s", "x")),
-        heir.old.data(rem(task, "s", [(-1, 0)])),
-        heir.old.data(inc(task, "n", 2), hlc=(heir.desk.node.now.wall_ms + 9_999) << 16),
+        rekeyed.old.data(inc(task, "n", 1)),
+        rekeyed.old.data(inc(task, "n", 1)),
+        rekeyed.old.write(KIND_DATA, b"\xc1"),
+        rekeyed.old.data(create(rekeyed.harness.top, own=(rekeyed.old.author, 1)), put(task, "f", 1, age=3)),
+        rekeyed.old.data(add(task, "s", "x")),
+        rekeyed.old.data(rem(task, "s", [(-1, 0)])),
+        rekeyed.old.data(inc(task, "n", 2), hlc=(rekeyed.harness.node.now.wall_ms + 9_999) << 16),
     ]
-    held = heir.replica.held
-    assert already_reissued(SealedRowFilter(held), bob, entries) == []
-    first = heir.replica.port.own_heads(bob)[1] + 1
-    heir.again(*entries)
-    found = [(0, first), (1, first + 1), *((at, first + at - 1) for at in range(3, 7))]
-    assert already_reissued(SealedRowFilter(held), bob, entries) == found
-    heir.desk.node.write(Increment(task, 0, "m", 1))
-    heir.desk.node.write(Increment(task, 0, "n", 1))
+    entry_store = rekeyed.replica.held
+    assert already_reissued(SealedRowFilter(entry_store), bob, entries) == []
+    first = rekeyed.replica.port.own_heads(bob)[1] + 1
+    rekeyed.reissued(*entries)
+    expected = [(0, first), (1, first + 1), *((at, first + at - 1) for at in range(3, 7))]
+    assert already_reissued(SealedRowFilter(entry_store), bob, entries) == expected
+    rekeyed.harness.node.write(Increment(task, 0, "m", 1))
+    rekeyed.harness.node.write(Increment(task, 0, "n", 1))
     assert (
-        already_reissued(SealedRowFilter(held), bob, [*entries, heir.old.data(inc(task, "n", 1))])
-        == found
+        already_reissued(SealedRowFilter(entry_store), bob, [*entries, rekeyed.old.data(inc(task, "n", 1))])
+        == expected
     )
 
 
-def test_interleaved_writes_hide_no_match(heir: Heir) -> None:
-    entries = [heir.old.data(inc(heir.task, "n", at)) for at in (1, 2)]
-    first = heir.replica.port.own_heads(heir.desk.bob.author)[1] + 1
-    heir.again(entries[0])
-    heir.desk.node.write(Increment(heir.task, 0, "m", 1))
-    heir.again(entries[1])
-    assert found_of(heir, *entries) == [(0, first), (1, first + 2)]
+def test_interleaved_writes_hide_no_match(rekeyed: RekeyedNode) -> None:
+    entries = [rekeyed.old.data(inc(rekeyed.task, "n", at)) for at in (1, 2)]
+    first = rekeyed.replica.port.own_heads(rekeyed.harness.bob.author)[1] + 1
+    rekeyed.reissued(entries[0])
+    rekeyed.harness.node.write(Increment(rekeyed.task, 0, "m", 1))
+    rekeyed.reissued(entries[1])
+    assert matches_of(rekeyed, *entries) == [(0, first), (1, first + 2)]
 
 
-def test_already_valid_entry_needs_no_reissued_copy(heir: Heir) -> None:
-    come = heir.old.data(inc(heir.task, "n", 1))
-    void = heir.old.data(inc(heir.task, "n", 2), leaf=b"?" * 32)
-    heir.again(come, void)
-    assert [at for at, _ in found_of(heir, come, void)] == [0, 1]
-    heir.desk.node.receive([come, void])
-    assert [at for at, _ in found_of(heir, come, void)] == [1]
+def test_already_valid_entry_needs_no_reissued_copy(rekeyed: RekeyedNode) -> None:
+    replicated = rekeyed.old.data(inc(rekeyed.task, "n", 1))
+    void = rekeyed.old.data(inc(rekeyed.task, "n", 2), leaf=b"?" * 32)
+    rekeyed.reissued(replicated, void)
+    assert [at for at, _ in matches_of(rekeyed, replicated, void)] == [0, 1]
+    rekeyed.harness.node.receive([replicated, void])
+    assert [at for at, _ in matches_of(rekeyed, replicated, void)] == [1]
 
 
-def test_dots_differ_between_logs(heir: Heir) -> None:
-    cited = Op(ops.OP_REGISTER, 0, heir.task, ((-1, 0),), ops.Register(0, "f", 1))
-    entries = [heir.old.data(add(heir.task, "s", "a")), heir.old.data(cited)]
-    heir.again(*entries)
-    assert [at for at, _ in found_of(heir, *entries)] == [0, 1]
+def test_dots_differ_between_logs(rekeyed: RekeyedNode) -> None:
+    cited = Op(ops.OP_REGISTER, 0, rekeyed.task, ((-1, 0),), ops.Register(0, "f", 1))
+    entries = [rekeyed.old.data(add(rekeyed.task, "s", "a")), rekeyed.old.data(cited)]
+    rekeyed.reissued(*entries)
+    assert [at for at, _ in matches_of(rekeyed, *entries)] == [0, 1]
 
 
-def test_write_of_another_session_does_not_match(heir: Heir) -> None:
-    made = create(heir.desk.top, shared=b"one")
-    heir.again(heir.old.data(made))
-    assert len(found_of(heir, heir.old.data(made))) == 1
-    assert found_of(heir, heir.old.data(made, session=b"s" * 16)) == []
+def test_write_of_another_session_does_not_match(rekeyed: RekeyedNode) -> None:
+    written = create(rekeyed.harness.top, shared=b"one")
+    rekeyed.reissued(rekeyed.old.data(written))
+    assert len(matches_of(rekeyed, rekeyed.old.data(written))) == 1
+    assert matches_of(rekeyed, rekeyed.old.data(written, session=b"s" * 16)) == []
 
 
-def test_started_reissue_waits_for_a_peer_after_a_restart(heir: Heir) -> None:
-    """The home may have been put back from a copy, and the log be further than it knows."""
-    store, now = heir.desk.node.store, heir.desk.node.now
-    entries = [heir.old.data(inc(heir.task, "n", at)) for at in (1, 2)]
-    store.commit([PutMeta(META_STRANDED, encode_set_aside(entries)), PutMeta(META_REISSUED, BEGUN)])
-    reissue = Reissue.load(store, heir.replica.held, heir.replica.writer)
+def test_started_reissue_waits_for_a_peer_after_a_restart(rekeyed: RekeyedNode) -> None:
+    """The home may have been restored from a copy, so its log may be longer than it knows."""
+    store, now = rekeyed.harness.node.store, rekeyed.harness.node.now
+    entries = [rekeyed.old.data(inc(rekeyed.task, "n", at)) for at in (1, 2)]
+    store.commit([PutMeta(META_STRANDED, encode_set_aside(entries)), PutMeta(META_REISSUED, STARTED)])
+    reissue = Reissue.load(store, rekeyed.replica.held, rekeyed.replica.writer)
     assert not reissue.is_due([], now)
-    assert reissue.is_due([heir.desk.root.author], now)
+    assert reissue.is_due([rekeyed.harness.root.author], now)
     assert reissue.is_due([], now), "once"
 
 
-def test_only_the_remainder_is_reissued_after_a_repair(heir: Heir) -> None:
-    entries = [heir.old.data(inc(heir.task, "n", at)) for at in (1, 2, 3)]
-    heir.again(*entries[:2])
-    store = heir.desk.node.store
+def test_only_the_remainder_is_reissued_after_a_repair(rekeyed: RekeyedNode) -> None:
+    entries = [rekeyed.old.data(inc(rekeyed.task, "n", at)) for at in (1, 2, 3)]
+    rekeyed.reissued(*entries[:2])
+    store = rekeyed.harness.node.store
     store.commit(
         [
             PutMeta(META_STRANDED, encode_set_aside(entries)),
@@ -114,7 +114,7 @@ def test_only_the_remainder_is_reissued_after_a_repair(heir: Heir) -> None:
             PutMeta(META_REISSUED, IN_DOUBT),
         ]
     )
-    reissue = Reissue.load(store, heir.replica.held, heir.replica.writer)
-    assert not reissue.is_due([], heir.desk.node.now), "the log has to be back first"
-    (made,), _ = heir.run(reissue)
-    assert [op.payload for op in said(made)] == [ops.Increment(0, "n", 3)]
+    reissue = Reissue.load(store, rekeyed.replica.held, rekeyed.replica.writer)
+    assert not reissue.is_due([], rekeyed.harness.node.now), "the log has to be back first"
+    (written,), _ = rekeyed.run(reissue)
+    assert [op.payload for op in operations_of(written)] == [ops.Increment(0, "n", 3)]

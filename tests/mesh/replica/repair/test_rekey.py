@@ -32,25 +32,25 @@ AHEAD = pack(WALL_MS + SKEW_MS_MAX, 0) + 1
 ALL_SENT = encode((99, 99))
 
 
-class Home:
-    """The home of Bob's old key: the mesh's first entries and what `Stage` has of Bob's."""
+class OldHome:
+    """The home of Bob's old key, with the mesh's first entries and Bob's from the scenario."""
 
     def __init__(self) -> None:
-        self.stage = Stage()
-        self.bob = self.stage.bob
-        self.log = self.stage.node.log()
+        self.scenario = Stage()
+        self.bob = self.scenario.bob
+        self.log = self.scenario.node.log()
         self.meta: dict[str, bytes] = {"sent": ALL_SENT}
         self.pending: list[tuple[int, bytes]] = []
         self.proofs: list[tuple[bytes, int, bytes]] = []
         self.unreadable = 0
         self.is_damaged = False
 
-    def data(self, value: int = 1, **where: object) -> Entry:
-        return self.bob.data(put(self.stage.task, "f", value), **where)  # type: ignore[arg-type]
+    def data(self, value: int = 1, **options: object) -> Entry:
+        return self.bob.data(put(self.scenario.task, "f", value), **options)  # type: ignore[arg-type]
 
-    def estate(self, *more: Entry, signed: bool = True) -> RetiredKeyData:
-        found = Remains(
-            mesh_id=self.stage.mesh.id,
+    def retire(self, *more: Entry, signed: bool = True) -> RetiredKeyData:
+        salvaged = Remains(
+            mesh_id=self.scenario.mesh.id,
             entries=[*self.log, *more],
             meta=self.meta,
             pending=self.pending,
@@ -60,200 +60,200 @@ class Home:
             is_damaged=self.is_damaged,
         )
         return RetiredKeyData.of(
-            found, old=self.bob.signer, wall_ms=WALL_MS, is_signed=lambda entry: signed
+            salvaged, old=self.bob.signer, wall_ms=WALL_MS, is_signed=lambda entry: signed
         )
 
 
 @pytest.fixture
-def home() -> Home:
-    return Home()
+def home() -> OldHome:
+    return OldHome()
 
 
-def test_the_data_of_the_old_key_is_set_aside(home: Home) -> None:
+def test_the_data_of_the_old_key_is_set_aside(home: OldHome) -> None:
     later = home.data()
-    estate = home.estate(later)
-    first = home.stage.first
-    assert estate.placed == tuple(entry for entry in home.log if entry.id != first.id)
-    assert [entry.id for entry in estate.stranded] == [first.id, later.id]
-    assert (estate.unreadable, estate.salvaged.proofs) == (0, ())
+    retired = home.retire(later)
+    first = home.scenario.first
+    assert retired.placed == tuple(entry for entry in home.log if entry.id != first.id)
+    assert [entry.id for entry in retired.stranded] == [first.id, later.id]
+    assert (retired.unreadable, retired.salvaged.proofs) == (0, ())
 
 
-def test_entries_of_other_authors_stay(home: Home) -> None:
-    theirs = home.stage.root.data(put(home.stage.task, "f", 2))
-    assert theirs in home.estate(theirs).placed
+def test_entries_of_other_authors_stay(home: OldHome) -> None:
+    other_entry = home.scenario.root.data(put(home.scenario.task, "f", 2))
+    assert other_entry in home.retire(other_entry).placed
 
 
-@pytest.mark.parametrize(("sent", "stays"), [(1, True), (0, False)])
-def test_grant_of_the_old_key_stays_if_it_was_sent(home: Home, sent: int, stays: bool) -> None:
+@pytest.mark.parametrize(("sent", "is_kept"), [(1, True), (0, False)])
+def test_grant_of_the_old_key_stays_if_it_was_sent(home: OldHome, sent: int, is_kept: bool) -> None:
     grant = home.bob.grant(b"k" * 32)
     home.meta["sent"] = encode((sent, 0))
-    estate = home.estate(grant)
-    assert (grant in estate.placed) is stays
-    assert grant not in estate.stranded
+    retired = home.retire(grant)
+    assert (grant in retired.placed) is is_kept
+    assert grant not in retired.stranded
 
 
 # A clock that ran ahead.
 
 
-def test_log_is_ended_before_its_first_future_entry(home: Home) -> None:
-    good, far, further = home.data(1), home.data(2, hlc=AHEAD), home.data(3)
-    estate = home.estate(good, far, further)
-    assert good in estate.placed
-    assert list(estate.stranded) == [far, further]
-    ((author, lane, proof),) = estate.salvaged.proofs
+def test_log_is_ended_before_its_first_future_entry(home: OldHome) -> None:
+    good, future, further = home.data(1), home.data(2, hlc=AHEAD), home.data(3)
+    retired = home.retire(good, future, further)
+    assert good in retired.placed
+    assert list(retired.stranded) == [future, further]
+    ((author, lane, proof),) = retired.salvaged.proofs
     assert (author, lane) == (home.bob.author, LANE_DATA)
-    halves = decode(proof, size_max=2_048)
-    assert isinstance(halves, tuple)
-    first, second = map(decode_signed_header, halves)
+    headers = decode(proof, size_max=2_048)
+    assert isinstance(headers, tuple)
+    first, second = map(decode_signed_header, headers)
     assert first.id < second.id
     for half in (first, second):
-        verify_entry(half, home.stage.mesh.id)
-    other = second if first.id == far.id else first
-    assert far.id in (first.id, second.id)
+        verify_entry(half, home.scenario.mesh.id)
+    other = second if first.id == future.id else first
+    assert future.id in (first.id, second.id)
     assert other.header.kind == KIND_DATA
-    assert (other.header.leaf, other.header.body_len) == (far.header.leaf, 0)
-    assert other.header.hlc == far.header.hlc + 1
-    held = Lane(home.stage.mesh.id)
-    for entry in (home.stage.first, good):
+    assert (other.header.leaf, other.header.body_len) == (future.header.leaf, 0)
+    assert other.header.hlc == future.header.hlc + 1
+    held = Lane(home.scenario.mesh.id)
+    for entry in (home.scenario.first, good):
         held.add(entry.header, entry.id)
     assert held.add_proof(first, second)
-    assert held.fork_seq == far.header.seq
+    assert held.fork_seq == future.header.seq
 
 
-def test_maximum_allowed_skew_is_not_in_the_future(home: Home) -> None:
+def test_maximum_allowed_skew_is_not_in_the_future(home: OldHome) -> None:
     edge = home.data(1, hlc=AHEAD - 1)
-    estate = home.estate(edge)
-    assert estate.salvaged.proofs == ()
-    assert edge in estate.stranded and home.stage.first.id in {e.id for e in estate.stranded}
+    retired = home.retire(edge)
+    assert retired.salvaged.proofs == ()
+    assert edge in retired.stranded and home.scenario.first.id in {e.id for e in retired.stranded}
 
 
-def test_unsent_entries_need_no_cutoff(home: Home) -> None:
-    far = home.data(2, hlc=AHEAD)
-    home.meta["sent"] = encode((0, far.header.seq - 1))
-    estate = home.estate(far)
-    assert estate.salvaged.proofs == ()
-    # What stands before it stays all the same: it is the log that others hold.
-    assert home.stage.first.id in {entry.id for entry in estate.placed}
-    assert list(estate.stranded) == [far]
+def test_unsent_entries_need_no_cutoff(home: OldHome) -> None:
+    future = home.data(2, hlc=AHEAD)
+    home.meta["sent"] = encode((0, future.header.seq - 1))
+    retired = home.retire(future)
+    assert retired.salvaged.proofs == ()
+    # Earlier entries still stay, because they are the log that peers have.
+    assert home.scenario.first.id in {entry.id for entry in retired.placed}
+    assert list(retired.stranded) == [future]
 
 
 @pytest.mark.parametrize("key", [META_BLOCKED, META_RECOVER])
-def test_of_a_log_in_doubt_all_data_is_set_aside(home: Home, key: str) -> None:
+def test_of_a_log_in_doubt_all_data_is_set_aside(home: OldHome, key: str) -> None:
     home.meta[key] = b"because"
-    far = home.data(2, hlc=AHEAD)
-    estate = home.estate(far)
-    assert [entry.id for entry in estate.stranded] == [home.stage.first.id, far.id]
-    assert len(estate.salvaged.proofs) == 1
+    future = home.data(2, hlc=AHEAD)
+    retired = home.retire(future)
+    assert [entry.id for entry in retired.stranded] == [home.scenario.first.id, future.id]
+    assert len(retired.salvaged.proofs) == 1
 
 
-def test_a_log_that_has_forked_is_in_doubt(home: Home) -> None:
+def test_a_log_that_has_forked_is_in_doubt(home: OldHome) -> None:
     twin = home.bob.twin()
-    other, good = twin.data(put(home.stage.task, "f", 7)), home.data(1)
-    far = home.data(2, hlc=AHEAD)
-    assert len(home.estate(good, far).stranded) == 1
-    assert len(home.estate(good, other, far).stranded) == 4
-    halves = sorted((good.signed_header, other.signed_header), key=lambda half: half.id)
-    proof = encode(tuple(half.value() for half in halves))
+    other, good = twin.data(put(home.scenario.task, "f", 7)), home.data(1)
+    future = home.data(2, hlc=AHEAD)
+    assert len(home.retire(good, future).stranded) == 1
+    assert len(home.retire(good, other, future).stranded) == 4
+    headers = sorted((good.signed_header, other.signed_header), key=lambda half: half.id)
+    proof = encode(tuple(half.value() for half in headers))
     home.proofs = [(home.bob.author, LANE_DATA, proof)]
-    assert len(home.estate(good, far).stranded) == 3
+    assert len(home.retire(good, future).stranded) == 3
     home.proofs = [(home.bob.author, LANE_DATA, b"\xc1")]
-    assert len(home.estate(good, far).stranded) == 1
+    assert len(home.retire(good, future).stranded) == 1
     home.proofs = [(home.bob.author, LANE_DATA, encode((proof,)))]
-    assert len(home.estate(good, far).stranded) == 1
+    assert len(home.retire(good, future).stranded) == 1
 
 
-# What an earlier repair had set aside.
+# Entries that an earlier repair had set aside.
 
 
-def test_earlier_set_aside_entries_are_kept_once(home: Home) -> None:
-    kept, stranded = home.data(1), home.data(2)
+def test_earlier_set_aside_entries_are_kept_once(home: OldHome) -> None:
+    set_aside, stranded = home.data(1), home.data(2)
     grant = home.bob.grant(b"k" * 32)
-    home.meta[META_KEPT] = encode_set_aside([kept, grant, home.stage.first])
-    home.meta[META_STRANDED] = encode_set_aside([stranded, kept])
-    estate = home.estate()
-    assert [e.id for e in estate.stranded] == [home.stage.first.id, kept.id, stranded.id]
-    assert home.estate(signed=False).stranded == tuple(
-        e for e in home.log if e.id == home.stage.first.id
+    home.meta[META_KEPT] = encode_set_aside([set_aside, grant, home.scenario.first])
+    home.meta[META_STRANDED] = encode_set_aside([stranded, set_aside])
+    retired = home.retire()
+    assert [e.id for e in retired.stranded] == [home.scenario.first.id, set_aside.id, stranded.id]
+    assert home.retire(signed=False).stranded == tuple(
+        e for e in home.log if e.id == home.scenario.first.id
     )
 
 
-def test_reissued_entries_are_not_reissued_twice(home: Home) -> None:
-    one, two, three = (home.data(at) for at in range(3))
-    home.meta[META_STRANDED] = encode_set_aside([three, two, one])
+def test_reissued_entries_are_not_reissued_twice(home: OldHome) -> None:
+    first, second, third = (home.data(at) for at in range(3))
+    home.meta[META_STRANDED] = encode_set_aside([third, second, first])
     home.meta[META_REISSUED] = encode((2, 0, ()))
-    assert [e.id for e in home.estate().stranded] == [home.stage.first.id, three.id]
+    assert [e.id for e in home.retire().stranded] == [home.scenario.first.id, third.id]
     home.meta[META_REISSUED] = b"\xc1"
-    assert len(home.estate().stranded) == 4
+    assert len(home.retire().stranded) == 4
 
 
-def test_unreadable_entries_are_counted(home: Home) -> None:
+def test_unreadable_entries_are_counted(home: OldHome) -> None:
     home.unreadable = 3
-    assert home.estate().unreadable == 3
+    assert home.retire().unreadable == 3
     home.meta[META_KEPT] = b"\xc1"
-    assert home.estate().unreadable == 4
+    assert home.retire().unreadable == 4
     home.meta[META_STRANDED] = b"\xc1"
-    assert home.estate().unreadable == 5
-    assert len(home.estate().stranded) == 1
+    assert home.retire().unreadable == 5
+    assert len(home.retire().stranded) == 1
 
 
-# Rows, and the records of the new home.
+# Pending LOCAL writes, and the records of the new home.
 
 
-def test_rows_are_set_aside_with_their_stamps_and_sessions(home: Home) -> None:
-    """As rows they would be sealed before it is known what the old log has sealed of them."""
-    write = Increment(home.stage.task, 0, "n", 1)
+def test_rows_are_set_aside_with_their_stamps_and_sessions(home: OldHome) -> None:
+    """If left pending, they would be logged before it is known whether the old log has them."""
+    write = Increment(home.scenario.task, 0, "n", 1)
     now = pack(WALL_MS, 0)
     rows = ((4, "s", now - 1), (5, "", now), (7, "s", now + 1))
     home.pending = [(at, Row(session, hlc, write).encode()) for at, session, hlc in rows]
-    estate = home.estate()
-    assert estate.salvaged.pending == ()
-    found = []
-    for entry in estate.stranded[1:]:
-        verify_entry(entry, home.stage.mesh.id)
+    retired = home.retire()
+    assert retired.salvaged.pending == ()
+    salvaged = []
+    for entry in retired.stranded[1:]:
+        verify_entry(entry, home.scenario.mesh.id)
         data = decode_data(entry.body)
         ops = [op for at in range(len(data.ops)) if (op := parse_op(data, at))]
         assert {op.payload for op in ops} == {ops_of.Increment(0, "n", 1)}
-        found.append((data.session, [entry.header.hlc - op.age for op in ops]))
-    assert found == [(b"", [now]), (session_id("s"), [now - 1, now + 1])]
+        salvaged.append((data.session, [entry.header.hlc - op.age for op in ops]))
+    assert salvaged == [(b"", [now]), (session_id("s"), [now - 1, now + 1])]
 
 
-def test_rows_of_a_key_that_sealed_nothing_are_its_first_entry(home: Home) -> None:
-    home.log.remove(home.stage.first)
-    home.pending = [(4, Row("", 5, Increment(home.stage.task, 0, "n", 1)).encode())]
-    assert [entry.header.seq for entry in home.estate().stranded] == [1]
+def test_rows_of_a_key_that_sealed_nothing_are_its_first_entry(home: OldHome) -> None:
+    home.log.remove(home.scenario.first)
+    home.pending = [(4, Row("", 5, Increment(home.scenario.task, 0, "n", 1)).encode())]
+    assert [entry.header.seq for entry in home.retire().stranded] == [1]
 
 
-def test_new_home_contains_everything(home: Home) -> None:
-    home.pending = [(4, Row("", 5, Increment(home.stage.task, 0, "n", 1)).encode())]
-    estate = home.estate()
-    assert len(estate.stranded) == 2 and estate.row_marker
-    estate = evolve(estate, salvaged=evolve(estate.salvaged, proofs=((b"a" * 32, 1, b"proof"),)))
-    records = estate.records(home.stage.root.author, {"name": b"new", "gone": b""}, b"all")
+def test_new_home_contains_everything(home: OldHome) -> None:
+    home.pending = [(4, Row("", 5, Increment(home.scenario.task, 0, "n", 1)).encode())]
+    retired = home.retire()
+    assert len(retired.stranded) == 2 and retired.row_marker
+    retired = evolve(retired, salvaged=evolve(retired.salvaged, proofs=((b"a" * 32, 1, b"proof"),)))
+    records = retired.records(home.scenario.root.author, {"name": b"new", "gone": b""}, b"all")
     placed = [
-        PutEntry(n, entry, (), own=entry.header.author == home.stage.root.author)
-        for n, entry in enumerate(estate.placed, start=1)
+        PutEntry(n, entry, (), own=entry.header.author == home.scenario.root.author)
+        for n, entry in enumerate(retired.placed, start=1)
     ]
     assert records == (
         *placed,
         PutMeta("name", b"new"),
-        PutMeta(META_STRANDED, encode_set_aside(estate.stranded)),
+        PutMeta(META_STRANDED, encode_set_aside(retired.stranded)),
         PutMeta(META_REISSUE, b"all"),
-        PutMeta(META_STRANDED_ROWS, estate.row_marker),
+        PutMeta(META_STRANDED_ROWS, retired.row_marker),
         PutPeer(b"p" * 32, b"peer"),
         PutProof(b"a" * 32, 1, b"proof"),
     )
-    bare = evolve(estate, stranded=())
+    bare = evolve(retired, stranded=())
     keys = [
         r.key for r in bare.records(b"n" * 32, {"name": b"new"}, b"all") if isinstance(r, PutMeta)
     ]
     assert keys == ["name"]
 
 
-def test_set_aside_entries_are_limited(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
-    estate = home.estate()
-    size = len(encode_set_aside(estate.stranded))
+def test_set_aside_entries_are_limited(home: OldHome, monkeypatch: pytest.MonkeyPatch) -> None:
+    retired = home.retire()
+    size = len(encode_set_aside(retired.stranded))
     monkeypatch.setattr(rekey, "SET_ASIDE_BYTES_MAX", size)
-    assert estate.records(b"n" * 32, {}, b"all")
+    assert retired.records(b"n" * 32, {}, b"all")
     monkeypatch.setattr(rekey, "SET_ASIDE_BYTES_MAX", size - 1)
     with pytest.raises(StorageError, match="1 log entries of the old key"):
-        estate.records(b"n" * 32, {}, b"all")
+        retired.records(b"n" * 32, {}, b"all")

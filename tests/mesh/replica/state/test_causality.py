@@ -12,7 +12,7 @@ from mesh.replica.state.causality import has_seen
 from tests.mesh.replica.world import Node, admit, new_mesh, node_of, seed
 
 
-def three() -> list[Node]:
+def three_nodes() -> list[Node]:
     mesh = new_mesh()
     signers = [mesh.root, *(SeedSigner(seed(name)) for name in ("b", "c"))]
     for signer in signers[1:]:
@@ -24,7 +24,7 @@ def three() -> list[Node]:
 
 @pytest.mark.parametrize("run", range(20))
 def test_order_matches_vector_clocks(run: int) -> None:
-    rng, nodes = random.Random(run), three()
+    rng, nodes = random.Random(run), three_nodes()
     clocks: dict[bytes, tuple[int, ...]] = {}
     seen = [[0, 0, 0] for _ in nodes]
     for _ in range(24):
@@ -40,9 +40,9 @@ def test_order_matches_vector_clocks(run: int) -> None:
             nodes[at].receive(nodes[other].log())
             seen[at] = [max(pair) for pair in zip(seen[at], seen[other], strict=True)]
     nodes[0].receive([entry for node in nodes[1:] for entry in node.log()])
-    held = nodes[0].replica.held
-    for first, one in clocks.items():
+    entry_store = nodes[0].replica.held
+    for first, clock in clocks.items():
         for second, other in clocks.items():
-            is_before = all(a <= b for a, b in zip(one, other, strict=True))
-            numbers = held.table.number[second], held.table.number[first]
-            assert has_seen(held, *numbers) == is_before
+            is_before = all(a <= b for a, b in zip(clock, other, strict=True))
+            numbers = entry_store.table.number[second], entry_store.table.number[first]
+            assert has_seen(entry_store, *numbers) == is_before

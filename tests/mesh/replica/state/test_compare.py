@@ -24,7 +24,7 @@ from tests.mesh.replica.world import Node
 
 
 def loaded(node: Node) -> EntryStore:
-    """What a start finds on the disk of *node*."""
+    """Load the state that a restart would find on the disk of *node*."""
     replica = node.replica
     return load_held(
         *(node.store,), mesh_id=replica.mesh_id, author=b"", wall_ms=node.now.wall_ms, rules=1
@@ -40,32 +40,32 @@ def test_snapshot_restart_equals_full_replay(number: int, page: int) -> None:
 
 
 def _restart_both_ways(number: int) -> None:
-    told = history(number)
+    generated = history(number)
     random = Random(number)
-    node = observer(told.mesh)
+    node = observer(generated.mesh)
     for _ in range(random.randrange(1, 4)):
-        some = random.sample(told.entries, random.randrange(len(told.entries)))
-        deliver(node, some, told.proofs[: random.randrange(4)], random)
+        subset = random.sample(generated.entries, random.randrange(len(generated.entries)))
+        deliver(node, subset, generated.proofs[: random.randrange(4)], random)
         node.run(node.replica.snapshot(least=1))
         if random.random() < 0.5:
             node.reload()
         node.tick(random.choice((0, 1000, FUTURE_MS)))
         node.run(node.replica.wake(node.now))
-    deliver(node, random.sample(told.entries, len(told.entries) // 2), told.proofs, random)
+    deliver(node, random.sample(generated.entries, len(generated.entries) // 2), generated.proofs, random)
     assert node.store.snapshot() is not None
-    quick = loaded(node)
-    for author in set(quick.table.authors):
-        heads = partial(causality.heads_of, quick, author, before=quick.table.last + 1)
-        with mock.patch.object(causality, "_NEAR", quick.table.last):
+    from_snapshot = loaded(node)
+    for author in set(from_snapshot.table.authors):
+        heads = partial(causality.heads_of, from_snapshot, author, before=from_snapshot.table.last + 1)
+        with mock.patch.object(causality, "_NEAR", from_snapshot.table.last):
             entry_by_entry = heads()
         with mock.patch.object(causality, "_NEAR", number % 3):
             assert heads() == entry_by_entry
     node.store.commit([PutSnapshot(0, b"")])
-    assert difference(quick, loaded(node)) == ""
+    assert difference(from_snapshot, loaded(node)) == ""
 
 
 @pytest.mark.parametrize(
-    ("change", "found"),
+    ("change", "expected"),
     [
         (lambda held: held.table.hlcs.fresh.append(1), "the hlcs of entries"),
         (lambda held: held.table.parked.add(1), "what is parked"),
@@ -73,27 +73,27 @@ def _restart_both_ways(number: int) -> None:
         (lambda held: held.claims.open.add(b"n"), "the open claims"),
     ],
 )
-def test_difference_is_reported(change: object, found: str) -> None:
-    stage = Stage()
-    one, other = loaded(stage.node), loaded(stage.node)
-    assert difference(one, other) == ""
+def test_difference_is_reported(change: object, expected: str) -> None:
+    scenario = Stage()
+    first, other = loaded(scenario.node), loaded(scenario.node)
+    assert difference(first, other) == ""
     change(other)  # type: ignore[operator]
-    assert difference(one, other) == found
+    assert difference(first, other) == expected
 
 
 def test_different_pending_dependencies_are_detected() -> None:
-    stage = Stage()
-    one, other = loaded(stage.node), loaded(stage.node)
-    assert waits_alike(one, other)
+    scenario = Stage()
+    first, other = loaded(scenario.node), loaded(scenario.node)
+    assert waits_alike(first, other)
     other.fold.waiting[b"n"] = {(2, 0): None}
-    assert not waits_alike(one, other)
+    assert not waits_alike(first, other)
 
 
 def test_different_value_is_a_different_state() -> None:
-    stage, other = Stage(), Stage()
-    stage.node.receive([stage.bob.data(put(stage.task, "f", 1))])
+    scenario, other = Stage(), Stage()
+    scenario.node.receive([scenario.bob.data(put(scenario.task, "f", 1))])
     other.node.receive([other.bob.data(put(other.task, "f", 2))])
-    one, two = loaded(stage.node), loaded(other.node)
-    two.table.ids.fresh[-1] = one.table.ids[one.table.last]
-    two.ledger = one.ledger
-    assert difference(one, two) == "the state"
+    first, second = loaded(scenario.node), loaded(other.node)
+    second.table.ids.fresh[-1] = first.table.ids[first.table.last]
+    second.ledger = first.ledger
+    assert difference(first, second) == "the state"

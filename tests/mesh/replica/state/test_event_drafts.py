@@ -26,15 +26,15 @@ def test_an_entry_that_changes_nothing_is_no_event() -> None:
 
 def test_creates_and_moves_are_separate_events_and_come_first() -> None:
     events = drafts()
-    born = create(ONE, shared=b"k", kind="task")
+    creation = create(ONE, shared=b"k", kind="task")
     events.note(put(ONE, "f", 1))
-    for op in (born, move(born.node, TWO), move(ONE, TRASH), move(born.node, TWO)):
+    for op in (creation, move(creation.node, TWO), move(ONE, TRASH), move(creation.node, TWO)):
         events.note(op)
     assert events.drafts() == [
-        draft("node.created", born.node, "task"),
-        draft("node.moved", born.node, TWO),
+        draft("node.created", creation.node, "task"),
+        draft("node.moved", creation.node, TWO),
         draft("node.archived", ONE, TRASH),
-        draft("node.moved", born.node, TWO),
+        draft("node.moved", creation.node, TWO),
         draft("node.updated", ONE, ("f",)),
     ]
 
@@ -43,24 +43,24 @@ def test_field_changes_of_a_worknode_form_one_event() -> None:
     events = drafts()
     for op in (put(TWO, "b", 1), put(ONE, "f", 1), add(TWO, "a", 1), put(TWO, "b", 2)):
         events.note(op)
-    found = events.drafts()
-    assert [(one.node, one.type) for one in found] == [
+    result = events.drafts()
+    assert [(event.node, event.type) for event in result] == [
         (TWO, "node.updated"),
         (ONE, "node.updated"),
     ]
-    assert [one.data for one in found] == [("b", "a"), ("f",)]
+    assert [event.data for event in result] == [("b", "a"), ("f",)]
 
 
 def test_plain_writes_produce_the_same_events_as_individual_ones() -> None:
-    together, each = drafts(), drafts()
+    together, individually = drafts(), drafts()
     written = [(TWO, "b"), (ONE, "f"), (TWO, "a"), (TWO, "b"), (ONE, "f")]
     together.note_fields(written)
     for node, name in written:
-        each.note(put(node, name, 0))
-    assert together.drafts() == each.drafts() != []
-    for events in (together, each):
+        individually.note(put(node, name, 0))
+    assert together.drafts() == individually.drafts() != []
+    for events in (together, individually):
         events.note(put(ONE, "more", 0))
-    assert together.drafts() == each.drafts()
+    assert together.drafts() == individually.drafts()
 
 
 def test_task_transitions_have_their_own_events() -> None:
@@ -68,5 +68,5 @@ def test_task_transitions_have_their_own_events() -> None:
     events.note(Op(ops.OP_CLAIM, 0, ONE, (), ops.Claim(1, 60)))
     events.note(Op(ops.OP_RESULT, 0, ONE, (), ops.Result(1, ok=False, value=None)))
     events.note(Op(ops.OP_RELEASE, 0, ONE, (), ops.Release(())))
-    told = [(one.type, one.data) for one in events.drafts()]
-    assert told == [("task.claimed", 1), ("task.failed", 1), ("task.released", ())]
+    reported = [(event.type, event.data) for event in events.drafts()]
+    assert reported == [("task.claimed", 1), ("task.failed", 1), ("task.released", ())]

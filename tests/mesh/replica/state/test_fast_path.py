@@ -30,19 +30,19 @@ CAVEATS: tuple[tuple[tuple[int, object], ...], ...] = (
 )
 
 
-def told(random: Random) -> tuple[Mesh, list[Entry]]:
+def random_entries(random: Random) -> tuple[Mesh, list[Entry]]:
     mesh = new_mesh()
     root, author = root_hand(mesh), hand(mesh, "author")
     grant = root.grant(author, perms=random.choice(PERMS), caveats=random.choice(CAVEATS))
-    top = create(b"\x00" * 16, shared=b"x").node
-    made = [create(root_worknode(mesh.id), shared=b"%d" % i) for i in range(4)]
-    made.append(create(root_worknode(mesh.id), own=(author.author, 1)))
-    nodes = [op.node for op in made]
-    entries = [grant, root.data(*made[:4]), author.data(made[4])]
+    outside = create(b"\x00" * 16, shared=b"x").node
+    creates = [create(root_worknode(mesh.id), shared=b"%d" % i) for i in range(4)]
+    creates.append(create(root_worknode(mesh.id), own=(author.author, 1)))
+    nodes = [op.node for op in creates]
+    entries = [grant, root.data(*creates[:4]), author.data(creates[4])]
     for _ in range(6):
         clean = random.random() < 0.5
-        known = nodes if clean else [*nodes, top]
-        listed = [
+        known = nodes if clean else [*nodes, outside]
+        operations = [
             put(
                 random.choice(known),
                 random.choice(("status", "title", "note")),
@@ -53,19 +53,19 @@ def told(random: Random) -> tuple[Mesh, list[Entry]]:
             for _ in range(random.randrange(1, 8))
         ]
         if random.random() < 0.3:
-            listed.insert(random.randrange(len(listed)), made[random.randrange(5)])
-        entries.append(author.data(*listed))
+            operations.insert(random.randrange(len(operations)), creates[random.randrange(5)])
+        entries.append(author.data(*operations))
     return mesh, entries
 
 
-class Never:
-    """Leaves every entry to the operations."""
+class NoFastPath:
+    """A fast path that declines every entry, so that operations are applied one by one."""
 
     def fold(self, *_: object) -> None:
         return None
 
 
-def seen(node: Node) -> tuple[object, ...]:
+def observed(node: Node) -> tuple[object, ...]:
     fold, store = node.replica.held.fold, node.replica.store
     records = {at: (r.updated, r.cells) for at, r in store.worknodes.items()}
     state = (node.replica.state_hash(), records, fold.refused, fold.waiting)
@@ -74,20 +74,20 @@ def seen(node: Node) -> tuple[object, ...]:
 
 @given(st.integers(0, 1 << 32))
 def test_bulk_apply_equals_individual_apply(number: int) -> None:
-    mesh, entries = told(Random(number))
-    whole, single = node_of(mesh, mesh.root), node_of(mesh, mesh.root)
-    single.replica.held.fold._plain = Never()  # type: ignore[assignment]
+    mesh, entries = random_entries(Random(number))
+    in_bulk, single = node_of(mesh, mesh.root), node_of(mesh, mesh.root)
+    single.replica.held.fold._plain = NoFastPath()  # type: ignore[assignment]
     Random(number).shuffle(entries)
-    for node in (whole, single):
+    for node in (in_bulk, single):
         node.receive(entries)
-    assert seen(whole) == seen(single)
-    events = whole.store.events(0, 9999)
+    assert observed(in_bulk) == observed(single)
+    events = in_bulk.store.events(0, 9999)
     assert [repr(e) for e in events] == [repr(e) for e in single.store.events(0, 9999)]
 
 
 @pytest.mark.parametrize("number", range(20))
 def test_caches_may_be_cleared_at_any_time(number: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    mesh, entries = told(Random(number))
+    mesh, entries = random_entries(Random(number))
     roomy = node_of(mesh, mesh.root)
     roomy.receive(entries)
     monkeypatch.setattr(fast_path, "_COVERED_MAX", 1)
@@ -97,87 +97,87 @@ def test_caches_may_be_cleared_at_any_time(number: int, monkeypatch: pytest.Monk
     narrow = node_of(mesh, mesh.root)
     for entry in entries:
         narrow.receive([entry])
-    assert seen(narrow) == seen(roomy)
+    assert observed(narrow) == observed(roomy)
     narrow.reload()
     assert narrow.replica.state_hash() == roomy.replica.state_hash()
     assert len(narrow.replica.held.recent) <= 1
     assert len(narrow.replica.held.fold._allowed) <= 1
 
 
-# That this way is taken, where it may be: both give the same, but one costs ten times the other.
+# The fast path must be taken where possible: the result is the same, at a tenth of the cost.
 
 
 def test_scope_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fast_path, "_COVERED_MAX", 2)
-    stage = Stage()
-    made = [create(stage.top, shared=b"%d" % at) for at in range(3)]
-    stage.node.receive([stage.root.data(*made)])
-    births = stage.node.replica.store.judging_births()
-    authority = stage.node.replica.held.ledger.authority(stage.bob.leaf, stage.bob.author)
+    scenario = Stage()
+    creates = [create(scenario.top, shared=b"%d" % at) for at in range(3)]
+    scenario.node.receive([scenario.root.data(*creates)])
+    origins = scenario.node.replica.store.judging_births()
+    authority = scenario.node.replica.held.ledger.authority(scenario.bob.leaf, scenario.bob.author)
     assert authority is not None
-    one, two, three = (op.node for op in made)
+    first, second, third = (op.node for op in creates)
     coverage = Coverage()
-    assert not coverage.covers(authority, (b"?" * 16,), births)
-    assert coverage.covers(authority, (one,), births)
-    assert coverage.covers(authority, (one, two), births)
-    # Without looking: of these births none leads there.
-    nothing = Births(stage.top, {}, {})
-    assert coverage.covers(authority, (two, one), nothing)
-    assert not coverage.covers(authority, (one, three), nothing)
-    assert coverage.covers(authority, (three,), births)
-    assert coverage._covered == {stage.bob.leaf: {three}}
-    # Of all grants together, since anybody may sign as many as he likes.
+    assert not coverage.covers(authority, (b"?" * 16,), origins)
+    assert coverage.covers(authority, (first,), origins)
+    assert coverage.covers(authority, (first, second), origins)
+    # Answered from the cache: none of these origins leads there.
+    nothing = Births(scenario.top, {}, {})
+    assert coverage.covers(authority, (second, first), nothing)
+    assert not coverage.covers(authority, (first, third), nothing)
+    assert coverage.covers(authority, (third,), origins)
+    assert coverage._covered == {scenario.bob.leaf: {third}}
+    # The limit covers all grants together, since anyone can sign any number.
     others = [evolve(authority, leaf=bytes([number]) * 32) for number in range(5)]
     for other in others:
-        assert coverage.covers(other, (one,), births)
-        assert not coverage.covers(evolve(other, leaf=b"?"), (b"?" * 16,), births)
-    assert coverage._covered == {other.leaf: {one} for other in others[-2:]}
+        assert coverage.covers(other, (first,), origins)
+        assert not coverage.covers(evolve(other, leaf=b"?"), (b"?" * 16,), origins)
+    assert coverage._covered == {other.leaf: {first} for other in others[-2:]}
 
 
 def test_fields_are_valid_if_each_is_permitted() -> None:
-    stage = Stage()
-    authority = stage.node.replica.held.ledger.authority(stage.bob.leaf, stage.bob.author)
+    scenario = Stage()
+    authority = scenario.node.replica.held.ledger.authority(scenario.bob.leaf, scenario.bob.author)
     assert authority is not None
-    for fields, may in (
+    for fields, is_valid in (
         ({(0, "f"), (1, "g"), (2, "h")}, True),
         ({(0, "f"), (5, "own")}, False),
         ({(0, "f"), (6, "setting")}, False),
     ):
-        assert fields_count(authority, fields, session=b"", seq=1) is may
+        assert fields_count(authority, fields, session=b"", seq=1) is is_valid
 
 
 def test_bulk_apply_works_down_to_the_earliest_timestamp() -> None:
-    stage = Stage()
-    hlc = stage.bob.tips[1][2] + 1
-    store, ledger = stage.node.replica.store, stage.node.replica.held.ledger
-    authority = ledger.authority(stage.bob.leaf, stage.bob.author)
+    scenario = Stage()
+    hlc = scenario.bob.tips[1][2] + 1
+    store, ledger = scenario.node.replica.store, scenario.node.replica.held.ledger
+    authority = ledger.authority(scenario.bob.leaf, scenario.bob.author)
     assert authority is not None
     for age, fields in ((0, ["f", "g"]), (hlc, ["f", "g"]), (hlc + 1, None)):
-        writes = put(stage.task, "f", 1, age=age), put(stage.task, "g", 2)
-        entry = stage.bob.twin().data(*writes, hlc=hlc)
-        data, n = data_of(entry), stage.node.replica.table.append(entry.id, entry.header)
+        writes = put(scenario.task, "f", 1, age=age), put(scenario.task, "g", 2)
+        entry = scenario.bob.twin().data(*writes, hlc=hlc)
+        data, n = data_of(entry), scenario.node.replica.table.append(entry.id, entry.header)
         assert data is not None
         written = PlainFold(store).fold(facts_of(n, entry), data, authority, store.judging_births())
-        assert (written and list(written)) == (fields and [(stage.task, f) for f in fields])
+        assert (written and list(written)) == (fields and [(scenario.task, f) for f in fields])
 
 
 def test_fast_path_is_used_only_if_the_whole_entry_applies() -> None:
-    stage = Stage()
+    scenario = Stage()
     seen: list[int] = []
 
-    class Seeing(Never):
+    class Seeing(NoFastPath):
         def fold(self, *_: object) -> None:
             seen.append(1)
 
-    fold = stage.node.replica.held.fold
+    fold = scenario.node.replica.held.fold
     fold._plain = Seeing()  # type: ignore[assignment]
-    other = create(stage.top, shared=b"other")
-    stage.node.receive([stage.root.data(other)])
+    other = create(scenario.top, shared=b"other")
+    scenario.node.receive([scenario.root.data(other)])
     seen.clear()
-    stage.node.receive([stage.bob.data(put(stage.task, "f", 1), put(other.node, "f", 1))])
+    scenario.node.receive([scenario.bob.data(put(scenario.task, "f", 1), put(other.node, "f", 1))])
     assert len(seen) == 1
-    # Its own creation is all that one Worknode's fold has of whole entries.
+    # Rebuilding one Worknode applies only its own creation as a whole entry.
     fold.fold_again([other.node])
     assert len(seen) == 2
-    fold.fold_again([stage.task, other.node])
-    assert len(seen) == 2 + len(set(fold.touching(stage.task)) | set(fold.touching(other.node)))
+    fold.fold_again([scenario.task, other.node])
+    assert len(seen) == 2 + len(set(fold.touching(scenario.task)) | set(fold.touching(other.node)))

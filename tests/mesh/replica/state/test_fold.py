@@ -26,152 +26,152 @@ def items(node: Node, task: bytes) -> list[object]:
     return [value for _, value in cell.dots.values()]
 
 
-@pytest.mark.parametrize("back", [1, 2, 3, 4])
+@pytest.mark.parametrize("distance", [1, 2, 3, 4])
 @pytest.mark.parametrize("is_main", [False, True])
-def test_own_entry_reference_is_resolved_along_the_branch(back: int, is_main: bool) -> None:
-    """Whether the branch that stands is the main chain of a node or not."""
-    stage = Stage()
-    before = stage.bob.data(add(stage.task, "s", "before"))
-    twin = stage.bob.twin()
-    other = [stage.bob.data(add(stage.task, "s", f"other {n}")) for n in range(4)]
-    branch = [twin.data(add(stage.task, "s", f"branch {n}")) for n in range(2)]
-    # The first entry of all has its add behind a create and a field.
-    branch.append(twin.data(rem(stage.task, "s", [(-back, 2 if back == 4 else 0)])))
-    pin = stage.root.pin(branch[-1])
-    node = observer(stage.mesh)
-    node.receive(stage.node.log()[1:])
+def test_own_entry_reference_is_resolved_along_the_branch(distance: int, is_main: bool) -> None:
+    """Whether or not the winning branch is the node's main chain."""
+    scenario = Stage()
+    before = scenario.bob.data(add(scenario.task, "s", "before"))
+    twin = scenario.bob.twin()
+    other = [scenario.bob.data(add(scenario.task, "s", f"other {n}")) for n in range(4)]
+    branch = [twin.data(add(scenario.task, "s", f"branch {n}")) for n in range(2)]
+    # In the very first entry, the add follows a create and a field write.
+    branch.append(twin.data(rem(scenario.task, "s", [(-distance, 2 if distance == 4 else 0)])))
+    pin = scenario.root.pin(branch[-1])
+    node = observer(scenario.mesh)
+    node.receive(scenario.node.log()[1:])
     main, side = (branch, other) if is_main else (other, branch)
     node.receive([before, *main, *side, pin])
-    lane = node.replica.held.ledger.lane(stage.bob.author, LANE_DATA)
+    lane = node.replica.held.ledger.lane(scenario.bob.author, LANE_DATA)
     assert lane is not None and lane.tip == tip_of(main[-1])
-    named = ["a", "before", "branch 0", "branch 1"]
-    del named[-back]
-    assert items(node, stage.task) == named
+    values = ["a", "before", "branch 0", "branch 1"]
+    del values[-distance]
+    assert items(node, scenario.task) == values
 
 
 def test_reapplying_emits_no_events() -> None:
-    stage = Stage()
-    fold = stage.node.replica.held.fold
-    before = stage.node.replica.state_hash()
+    scenario = Stage()
+    fold = scenario.node.replica.held.fold
+    before = scenario.node.replica.state_hash()
     assert fold.drafts == []
-    fold.fold_again([stage.task])
+    fold.fold_again([scenario.task])
     assert fold.drafts == []
     assert not fold.is_quiet
-    assert stage.node.replica.state_hash() == before
+    assert scenario.node.replica.state_hash() == before
 
 
 def test_pending_operation_moves_up_its_path_without_revalidation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A member could let thousands wait, and show the path to them from below."""
-    stage = Stage()
-    births = [create(stage.top, shared=b"0")]
+    """A member could queue thousands of operations, and reveal their path from below."""
+    scenario = Stage()
+    creates = [create(scenario.top, shared=b"0")]
     for at in range(1, 4):
-        births.append(create(births[-1].node, shared=b"%d" % at))
-    stage.node.receive([stage.bob.data(put(births[-1].node, "f", at)) for at in range(3)])
-    fold = stage.node.replica.held.fold
+        creates.append(create(creates[-1].node, shared=b"%d" % at))
+    scenario.node.receive([scenario.bob.data(put(creates[-1].node, "f", at)) for at in range(3)])
+    fold = scenario.node.replica.held.fold
 
-    def judged(*_: object, **__: object) -> None:
+    def unexpected(*_: object, **__: object) -> None:
         raise AssertionError("judged")
 
     with monkeypatch.context() as patch:
-        patch.setattr(module, "judge", judged)
+        patch.setattr(module, "judge", unexpected)
         for at in (3, 2, 1):
-            stage.node.receive([stage.root.data(births[at], leaf=b"\7" * 32)])
+            scenario.node.receive([scenario.root.data(creates[at], leaf=b"\7" * 32)])
             assert {node: len(ops) for node, ops in fold.waiting.items()} == {
-                births[at - 1].node: 3
+                creates[at - 1].node: 3
             }
-    stage.node.receive([stage.root.data(births[0])])
+    scenario.node.receive([scenario.root.data(creates[0])])
     assert fold.waiting == {}
     assert fold.undecided == 0
 
 
 @pytest.mark.parametrize("before", [False, True])
 def test_pending_operation_applies_once_its_scope_is_reached(*, before: bool) -> None:
-    """However much of the path beyond that is unknown, and whether or not others wait by then."""
-    stage = Stage()
-    high = create(stage.top, shared=b"high")
+    """However much of the path above is unknown, and whether or not others are waiting."""
+    scenario = Stage()
+    high = create(scenario.top, shared=b"high")
     scope = create(high.node, shared=b"scope")
     low, other = create(scope.node, shared=b"low"), create(high.node, shared=b"other")
-    carol = hand(stage.mesh, "carol")
+    carol = hand(scenario.mesh, "carol")
     steps = ((CLASS_SHARED, b"high"), (CLASS_SHARED, b"scope"))
-    grant = stage.root.grant(carol, scopes=(Scope(0, steps, scope.node),))
-    stage.node.receive([grant])
-    fold = stage.node.replica.held.fold
+    grant = scenario.root.grant(carol, scopes=(Scope(0, steps, scope.node),))
+    scenario.node.receive([grant])
+    fold = scenario.node.replica.held.fold
     if before:
-        stage.node.receive([stage.bob.data(put(other.node, "f", 1))])
-        stage.node.receive([stage.root.data(other, leaf=b"\7" * 32)])
+        scenario.node.receive([scenario.bob.data(put(other.node, "f", 1))])
+        scenario.node.receive([scenario.root.data(other, leaf=b"\7" * 32)])
         assert list(fold.waiting) == [high.node]
-    stage.node.receive([carol.data(put(low.node, "f", 1))])
+    scenario.node.receive([carol.data(put(low.node, "f", 1))])
     assert low.node in fold.waiting
-    stage.node.receive([stage.root.data(low, leaf=b"\7" * 32)])
+    scenario.node.receive([scenario.root.data(low, leaf=b"\7" * 32)])
     assert fold.undecided == before
-    cell = stage.node.replica.store.cell(low.node, (0, "f", REGISTER))
+    cell = scenario.node.replica.store.cell(low.node, (0, "f", REGISTER))
     assert isinstance(cell, RegisterCell) and cell.value == 1
 
 
 def test_bodies_are_cached_temporarily(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "_BODIES_MAX", 2)
-    stage = Stage()
-    fold = stage.node.replica.held.fold
+    scenario = Stage()
+    fold = scenario.node.replica.held.fold
     for n in (1, 2, 3, 3):
-        entry = stage.node.log()[n - 1]
+        entry = scenario.node.log()[n - 1]
         assert fold._body(n) == data_of(entry)
     assert list(fold._bodies) == [2, 3]
 
 
 def test_allowed_operation_is_not_authorized_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    stage = Stage()
-    # The Worknode of the stage is remembered, too.
+    scenario = Stage()
+    # The scenario's own Worknode is cached too.
     monkeypatch.setattr(module, "_ALLOWED_MAX", 3)
-    made = [create(stage.top, shared=b"%d" % at) for at in range(3)]
-    stage.node.receive([stage.root.data(*made)])
-    one, two, three = (op.node for op in made)
-    judged: list[bytes] = []
+    creates = [create(scenario.top, shared=b"%d" % at) for at in range(3)]
+    scenario.node.receive([scenario.root.data(*creates)])
+    first, second, third = (op.node for op in creates)
+    authorized: list[bytes] = []
 
-    def judging(op: Op, **what: object) -> Judgement:
-        judged.append(op.node)
-        return judge(op, **what)  # type: ignore[arg-type]
+    def recording(op: Op, **options: object) -> Judgement:
+        authorized.append(op.node)
+        return judge(op, **options)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(module, "judge", judging)
-    for node in (one, one, two, one, three, three):
-        stage.node.receive([stage.bob.data(inc(node, "n", 1))])
-    # When more than that were remembered it began anew.
-    assert judged == [one, two, three, three]
-    assert not stage.refused
+    monkeypatch.setattr(module, "judge", recording)
+    for node in (first, first, second, first, third, third):
+        scenario.node.receive([scenario.bob.data(inc(node, "n", 1))])
+    # The cache was cleared when it exceeded the limit.
+    assert authorized == [first, second, third, third]
+    assert not scenario.refused
 
 
 def test_permission_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    stage = Stage()
+    scenario = Stage()
     monkeypatch.setattr(module, "_ALLOWED_GRANTS_MAX", 2)
-    allowed = stage.node.replica.held.fold._allowed
-    assert list(allowed) == [(stage.bob.leaf, stage.bob.author)]
-    stage.node.receive([stage.root.data(inc(stage.task, "n", 1))])
+    allowed = scenario.node.replica.held.fold._allowed
+    assert list(allowed) == [(scenario.bob.leaf, scenario.bob.author)]
+    scenario.node.receive([scenario.root.data(inc(scenario.task, "n", 1))])
     assert len(allowed) == 2
-    carol = hand(stage.mesh, "carol")
-    stage.node.receive([stage.root.grant(carol), carol.data(inc(stage.task, "n", 1))])
+    carol = hand(scenario.mesh, "carol")
+    scenario.node.receive([scenario.root.grant(carol), carol.data(inc(scenario.task, "n", 1))])
     assert list(allowed) == [(carol.leaf, carol.author)]
 
 
 def test_reference_before_the_first_entry_is_invalid() -> None:
-    stage = Stage()
-    for back in (1, 2, 3):
-        cited = Op(OP_REGISTER, 0, stage.task, ((-back, 5),), Register(0, "f", back))
-        entry = stage.bob.twin().data(cited)
+    scenario = Stage()
+    for distance in (1, 2, 3):
+        cited = Op(OP_REGISTER, 0, scenario.task, ((-distance, 5),), Register(0, "f", distance))
+        entry = scenario.bob.twin().data(cited)
         assert entry.header.seq == 2
-        node = observer(stage.mesh)
-        node.receive([*stage.node.log()[1:], entry])
-        refused = {} if back == 1 else {"cites an entry before the first": 1}
+        node = observer(scenario.mesh)
+        node.receive([*scenario.node.log()[1:], entry])
+        refused = {} if distance == 1 else {"cites an entry before the first": 1}
         assert node.replica.held.fold.refused == refused
 
 
 def test_no_operation_predates_the_epoch() -> None:
-    stage = Stage()
-    hlc = stage.first.header.hlc + 1
+    scenario = Stage()
+    hlc = scenario.first.header.hlc + 1
     for age in (hlc, hlc + 1):
-        node = observer(stage.mesh)
-        entry = stage.bob.twin().data(inc(stage.task, "n", 1, age=age), hlc=hlc)
-        node.receive([*stage.node.log()[1:], entry])
+        node = observer(scenario.mesh)
+        entry = scenario.bob.twin().data(inc(scenario.task, "n", 1, age=age), hlc=hlc)
+        node.receive([*scenario.node.log()[1:], entry])
         refused = {} if age == hlc else {"operation older than time": 1}
         assert node.replica.held.fold.refused == refused
 
@@ -182,17 +182,17 @@ def tip_of(entry: Entry) -> tuple[int, bytes]:
 
 @pytest.mark.parametrize("write", [inc, put])
 def test_permission_through_an_origin_is_lost_with_it(write: Callable[..., Op]) -> None:
-    """Else a node that had seen the birth would count what one that never did lets wait."""
-    stage = Stage()
-    carol, twin = hand(stage.mesh, "carol"), stage.bob.twin()
-    stage.node.receive([stage.root.grant(carol)])
-    born = create(stage.task, own=(stage.bob.author, 2))
-    stage.node.receive([stage.bob.data(born), carol.data(write(born.node, "f", 1))])
-    stage.node.receive([twin.data(put(stage.task, "f", 2))])
-    fold = stage.node.replica.held.fold
+    """Otherwise a node that had seen the origin would apply what another node leaves pending."""
+    scenario = Stage()
+    carol, twin = hand(scenario.mesh, "carol"), scenario.bob.twin()
+    scenario.node.receive([scenario.root.grant(carol)])
+    creation = create(scenario.task, own=(scenario.bob.author, 2))
+    scenario.node.receive([scenario.bob.data(creation), carol.data(write(creation.node, "f", 1))])
+    scenario.node.receive([twin.data(put(scenario.task, "f", 2))])
+    fold = scenario.node.replica.held.fold
     assert fold.undecided == 1
-    stage.node.receive([carol.data(write(born.node, "f", 2))])
+    scenario.node.receive([carol.data(write(creation.node, "f", 2))])
     assert fold.undecided == 2
-    before = stage.node.replica.state_hash()
-    stage.node.reload()
-    assert stage.node.replica.state_hash() == before
+    before = scenario.node.replica.state_hash()
+    scenario.node.reload()
+    assert scenario.node.replica.state_hash() == before

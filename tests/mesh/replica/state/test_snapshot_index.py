@@ -35,8 +35,8 @@ def page_of(facts: list[TableRow]) -> TablePage:
 
 
 def facts_of(page: TablePage) -> list[TableRow]:
-    each = enumerate(page.lanes)
-    return [(page.author(at), lane, page.seq(at), page.hlc(at), page.leaf(at)) for at, lane in each]
+    lanes = enumerate(page.lanes)
+    return [(page.author(at), lane, page.seq(at), page.hlc(at), page.leaf(at)) for at, lane in lanes]
 
 
 @given(rows)
@@ -64,74 +64,74 @@ def test_entry_with_a_dangling_reference_is_refused() -> None:
 
 
 @pytest.fixture
-def stage(monkeypatch: pytest.MonkeyPatch) -> Stage:
-    """Two have written by turns, over many pages, and the node has started from its snapshot."""
+def scenario(monkeypatch: pytest.MonkeyPatch) -> Stage:
+    """Two authors have alternated over many pages, and the node has restarted from a snapshot."""
     monkeypatch.setattr(paged_index, "PAGE_ENTRIES", 4)
-    made = Stage()
-    write(made, 30)
-    made.node.run(made.node.replica.snapshot(least=1))
-    made.node.reload()
-    assert made.node.replica.table.past.count == made.node.store.last_n()
-    return made
+    prepared = Stage()
+    write(prepared, 30)
+    prepared.node.run(prepared.node.replica.snapshot(least=1))
+    prepared.node.reload()
+    assert prepared.node.replica.table.past.count == prepared.node.store.last_n()
+    return prepared
 
 
-def write(stage: Stage, turns: int) -> None:
-    both = (stage.root, stage.bob)
-    stage.node.receive([by.data(put(stage.task, "f", i)) for i in range(turns) for by in both])
+def write(scenario: Stage, rounds: int) -> None:
+    both = (scenario.root, scenario.bob)
+    scenario.node.receive([by.data(put(scenario.task, "f", i)) for i in range(rounds) for by in both])
 
 
-def from_log(stage: Stage) -> EntryStore:
-    stage.node.store.commit([PutSnapshot(0, b"")])
-    return loaded(stage.node)
+def from_log(scenario: Stage) -> EntryStore:
+    scenario.node.store.commit([PutSnapshot(0, b"")])
+    return loaded(scenario.node)
 
 
 def test_neither_a_start_nor_a_new_member_reads_pages_or_old_entries(
-    stage: Stage, monkeypatch: pytest.MonkeyPatch
+    scenario: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in ("table_page", "entry", "glance"):
         monkeypatch.setattr(MemoryStore, name, lambda _, n: pytest.fail(f"{n} was read"))
-    stage.node.reload()
-    last = stage.node.replica.table.last
-    stage.node.receive([stage.root.grant(hand(stage.mesh, "carol")), stage.root.grant(stage.bob)])
-    assert stage.node.replica.table.last == last + 2
+    scenario.node.reload()
+    last = scenario.node.replica.table.last
+    scenario.node.receive([scenario.root.grant(hand(scenario.mesh, "carol")), scenario.root.grant(scenario.bob)])
+    assert scenario.node.replica.table.last == last + 2
 
 
-def test_a_full_page_is_written_once(stage: Stage) -> None:
-    held = stage.node.replica.held
-    full = held.table.last // 4
-    assert dump(held, rules=1).pages == ()
-    write(stage, 4)
-    assert [number for number, _ in dump(held, rules=1).pages] == [full, full + 1]
+def test_a_full_page_is_written_once(scenario: Stage) -> None:
+    entry_store = scenario.node.replica.held
+    full = entry_store.table.last // 4
+    assert dump(entry_store, rules=1).pages == ()
+    write(scenario, 4)
+    assert [number for number, _ in dump(entry_store, rules=1).pages] == [full, full + 1]
 
 
-def test_old_entries_are_found_by_id_position_grant_and_time(stage: Stage) -> None:
-    write(stage, 3)
-    held, log = stage.node.replica.held, list(enumerate(stage.node.log(), 1))
-    assert held.table.number.get(log[8][1].id[16:] + log[9][1].id[:16]) is None
+def test_old_entries_are_found_by_id_position_grant_and_time(scenario: Stage) -> None:
+    write(scenario, 3)
+    entry_store, log = scenario.node.replica.held, list(enumerate(scenario.node.log(), 1))
+    assert entry_store.table.number.get(log[8][1].id[16:] + log[9][1].id[:16]) is None
     for n, entry in log:
         header = entry.header
-        lane = held.ledger.lane(header.author, header.lane)
+        lane = entry_store.ledger.lane(header.author, header.lane)
         assert lane is not None and lane.at(header.seq) == entry.id
         assert lane.facts(header.seq) == (header.hlc, header.leaf)
-        assert held.table.number[entry.id] == n
-        assert held.table.citing(header.leaf) == [m for m, e in log if e.header.leaf == header.leaf]
-        assert held.table.count_since(header.hlc) == sum(e.header.hlc >= header.hlc for _, e in log)
+        assert entry_store.table.number[entry.id] == n
+        assert entry_store.table.citing(header.leaf) == [m for m, e in log if e.header.leaf == header.leaf]
+        assert entry_store.table.count_since(header.hlc) == sum(e.header.hlc >= header.hlc for _, e in log)
 
 
-def test_repeated_misses_read_no_page_again(stage: Stage) -> None:
-    table = stage.node.replica.table
+def test_repeated_misses_read_no_page_again(scenario: Stage) -> None:
+    table = scenario.node.replica.table
     assert bytes(32) not in table.number
     table.past.opened.clear()
     assert not any(bytes((i,)) * 32 in table.number for i in range(3))
     assert not table.past.opened
 
 
-def test_revocation_reaches_paged_entries(stage: Stage) -> None:
-    node = stage.node
+def test_revocation_reaches_paged_entries(scenario: Stage) -> None:
+    node = scenario.node
     last = node.log()[-1].header
     assert last.lane == LANE_DATA and last.leaf
-    node.receive([stage.root.cut(last.leaf, ())])
-    table, other = node.replica.table, observer(stage.mesh)
+    node.receive([scenario.root.cut(last.leaf, ())])
+    table, other = node.replica.table, observer(scenario.mesh)
     assert sum(not table.counts(n) for n in table.citing(last.leaf)) >= 30
     other.receive(node.log()[1:])
     assert other.replica.state_hash() == node.replica.state_hash()
@@ -141,17 +141,17 @@ def test_revocation_reaches_paged_entries(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"something else"])
-def test_damaged_page_is_reported_and_rebuilt_from_the_log(stage: Stage, data: bytes) -> None:
-    node = stage.node
+def test_damaged_page_is_reported_and_rebuilt_from_the_log(scenario: Stage, data: bytes) -> None:
+    node = scenario.node
     node.store.commit([evolve(dump(node.replica.held, rules=1), pages=((2, data),))])
     with pytest.raises(DamagedRecord, match="page 2 is not the one"):
         loaded(node).table.order(9)
-    node.store.commit([dump(from_log(stage), rules=1)])
+    node.store.commit([dump(from_log(scenario), rules=1)])
     assert loaded(node).table.ids[9] == node.log()[8].id
 
 
-def test_page_cannot_move_an_entry_out_of_its_log(stage: Stage) -> None:
-    old = stage.node.replica.table.past
+def test_page_cannot_move_an_entry_out_of_its_log(scenario: Stage) -> None:
+    old = scenario.node.replica.table.past
     page = old.page(3)
     with pytest.raises(DamagedRecord, match="a duplicate name"):
         old.decode(3, evolve(page, names=[*page.names, page.names[-1]]).encode())
@@ -160,27 +160,27 @@ def test_page_cannot_move_an_entry_out_of_its_log(stage: Stage) -> None:
         old.decode(3, page.encode())
 
 
-def _hides_a_page(held: EntryStore) -> None:
-    del held.table.past.contents.cited[held.table.leaves[held.table.last]][3]
+def _hides_a_page(entry_store: EntryStore) -> None:
+    del entry_store.table.past.contents.cited[entry_store.table.leaves[entry_store.table.last]][3]
 
 
-def _shifts_a_lane(held: EntryStore) -> None:
-    held.table.past.contents.starts[held.table.authors[1]][0][3] += 1
+def _shifts_a_lane(entry_store: EntryStore) -> None:
+    entry_store.table.past.contents.starts[entry_store.table.authors[1]][0][3] += 1
 
 
-def _forges_an_act(held: EntryStore) -> None:
-    held.kept[2] = evolve(held.kept[2], signature=bytes(64))
+def _forges_a_grant(entry_store: EntryStore) -> None:
+    entry_store.kept[2] = evolve(entry_store.kept[2], signature=bytes(64))
 
 
 @pytest.mark.parametrize(
-    ("lie", "found"),
-    [(_hides_a_page, "which page"), (_shifts_a_lane, "which page"), (_forges_an_act, "the acts")],
+    ("falsify", "expected"),
+    [(_hides_a_page, "which page"), (_shifts_a_lane, "which page"), (_forges_a_grant, "the acts")],
 )
 def test_false_index_is_detected_against_the_log(
-    stage: Stage, lie: Callable[[EntryStore], None], found: str
+    scenario: Stage, falsify: Callable[[EntryStore], None], expected: str
 ) -> None:
-    held = stage.node.replica.held
-    assert difference(loaded(stage.node), from_log(stage)) == ""
-    lie(held)
-    stage.node.store.commit([dump(held, rules=1)])
-    assert found in difference(loaded(stage.node), from_log(stage))
+    entry_store = scenario.node.replica.held
+    assert difference(loaded(scenario.node), from_log(scenario)) == ""
+    falsify(entry_store)
+    scenario.node.store.commit([dump(entry_store, rules=1)])
+    assert expected in difference(loaded(scenario.node), from_log(scenario))

@@ -32,18 +32,18 @@ from tests.mesh.replica.hand import hand, root_hand
 from tests.mesh.replica.world import TODAY_MS, admit, new_mesh, node_of, seed
 
 ME = SeedSigner(seed("me"))
-DOOR = SeedSigner(seed("door"))
+TICKET_KEY = SeedSigner(seed("door"))
 
 
 def ticket_of(**grant: object) -> tuple[Ticket, TicketFacts]:
     mesh = new_mesh()
-    link = admit(mesh, DOOR.public, akind=JOIN, **grant)  # type: ignore[arg-type]
+    link = admit(mesh, TICKET_KEY.public, akind=JOIN, **grant)  # type: ignore[arg-type]
     chain = (mesh.genesis.encode(), link.encode())
-    made = Ticket(mesh.id, mesh.root.public, link.id, seed("door"), 9, (), "acme", chain)
-    return made, verify_ticket(made)
+    ticket = Ticket(mesh.id, mesh.root.public, link.id, seed("door"), 9, (), "acme", chain)
+    return ticket, verify_ticket(ticket)
 
 
-def let_in(ticket: Ticket, facts: TicketFacts, *, wall_ms: int = TODAY_MS + 9_000) -> Entry:
+def admit_self(ticket: Ticket, facts: TicketFacts, *, wall_ms: int = TODAY_MS + 9_000) -> Entry:
     return member_grant(ticket, facts, ME.public, "me", wall_ms)
 
 
@@ -76,7 +76,7 @@ def test_a_founders_home_begins_with_the_genesis_as_its_own() -> None:
 
 def test_a_members_home_keeps_its_chain_beside_the_log() -> None:
     ticket, facts = ticket_of()
-    grant = let_in(ticket, facts)
+    grant = admit_self(ticket, facts)
     entry, chain, *metas = membership(ticket, facts, grant, 1, name="mé")
     assert entry == PutEntry(1, facts.entries[0], (), own=False)
     assert isinstance(chain, PutMeta) and chain.key == "join_chain"
@@ -91,10 +91,10 @@ def test_a_members_home_keeps_its_chain_beside_the_log() -> None:
 
 def test_member_gets_the_tickets_permissions_and_no_extra_caveat() -> None:
     ticket, facts = ticket_of(perms=permissions.ALL, exp_ms=TODAY_MS + 50_000)
-    entry = let_in(ticket, facts)
+    entry = admit_self(ticket, facts)
     verify_entry(entry, ticket.mesh)
     header = entry.header
-    assert (header.author, header.lane, header.seq) == (DOOR.public, 0, 1)
+    assert (header.author, header.lane, header.seq) == (TICKET_KEY.public, 0, 1)
     assert (header.prev, header.leaf) == (ticket.mesh, ticket.grant)
     assert header.hlc == pack(TODAY_MS + 9_000, 0)
     grant = decode_grant(entry.body)
@@ -107,13 +107,13 @@ def test_member_gets_the_tickets_permissions_and_no_extra_caveat() -> None:
 
 def test_each_ticket_scope_is_delegated() -> None:
     root = root_worknode(new_mesh().id)
-    wanted = sorted(
+    expected = sorted(
         (Scope(0, ((1, name),), b"") for name in (b"one", b"two")),
         key=lambda scope: _reached(root, scope),
     )
-    scopes = tuple(evolve(scope, id=_reached(root, scope)) for scope in wanted)
+    scopes = tuple(evolve(scope, id=_reached(root, scope)) for scope in expected)
     ticket, facts = ticket_of(scopes=scopes)
-    found = decode_grant(let_in(ticket, facts).body).scopes
+    found = decode_grant(admit_self(ticket, facts).body).scopes
     assert found == (Scope(0, (), scopes[0].id), Scope(1, (), scopes[1].id))
 
 
@@ -126,12 +126,12 @@ def _reached(root: bytes, scope: Scope) -> bytes:
 def test_permissions_that_only_the_ticket_has_are_not_delegated() -> None:
     mask = permissions.READ | permissions.ADMIN
     ticket, facts = ticket_of(caveats=((CAVEAT_CHILD_PERMS, mask),))
-    assert decode_grant(let_in(ticket, facts).body).perms == permissions.READ
+    assert decode_grant(admit_self(ticket, facts).body).perms == permissions.READ
 
 
 def test_member_grant_follows_its_parent_despite_a_slow_clock() -> None:
     ticket, facts = ticket_of()
-    entry = let_in(ticket, facts, wall_ms=TODAY_MS - 60_000)
+    entry = admit_self(ticket, facts, wall_ms=TODAY_MS - 60_000)
     assert entry.header.hlc == facts.entries[-1].header.hlc + 1
     assert milliseconds(entry.header.hlc) == TODAY_MS
 
@@ -141,17 +141,17 @@ def test_member_grant_derives_from_the_last_grant_of_the_chain() -> None:
     inviter = hand(mesh, "inviter")
     root = root_hand(mesh)
     link = root.grant(inviter)
-    last = inviter.grant(DOOR.public, akind=JOIN, entry={"hlc": pack(TODAY_MS + 70_000, 3)})
+    last = inviter.grant(TICKET_KEY.public, akind=JOIN, entry={"hlc": pack(TODAY_MS + 70_000, 3)})
     chain = tuple(entry.encode() for entry in (mesh.genesis, link, last))
     ticket = Ticket(mesh.id, inviter.author, last.id, seed("door"), 9, (), "acme", chain)
-    entry = let_in(ticket, verify_ticket(ticket))
+    entry = admit_self(ticket, verify_ticket(ticket))
     assert entry.header.hlc == pack(TODAY_MS + 70_000, 4)
 
 
 def test_self_admitted_member_is_valid() -> None:
     ticket, facts = ticket_of()
     mesh = new_mesh()
-    node = node_of(mesh, ME, [*facts.entries[1:], let_in(ticket, facts)])
+    node = node_of(mesh, ME, [*facts.entries[1:], admit_self(ticket, facts)])
     assert ME.public in node.replica.held.ledger.members()
 
 
@@ -166,7 +166,7 @@ def test_self_admitted_member_is_valid() -> None:
 def test_unusable_chain_is_refused_immediately(grant: dict[str, object], reason: str) -> None:
     ticket, facts = ticket_of(**grant)
     with pytest.raises(Denied, match=reason) as caught:
-        let_in(ticket, facts)
+        admit_self(ticket, facts)
     assert caught.value.hint == "ask the inviter for a new ticket"
 
 
@@ -174,4 +174,4 @@ def test_chain_length_limit_prevents_admission() -> None:
     ticket, facts = ticket_of()
     short = evolve(facts, genesis=evolve(facts.genesis, limits=((LIMIT_CHAIN_DEPTH, 1),)))
     with pytest.raises(Denied):
-        let_in(ticket, short)
+        admit_self(ticket, short)

@@ -22,71 +22,71 @@ from tests.mesh.replica.world import node_of
 NODE = b"n" * 16
 
 
-def stamp_of(desk: Desk, name: str) -> int:
-    cell = desk.node.replica.store.cell(desk.task, (0, name, 3))
+def stamp_of(harness: Desk, name: str) -> int:
+    cell = harness.node.replica.store.cell(harness.task, (0, name, 3))
     return cell.hlc  # type: ignore[union-attr]
 
 
 def test_a_row_is_durable_before_its_reply_and_not_in_the_state_hash() -> None:
-    desk = Desk()
-    before = desk.node.replica.state_hash()
-    effects = desk.submit(field_of(desk, "a"), level=LOCAL)
+    harness = Desk()
+    before = harness.node.replica.state_hash()
+    effects = harness.submit(field_of(harness, "a"), level=LOCAL)
     assert [type(e) for e in effects] == [Persist, Reply]
-    desk.node.run(effects)
-    assert desk.node.replica.state_hash() == before
-    assert [row.write for row in desk.node.replica.pending.of_node(desk.task)] == [
-        field_of(desk, "a")
+    harness.node.run(effects)
+    assert harness.node.replica.state_hash() == before
+    assert [row.write for row in harness.node.replica.pending.of_node(harness.task)] == [
+        field_of(harness, "a")
     ]
-    assert desk.node.replica.pending.due_ms == desk.node.now.mono_ms + FLUSH_INTERVAL_MS
-    desk.node.reload()
-    assert desk.node.replica.counts()["pending"] == 1
-    assert desk.node.replica.state_hash() == before
+    assert harness.node.replica.pending.due_ms == harness.node.now.mono_ms + FLUSH_INTERVAL_MS
+    harness.node.reload()
+    assert harness.node.replica.counts()["pending"] == 1
+    assert harness.node.replica.state_hash() == before
 
 
 def test_rows_of_a_session_coalesce() -> None:
-    desk = Desk()
+    harness = Desk()
     for at in range(3):
-        desk.node.write(
-            field_of(desk, "a", at),
-            Increment(desk.task, 0, "n", 5),
-            Append(desk.task, 0, "log", at),
+        harness.node.write(
+            field_of(harness, "a", at),
+            Increment(harness.task, 0, "n", 5),
+            Append(harness.task, 0, "log", at),
             level=LOCAL,
             session="agent" if at == 2 else "",
         )
-    rows = [(row.session, row.write) for row in desk.node.replica.pending.of_node(desk.task)]
+    rows = [(row.session, row.write) for row in harness.node.replica.pending.of_node(harness.task)]
     assert rows == [
-        ("", field_of(desk, "a", 1)),
-        ("", Increment(desk.task, 0, "n", 10)),
-        ("", Append(desk.task, 0, "log", 0)),
-        ("", Append(desk.task, 0, "log", 1)),
-        ("agent", field_of(desk, "a", 2)),
-        ("agent", Increment(desk.task, 0, "n", 5)),
-        ("agent", Append(desk.task, 0, "log", 2)),
+        ("", field_of(harness, "a", 1)),
+        ("", Increment(harness.task, 0, "n", 10)),
+        ("", Append(harness.task, 0, "log", 0)),
+        ("", Append(harness.task, 0, "log", 1)),
+        ("agent", field_of(harness, "a", 2)),
+        ("agent", Increment(harness.task, 0, "n", 5)),
+        ("agent", Append(harness.task, 0, "log", 2)),
     ]
-    before = list(desk.node.replica.pending.rows.values())
-    desk.node.reload()
-    assert list(desk.node.replica.pending.rows.values()) == before
-    # Whether they were sealed before the restart only a peer can tell.
-    desk.node.run(desk.node.replica.seal_pending(desk.node.now))
-    assert list(desk.node.replica.pending.rows.values()) == before
-    replica = desk.node.replica
+    before = list(harness.node.replica.pending.rows.values())
+    harness.node.reload()
+    assert list(harness.node.replica.pending.rows.values()) == before
+    # Only a peer can tell whether they entered the log before the restart.
+    harness.node.run(harness.node.replica.seal_pending(harness.node.now))
+    assert list(harness.node.replica.pending.rows.values()) == before
+    replica = harness.node.replica
     assert replica.check_heads((None, None)) == ""
     assert replica.pending.found_until, "who knows nothing of this log can tell nothing"
     assert replica.check_heads(replica.port.heads_of(replica.author)) == ""
-    desk.node.run(desk.node.replica.seal_pending(desk.node.now))
-    cell = desk.node.replica.store.cell(desk.task, (0, "n", 7))
+    harness.node.run(harness.node.replica.seal_pending(harness.node.now))
+    cell = harness.node.replica.store.cell(harness.task, (0, "n", 7))
     assert cell.total == 15  # type: ignore[union-attr]
-    desk.agrees()
+    harness.agrees()
 
 
 def test_increments_that_would_leave_the_range_do_not_coalesce() -> None:
-    desk = Desk()
+    harness = Desk()
     big = (1 << 63) - 1
     for _ in range(2):
-        desk.node.write(Increment(desk.task, 0, "n", big), level=LOCAL)
-    desk.node.reload()
-    desk.node.run(desk.node.replica.seal_pending(desk.node.now))
-    desk.agrees()
+        harness.node.write(Increment(harness.task, 0, "n", big), level=LOCAL)
+    harness.node.reload()
+    harness.node.run(harness.node.replica.seal_pending(harness.node.now))
+    harness.agrees()
 
 
 def test_rows_coalesce_up_to_the_end_of_the_range_and_with_the_first_that_has_room() -> None:
@@ -114,7 +114,7 @@ def test_startup_rows_drain_first_and_each_part_by_session() -> None:
 
     assert [slot for slot, _ in loaded(2).drain(with_startup_rows=True)] == [2, 1, 4, 3]
     assert [slot for slot, _ in loaded(0).drain(with_startup_rows=True)] == [2, 4, 1, 3]
-    # Of a place nothing is sealed before what is older.
+    # Writes to one field enter the log in timestamp order.
     assert loaded(2).drain(with_startup_rows=False) == []
 
 
@@ -131,168 +131,168 @@ def test_entries_of_startup_rows_are_recorded_with_them() -> None:
 
 
 def test_an_eventual_write_to_the_worknode_seals_its_rows_first_in_one_commit() -> None:
-    desk = Desk()
-    desk.node.write(field_of(desk, "a"), level=LOCAL)
-    (row,) = desk.node.replica.pending.of_node(desk.task)
-    desk.node.tick(5_000)
-    effects = desk.submit(field_of(desk, "b")) + desk.node.replica.seal()
+    harness = Desk()
+    harness.node.write(field_of(harness, "a"), level=LOCAL)
+    (row,) = harness.node.replica.pending.of_node(harness.task)
+    harness.node.tick(5_000)
+    effects = harness.submit(field_of(harness, "b")) + harness.node.replica.seal()
     (entry,) = entries_of(effects)
     persist = effects[0]
     assert isinstance(persist, Persist)
     assert [r for r in persist.records if isinstance(r, DeletePending)] == [DeletePending((1,))]
-    desk.node.run(effects)
-    assert desk.node.replica.counts()["pending"] == 0 and not desk.node.store.pending()
+    harness.node.run(effects)
+    assert harness.node.replica.counts()["pending"] == 0 and not harness.node.store.pending()
     # The row keeps the time at which it was made.
-    assert stamp_of(desk, "a") == row.hlc < stamp_of(desk, "b") == entry.header.hlc
-    desk.agrees()
+    assert stamp_of(harness, "a") == row.hlc < stamp_of(harness, "b") == entry.header.hlc
+    harness.agrees()
 
 
 def test_a_write_elsewhere_leaves_the_rows() -> None:
-    desk = Desk()
-    desk.node.write(field_of(desk, "a"), level=LOCAL)
-    desk.node.write(SetRegister(desk.top, 0, "b", 1))
-    assert desk.node.replica.counts()["pending"] == 1
-    desk.node.write(Create(desk.task, "task", shared_key=b"below"))
-    assert desk.node.replica.counts()["pending"] == 0
+    harness = Desk()
+    harness.node.write(field_of(harness, "a"), level=LOCAL)
+    harness.node.write(SetRegister(harness.top, 0, "b", 1))
+    assert harness.node.replica.counts()["pending"] == 1
+    harness.node.write(Create(harness.task, "task", shared_key=b"below"))
+    assert harness.node.replica.counts()["pending"] == 0
 
 
 def test_local_submit_with_other_writes_also_seals_rows() -> None:
-    desk = Desk()
-    desk.node.write(field_of(desk, "a"), level=LOCAL)
-    reply = desk.node.write(AddToSet(desk.task, 0, "s", 1), level=LOCAL)
+    harness = Desk()
+    harness.node.write(field_of(harness, "a"), level=LOCAL)
+    reply = harness.node.write(AddToSet(harness.task, 0, "s", 1), level=LOCAL)
     assert isinstance(reply, Submitted) and reply.entry
-    assert desk.node.replica.counts()["pending"] == 0
+    assert harness.node.replica.counts()["pending"] == 0
 
 
 def test_a_row_written_after_the_group_was_opened_goes_into_a_later_entry() -> None:
     # An operation is never younger than its entry: its age is unsigned.
-    desk = Desk()
-    effects = desk.submit(field_of(desk, "a", "first"))
-    effects += desk.submit(field_of(desk, "a", "second"), level=LOCAL)
-    effects += desk.submit(field_of(desk, "b"))
-    effects += desk.node.replica.seal()
-    desk.node.run(effects)
-    assert desk.value("a") == "second"
+    harness = Desk()
+    effects = harness.submit(field_of(harness, "a", "first"))
+    effects += harness.submit(field_of(harness, "a", "second"), level=LOCAL)
+    effects += harness.submit(field_of(harness, "b"))
+    effects += harness.node.replica.seal()
+    harness.node.run(effects)
+    assert harness.value("a") == "second"
     assert len(entries_of(effects)) == 2
-    desk.agrees()
+    harness.agrees()
 
 
 def test_older_row_loses_to_a_newer_write() -> None:
-    desk = Desk()
-    desk.node.write(field_of(desk, "a", "row"), level=LOCAL)
-    desk.node.tick(2_000)
-    later = desk.root.data(put(desk.task, "a", "later"), hlc=desk.node.now.wall_ms << 16)
-    desk.node.receive([later])
-    desk.node.tick(2_000)
-    desk.node.run(desk.node.replica.seal_pending(desk.node.now))
-    assert desk.value("a") == "later"
-    desk.agrees()
+    harness = Desk()
+    harness.node.write(field_of(harness, "a", "row"), level=LOCAL)
+    harness.node.tick(2_000)
+    later = harness.root.data(put(harness.task, "a", "later"), hlc=harness.node.now.wall_ms << 16)
+    harness.node.receive([later])
+    harness.node.tick(2_000)
+    harness.node.run(harness.node.replica.seal_pending(harness.node.now))
+    assert harness.value("a") == "later"
+    harness.agrees()
 
 
 def test_rows_are_sealed_at_their_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("mesh.replica.write.writer.PENDING_ROWS_MAX", 3)
-    desk = Desk()
+    harness = Desk()
     for at in range(3):
-        desk.node.write(Append(desk.task, 0, "log", at), level=LOCAL)
-    assert desk.node.replica.counts()["pending"] == 0 and desk.node.replica.pending.due_ms is None
-    desk.agrees()
+        harness.node.write(Append(harness.task, 0, "log", at), level=LOCAL)
+    assert harness.node.replica.counts()["pending"] == 0 and harness.node.replica.pending.due_ms is None
+    harness.agrees()
 
 
-def found_row(desk: Desk) -> None:
-    """A LOCAL write, found by a restart; whether it was sealed before only a peer can tell."""
-    desk.node.write(Increment(desk.task, 0, "n", 1), level=LOCAL)
-    desk.node.reload()
-    assert desk.node.replica.pending.found_until
+def startup_row(harness: Desk) -> None:
+    """Leave a LOCAL write pending across a restart; only a peer can tell if it was logged."""
+    harness.node.write(Increment(harness.task, 0, "n", 1), level=LOCAL)
+    harness.node.reload()
+    assert harness.node.replica.pending.found_until
 
 
 @pytest.mark.parametrize("by", ["bound", "write"])
 def test_startup_rows_get_their_own_entry_when_they_cannot_wait(
     by: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    desk = Desk()
-    found_row(desk)
-    desk.node.write(field_of(desk, "a"), level=LOCAL)
+    harness = Desk()
+    startup_row(harness)
+    harness.node.write(field_of(harness, "a"), level=LOCAL)
     if by == "bound":
         monkeypatch.setattr("mesh.replica.write.writer.PENDING_ROWS_MAX", 3)
-        # Something is open, and older than the row that fills the heap.
-        effects = desk.submit(SetRegister(desk.top, 0, "b", 1))
-        effects += desk.submit(field_of(desk, "c"), level=LOCAL) + desk.node.replica.seal()
+        # A batch is open, and older than the write that reaches the limit.
+        effects = harness.submit(SetRegister(harness.top, 0, "b", 1))
+        effects += harness.submit(field_of(harness, "c"), level=LOCAL) + harness.node.replica.seal()
     else:
-        effects = desk.submit(field_of(desk, "b")) + desk.node.replica.seal()
+        effects = harness.submit(field_of(harness, "b")) + harness.node.replica.seal()
     entries = entries_of(effects)
     assert len(entries) == (3 if by == "bound" else 2)
-    desk.node.run(effects)
-    assert desk.node.replica.counts()["pending"] == 0
-    (early,) = desk.node.replica.pending.early
+    harness.node.run(effects)
+    assert harness.node.replica.counts()["pending"] == 0
+    (early,) = harness.node.replica.pending.early
     assert early in {entry.id for entry in entries}
-    assert desk.node.store.meta(META_EARLY) == encode((early,))
-    desk.agrees()
+    assert harness.node.store.meta(META_EARLY) == encode((early,))
+    harness.agrees()
 
 
 def test_many_small_rows_make_entries_of_bounded_size(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    desk = Desk()
+    harness = Desk()
     for at in range(12):
-        desk.node.write(Append(desk.task, 0, "log", "x" * 20_000 + str(at)), level=LOCAL)
-    before = len(desk.node.log())
-    desk.node.run(desk.node.replica.seal_pending(desk.node.now))
-    made = desk.node.log()[before:]
-    assert len(made) == 4
-    assert max(len(entry.body) for entry in made) < GROUP_BYTES_MAX
+        harness.node.write(Append(harness.task, 0, "log", "x" * 20_000 + str(at)), level=LOCAL)
+    before = len(harness.node.log())
+    harness.node.run(harness.node.replica.seal_pending(harness.node.now))
+    appended = harness.node.log()[before:]
+    assert len(appended) == 4
+    assert max(len(entry.body) for entry in appended) < GROUP_BYTES_MAX
     # As many operations as an entry takes are one entry.
     monkeypatch.setattr("mesh.replica.write.group.GROUP_OPS_MAX", 3)
     for at in range(3):
-        desk.node.write(Append(desk.task, 0, "log", at), level=LOCAL)
-    before = len(desk.node.log())
-    desk.node.run(desk.node.replica.seal_pending(desk.node.now))
-    assert len(desk.node.log()) == before + 1
+        harness.node.write(Append(harness.task, 0, "log", at), level=LOCAL)
+    before = len(harness.node.log())
+    harness.node.run(harness.node.replica.seal_pending(harness.node.now))
+    assert len(harness.node.log()) == before + 1
 
 
 def test_sealing_a_large_backlog_makes_entries_of_bounded_size() -> None:
-    desk = Desk()
+    harness = Desk()
     for at in range(12):
-        desk.node.write(Append(desk.task, 0, "log", "x" * 60_000 + str(at)), level=LOCAL)
-    desk.node.run(desk.node.replica.seal_pending(desk.node.now))
-    assert desk.node.replica.counts()["pending"] == 0
-    assert max(len(entry.body) for entry in desk.node.log()) < 140_000
-    desk.agrees()
+        harness.node.write(Append(harness.task, 0, "log", "x" * 60_000 + str(at)), level=LOCAL)
+    harness.node.run(harness.node.replica.seal_pending(harness.node.now))
+    assert harness.node.replica.counts()["pending"] == 0
+    assert max(len(entry.body) for entry in harness.node.log()) < 140_000
+    harness.agrees()
 
 
 def test_unsealable_rows_are_kept() -> None:
-    desk = Desk()
+    harness = Desk()
     for name in ("a", "b"):
-        desk.node.write(field_of(desk, name), level=LOCAL)
-    # The root's authority lane forks below the grant, and with it goes every right of this node.
-    first = desk.mesh.genesis
-    twin = desk.root.twin()
+        harness.node.write(field_of(harness, name), level=LOCAL)
+    # The root's authority log forks before the grant, so this node loses all permissions.
+    first = harness.mesh.genesis
+    twin = harness.root.twin()
     twin.tips[0] = (1, first.id, first.header.hlc)
-    desk.node.receive([twin.grant(b"\1" * 32)])
-    assert not desk.node.replica.held.ledger.grants_to(desk.bob.author)
-    effects = desk.node.replica.seal_pending(desk.node.now)
-    said = [(e.level, e.event, dict(e.fields)) for e in effects if isinstance(e, Log)]
+    harness.node.receive([twin.grant(b"\1" * 32)])
+    assert not harness.node.replica.held.ledger.grants_to(harness.bob.author)
+    effects = harness.node.replica.seal_pending(harness.node.now)
+    logged = [(e.level, e.event, dict(e.fields)) for e in effects if isinstance(e, Log)]
     reason = "permission denied: this node has no valid grant"
-    assert said == [
+    assert logged == [
         ("warning", "write.will_not_count", {"field": name, "reason": reason}) for name in "ab"
     ]
-    desk.node.run(effects)
-    assert desk.node.replica.counts()["pending"] == 2
-    desk.node.reload()
-    assert desk.node.replica.counts()["pending"] == 2
+    harness.node.run(effects)
+    assert harness.node.replica.counts()["pending"] == 2
+    harness.node.reload()
+    assert harness.node.replica.counts()["pending"] == 2
 
 
 def test_kept_rows_are_sealed_when_permission_returns() -> None:
-    desk = Desk()
-    ann, cec = hand(desk.mesh, "ann"), hand(desk.mesh, "cec")
-    node = node_of(desk.mesh, cec.signer, desk.node.log()[1:])
-    node.receive([desk.root.grant(ann)])
+    harness = Desk()
+    ann, cec = hand(harness.mesh, "ann"), hand(harness.mesh, "cec")
+    node = node_of(harness.mesh, cec.signer, harness.node.log()[1:])
+    node.receive([harness.root.grant(ann)])
     twin = ann.twin()
     node.receive([granted := ann.grant(cec)])
-    node.write(field_of(desk, "a"), level=LOCAL)
+    node.write(field_of(harness, "a"), level=LOCAL)
     node.receive([twin.grant(b"\1" * 32)])
     node.run(node.replica.seal_pending(node.now))
     assert (node.replica.counts()["pending"], node.replica.pending.due_ms) == (1, None)
-    node.receive([desk.root.pin(granted)])
+    node.receive([harness.root.pin(granted)])
     assert node.replica.pending.due_ms == node.now.mono_ms
     node.run(node.replica.seal_pending(node.now) + node.replica.seal())
     assert node.replica.counts()["pending"] == 0
@@ -300,44 +300,44 @@ def test_kept_rows_are_sealed_when_permission_returns() -> None:
 
 @pytest.mark.parametrize("left_ms", [2 * FLUSH_INTERVAL_MS, 2 * FLUSH_INTERVAL_MS + 1])
 def test_a_local_write_is_sealed_before_its_grant_ends(left_ms: int) -> None:
-    desk = Desk()
-    cec = hand(desk.mesh, "cec")
-    node = node_of(desk.mesh, cec.signer, desk.node.log()[1:])
-    node.receive([desk.root.grant(cec, exp_ms=node.now.wall_ms + left_ms)])
-    node.write(field_of(desk, "a"), level=LOCAL)
+    harness = Desk()
+    cec = hand(harness.mesh, "cec")
+    node = node_of(harness.mesh, cec.signer, harness.node.log()[1:])
+    node.receive([harness.root.grant(cec, exp_ms=node.now.wall_ms + left_ms)])
+    node.write(field_of(harness, "a"), level=LOCAL)
     assert node.replica.counts()["pending"] == (left_ms > 2 * FLUSH_INTERVAL_MS)
     node.tick(left_ms)
     node.run(node.replica.seal_pending(node.now) + node.replica.seal())
     last = node.log()[-1]
-    judged, _ = node.replica.held.ledger.judge(last.header, last.id)
-    assert (judged is Verdict.COUNTS) == (left_ms == 2 * FLUSH_INTERVAL_MS)
+    verdict, _ = node.replica.held.ledger.judge(last.header, last.id)
+    assert (verdict is Verdict.COUNTS) == (left_ms == 2 * FLUSH_INTERVAL_MS)
 
 
 def test_a_restart_never_repeats_a_stamp_though_the_wall_clock_stepped_back() -> None:
-    desk = Desk()
-    desk.node.write(field_of(desk, "a"))
-    desk.node.write(field_of(desk, "b"), level=LOCAL)
-    row = max(row.hlc for row in desk.node.replica.pending.rows.values())
-    desk.node.tick(-3_600_000)
-    desk.node.reload()
-    assert desk.node.replica.counts()["parked"] == 0
-    reply = desk.node.write(SetRegister(desk.top, 0, "c", 1))
+    harness = Desk()
+    harness.node.write(field_of(harness, "a"))
+    harness.node.write(field_of(harness, "b"), level=LOCAL)
+    row = max(row.hlc for row in harness.node.replica.pending.rows.values())
+    harness.node.tick(-3_600_000)
+    harness.node.reload()
+    assert harness.node.replica.counts()["parked"] == 0
+    reply = harness.node.write(SetRegister(harness.top, 0, "c", 1))
     assert isinstance(reply, Submitted) and reply.hlc > row
-    stamps = [e.header.hlc for e in desk.node.log() if e.header.author == desk.bob.author]
+    stamps = [e.header.hlc for e in harness.node.log() if e.header.author == harness.bob.author]
     assert stamps == sorted(set(stamps))
-    other = observer(desk.mesh)
-    other.receive(desk.node.log())
-    assert other.replica.state_hash() == desk.node.replica.state_hash()
+    other = observer(harness.mesh)
+    other.receive(harness.node.log())
+    assert other.replica.state_hash() == harness.node.replica.state_hash()
 
 
 def test_rows_round_trip() -> None:
-    desk = Desk()
+    harness = Desk()
     for write in (
-        field_of(desk, "a", "x"),
-        Increment(desk.task, 1, "n", -3),
-        Append(desk.task, 2, "log", (0, 1)),
+        field_of(harness, "a", "x"),
+        Increment(harness.task, 1, "n", -3),
+        Append(harness.task, 2, "log", (0, 1)),
     ):
-        (persist, _) = desk.submit(write, level=LOCAL, session="agent")[-2:]
+        (persist, _) = harness.submit(write, level=LOCAL, session="agent")[-2:]
         assert isinstance(persist, Persist)
         (record,) = persist.records
         assert isinstance(record, PutPending)
@@ -357,24 +357,24 @@ def test_rows_round_trip() -> None:
     ],
 )
 def test_damaged_row_is_reported_at_startup(data: bytes) -> None:
-    desk = Desk()
-    desk.node.store.commit([PutPending(1, data)])
+    harness = Desk()
+    harness.node.store.commit([PutPending(1, data)])
     with pytest.raises(StorageError, match="a pending local write cannot be read") as caught:
-        desk.node.reload()
+        harness.node.reload()
     assert "mesh doctor" in caught.value.hint
 
 
 @pytest.mark.parametrize("data", [b"no proof", encode((b"", b"")), encode(((b"", b""),) * 2)])
 def test_damaged_fork_proof_is_reported_at_startup(data: bytes) -> None:
-    desk = Desk()
-    desk.node.store.commit([PutProof(desk.bob.author, 1, data)])
+    harness = Desk()
+    harness.node.store.commit([PutProof(harness.bob.author, 1, data)])
     with pytest.raises(StorageError, match="forked log cannot be read") as caught:
-        desk.node.reload()
+        harness.node.reload()
     assert "mesh doctor" in caught.value.hint
 
 
 def test_recorded_early_entries_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each start off line finds rows anew, so that there may be more of them than rows."""
+    """Each offline start finds pending writes again, so such entries can outnumber the rows."""
     monkeypatch.setattr("mesh.replica.write.pending.EARLY_ENTRIES_MAX", 2)
     rows = PendingRows()
     ids = [bytes([number]) * 32 for number in range(4)]

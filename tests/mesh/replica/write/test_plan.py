@@ -31,19 +31,19 @@ from tests.mesh.replica.desk import Desk
 
 
 @pytest.fixture
-def desk() -> Desk:
+def harness() -> Desk:
     return Desk()
 
 
-def planner(desk: Desk) -> Planner:
-    return Planner(desk.node.replica.store, desk.bob.author)
+def planner(harness: Desk) -> Planner:
+    return Planner(harness.node.replica.store, harness.bob.author)
 
 
-def check(desk: Desk, *writes: Write) -> None:
-    planner(desk).check(writes)
+def check(harness: Desk, *writes: Write) -> None:
+    planner(harness).check(writes)
 
 
-def none(dots: Sequence[Dot]) -> tuple[WireDot, ...]:
+def no_citations(dots: Sequence[Dot]) -> tuple[WireDot, ...]:
     return ()
 
 
@@ -59,73 +59,73 @@ def test_texts_are_bounded_in_bytes() -> None:
             check_text("name", text)
 
 
-def test_a_create_is_checked_in_every_part(desk: Desk) -> None:
-    top = desk.top
+def test_a_create_is_checked_in_every_part(harness: Desk) -> None:
+    root = harness.top
     check(
-        desk,
-        Create(top, "task", shared_key=b"k" * KEY_BYTES_MAX, position=b"p" * POSITION_BYTES_MAX),
-        Create(top, "task", nonce=bytes(16), schema=INT_MAX),
-        Create(top, "x", shared_key=b"", schema=0),
+        harness,
+        Create(root, "task", shared_key=b"k" * KEY_BYTES_MAX, position=b"p" * POSITION_BYTES_MAX),
+        Create(root, "task", nonce=bytes(16), schema=INT_MAX),
+        Create(root, "x", shared_key=b"", schema=0),
     )
-    for write, says in (
-        (Create(top, "task", shared_key=b"k" * (KEY_BYTES_MAX + 1)), "key"),
-        (Create(top, "task", shared_key=b"", position=bytes(POSITION_BYTES_MAX + 1)), "position"),
-        (Create(top, "", shared_key=b""), "kind"),
-        (Create(top, "task", shared_key=b"", schema=-1), "schema"),
-        (Create(top, "task", shared_key=b"", schema=INT_MAX + 1), "schema"),
+    for write, message in (
+        (Create(root, "task", shared_key=b"k" * (KEY_BYTES_MAX + 1)), "key"),
+        (Create(root, "task", shared_key=b"", position=bytes(POSITION_BYTES_MAX + 1)), "position"),
+        (Create(root, "", shared_key=b""), "kind"),
+        (Create(root, "task", shared_key=b"", schema=-1), "schema"),
+        (Create(root, "task", shared_key=b"", schema=INT_MAX + 1), "schema"),
     ):
-        with pytest.raises(UsageError, match=says):
-            check(desk, write)
+        with pytest.raises(UsageError, match=message):
+            check(harness, write)
     with pytest.raises(NotFound):
-        check(desk, Create(b"?" * 16, "task", shared_key=b""))
+        check(harness, Create(b"?" * 16, "task", shared_key=b""))
 
 
-def test_tree_depth_is_limited(desk: Desk) -> None:
+def test_tree_depth_is_limited(harness: Desk) -> None:
     writes: list[Write] = []
-    parent = desk.top
+    parent = harness.top
     for _ in range(TREE_DEPTH_MAX):
         writes.append(Create(parent, "task", shared_key=b"deep"))
         parent = worknode_id(parent, CLASS_SHARED, b"deep")
-    check(desk, *writes)
+    check(harness, *writes)
     beyond = Create(parent, "task", shared_key=b"deep")
     with pytest.raises(BackPressure, match="max_depth_exceeded"):
-        check(desk, *writes, beyond)
-    desk.node.write(*writes)
+        check(harness, *writes, beyond)
+    harness.node.write(*writes)
     with pytest.raises(BackPressure, match="max_depth_exceeded") as caught:
-        check(desk, beyond)
+        check(harness, beyond)
     assert caught.value.hint
 
 
-def test_a_move_is_checked_in_every_part(desk: Desk) -> None:
-    below = Create(desk.task, "task", shared_key=b"below")
-    desk.node.write(below)
-    node = worknode_id(desk.task, CLASS_SHARED, b"below")
+def test_a_move_is_checked_in_every_part(harness: Desk) -> None:
+    below = Create(harness.task, "task", shared_key=b"below")
+    harness.node.write(below)
+    node = worknode_id(harness.task, CLASS_SHARED, b"below")
     at = b"p" * POSITION_BYTES_MAX
-    check(desk, Move(node, desk.top, at), Move(node, TRASH), Move(desk.task, TRASH))
-    new = Create(desk.top, "task", shared_key=b"new")
-    fresh = worknode_id(desk.top, CLASS_SHARED, b"new")
-    check(desk, new, Move(fresh, node), Move(node, fresh))
+    check(harness, Move(node, harness.top, at), Move(node, TRASH), Move(harness.task, TRASH))
+    new = Create(harness.top, "task", shared_key=b"new")
+    fresh = worknode_id(harness.top, CLASS_SHARED, b"new")
+    check(harness, new, Move(fresh, node), Move(node, fresh))
     for error, write in (
-        (UsageError, Move(node, desk.top, at + b"p")),
-        (NotFound, Move(b"?" * 16, desk.top)),
+        (UsageError, Move(node, harness.top, at + b"p")),
+        (NotFound, Move(b"?" * 16, harness.top)),
         (NotFound, Move(node, b"?" * 16)),
-        (Precondition, Move(desk.task, node)),
+        (Precondition, Move(harness.task, node)),
         (Precondition, Move(node, node)),
-        (Precondition, Move(desk.top, TRASH)),
+        (Precondition, Move(harness.top, TRASH)),
     ):
         with pytest.raises(error):
-            check(desk, write)
+            check(harness, write)
 
 
-def test_a_field_is_checked_in_every_part(desk: Desk) -> None:
-    task = desk.task
+def test_a_field_is_checked_in_every_part(harness: Desk) -> None:
+    task = harness.task
     for ns in (0, 6):
-        check(desk, SetRegister(task, ns, "f", None), Increment(task, ns, "n", 0))
+        check(harness, SetRegister(task, ns, "f", None), Increment(task, ns, "n", 0))
     largest = "x" * (TEXT_BYTES_MAX - 3)
     assert len(encode(largest)) == TEXT_BYTES_MAX
-    check(desk, SetRegister(task, 0, "f", largest))
-    check(desk, Increment(task, 0, "n", INT_MAX), Increment(task, 0, "n", -INT_MAX))
-    for says, write in (
+    check(harness, SetRegister(task, 0, "f", largest))
+    check(harness, Increment(task, 0, "n", INT_MAX), Increment(task, 0, "n", -INT_MAX))
+    for message, write in (
         ("namespace", SetRegister(task, 7, "f", 1)),
         ("namespace", SetRegister(task, -1, "f", 1)),
         ("namespace", Increment(task, 7, "f", 1)),
@@ -137,35 +137,35 @@ def test_a_field_is_checked_in_every_part(desk: Desk) -> None:
         ("increment", Increment(task, 0, "n", -(1 << 63))),
         ("increment", Increment(task, 0, "n", True)),
     ):
-        with pytest.raises(UsageError, match=says):
-            check(desk, write)
+        with pytest.raises(UsageError, match=message):
+            check(harness, write)
     for write in (SetRegister(b"?" * 16, 0, "f", 1), Increment(b"?" * 16, 0, "n", 1)):
         with pytest.raises(NotFound):
-            check(desk, write)
+            check(harness, write)
 
 
-# What writes amount to.
+# The operations that writes become.
 
 
-def test_origins_use_a_shared_key_or_the_own_key(desk: Desk) -> None:
-    plan = planner(desk)
-    shared = Create(desk.task, "task", shared_key=b"k")
-    own = Create(desk.task, "task", nonce=b"n" * 16)
-    key = own_key(desk.bob.author, b"n" * 16)
+def test_origins_use_a_shared_key_or_the_own_key(harness: Desk) -> None:
+    plan = planner(harness)
+    shared = Create(harness.task, "task", shared_key=b"k")
+    own = Create(harness.task, "task", nonce=b"n" * 16)
+    key = own_key(harness.bob.author, b"n" * 16)
     assert plan.identify(shared) == (
-        worknode_id(desk.task, CLASS_SHARED, b"k"),
-        Birth(desk.task, CLASS_SHARED, b"k"),
+        worknode_id(harness.task, CLASS_SHARED, b"k"),
+        Birth(harness.task, CLASS_SHARED, b"k"),
     )
-    node, birth = plan.identify(own)
-    assert (node, birth) == (worknode_id(desk.task, CLASS_OWN, key), Birth(desk.task, 0, key))
+    node, origin = plan.identify(own)
+    assert (node, origin) == (worknode_id(harness.task, CLASS_OWN, key), Birth(harness.task, 0, key))
     assert plan.origin_of(node) is None
     plan.check([own])
-    assert plan.origin_of(node) == birth
-    assert plan.origin_of(desk.task) == Birth(desk.top, CLASS_SHARED, b"task")
+    assert plan.origin_of(node) == origin
+    assert plan.origin_of(harness.task) == Birth(harness.top, CLASS_SHARED, b"task")
 
 
-def test_each_write_is_one_operation_if_it_changes_anything(desk: Desk) -> None:
-    task, plan = desk.task, planner(desk)
+def test_each_write_is_one_operation_if_it_changes_anything(harness: Desk) -> None:
+    task, plan = harness.task, planner(harness)
     new = Create(task, "kind", shared_key=b"k", schema=3, position=b"p")
     node = worknode_id(task, CLASS_SHARED, b"k")
     payloads: list[tuple[Write, Op | None]] = [
@@ -173,7 +173,7 @@ def test_each_write_is_one_operation_if_it_changes_anything(desk: Desk) -> None:
             new,
             Op(1, 0, node, (), ops.Create(task, CLASS_SHARED, b"k", "kind", 3, ops.MODE_AP, b"p")),
         ),
-        (Create(desk.top, "task", shared_key=b"task"), None),
+        (Create(harness.top, "task", shared_key=b"task"), None),
         (Move(task, TRASH, b"p"), Op(2, 0, task, (), ops.Move(TRASH, b"p"))),
         (SetRegister(task, 1, "f", 5), Op(3, 0, task, (), ops.Register(1, "f", 5))),
         (SetMulti(task, 1, "f", 5), Op(4, 0, task, (), ops.MultiValue(1, "f", 5, ()))),
@@ -183,21 +183,21 @@ def test_each_write_is_one_operation_if_it_changes_anything(desk: Desk) -> None:
         (Append(task, 1, "f", 5), Op(8, 0, task, (), ops.Append(1, "f", 5))),
     ]
     for write, op in payloads:
-        assert plan.operation(write, none) == op
+        assert plan.operation(write, no_citations) == op
     assert plan.created == [node, task]
 
 
-def test_write_replaces_the_live_dots_of_the_same_value(desk: Desk) -> None:
-    task = desk.task
-    desk.node.write(*(AddToSet(task, 0, "s", value) for value in (1, True, "1", b"1")))
-    desk.node.write(SetMulti(task, 0, "m", "old"))
+def test_write_replaces_the_live_dots_of_the_same_value(harness: Desk) -> None:
+    task = harness.task
+    harness.node.write(*(AddToSet(task, 0, "s", value) for value in (1, True, "1", b"1")))
+    harness.node.write(SetMulti(task, 0, "m", "old"))
     taken: list[list[Dot]] = []
 
     def cite(dots: Sequence[Dot]) -> tuple[WireDot, ...]:
         taken.append(list(dots))
         return ((0, len(taken)),)
 
-    plan = planner(desk)
+    plan = planner(harness)
     added = plan.operation(AddToSet(task, 0, "s", True), cite)
     removed = plan.operation(RemoveFromSet(task, 0, "s", 1), cite)
     several = plan.operation(SetMulti(task, 0, "m", "new"), cite)
@@ -212,33 +212,33 @@ def test_write_replaces_the_live_dots_of_the_same_value(desk: Desk) -> None:
 
 
 def test_oldest_dots_are_killed_first_when_over_the_limit(
-    desk: Desk, monkeypatch: pytest.MonkeyPatch
+    harness: Desk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("mesh.replica.write.plan.KILLS_MAX", 2)
     assert KILLS_MAX > 2
-    twins = [desk.root.twin() for _ in range(3)]
+    twins = [harness.root.twin() for _ in range(3)]
     for number, twin in enumerate(twins):
         twin.leaf = b""
-        op = Op(ops.OP_MULTI_VALUE, 0, desk.task, (), ops.MultiValue(0, "m", number, ()))
-        desk.node.receive([desk.root.data(op)])
+        op = Op(ops.OP_MULTI_VALUE, 0, harness.task, (), ops.MultiValue(0, "m", number, ()))
+        harness.node.receive([harness.root.data(op)])
     taken: list[Dot] = []
 
     def cite(dots: Sequence[Dot]) -> tuple[WireDot, ...]:
         taken.extend(dots)
         return ()
 
-    plan = planner(desk)
-    plan.operation(SetMulti(desk.task, 0, "m", 9), cite)
-    cell = plan.store.cell(desk.task, (0, "m", 4))
+    plan = planner(harness)
+    plan.operation(SetMulti(harness.task, 0, "m", 9), cite)
+    cell = plan.store.cell(harness.task, (0, "m", 4))
     assert taken == sorted(cell.dots)[:2]  # type: ignore[union-attr]
 
 
-def test_draft_reports_the_size_of_its_citations(desk: Desk) -> None:
-    task = desk.task
-    desk.node.write(AddToSet(task, 0, "s", 1))
-    desk.node.write(AddToSet(task, 0, "s", 2))
+def test_draft_reports_the_size_of_its_citations(harness: Desk) -> None:
+    task = harness.task
+    harness.node.write(AddToSet(task, 0, "s", 1))
+    harness.node.write(AddToSet(task, 0, "s", 2))
     writes = [RemoveFromSet(task, 0, "s", at) for at in (1, 2, 3)]
-    found, size = planner(desk).draft(writes)
-    assert [type(op.payload) for op in found] == [ops.SetRemove] * 2
+    operations, size = planner(harness).draft(writes)
+    assert [type(op.payload) for op in operations] == [ops.SetRemove] * 2
     assert size == 7 * (2 + 3) + 34 * 2
-    assert planner(desk).draft([SetRegister(task, 0, "f", 1)])[1] == 7
+    assert planner(harness).draft([SetRegister(task, 0, "f", 1)])[1] == 7

@@ -29,48 +29,48 @@ from mesh.core.writes import (
 from mesh.replica.write.writer import Submitted
 from tests.mesh.replica.desk import Desk, entries_of, field_of
 from tests.mesh.replica.hand import create, hand, put
-from tests.mesh.replica.oracle import shown
+from tests.mesh.replica.oracle import state_of
 from tests.mesh.replica.world import TODAY_MS, new_mesh, node_of
 
 # -- groups ---------------------------------------------------------------------------------------
 
 
 def test_writes_of_one_session_share_an_entry_and_are_answered_after_it() -> None:
-    desk = Desk()
-    assert desk.submit(field_of(desk, "a")) == []
-    assert desk.submit(field_of(desk, "b")) == []
-    effects = desk.node.replica.seal()
+    harness = Desk()
+    assert harness.submit(field_of(harness, "a")) == []
+    assert harness.submit(field_of(harness, "b")) == []
+    effects = harness.node.replica.seal()
     assert [type(e) for e in effects][:3] == [Persist, Reply, Reply]
     (entry,) = entries_of(effects)
-    last = desk.node.replica.table.last
-    assert effects[0] == Persist((PutEntry(last, entry, (desk.task,), own=True),))
+    last = harness.node.replica.table.last
+    assert effects[0] == Persist((PutEntry(last, entry, (harness.task,), own=True),))
     assert [e.request for e in effects if isinstance(e, Reply)] == [101, 102]
-    desk.node.run(effects)
-    assert desk.node.replica.table.number[entry.id] == desk.node.replica.table.last
-    desk.agrees()
+    harness.node.run(effects)
+    assert harness.node.replica.table.number[entry.id] == harness.node.replica.table.last
+    harness.agrees()
 
 
 def test_another_session_or_leaf_begins_another_entry() -> None:
-    desk = Desk()
-    desk.node.receive([desk.root.grant(desk.bob.author, perms=permissions.ADMIN)])
-    effects = desk.submit(field_of(desk, "a"))
-    effects += desk.submit(SetRegister(desk.task, 6, "setting", 1))
-    effects += desk.submit(field_of(desk, "b"), session="agent")
-    effects += desk.submit(field_of(desk, "c"), session="agent")
-    effects += desk.node.replica.seal()
+    harness = Desk()
+    harness.node.receive([harness.root.grant(harness.bob.author, perms=permissions.ADMIN)])
+    effects = harness.submit(field_of(harness, "a"))
+    effects += harness.submit(SetRegister(harness.task, 6, "setting", 1))
+    effects += harness.submit(field_of(harness, "b"), session="agent")
+    effects += harness.submit(field_of(harness, "c"), session="agent")
+    effects += harness.node.replica.seal()
     kinds = [entry.header.kind for entry in entries_of(effects)]
     assert kinds == [KIND_DATA, KIND_DATA, KIND_GRANT, KIND_DATA]
     leaves = [entry.header.leaf for entry in entries_of(effects)]
     assert len(set(leaves)) == 3 and leaves[3] == entries_of(effects)[2].id
-    desk.node.run(effects)
-    desk.agrees()
+    harness.node.run(effects)
+    harness.agrees()
 
 
 def test_a_write_sees_those_before_it_in_the_same_submit() -> None:
-    desk = Desk()
-    child = Create(desk.top, "task", shared_key=b"child")
-    node = worknode_id(desk.top, 1, b"child")
-    desk.node.write(
+    harness = Desk()
+    child = Create(harness.top, "task", shared_key=b"child")
+    node = worknode_id(harness.top, 1, b"child")
+    harness.node.write(
         child,
         Create(node, "task", shared_key=b"grandchild"),
         AddToSet(node, 0, "s", "x"),
@@ -79,72 +79,72 @@ def test_a_write_sees_those_before_it_in_the_same_submit() -> None:
         SetMulti(node, 0, "m", 1),
         SetMulti(node, 0, "m", 2),
         Increment(node, 0, "n", 2),
-        Move(node, desk.task, b"\x40"),
-        Move(desk.task, TRASH),
+        Move(node, harness.task, b"\x40"),
+        Move(harness.task, TRASH),
         child,
     )
-    store = desk.node.replica.store
+    store = harness.node.replica.store
     live = {
         name: [value for _, value in store.cell(node, (0, name, kind)).dots.values()]
         for name, kind in (("s", 5), ("m", 4))
     }
     assert live == {"s": ["y"], "m": [2]}
-    assert store.parent(node) == desk.task and store.parent(desk.task) == TRASH
-    desk.agrees()
+    assert store.parent(node) == harness.task and store.parent(harness.task) == TRASH
+    harness.agrees()
 
 
 def test_nothing_is_written_when_nothing_changes() -> None:
-    desk = Desk()
-    before = desk.node.replica.table.last
-    reply = desk.node.write(Create(desk.top, "task", shared_key=b"task"))
-    assert isinstance(reply, Submitted) and reply.created == (desk.task,) and reply.entry == b""
-    desk.node.write(RemoveFromSet(desk.task, 0, "s", "never there"))
-    assert desk.node.replica.table.last == before
+    harness = Desk()
+    before = harness.node.replica.table.last
+    reply = harness.node.write(Create(harness.top, "task", shared_key=b"task"))
+    assert isinstance(reply, Submitted) and reply.created == (harness.task,) and reply.entry == b""
+    harness.node.write(RemoveFromSet(harness.task, 0, "s", "never there"))
+    assert harness.node.replica.table.last == before
 
 
 def test_large_groups_stay_below_the_size_of_an_entry() -> None:
-    desk = Desk()
+    harness = Desk()
     for at in range(6):
-        effects = desk.submit(field_of(desk, f"f{at}", "x" * 60_000), level=LOCAL)
-        desk.node.run(effects)
+        effects = harness.submit(field_of(harness, f"f{at}", "x" * 60_000), level=LOCAL)
+        harness.node.run(effects)
     for at in range(600):
-        effects = desk.submit(SetMulti(desk.task, 0, f"m{at % 3}", at))
-        desk.node.run(effects)
-    desk.node.run(desk.node.replica.seal())
-    many = [Create(desk.top, "k" * 100, shared_key=b"%064d" % at) for at in range(1000)]
+        effects = harness.submit(SetMulti(harness.task, 0, f"m{at % 3}", at))
+        harness.node.run(effects)
+    harness.node.run(harness.node.replica.seal())
+    creates = [Create(harness.top, "k" * 100, shared_key=b"%064d" % at) for at in range(1000)]
     with pytest.raises(UsageError, match="in one request"):
-        desk.submit(*many)
-    desk.node.write(*many[:500])
-    desk.agrees()
+        harness.submit(*creates)
+    harness.node.write(*creates[:500])
+    harness.agrees()
 
 
 def test_submits_accumulate_up_to_the_batch_size() -> None:
-    desk = Desk()
+    harness = Desk()
     effects = []
     for at in range(12):
-        effects += desk.submit(field_of(desk, f"f{at}", "x" * 20_000))
-    effects += desk.node.replica.seal()
+        effects += harness.submit(field_of(harness, f"f{at}", "x" * 20_000))
+    effects += harness.node.replica.seal()
     assert len(entries_of(effects)) == 4
-    desk.node.run(effects)
-    desk.agrees()
+    harness.node.run(effects)
+    harness.agrees()
 
 
 def test_a_submit_may_be_as_large_as_the_bound(monkeypatch: pytest.MonkeyPatch) -> None:
-    desk = Desk()
-    write = field_of(desk, "f", "x" * 1_000)
-    desk.submit(write)
-    group = desk.node.replica.writer.group
+    harness = Desk()
+    write = field_of(harness, "f", "x" * 1_000)
+    harness.submit(write)
+    group = harness.node.replica.writer.group
     assert group is not None
     largest = group.size
     monkeypatch.setattr("mesh.replica.write.writer.SUBMIT_BYTES_MAX", largest)
-    desk.submit(write)
+    harness.submit(write)
     with pytest.raises(UsageError, match=f"{largest + 1} bytes in one request"):
-        desk.submit(field_of(desk, "f", "x" * 1_001))
+        harness.submit(field_of(harness, "f", "x" * 1_001))
 
 
 def test_empty_submit_has_no_stamp() -> None:
-    desk = Desk()
-    assert desk.node.write(level=LOCAL) == Submitted((), 0)
+    harness = Desk()
+    assert harness.node.write(level=LOCAL) == Submitted((), 0)
 
 
 # -- all or nothing -------------------------------------------------------------------------------
@@ -171,11 +171,11 @@ BAD: list[tuple[type[Exception], Callable[[Desk], Write]]] = [
 
 @pytest.mark.parametrize("at", range(len(BAD)))
 def test_a_submit_that_fails_changes_nothing(at: int) -> None:
-    desk = Desk()
-    desk.node.run(desk.submit(field_of(desk, "waits"), level=LOCAL))
-    replica = desk.node.replica
+    harness = Desk()
+    harness.node.run(harness.submit(field_of(harness, "waits"), level=LOCAL))
+    replica = harness.node.replica
     before = (
-        shown(replica),
+        state_of(replica),
         replica.state_hash(),
         replica.counts(),
         dict(replica.store.births),
@@ -184,11 +184,11 @@ def test_a_submit_that_fails_changes_nothing(at: int) -> None:
         replica.held.clock.last,
     )
     error, make = BAD[at]
-    new = Create(desk.top, "task", shared_key=b"new")
+    new = Create(harness.top, "task", shared_key=b"new")
     with pytest.raises(error):
-        desk.submit(new, field_of(desk, "a"), make(desk), session="fresh session")
+        harness.submit(new, field_of(harness, "a"), make(harness), session="fresh session")
     assert before == (
-        shown(replica),
+        state_of(replica),
         replica.state_hash(),
         replica.counts(),
         dict(replica.store.births),
@@ -197,70 +197,70 @@ def test_a_submit_that_fails_changes_nothing(at: int) -> None:
         replica.held.clock.last,
     )
     assert replica.writer.group is None
-    # What came before in the same batch is not touched either.
-    desk.submit(field_of(desk, "kept"))
+    # Earlier writes of the same batch are unaffected too.
+    harness.submit(field_of(harness, "kept"))
     with pytest.raises(error):
-        desk.submit(field_of(desk, "lost"), make(desk))
-    desk.node.run(desk.node.replica.seal())
-    assert desk.value("kept") == 1
-    assert replica.store.cell(desk.task, (0, "lost", 3)) is None
-    desk.agrees()
+        harness.submit(field_of(harness, "lost"), make(harness))
+    harness.node.run(harness.node.replica.seal())
+    assert harness.value("kept") == 1
+    assert replica.store.cell(harness.task, (0, "lost", 3)) is None
+    harness.agrees()
 
 
 def test_unstorable_session_name_is_refused() -> None:
-    desk = Desk()
+    harness = Desk()
     for name in ("x" * 129, "\ud800"):
         with pytest.raises(UsageError):
-            desk.submit(field_of(desk, "a"), level=LOCAL, session=name)
+            harness.submit(field_of(harness, "a"), level=LOCAL, session=name)
 
 
 def test_origin_that_was_only_planned_is_unknown() -> None:
-    # Else this node alone would find the birth path of what others do below it.
-    desk = Desk()
-    wanted = create(desk.top, shared=b"new")
+    # Otherwise only this node would know the origin path of others' operations below it.
+    harness = Desk()
+    planned = create(harness.top, shared=b"new")
     with pytest.raises(Denied):
-        desk.submit(
-            Create(desk.top, "task", shared_key=b"new"), SetRegister(desk.task, 6, "setting", 1)
+        harness.submit(
+            Create(harness.top, "task", shared_key=b"new"), SetRegister(harness.task, 6, "setting", 1)
         )
-    desk.node.receive([desk.root.data(put(wanted.node, "f", 1))])
-    assert desk.node.replica.counts()["undecided"] == 1
-    desk.agrees()
+    harness.node.receive([harness.root.data(put(planned.node, "f", 1))])
+    assert harness.node.replica.counts()["undecided"] == 1
+    harness.agrees()
 
 
 def test_a_failed_commit_leaves_nothing() -> None:
-    desk = Desk()
-    before = desk.node.replica.state_hash()
-    effects = desk.submit(field_of(desk, "row"), level=LOCAL)
-    effects += desk.submit(field_of(desk, "a"), session="agent") + desk.node.replica.seal()
-    desk.node.store.fail_next_commit()
+    harness = Desk()
+    before = harness.node.replica.state_hash()
+    effects = harness.submit(field_of(harness, "row"), level=LOCAL)
+    effects += harness.submit(field_of(harness, "a"), session="agent") + harness.node.replica.seal()
+    harness.node.store.fail_next_commit()
     with pytest.raises(StorageError):
-        desk.node.run(effects)
-    desk.node.reload()
-    assert desk.node.replica.state_hash() == before
-    assert desk.node.replica.counts()["pending"] == 0
-    desk.node.write(field_of(desk, "a", 2))
-    desk.agrees()
+        harness.node.run(effects)
+    harness.node.reload()
+    assert harness.node.replica.state_hash() == before
+    assert harness.node.replica.counts()["pending"] == 0
+    harness.node.write(field_of(harness, "a", 2))
+    harness.agrees()
 
 
-# -- what will not count --------------------------------------------------------------------------
+# -- invalid writes -------------------------------------------------------------------------------
 
 
 def test_invalid_own_entry_is_not_in_the_state() -> None:
-    desk = Desk(new_mesh("short"))
-    carol = hand(desk.mesh, "carol")
-    grant = desk.root.grant(carol, exp_ms=TODAY_MS + 30_000)
-    node = node_of(desk.mesh, carol.signer, [*desk.node.log()[1:], grant])
-    write = SetRegister(desk.task, 0, "f", "late")
+    harness = Desk(new_mesh("short"))
+    carol = hand(harness.mesh, "carol")
+    grant = harness.root.grant(carol, exp_ms=TODAY_MS + 30_000)
+    node = node_of(harness.mesh, carol.signer, [*harness.node.log()[1:], grant])
+    write = SetRegister(harness.task, 0, "f", "late")
     node.write(write, level=LOCAL)
     before = node.replica.state_hash()
     # The machine slept.
     node.tick(40_000)
     effects = node.replica.seal_pending(node.now)
-    said = [(e.level, e.event, dict(e.fields)) for e in effects if isinstance(e, Log)]
+    logged = [(e.level, e.event, dict(e.fields)) for e in effects if isinstance(e, Log)]
     node.run(effects)
     own = node.log()[-1]
     denied = "permission denied: this node has no valid grant"
-    assert said == [
+    assert logged == [
         ("warning", "write.will_not_count", {"field": "f", "reason": denied}),
         ("warning", "entry.will_not_count", {"entry": own.id.hex(), "reason": "expired"}),
     ]
@@ -272,60 +272,60 @@ def test_invalid_own_entry_is_not_in_the_state() -> None:
 
 
 def test_home_with_a_forked_log_stops_writing() -> None:
-    desk = Desk()
-    first, second = (desk.bob.twin().data(put(desk.task, "f", at)) for at in (1, 2))
-    own = desk.node.log()[-1]
-    desk.node.write(field_of(desk, "row"), level=LOCAL)
+    harness = Desk()
+    first, second = (harness.bob.twin().data(put(harness.task, "f", at)) for at in (1, 2))
+    own = harness.node.log()[-1]
+    harness.node.write(field_of(harness, "row"), level=LOCAL)
     other = min(first, second, key=lambda e: e.id == own.id)
-    _, effects, _ = desk.node.replica.receive_proof(
-        own.signed_header, other.signed_header, desk.node.now
+    _, effects, _ = harness.node.replica.receive_proof(
+        own.signed_header, other.signed_header, harness.node.now
     )
-    desk.node.run(effects)
+    harness.node.run(effects)
     with pytest.raises(Precondition, match="two conflicting versions"):
-        desk.node.write(field_of(desk, "a"))
-    # What was acknowledged goes into the log all the same, where it shows as void.
-    before = desk.node.replica.state_hash()
-    desk.node.run(desk.node.replica.seal_pending(desk.node.now))
-    assert desk.node.replica.counts()["pending"] == 0
-    assert desk.node.replica.state_hash() == before
-    desk.node.reload()
-    assert desk.node.replica.state_hash() == before
+        harness.node.write(field_of(harness, "a"))
+    # An acknowledged write still enters the log, where it shows as invalid.
+    before = harness.node.replica.state_hash()
+    harness.node.run(harness.node.replica.seal_pending(harness.node.now))
+    assert harness.node.replica.counts()["pending"] == 0
+    assert harness.node.replica.state_hash() == before
+    harness.node.reload()
+    assert harness.node.replica.state_hash() == before
 
 
 def test_a_restored_home_is_blocked_by_its_peers_heads() -> None:
-    desk = Desk()
-    replica = desk.node.replica
-    own = desk.node.log()[-1].signed_header
+    harness = Desk()
+    replica = harness.node.replica
+    own = harness.node.log()[-1].signed_header
     assert replica.check_heads([None, own]) == "" and not replica.writer.blocked
     assert replica.check_heads([own, None]) == "not my header"
-    foreign = desk.mesh.genesis.signed_header
+    foreign = harness.mesh.genesis.signed_header
     assert replica.check_heads([foreign, None]) == "not my header" and not replica.writer.blocked
     forged = evolve(own, signature=bytes(64))
     assert replica.check_heads([None, forged]) == "not my header" and not replica.writer.blocked
-    newer = desk.bob.data(put(desk.task, "f", 1)).signed_header
-    desk.node.run(desk.submit(field_of(desk, "row"), level=LOCAL))
+    newer = harness.bob.data(put(harness.task, "f", 1)).signed_header
+    harness.node.run(harness.submit(field_of(harness, "row"), level=LOCAL))
     assert "restored" in replica.check_heads([None, newer])
     with pytest.raises(Precondition):
-        desk.submit(field_of(desk, "a"))
+        harness.submit(field_of(harness, "a"))
     with pytest.raises(Precondition):
         replica.issue_grant(
-            IssueGrant(1, b"\1" * 32, 0, (desk.top,), 1, 8, NEVER_MS), desk.node.now
+            IssueGrant(1, b"\1" * 32, 0, (harness.top,), 1, 8, NEVER_MS), harness.node.now
         )
-    # That it may not write is on disk: a restart alone mends nothing.
+    # The block is stored on disk, so a restart alone does not lift it.
     assert replica.finish() == [Persist((PutMeta("blocked", replica.writer.blocked.encode()),))]
     # The rows wait; sealing them would fork the log.
-    assert replica.seal_pending(desk.node.now) == [] and replica.pending.due_ms is None
+    assert replica.seal_pending(harness.node.now) == [] and replica.pending.due_ms is None
     assert replica.counts()["pending"] == 1
 
 
 @pytest.mark.parametrize("first", ["row", "group"])
 def test_sealing_rows_first_does_not_push_a_write_beyond_its_grant(first: str) -> None:
-    """It was acknowledged, and nothing of it was folded."""
-    desk = Desk()
-    cec = hand(desk.mesh, "cec")
-    node = node_of(desk.mesh, cec.signer, desk.node.log()[1:])
-    node.receive([desk.root.grant(cec, caveats=((CAVEAT_SEQ, 1),))])
-    write = SetRegister(desk.task, 0, "f", first)
+    """Regression: the write was acknowledged, but none of it was applied."""
+    harness = Desk()
+    cec = hand(harness.mesh, "cec")
+    node = node_of(harness.mesh, cec.signer, harness.node.log()[1:])
+    node.receive([harness.root.grant(cec, caveats=((CAVEAT_SEQ, 1),))])
+    write = SetRegister(harness.task, 0, "f", first)
     request = Submit(1, (write,), LOCAL if first == "row" else EVENTUAL, "agent")
     effects = node.replica.submit(request, node.now)
     with pytest.raises(Denied, match="caveat 6"):
@@ -334,7 +334,7 @@ def test_sealing_rows_first_does_not_push_a_write_beyond_its_grant(first: str) -
     assert not node.replica.held.fold.refused
     if first == "row":
         # A row elsewhere is sealed later.
-        other = Submit(3, (SetRegister(desk.top, 0, "f", 1),))
+        other = Submit(3, (SetRegister(harness.top, 0, "f", 1),))
         node.run(node.replica.submit(other, node.now) + node.replica.seal())
         assert node.log()[-1].header.seq == 1
         assert node.replica.counts()["pending"] == 1
