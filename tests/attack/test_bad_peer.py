@@ -40,7 +40,12 @@ WRITES = 50
 #: Batches until a write is answered: the current one, its own, and one to spare.
 BATCHES_MAX = 3
 MEMORY_KIB_MAX = 150 * 1024
-FAILURE_EVENTS = {"driver.batch_failed", "driver.load_failed", "driver.effect_failed", "node.failed"}
+FAILURE_EVENTS = {
+    "driver.batch_failed",
+    "driver.load_failed",
+    "driver.effect_failed",
+    "node.failed",
+}
 
 
 async def garbage(address: Address) -> None:

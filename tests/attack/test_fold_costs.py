@@ -108,7 +108,9 @@ def test_pending_operations_under_many_grants_leave_no_stale_stops() -> None:
         scopes = tuple(Scope(0, ((CLASS_SHARED, key),), scope) for scope, key in pairs)
         grant = scenario.bob.grant(scenario.bob.author, scopes=scopes)
         deep = create(creates[-1].node, shared=b"deep %d" % number)
-        scenario.node.receive([grant, scenario.bob.data(put(deep.node, "f", 1), *behind, leaf=grant.id)])
+        scenario.node.receive(
+            [grant, scenario.bob.data(put(deep.node, "f", 1), *behind, leaf=grant.id)]
+        )
         behind = [deep]
     fold = scenario.node.replica.held.fold
     assert max(map(len, fold.births._ends)) <= 64
@@ -122,7 +124,9 @@ def test_lane_no_longer_required_is_decoded_entry_by_entry() -> None:
     carol, twin = hand(scenario.mesh, "carol"), scenario.bob.twin()
     scenario.node.receive([scenario.bob.grant(carol)])
     node = create(scenario.task, shared=b"lost")
-    scenario.node.receive([carol.data(node), *(carol.data(put(node.node, "f", n)) for n in range(50))])
+    scenario.node.receive(
+        [carol.data(node), *(carol.data(put(node.node, "f", n)) for n in range(50))]
+    )
     entry_store = scenario.node.replica.held
 
     def read(entry: Entry) -> Data | None:

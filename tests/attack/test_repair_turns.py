@@ -34,7 +34,9 @@ class Requester:
         for link in links:
             self.machine.link_ready(link, name(f"peer {link}"), ROOT, ROOT, self.now)
             promised = tuple(FrontierRow(author, 1, 50, ROOT, b"") for author in (ATTACKER, VICTIM))
-            self.observe(self.machine.handle(link, Rows(1, b"", 0, True, promised), self.now).effects)
+            self.observe(
+                self.machine.handle(link, Rows(1, b"", 0, True, promised), self.now).effects
+            )
 
     def observe(self, effects: Sequence[Effect]) -> None:
         for effect in effects:

@@ -86,7 +86,9 @@ def test_members_are_never_evicted() -> None:
 def test_deferred_entries_are_not_scanned_for_each_deadline() -> None:
     scenario = Stage()
     ahead = TODAY_MS + 2 * SKEW_MS_MAX
-    parked = [scenario.bob.data(inc(scenario.task, "n", 1), hlc=pack(ahead + n, 0)) for n in range(1_000)]
+    parked = [
+        scenario.bob.data(inc(scenario.task, "n", 1), hlc=pack(ahead + n, 0)) for n in range(1_000)
+    ]
     scenario.node.receive(parked)
     entry_store = scenario.node.replica.held
     assert len(entry_store.table.parked) == len(parked)

@@ -68,7 +68,9 @@ def _forked_member(mesh: Mesh) -> tuple[Log, Ledger, Entry]:
 
 
 @pytest.mark.parametrize("by", ["mal", "other"])
-def test_ineffective_pins_cause_no_revalidation(mesh: Mesh, validations: list[int], by: str) -> None:
+def test_ineffective_pins_cause_no_revalidation(
+    mesh: Mesh, validations: list[int], by: str
+) -> None:
     mal, ledger, tip = _forked_member(mesh)
     other = mesh.log("other")
     deliver(ledger, [mesh.root.grant(other, perms=MEMBER)])
@@ -265,7 +267,9 @@ def test_pins_on_own_fork_do_not_each_trigger_branch_selection(
     assert len(selections) <= 4
 
 
-def test_claimed_or_pinned_tip_does_not_scan_all_grants(mesh: Mesh, grant_checks: list[int]) -> None:
+def test_claimed_or_pinned_tip_does_not_scan_all_grants(
+    mesh: Mesh, grant_checks: list[int]
+) -> None:
     mal, ledger, _ = _forked_member(mesh)
     other = mesh.log("other")
     deliver(ledger, [mesh.root.grant(other, perms=MEMBER)])

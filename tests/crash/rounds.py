@@ -37,7 +37,15 @@ from mesh.node.node import Node, open_node
 from mesh.replica.replica import Replica
 from mesh.storage import Home, SqliteStore
 from mesh.transport.tcp import text_of
-from tests.crash.homes import AGREE_S_MAX, LOOPBACK, converge, found, invite, wait_until_member, signer_of
+from tests.crash.homes import (
+    AGREE_S_MAX,
+    LOOPBACK,
+    converge,
+    found,
+    invite,
+    signer_of,
+    wait_until_member,
+)
 from tests.crash.model import Transcript, broken_promises
 from tests.crash.power import Disk, Step, read_trace, traced
 
@@ -210,7 +218,9 @@ class CrashHarness:
                 shutil.rmtree(image)
 
     def _check_image(self, image: Path, transcript: Transcript) -> None:
-        image_harness = CrashHarness(image, self.peer, transcripts=[*self.transcripts, transcript], log=list(self.log))
+        image_harness = CrashHarness(
+            image, self.peer, transcripts=[*self.transcripts, transcript], log=list(self.log)
+        )
         image_harness._check_disk(transcript)
 
     # -- the disk -------------------------------------------------------------------------------

@@ -51,7 +51,7 @@ from mesh.node.links import Links
 from mesh.node.node import Node, open_node
 from mesh.replica.write.writer import Submitted
 from mesh.transport.tcp import parse_address
-from tests.crash.homes import grant_join, wait_until_member, signer_of
+from tests.crash.homes import grant_join, signer_of, wait_until_member
 
 WRITERS = 4
 #: Pauses between two writes of one writer, so that batches of one and of many both occur.
@@ -177,7 +177,9 @@ class Writer:
         try:
             await self.node.seal()
         except MeshError as error:
-            report("error", next(self.ids), f"{type(error).__name__}: {error} ({error.__cause__!r})")
+            report(
+                "error", next(self.ids), f"{type(error).__name__}: {error} ({error.__cause__!r})"
+            )
             await trio.sleep(REFUSED_S)
 
     async def grant(self) -> None:

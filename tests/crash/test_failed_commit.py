@@ -57,7 +57,9 @@ async def ask_all(harness: Bench, outcomes: list[object]) -> None:
                 case 0:
                     outcomes.append(await harness.driver.request(lambda n: IssueGrant(n, *join)))
                 case 1:
-                    outcomes.append(await harness.driver.request(lambda n: Submit(n, (tick,), LOCAL)))
+                    outcomes.append(
+                        await harness.driver.request(lambda n: Submit(n, (tick,), LOCAL))
+                    )
                 case 2:
                     outcomes.append(
                         await harness.driver.request(lambda n: Submit(n, (note,), session="a"))
@@ -135,7 +137,9 @@ async def test_old_links_do_not_reach_the_rebuilt_engine(autojump_clock: object)
         await harness.receive(other.log()[-1])
         await harness.settle()
         assert harness.driver.engine.links == {}
-        await harness.driver.inbox.put(LinkOpened(LINK + 1, harness.peer.public, False, None, b"h" * 32))
+        await harness.driver.inbox.put(
+            LinkOpened(LINK + 1, harness.peer.public, False, None, b"h" * 32)
+        )
         await harness.settle()
         assert list(harness.driver.engine.links) == [LINK + 1]
 

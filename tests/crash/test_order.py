@@ -56,7 +56,11 @@ async def test_nothing_is_seen_before_it_is_on_disk(autojump_clock: object) -> N
         replies = harness.sent(Reply)
         assert len(replies) >= 20
         assert len(harness.sent(tuple)) >= 10
-        own = [e.entry for e in harness.store.entries() if e.entry.header.author == harness.watch.author]
+        own = [
+            e.entry
+            for e in harness.store.entries()
+            if e.entry.header.author == harness.watch.author
+        ]
         fresh = {entry.id for entry in own[2:]}
         assert harness.sent(Push)
         assert fresh <= harness.watch.pushed

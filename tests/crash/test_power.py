@@ -26,7 +26,7 @@ from mesh.storage import Home, SqliteStore
 from tests.crash.homes import signer_of, ticket_of
 from tests.crash.power import Disk, Step, read_trace, traced
 from tests.crash.rounds import CHANCES, ROOT, Kill, crash_harness
-from tests.worst.homes import pair, checkpoint, up
+from tests.worst.homes import checkpoint, pair, up
 
 COMMITS = """
 import os, sys

@@ -94,7 +94,9 @@ def _schema(properties, required):
     yield from (f"!{name}" for name in required)
     for name, schema in properties.items():
         types = schema.get("type", "any")
-        yield from (f"{name}:{type_name}" for type_name in ([types] if isinstance(types, str) else types))
+        yield from (
+            f"{name}:{type_name}" for type_name in ([types] if isinstance(types, str) else types)
+        )
         yield from (f"{name}={value}" for value in schema.get("enum", ()))
 
 

@@ -71,7 +71,11 @@ def corrected(results):
     # A gated task is credited to the agent that delivered it, not to its validator.
     author, report = "author at laptop", results["report 2020-01-01T00:00:00Z"]
     results["board"]["columns"]["ended"]["tasks"][0]["who"] = author
-    [shown] = [result for result in results.values() if "delivered" in fields_of(result) and result["result"]]
+    [shown] = [
+        result
+        for result in results.values()
+        if "delivered" in fields_of(result) and result["result"]
+    ]
     shown["result"]["by"] = author
     report["by"][2] |= {"who": author, "is_agent": True}
     report["last"][0] |= {"by": author, "is_agent": True}

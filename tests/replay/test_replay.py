@@ -19,7 +19,7 @@ from mesh.node.parts import replay
 from mesh.node.recorder import DATABASE, INPUTS, frames
 from mesh.node.recording_codec import pack
 from mesh.node.replay import ReplayResult
-from tests.crash.homes import LOOPBACK, converge, found, full, invite, wait_until_member, signer_of
+from tests.crash.homes import LOOPBACK, converge, found, full, invite, signer_of, wait_until_member
 
 Frame = tuple[object, ...]
 

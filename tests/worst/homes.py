@@ -61,7 +61,9 @@ def labelled(node: Node) -> set[str]:
     for item, record in node.replica.store.worknodes.items():
         if record.creates:
             cell = node.replica.store.cell(item, (0, "labels", SET))
-            labels |= {str(v) for _, v in cell.dots.values()} if isinstance(cell, DotCell) else set()
+            labels |= (
+                {str(v) for _, v in cell.dots.values()} if isinstance(cell, DotCell) else set()
+            )
     return labels
 
 

@@ -112,7 +112,12 @@ def test_corrupt_backup_is_refused_with_the_reason(tmp_path: Path) -> None:
     file = backed_up(found(tmp_path / "a"), tmp_path / "a.backup")
     original = file.read_bytes()
     assert file.stat().st_mode & 0o077 == 0
-    for bad in (b"", b"text", original[: len(original) // 2], _flipped(original, len(original) // 3)):
+    for bad in (
+        b"",
+        b"text",
+        original[: len(original) // 2],
+        _flipped(original, len(original) // 3),
+    ):
         file.write_bytes(bad)
         with pytest.raises(Precondition, match="is damaged or is not a backup"):
             restored(file, tmp_path / "again")

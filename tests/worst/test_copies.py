@@ -15,7 +15,7 @@ from mesh.node.node import Node
 from mesh.node.repair import repair_home
 from mesh.storage import Home, SqliteStore
 from tests.crash.homes import converge, wait_until_member
-from tests.worst.homes import copy_home, labelled, pair, checkpoint, tokens, until, up, write
+from tests.worst.homes import checkpoint, copy_home, labelled, pair, tokens, until, up, write
 from tests.worst.test_damage import flip, offset_of
 
 
@@ -45,7 +45,9 @@ async def test_restored_home_recovers_its_own_entries_and_resumes(tmp_path: Path
         done = repair_home(Home(b))
         assert done.waits and done.kept == 0 and "restored" in done.reason
         async with up(b) as beta:
-            expected_reason = f"before it writes again it waits for {alpha.node_key.hex()[:8]} to report"
+            expected_reason = (
+                f"before it writes again it waits for {alpha.node_key.hex()[:8]} to report"
+            )
             assert expected_reason in beta.replica.writer.blocked
             assert 0 < cursor < beta.replica.next_cursor - 1, "cursors never come again"
         async with up(b, alpha) as beta:

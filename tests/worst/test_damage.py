@@ -27,7 +27,7 @@ from mesh.storage import Home, SqliteStore
 from mesh.storage.schema import repair_marker
 from tests.cli.machine import Machine
 from tests.crash.homes import converge, found, ticket_of
-from tests.worst.homes import labelled, pair, checkpoint, tokens, until, up, write
+from tests.worst.homes import checkpoint, labelled, pair, tokens, until, up, write
 
 PAGE = 4096
 
@@ -281,7 +281,9 @@ async def test_auxiliary_tables_are_read_skipping_corrupt_data(tmp_path: Path, t
         entries = [stored.entry for stored in store.entries()][-3:]
         root = root_worknode(store.meta("mesh_id") or b"")
         rows = [Row("", at, Increment(root, 0, "spent", at)).encode() for at in (5, 6)]
-        set_aside = encode(tuple(e.encode() if n != 1 else b"damaged" for n, e in enumerate(entries)))
+        set_aside = encode(
+            tuple(e.encode() if n != 1 else b"damaged" for n, e in enumerate(entries))
+        )
         record = {
             "row": PutPending(3, b"damaged"),
             "proof": PutProof(b"a" * 32, 1, b"damaged"),

@@ -27,7 +27,7 @@ from mesh.node.repair import repair_home
 from mesh.storage import Home
 from mesh.transport.tcp import text_of
 from tests.cli.machine import APART, Machine
-from tests.crash.homes import converge, wait_until_member, ticket_of
+from tests.crash.homes import converge, ticket_of, wait_until_member
 from tests.crash.rounds import ROOT
 from tests.worst.homes import copy_home, labelled, pair, tokens, until, up, write
 

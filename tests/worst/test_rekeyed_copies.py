@@ -17,9 +17,9 @@ from mesh.node.repair import repair_home
 from mesh.replica.write.pending import Row
 from mesh.storage import Home, SqliteStore
 from tests.crash.homes import converge, ticket_of
-from tests.worst.homes import copy_home, labelled, pair, checkpoint, tokens, until, up, write
+from tests.worst.homes import checkpoint, copy_home, labelled, pair, tokens, until, up, write
 from tests.worst.test_copies import blocked
-from tests.worst.test_rekey import count, wait_for_reissue, total
+from tests.worst.test_rekey import count, total, wait_for_reissue
 
 
 @pytest.mark.parametrize("stop", [0, 5])

@@ -22,7 +22,7 @@ from tests.crash.homes import signer_of, ticket_of
 from tests.crash.power import read_trace, traced
 from tests.crash.rounds import ROOT
 from tests.crash.test_power import REKEY
-from tests.worst.homes import copy_home, pair, checkpoint, up
+from tests.worst.homes import checkpoint, copy_home, pair, up
 
 
 def rekey_with_full_disk(home: Path, trace: Path, ticket: str, full: tuple[int, int]) -> bool:

@@ -117,7 +117,9 @@ def test_sqlite_silently_loses_commits_without_the_check(
 def test_repaired_copy_has_every_commit(tmp_path: Path, killed: tuple[bytes, bytes]) -> None:
     source = random.Random(11)
     for _ in range(20):
-        path = write_files(tmp_path, (killed[0], flipped(killed[1], source.randrange(len(killed[1])))))
+        path = write_files(
+            tmp_path, (killed[0], flipped(killed[1], source.randrange(len(killed[1]))))
+        )
         heal(path)
         connection = sqlite3.connect(path)
         (left,) = connection.execute("SELECT count(*) FROM meta").fetchone()

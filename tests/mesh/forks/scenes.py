@@ -64,11 +64,17 @@ def a_fork_below() -> Scene:
     long_branch = by.branch("x", 4)
     low = by.branch("y", 3)
     after = by.mal.twin()
-    after.tips[LANE_DATA] = (long_branch[1].header.seq, long_branch[1].id, long_branch[1].header.hlc)
+    after.tips[LANE_DATA] = (
+        long_branch[1].header.seq,
+        long_branch[1].id,
+        long_branch[1].header.hlc,
+    )
     high = by.branch("z", 2, after)
     lost = by.branch("w", 2, after)
     headers = sorted((high[0].signed_header, lost[0].signed_header), key=lambda half: half.id)
-    return Scene(by.mesh, by.base, [long_branch, low, [*long_branch[:2], *high], [(headers[0], headers[1])]])
+    return Scene(
+        by.mesh, by.base, [long_branch, low, [*long_branch[:2], *high], [(headers[0], headers[1])]]
+    )
 
 
 def two_grants() -> Scene:
@@ -98,7 +104,10 @@ def an_authority_fork() -> Scene:
     first = [left.pin(by.base[0]), left.grant(gus, perms=MEMBER)]
     second = [right.grant(hal, perms=MEMBER), right.grant(hand(by.mesh, "ida"))]
     creation = create(by.node, own=(gus.author, 1))
-    guests = [gus.data(creation, put(creation.node, "b", "gus")), hal.data(put(by.node, "b", "hal"))]
+    guests = [
+        gus.data(creation, put(creation.node, "b", "gus")),
+        hal.data(put(by.node, "b", "hal")),
+    ]
     below = [by.mal.data(put(creation.node, "c", "below"))]
     pin = [by.root.pin(first[1])]
     return Scene(by.mesh, by.base, [first, second, [*guests, *below], pin])

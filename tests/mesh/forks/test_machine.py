@@ -24,7 +24,15 @@ from hypothesis.stateful import (
 from capability import permissions
 from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry
 from capability.ids import root_worknode
-from tests.mesh.forks.town import HOSTS, ForkNetwork, by_seed, first, founded, members, small_buffers
+from tests.mesh.forks.town import (
+    HOSTS,
+    ForkNetwork,
+    by_seed,
+    first,
+    founded,
+    members,
+    small_buffers,
+)
 from tests.mesh.replica.hand import Hand, create, hand, put, root_hand
 
 #: The initial members, and the guests that depend on their grants.
@@ -40,7 +48,7 @@ to_hosts = st.integers(1, 7)
 
 
 class Forks(RuleBasedStateMachine):
-    """Three hosts in a line, five authors who are no hosts, and small rooms in half the runs."""
+    """Three hosts in a line and five other authors; half the runs use small buffers."""
 
     @initialize(is_small=st.booleans())
     def set_up(self, is_small: bool) -> None:

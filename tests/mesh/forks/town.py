@@ -45,7 +45,7 @@ QUIET_MS = 180_000
 
 
 def founded(*, dead_max: int | None = None) -> Mesh:
-    """A mesh whose root is no host, in which data lanes end after so many dead entries."""
+    """Return a mesh whose root is no host, and whose logs end after *dead_max* invalid entries."""
     root = SeedSigner(seed("root"))
     limits = () if dead_max is None else ((LIMIT_VOID_SUFFIX, dead_max),)
     body = Genesis(
@@ -207,7 +207,10 @@ class ForkNetwork:
     def connect(self) -> None:
         """Link all hosts in a line, unless they are already linked."""
         for first_host, second_host in zip(self.names, self.names[1:], strict=False):
-            if not any(end[0] == first_host and remote[0] == second_host for end, remote in self._remote_end.items()):
+            if not any(
+                end[0] == first_host and remote[0] == second_host
+                for end, remote in self._remote_end.items()
+            ):
                 self.link(first_host, second_host)
 
     def step(self, schedule: Schedule, steps: int) -> bool:
@@ -285,7 +288,9 @@ class ForkNetwork:
 def required(host: Host) -> frozenset[bytes]:
     replica = host.engine.replica
     table, ledger = replica.table, replica.held.ledger
-    numbers = (n for n in range(1, table.last + 1) if ledger.requires(table.header(n), table.ids[n]))
+    numbers = (
+        n for n in range(1, table.last + 1) if ledger.requires(table.header(n), table.ids[n])
+    )
     return frozenset(table.ids[n] for n in numbers)
 
 

@@ -21,7 +21,7 @@ from mesh.replica.state.entry_store import META_FALSE, META_LENT
 from mesh.storage import Home, SqliteStore, bootstrap
 from mesh.storage.bundles import pack_entries
 from tests.crash.homes import converge, found, invite
-from tests.mesh.node.test_bootstrap import in_log, is_verified, bootstrapped
+from tests.mesh.node.test_bootstrap import bootstrapped, in_log, is_verified
 from tests.worst.homes import tokens, until, up, write
 
 

@@ -21,7 +21,7 @@ from mesh.node.clock import wall_ms
 from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
 from mesh.storage import Home, SqliteStore
-from tests.mesh.node.test_node import LOOPBACK, create, converge, founded, ticket_from
+from tests.mesh.node.test_node import LOOPBACK, converge, create, founded, ticket_from
 
 ROOT = Path(__file__).resolve().parents[3]
 

@@ -189,7 +189,8 @@ def test_a_foreign_recording_is_a_storage_error(data: bytes) -> None:
 def test_a_digest_covers_every_effect_and_their_order() -> None:
     first, second = PutMeta("a", b"1"), PutEvents(())
     digests = {
-        recording_codec.digest(x) for x in ([first, second], [second, first], [first], [first, {"a": 1}], [])
+        recording_codec.digest(x)
+        for x in ([first, second], [second, first], [first], [first, {"a": 1}], [])
     }
     assert len(digests) == 5
     assert recording_codec.digest([{"b": 1, "a": 2.0}]) == recording_codec.digest(

@@ -50,7 +50,7 @@ class Desk:
         return cell.value  # type: ignore[union-attr]
 
     def agrees(self) -> None:
-        """A node that gets this one's log, and this one after a restart, are of the same state."""
+        """Check that a node that receives this log, and this one restarted, match in state."""
         other = observer(self.mesh)
         other.receive(self.node.log())
         assert state_of(other.replica) == state_of(self.node.replica)

@@ -118,7 +118,9 @@ class Hand:
         """Revoke a grant, keeping valid what these writers have written so far."""
         rows = {}
         for writer in tips:
-            heads = ((seq, tip) if seq else None for seq, tip, _ in (writer.tips[0], writer.tips[1]))
+            heads = (
+                (seq, tip) if seq else None for seq, tip, _ in (writer.tips[0], writer.tips[1])
+            )
             rows[writer.author] = PinRow(writer.author, *heads)
         body = Cut(grant, (), tuple(rows[author] for author in sorted(rows)), 0, "").encode()
         return self.write(KIND_REVOKE, body, **options)  # type: ignore[arg-type]

@@ -201,7 +201,9 @@ class _Generator:
         else:
             self.created_count += 1
             owner = by if self.chance(90) else self.random.choice(self.writers)
-            op = create(parent, own=(owner.author, self.created_count), age=0 if self.chance(95) else 1)
+            op = create(
+                parent, own=(owner.author, self.created_count), age=0 if self.chance(95) else 1
+            )
         self.nodes.append(op.node)
         return op
 

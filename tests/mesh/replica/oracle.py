@@ -126,7 +126,7 @@ class Oracle:
             current = self.entries[current.header.prev]
         return _dot(current.id, index)
 
-    # -- authorization ---------------------------------------------------------------------------------
+    # -- authorization -----------------------------------------------------------------------------
 
     def is_authorized(self, entry: Entry, body: Data, op: Op) -> bool:
         """Return whether a well-formed operation of a valid entry is authorized."""

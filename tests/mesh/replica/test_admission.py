@@ -97,7 +97,9 @@ def test_conflicting_predecessor_is_reported(scenario: Stage) -> None:
     twin.data(put(scenario.task, "g", 1))
     elsewhere = twin.data(put(scenario.task, "g", 2))
     outcome = receive(scenario, elsewhere)
-    assert outcome == Outcome(mismatches={(scenario.bob.author, LANE_DATA): elsewhere.header.seq - 1})
+    assert outcome == Outcome(
+        mismatches={(scenario.bob.author, LANE_DATA): elsewhere.header.seq - 1}
+    )
     assert elsewhere.id not in scenario.node.replica.table.number
 
 
@@ -185,7 +187,10 @@ def test_others_cannot_write_to_the_own_log() -> None:
 
 def test_entry_buffered_behind_a_branch_of_the_own_log_is_not_examined() -> None:
     harness = Desk()
-    admission, own_writer = harness.node.replica.admission, Hand(harness.bob.signer, harness.mesh, harness.bob.leaf)
+    admission, own_writer = (
+        harness.node.replica.admission,
+        Hand(harness.bob.signer, harness.mesh, harness.bob.leaf),
+    )
     _, second, third, fourth = (own_writer.data(put(harness.task, "f", at)) for at in range(4))
     for entry in (third, fourth, second):
         outcome = admission.receive([entry.encode()], wall_ms=harness.node.now.wall_ms)
@@ -238,7 +243,9 @@ def test_invalid_proof_closes_the_link(scenario: Stage) -> None:
 
 def test_proof_about_an_unknown_author_has_no_effect_yet(scenario: Stage) -> None:
     carol = hand(scenario.mesh, "carol")
-    headers = [data(scenario, carol.twin(), session=bytes([at]) * 16).signed_header for at in (1, 2)]
+    headers = [
+        data(scenario, carol.twin(), session=bytes([at]) * 16).signed_header for at in (1, 2)
+    ]
     assert admission_of(scenario).receive_proof(headers[0], headers[1]) == Outcome()
     observer = node_of(scenario.mesh, SeedSigner(seed("other")))
     assert observer.replica.forked() == []

@@ -42,7 +42,9 @@ def test_early_entry_is_reissued_without_already_sealed_writes() -> None:
     assert data.ops == ()
     assert startup_rows._sealed is not None
     key = (session_id(""), harness.task, (0, "n", COUNTER))
-    startup_rows._sealed.writes = {write for write in startup_rows._sealed.writes if write[0] == key}
+    startup_rows._sealed.writes = {
+        write for write in startup_rows._sealed.writes if write[0] == key
+    }
     startup_rows._sealed.latest = {key: entry.header.hlc}
     left = decode_data(startup_rows.without_sealed(entry))
     ops = [parse_op(left, at) for at in range(len(left.ops))]

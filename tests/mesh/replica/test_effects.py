@@ -55,7 +55,11 @@ def test_rejections_and_forks_are_logged() -> None:
     author = scenario.bob.author.hex()
     twin = scenario.bob.twin()
     stale = scenario.bob.twin().data(put(scenario.task, "f", 1), hlc=scenario.first.header.hlc)
-    batch = [stale, scenario.bob.data(put(scenario.task, "f", 1)), twin.data(put(scenario.task, "f", 2))]
+    batch = [
+        stale,
+        scenario.bob.data(put(scenario.task, "f", 1)),
+        twin.data(put(scenario.task, "f", 2)),
+    ]
     _, effects, _ = scenario.node.replica.receive([e.encode() for e in batch], scenario.node.now)
     at = (("author", author), ("lane", LANE_DATA))
     reason = ("reason", "stamp not after the one before it")
@@ -118,12 +122,15 @@ def test_each_use_of_a_ticket_in_a_batch_is_pinned_under_its_own_grant() -> None
         ticket_keys.append(Hand(ticket_key, harness.mesh, grant_id))
     assert len(set(leaves)) == 2
     uses = [
-        ticket_key.grant(hand(harness.mesh, "guest"), entry={"hlc": pack(now.wall_ms, 9)}) for ticket_key in ticket_keys
+        ticket_key.grant(hand(harness.mesh, "guest"), entry={"hlc": pack(now.wall_ms, 9)})
+        for ticket_key in ticket_keys
     ]
     _, effects, _ = harness.node.replica.receive([use.encode() for use in uses], now)
     pins = [entry for entry in entries_of(effects) if entry.header.kind == KIND_PIN]
     pin_grants = {row.author: pin.header.leaf for pin in pins for row in decode_pin(pin.body).rows}
-    assert pin_grants == {ticket_key.author: leaf for ticket_key, leaf in zip(ticket_keys, leaves, strict=True)}
+    assert pin_grants == {
+        ticket_key.author: leaf for ticket_key, leaf in zip(ticket_keys, leaves, strict=True)
+    }
 
 
 # Events, and what a restart carries over.
@@ -163,7 +170,11 @@ def test_entry_waiting_for_its_grant_emits_events_once_valid() -> None:
         ]
         if entry is early:
             assert events == []
-    assert events == [("node.created", creation.node), ("node.updated", task), ("node.updated", task)]
+    assert events == [
+        ("node.created", creation.node),
+        ("node.updated", task),
+        ("node.updated", task),
+    ]
 
 
 def test_entry_unparked_during_downtime_emits_events() -> None:
@@ -190,7 +201,9 @@ def test_rollback_emits_events() -> None:
     events: list[Event] = []
 
     def receive(*entries: Entry) -> None:
-        _, effects, _ = scenario.node.replica.receive([e.encode() for e in entries], scenario.node.now)
+        _, effects, _ = scenario.node.replica.receive(
+            [e.encode() for e in entries], scenario.node.now
+        )
         scenario.node.run(effects)
         events.extend(event for e in effects if isinstance(e, Emit) for event in e.events)
 
@@ -201,7 +214,9 @@ def test_rollback_emits_events() -> None:
     receive(twin.data(put(scenario.task, "f", 2)))
     assert not scenario.node.replica.store.exists(creation.node)
     corrections = [(event.type, event.node, event.data) for event in events if not event.actor]
-    assert corrections == [("node.updated", node, ()) for node in sorted((creation.node, scenario.task))]
+    assert corrections == [
+        ("node.updated", node, ()) for node in sorted((creation.node, scenario.task))
+    ]
     assert events[-1].hlc >= twin.tips[LANE_DATA][2]
 
 

@@ -73,7 +73,9 @@ def test_expiry_is_judged_by_the_entry_stamp() -> None:
 def test_an_entry_of_another_mesh_closes_the_link() -> None:
     scenario = Stage()
     other = new_mesh("other")
-    scenario.assert_violation(scenario.bob.data(put(scenario.task, "f", "bad"), mesh_id=other.id).encode())
+    scenario.assert_violation(
+        scenario.bob.data(put(scenario.task, "f", "bad"), mesh_id=other.id).encode()
+    )
     scenario.assert_violation(other.genesis.encode())
 
 
@@ -82,7 +84,9 @@ def test_bytes_that_are_not_canonical_close_the_link() -> None:
     good = scenario.bob.data(put(scenario.task, "f", "bad"))
     header, signature, body = good.header_bytes, good.signature, good.body
     assert len(body) < 256
-    scenario.assert_violation(b"\x93" + encode(header) + encode(signature) + b"\xc5\0%c" % len(body) + body)
+    scenario.assert_violation(
+        b"\x93" + encode(header) + encode(signature) + b"\xc5\0%c" % len(body) + body
+    )
     scenario.assert_violation(good.encode() + b"\0")
     scenario.assert_violation(b"")
     scenario.assert_violation(encode((header, signature)))
@@ -90,7 +94,9 @@ def test_bytes_that_are_not_canonical_close_the_link() -> None:
 
 def test_a_bit_flipped_anywhere_closes_the_link() -> None:
     scenario = Stage()
-    data = scenario.bob.data(put(scenario.task, "f", "bad"), add(scenario.task, "s", "bad")).encode()
+    data = scenario.bob.data(
+        put(scenario.task, "f", "bad"), add(scenario.task, "s", "bad")
+    ).encode()
     for at in Random(1).sample(range(len(data) * 8), 150):
         flipped = bytearray(data)
         flipped[at // 8] ^= 1 << at % 8
@@ -147,7 +153,9 @@ def test_a_dot_before_the_first_entry_makes_the_op_malformed() -> None:
 
 def test_a_strict_op_with_an_age_is_inert() -> None:
     scenario = Stage()
-    scenario.node.receive([scenario.bob.data(create(scenario.top, own=(scenario.bob.author, 2), age=1))])
+    scenario.node.receive(
+        [scenario.bob.data(create(scenario.top, own=(scenario.bob.author, 2), age=1))]
+    )
     scenario.node.receive([scenario.bob.data(move(scenario.task, TRASH, age=5))])
     assert scenario.refused == {"a strict operation is stamped at sealing": 2}
     assert scenario.node.replica.store.parent(scenario.task) == scenario.top
@@ -208,7 +216,9 @@ def test_scope_is_judged_by_origin_not_position() -> None:
     grant = scenario.root.grant(carol, scopes=(Scope(0, ((1, b"yard"),), folder.node),))
     scenario.node.receive([grant, scenario.bob.data(folder, move(scenario.task, folder.node))])
     assert scenario.node.replica.store.parent(scenario.task) == folder.node
-    scenario.node.receive([carol.data(put(scenario.task, "f", "bad"), put(folder.node, "f", "good"))])
+    scenario.node.receive(
+        [carol.data(put(scenario.task, "f", "bad"), put(folder.node, "f", "good"))]
+    )
     assert scenario.refused == {"outside the grant's scope": 1}
 
 
@@ -221,7 +231,9 @@ def test_values_at_the_depth_limit_and_sums_beyond_63_bits_are_ordinary() -> Non
     scenario.node.receive(
         [
             scenario.bob.data(
-                add(scenario.task, "s", deep), inc(scenario.task, "n", big), inc(scenario.task, "n", 9)
+                add(scenario.task, "s", deep),
+                inc(scenario.task, "n", big),
+                inc(scenario.task, "n", 9),
             )
         ]
     )
@@ -237,7 +249,9 @@ def test_non_increasing_stamp_is_permanently_rejected() -> None:
     scenario = Stage()
     stamp = scenario.first.header.hlc
     for hlc in (stamp, stamp - 1):
-        outcome = scenario.node.receive([scenario.bob.twin().data(put(scenario.task, "f", "bad"), hlc=hlc)])
+        outcome = scenario.node.receive(
+            [scenario.bob.twin().data(put(scenario.task, "f", "bad"), hlc=hlc)]
+        )
         assert [r.reason for r in outcome.refused] == ["stamp not after the one before it"]
     assert [r.reason for r in scenario.node.replica.admission.refusals] == [
         "stamp not after the one before it"

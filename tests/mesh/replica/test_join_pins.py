@@ -16,7 +16,9 @@ def test_a_grant_of_another_member_to_a_join_key_does_not_void_its_inviters_pin(
     """Otherwise a second use of the ticket could invalidate the new member and all its writes."""
     harness = Desk()
     mal, ticket_key, guest = (hand(harness.mesh, name) for name in ("mal", "door", "guest"))
-    harness.node.receive([harness.root.grant(mal), harness.root.grant(ticket_key, perms=permissions.READ)])
+    harness.node.receive(
+        [harness.root.grant(mal), harness.root.grant(ticket_key, perms=permissions.READ)]
+    )
     request = IssueGrant(
         1,
         ticket_key.author,

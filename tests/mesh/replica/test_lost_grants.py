@@ -93,7 +93,9 @@ def test_entry_is_reissued_under_the_node_grant_not_another_sessions() -> None:
     own_writer = bobs_writer(harness)
     caveats = ((CAVEAT_SESSION, session_id("other")),)
     harness.node.receive([own_writer.grant(own_writer.author, akind=SESSION, caveats=caveats)])
-    appended = recovered(harness, harness.bob.signer, own_writer.data(put(harness.task, "f", 1), leaf=LOST))
+    appended = recovered(
+        harness, harness.bob.signer, own_writer.data(put(harness.task, "f", 1), leaf=LOST)
+    )
     assert appended.header.leaf == harness.bob.leaf
     assert harness.value("f") == 1
 
@@ -105,7 +107,9 @@ def test_grant_that_makes_the_entry_valid_is_chosen() -> None:
     harness.node.receive([harness.root.grant(harness.bob.author, perms=READ) for _ in range(3)])
     (_, first), *_ = harness.node.replica.held.ledger.grants_to(harness.bob.author)
     assert first.perms == READ
-    data = own_writer.data(create(harness.task, own=(own_writer.author, 1)), put(harness.task, "f", 1), leaf=LOST)
+    data = own_writer.data(
+        create(harness.task, own=(own_writer.author, 1)), put(harness.task, "f", 1), leaf=LOST
+    )
     appended = recovered(harness, harness.bob.signer, data)
     assert appended.header.leaf == harness.bob.leaf
     assert harness.value("f") == 1
@@ -113,7 +117,9 @@ def test_grant_that_makes_the_entry_valid_is_chosen() -> None:
 
 def test_a_roots_sessions_need_no_grant_of_its_node() -> None:
     harness = Desk()
-    appended = recovered(harness, harness.root.signer, harness.root.data(put(harness.task, "f", 1), leaf=LOST))
+    appended = recovered(
+        harness, harness.root.signer, harness.root.data(put(harness.task, "f", 1), leaf=LOST)
+    )
     assert appended.header.leaf == b""
     verdict, _ = harness.node.replica.held.ledger.judge(appended.header, appended.id)
     assert verdict is Verdict.COUNTS

@@ -66,7 +66,9 @@ def test_stored_and_pending_entries_are_counted() -> None:
     carol = hand(scenario.mesh, "carol")
     creation = create(scenario.top, shared=b"later")
     early = scenario.bob.data(put(creation.node, "f", 1))
-    parked = scenario.bob.data(put(scenario.task, "f", 1), hlc=pack(scenario.node.now.wall_ms + 10**9, 0))
+    parked = scenario.bob.data(
+        put(scenario.task, "f", 1), hlc=pack(scenario.node.now.wall_ms + 10**9, 0)
+    )
     scenario.bob.data(put(scenario.task, "f", 1))
     gap = scenario.bob.data(put(scenario.task, "f", 2))
     scenario.node.receive([early, parked, gap, carol.data(put(scenario.task, "f", 1))])
@@ -166,7 +168,9 @@ def test_first_covering_grant_is_delegated() -> None:
     harness = Desk()
     extra = harness.root.grant(harness.bob.author, perms=permissions.ALL)
     mask = ((CAVEAT_CHILD_PERMS, permissions.READ),)
-    harness.node.receive([extra, harness.root.grant(harness.bob.author, perms=permissions.ALL, caveats=mask)])
+    harness.node.receive(
+        [extra, harness.root.grant(harness.bob.author, perms=permissions.ALL, caveats=mask)]
+    )
 
     def issue(perms: int) -> Entry:
         request = IssueGrant(1, b"k" * 32, 0, (harness.top,), perms, 8, NEVER_MS)

@@ -71,7 +71,9 @@ def test_a_proof_that_waited_for_its_prev_survives() -> None:
     between = scenario.bob.data(put(scenario.task, "f", 0))
     first, second = (scenario.bob.twin().data(put(scenario.task, "f", at)) for at in (1, 2))
     replica = scenario.node.replica
-    _, effects, _ = replica.receive_proof(first.signed_header, second.signed_header, scenario.node.now)
+    _, effects, _ = replica.receive_proof(
+        first.signed_header, second.signed_header, scenario.node.now
+    )
     assert effects == []
     scenario.node.receive([between])
     before = situation(scenario.node)

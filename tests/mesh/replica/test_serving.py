@@ -162,7 +162,9 @@ def test_fork_proof_has_both_headers_whether_stored_or_not(scenario: Stage) -> N
     author = scenario.bob.author
     assert port(scenario).fork_proof(author, LANE_DATA) is None
     assert port(scenario).fork_proof(b"?" * 32, LANE_DATA) is None
-    headers = [scenario.bob.twin().data(put(scenario.task, "f", at)).signed_header for at in range(2)]
+    headers = [
+        scenario.bob.twin().data(put(scenario.task, "f", at)).signed_header for at in range(2)
+    ]
     headers.sort(key=lambda half: half.id)
     _, effects, _ = scenario.node.replica.receive_proof(headers[0], headers[1], scenario.node.now)
     scenario.node.run(effects)

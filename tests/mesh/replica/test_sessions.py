@@ -25,7 +25,9 @@ from tests.mesh.replica.world import node_of
 
 def test_session_gets_one_grant_per_node_grant_it_uses() -> None:
     harness = Desk()
-    harness.node.receive([harness.root.grant(harness.bob.author, perms=permissions.ALL ^ permissions.WRITE)])
+    harness.node.receive(
+        [harness.root.grant(harness.bob.author, perms=permissions.ALL ^ permissions.WRITE)]
+    )
     for _ in range(2):
         harness.node.write(field_of(harness, "a"), session="agent")
         harness.node.write(SetRegister(harness.task, 6, "setting", 1), session="agent")

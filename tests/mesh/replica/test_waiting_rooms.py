@@ -51,7 +51,7 @@ def test_a_flood_of_one_author_evicts_nobody_else(size: int) -> None:
 
 
 def test_many_keys_evict_at_most_one_entry_each_from_a_light_author() -> None:
-    """A sybil costs a grant each; even so, who has one entry waiting is no worse off than any."""
+    """Each attacker key costs a grant, and an author with one entry fares no worse than they."""
     buffer = EntryBuffer(20, 1 << 20)
     honest = entries_by("ann", 1)[0]
     buffer.put(honest)

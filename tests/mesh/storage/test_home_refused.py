@@ -15,7 +15,13 @@ from mesh.core.errors import StorageError
 from mesh.storage.errors import HomeInUse, HomeRefused
 from mesh.storage.home import Home, default_home
 from mesh.storage.keyfile import read_key
-from tests.mesh.storage.users import NOBODY, unprivileged, inaccessible, chown_unprivileged, open_folder
+from tests.mesh.storage.users import (
+    NOBODY,
+    chown_unprivileged,
+    inaccessible,
+    open_folder,
+    unprivileged,
+)
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from mesh.core.errors import LocalError, StorageError
 from mesh.storage import keyfile
 from mesh.storage.errors import HomeExists, KeyFileRefused
 from mesh.storage.keyfile import create_key, read_key
-from tests.mesh.storage.users import unprivileged, inaccessible, open_folder
+from tests.mesh.storage.users import inaccessible, open_folder, unprivileged
 
 
 @pytest.fixture

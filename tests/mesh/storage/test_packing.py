@@ -29,7 +29,9 @@ VALUES = st.sampled_from([1, True, 0, False, "a", b"", None, (1,), (True,), ("st
     st.lists(st.tuples(st.integers(1, 3), st.sampled_from("ab"), VALUES), max_size=9),
     st.sampled_from([1, EVENTS_PER_ROW]),
 )
-def test_events_round_trip(first: int, templates: list[tuple[int, str, object]], times: int) -> None:
+def test_events_round_trip(
+    first: int, templates: list[tuple[int, str, object]], times: int
+) -> None:
     events = [
         Event(first + i, hlc, kind, bytes([i % 7]) * 16, b"a" * 32, b"", data)
         for i, (hlc, kind, data) in enumerate(templates * times)

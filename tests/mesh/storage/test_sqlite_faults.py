@@ -18,7 +18,7 @@ from mesh.storage.schema import repair_marker
 from mesh.storage.sqlite import SqliteStore
 from mesh.storage.wal import heal, lost_commits, wal_of
 from tests.mesh.storage.conformance import ONE_OF_EACH, a_node, an_event, put, state
-from tests.mesh.storage.users import unprivileged, inaccessible, chown_unprivileged, open_folder
+from tests.mesh.storage.users import chown_unprivileged, inaccessible, open_folder, unprivileged
 
 
 @pytest.fixture

@@ -167,7 +167,9 @@ def test_invalid_priority_lists_the_valid_ones() -> None:
     assert "0 critical, 1 high" in caught.value.hint
 
 
-@pytest.mark.parametrize(("typed", "suggestion"), [("cancled", "cancelled"), ("finnished", "completed")])
+@pytest.mark.parametrize(
+    ("typed", "suggestion"), [("cancled", "cancelled"), ("finnished", "completed")]
+)
 def test_invalid_choice_suggests_the_nearest_and_lists_all(typed: str, suggestion: str) -> None:
     with pytest.raises(UsageError) as caught:
         updated(set={"status": typed})
@@ -178,13 +180,17 @@ def test_invalid_choice_suggests_the_nearest_and_lists_all(typed: str, suggestio
 @pytest.mark.parametrize(
     ("typed", "suggestion"), [("prioriy", "priority"), ("Label", "labels"), ("tags", "labels")]
 )
-def test_a_field_name_like_a_known_one_is_stored_with_a_warning(typed: str, suggestion: str) -> None:
+def test_a_field_name_like_a_known_one_is_stored_with_a_warning(
+    typed: str, suggestion: str
+) -> None:
     warnings: list[str] = []
     parsing = ParseContext(REGISTRY, warn=warnings.append)
     writes = update_writes(parsing, "task", NODE, set={typed: "1"}, add=[(typed, "2")])
     assert writes == (SetRegister(NODE, NS_PLAIN, typed, "1"), AddToSet(NODE, NS_PLAIN, typed, "2"))
     assert len(warnings) == 2
-    assert all(f"did you mean {suggestion}?" in text and f"new:{typed}" in text for text in warnings)
+    assert all(
+        f"did you mean {suggestion}?" in text and f"new:{typed}" in text for text in warnings
+    )
 
 
 def test_new_field_needs_confirming_only_once() -> None:
@@ -202,7 +208,9 @@ def test_comma_separated_members_are_split_in_every_action() -> None:
     ]
     # An older version stored the whole text as one member.
     removed = updated(remove=[("labels", "a,b")])
-    assert removed == [RemoveFromSet(NODE, NS_PLAIN, "labels", member) for member in ("a,b", "a", "b")]
+    assert removed == [
+        RemoveFromSet(NODE, NS_PLAIN, "labels", member) for member in ("a,b", "a", "b")
+    ]
 
 
 def test_setting_a_set_splits_on_commas() -> None:

@@ -154,7 +154,9 @@ def test_summer_date_uses_the_summer_offset(monkeypatch: pytest.MonkeyPatch) -> 
     time.tzset()
     try:
         now = round(datetime(2026, 12, 16, tzinfo=UTC).timestamp() * 1_000)
-        instants = {text: parse_instant(text, now, LocalZone()) for text in ("1.7.2026", "1.1.2027")}
+        instants = {
+            text: parse_instant(text, now, LocalZone()) for text in ("1.7.2026", "1.1.2027")
+        }
     finally:
         monkeypatch.undo()
         time.tzset()

@@ -164,7 +164,10 @@ def mutate(state, write, stamp):
     """Perform *write* with the lattice's own mutator, bypassing operations and entries."""
     replica_id = b"local"
     name, mutator = {
-        SetRegister: ("registers", lambda s: s.write(replica=replica_id, stamp=stamp, value=write.value)),
+        SetRegister: (
+            "registers",
+            lambda s: s.write(replica=replica_id, stamp=stamp, value=write.value),
+        ),
         SetMulti: ("multi_values", lambda s: s.write(replica=replica_id, value=write.value)),
         AddToSet: ("sets", lambda s: s.add(replica=replica_id, value=write.value)),
         RemoveFromSet: ("sets", lambda s: s.remove(value=write.value)),

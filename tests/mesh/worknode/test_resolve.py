@@ -54,7 +54,13 @@ def test_ids_prefixes_and_paths_find_a_worknode() -> None:
     replica = node.replica
     for text in ("/", ".", "/acme", "acme", id_text(replica.store.root)):
         assert resolve(replica, text) == replica.store.root
-    for text in (id_text(second), id_text(second).upper(), id_text(second)[:8], id_text(second)[:12], " a "):
+    for text in (
+        id_text(second),
+        id_text(second).upper(),
+        id_text(second)[:8],
+        id_text(second)[:12],
+        " a ",
+    ):
         if text != " a ":
             assert resolve(replica, text) == second
     for text in ("/acme/engineering", "/engineering", "engineering", "acme/engineering/"):

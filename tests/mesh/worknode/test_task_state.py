@@ -126,33 +126,42 @@ RULES: dict[str, tuple[tuple[Action, ...], str, int | None, str]] = {
     "nobody claims what has ended": (
         (set_status("cancelled"), ANN), "cancelled", None, "counts, cancelled"),
     "a release frees": ((ANN, release("ann", 0)), "pending", None, "released, counts"),
-    "a release does not free another agent's claim": ((ANN, release("bob", 0)), "claimed", 0, "holds, counts"),
+    "a release does not free another agent's claim": (
+        (ANN, release("bob", 0)), "claimed", 0, "holds, counts"),
     "a release with APPROVE frees another agent's claim": (
         (ANN, release("bob", 0, approves=True)), "pending", None, "released, counts"),
     "a release does not free a later claim": (
         (ANN, claim("ann", 2), release("ann", 0)), "claimed", 1, "taken over, holds, counts"),
     "a released blocked task stays blocked": (
-        (ANN, set_status("blocked", 0), release("ann", 0)), "blocked", None, "released, counts, counts"),
+        (ANN, set_status("blocked", 0), release("ann", 0)),
+        "blocked", None, "released, counts, counts"),
     "work completes": (DONE, "completed", None, "completed, counts"),
     "any earlier claimant may finish": (
         (ANN, claim("bob", 2), done("ann", 1)), "completed", None, "taken over, completed, counts"),
-    "an agent without a claim may not finish": ((ANN, done("bob", 1)), "claimed", 0, "holds, refused"),
+    "an agent without a claim may not finish": (
+        (ANN, done("bob", 1)), "claimed", 0, "holds, refused"),
     "the second result is an alternate": (
         (ANN, claim("bob", 2), done("ann", 1), done("bob", 2)),
         "completed", None, "taken over, completed, counts, alternate"),
     "a failure frees": ((ANN, fail("ann", 1)), "pending", None, "failed, counts"),
     "a failure of a lost claim does not free": (
         (ANN, claim("bob", 2), fail("ann", 1)), "claimed", 1, "taken over, holds, counts"),
-    "setting in_progress keeps the holder": ((ANN, set_status("in_progress")), "in_progress", 0, "holds, counts"),
-    "pending that cites the claim frees": ((ANN, set_status("pending", 0)), "pending", None, "freed, counts"),
+    "setting in_progress keeps the holder": (
+        (ANN, set_status("in_progress")), "in_progress", 0, "holds, counts"),
+    "pending that cites the claim frees": (
+        (ANN, set_status("pending", 0)), "pending", None, "freed, counts"),
     "pending that does not cite the claim does not free": (
         (ANN, set_status("pending")), "claimed", 0, "holds, claimed meanwhile"),
-    "an unset status is pending": ((set_status("blocked"), set_status("")), "pending", None, "counts, counts"),
-    "cancelling need not cite the claim": ((ANN, set_status("cancelled")), "cancelled", None, "cancelled, counts"),
+    "an unset status is pending": (
+        (set_status("blocked"), set_status("")), "pending", None, "counts, counts"),
+    "cancelling need not cite the claim": (
+        (ANN, set_status("cancelled")), "cancelled", None, "cancelled, counts"),
     "a result survives a concurrent status": (
-        (*DONE, set_status("cancelled")), "completed", None, "completed, counts, completed meanwhile"),
+        (*DONE, set_status("cancelled")),
+        "completed", None, "completed, counts, completed meanwhile"),
     "a result survives a repeated completion": (
-        (*DONE, set_status("completed", 1)), "completed", None, "completed, counts, completed meanwhile"),
+        (*DONE, set_status("completed", 1)),
+        "completed", None, "completed, counts, completed meanwhile"),
     "a status that cites the result reopens": (
         (*DONE, set_status("pending", 1)), "pending", None, "completed, counts, reopened"),
     "a status that cites an alternate reopens": (
@@ -226,7 +235,10 @@ class Model:
 
     def holds(self, action: Action) -> bool:
         """Return whether *action* reports on the holder's claim."""
-        return self.holder is not None and self.claims.get((action.agent, action.attempt)) == self.holder
+        return (
+            self.holder is not None
+            and self.claims.get((action.agent, action.attempt)) == self.holder
+        )
 
     def releases(self, action: Action) -> bool:
         if self.holder is None or self.holder not in action.cites:

@@ -170,7 +170,9 @@ def test_unsent_own_entries_are_set_aside() -> None:
     assert metas(result)[META_KEPT] == encode_set_aside([extra[1], grant])
     assert extra[0].id in logged(result)
     # A damaged home may have lost entries in between, so none that fits the log is set aside.
-    damaged = rebuild_as_bob(scenario, salvaged_home(scenario, *extra, grant, meta=meta, is_damaged=True))
+    damaged = rebuild_as_bob(
+        scenario, salvaged_home(scenario, *extra, grant, meta=meta, is_damaged=True)
+    )
     assert (damaged.entries, damaged.kept) == (6, 0)
 
 

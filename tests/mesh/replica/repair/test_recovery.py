@@ -192,7 +192,9 @@ def test_stored_entry_is_not_appended_again() -> None:
 def test_displaced_entry_is_signed_again_with_its_old_stamps() -> None:
     home = RecoveringHome()
     other = home.own_writer.twin()
-    set_aside = home.own_writer.data(put(home.harness.task, "f", 1, age=3), move(home.harness.task, home.harness.top))
+    set_aside = home.own_writer.data(
+        put(home.harness.task, "f", 1, age=3), move(home.harness.task, home.harness.top)
+    )
     from_peers = [other.data(put(home.harness.task, "g", at)) for at in range(2)]
     home.harness.node.receive(from_peers)
     _, (appended,), fields = home.finish(set_aside)
@@ -212,7 +214,9 @@ def test_displaced_entry_is_signed_again_with_its_old_stamps() -> None:
 def test_next_stamp_is_later_than_set_aside_entries() -> None:
     home = RecoveringHome()
     other = home.own_writer.twin()
-    set_aside = home.own_writer.data(put(home.harness.task, "f", 1), hlc=home.own.header.hlc + (9_000 << 16))
+    set_aside = home.own_writer.data(
+        put(home.harness.task, "f", 1), hlc=home.own.header.hlc + (9_000 << 16)
+    )
     home.harness.node.receive([other.data(put(home.harness.task, "g", 1))])
     _, (appended,), _ = home.finish(set_aside)
     assert appended.header.hlc > set_aside.header.hlc

@@ -139,7 +139,9 @@ def test_operations_keep_their_times_except_strict_ones(rekeyed: RekeyedNode) ->
     assert written.header.hlc - increment.age == entry.header.hlc
     assert created == creation
     assert rekeyed.harness.value("f") == 1
-    assert rekeyed.replica.store.exists(creation.node), "a key that is not one's own needs WRITE only"
+    assert rekeyed.replica.store.exists(creation.node), (
+        "a key that is not one's own needs WRITE only"
+    )
     *_, persist, log = effects
     assert persist == Persist(DONE)
     fields = (("entries", 1), ("reissued", 1), ("lost", 0))
@@ -147,7 +149,9 @@ def test_operations_keep_their_times_except_strict_ones(rekeyed: RekeyedNode) ->
 
 
 def test_future_stamp_is_reissued_at_the_current_time(rekeyed: RekeyedNode) -> None:
-    future = rekeyed.old.data(put(rekeyed.task, "f", 1), hlc=(rekeyed.harness.node.now.wall_ms + 9_999) << 16)
+    future = rekeyed.old.data(
+        put(rekeyed.task, "f", 1), hlc=(rekeyed.harness.node.now.wall_ms + 9_999) << 16
+    )
     (written,) = rekeyed.reissued(future)
     assert [op.age for op in operations_of(written)] == [0]
     assert written.header.hlc < future.header.hlc
@@ -169,7 +173,10 @@ def test_row_marks_are_cleared_on_completion(rekeyed: RekeyedNode) -> None:
 
 
 def test_already_valid_entry_is_not_reissued(rekeyed: RekeyedNode) -> None:
-    stored, lost = rekeyed.old.data(inc(rekeyed.task, "n", 1)), rekeyed.old.data(inc(rekeyed.task, "n", 2))
+    stored, lost = (
+        rekeyed.old.data(inc(rekeyed.task, "n", 1)),
+        rekeyed.old.data(inc(rekeyed.task, "n", 2)),
+    )
     rekeyed.harness.node.receive([stored])
     (written,), effects = rekeyed.run(rekeyed.reissue_of(stored, lost))
     assert [op.payload for op in operations_of(written)] == [ops.Increment(0, "n", 2)]
@@ -221,7 +228,9 @@ def test_dots_keep_their_targets(rekeyed: RekeyedNode) -> None:
     assert isinstance(dropped.payload, ops.SetRemove) and dropped.payload.kills == ()
     assert isinstance(removed.payload, ops.SetRemove)
     refs = decode_data(written[2].body).refs
-    referenced = {(written[2].id if r == 0 else refs[r - 1], index) for r, index in removed.payload.kills}
+    referenced = {
+        (written[2].id if r == 0 else refs[r - 1], index) for r, index in removed.payload.kills
+    }
     assert referenced == {
         (written[0].id, 1),
         (written[1].id, 0),
@@ -268,7 +277,9 @@ def test_unnamed_session_is_reissued_under_the_nodes_grant(rekeyed: RekeyedNode)
     assert written.header.leaf == rekeyed.harness.bob.leaf
 
 
-def test_write_only_the_old_key_could_make_is_reissued_and_refused_alone(rekeyed: RekeyedNode) -> None:
+def test_write_only_the_old_key_could_make_is_reissued_and_refused_alone(
+    rekeyed: RekeyedNode,
+) -> None:
     config = put(rekeyed.task, "x", 1, ns=6)
     entry = rekeyed.old.data(config, put(rekeyed.task, "f", 1))
     assert not permissions.MEMBER & permissions.ADMIN
@@ -281,7 +292,9 @@ def test_write_only_the_old_key_could_make_is_reissued_and_refused_alone(rekeyed
 def test_one_grant_covers_an_entry_and_the_items_it_creates(rekeyed: RekeyedNode) -> None:
     """Even though the Worknode does not exist yet, and another grant would come first."""
     harness, label = rekeyed.harness, 0
-    while (grant := harness.root.grant(harness.bob, perms=permissions.ALL, label=f"{label}")) is not None:
+    while (
+        grant := harness.root.grant(harness.bob, perms=permissions.ALL, label=f"{label}")
+    ) is not None:
         harness.node.receive([grant])
         if grant.id > harness.bob.leaf:
             break

@@ -32,7 +32,9 @@ def rekeyed() -> RekeyedNode:
 
 
 def matches_of(rekeyed: RekeyedNode, *entries: Entry) -> list[tuple[int, int]]:
-    return already_reissued(SealedRowFilter(rekeyed.replica.held), rekeyed.harness.bob.author, entries)
+    return already_reissued(
+        SealedRowFilter(rekeyed.replica.held), rekeyed.harness.bob.author, entries
+    )
 
 
 def test_each_entry_matches_once_and_no_other_write_matches_it(rekeyed: RekeyedNode) -> None:
@@ -41,7 +43,9 @@ def test_each_entry_matches_once_and_no_other_write_matches_it(rekeyed: RekeyedN
         rekeyed.old.data(inc(task, "n", 1)),
         rekeyed.old.data(inc(task, "n", 1)),
         rekeyed.old.write(KIND_DATA, b"\xc1"),
-        rekeyed.old.data(create(rekeyed.harness.top, own=(rekeyed.old.author, 1)), put(task, "f", 1, age=3)),
+        rekeyed.old.data(
+            create(rekeyed.harness.top, own=(rekeyed.old.author, 1)), put(task, "f", 1, age=3)
+        ),
         rekeyed.old.data(add(task, "s", "x")),
         rekeyed.old.data(rem(task, "s", [(-1, 0)])),
         rekeyed.old.data(inc(task, "n", 2), hlc=(rekeyed.harness.node.now.wall_ms + 9_999) << 16),
@@ -55,7 +59,9 @@ def test_each_entry_matches_once_and_no_other_write_matches_it(rekeyed: RekeyedN
     rekeyed.harness.node.write(Increment(task, 0, "m", 1))
     rekeyed.harness.node.write(Increment(task, 0, "n", 1))
     assert (
-        already_reissued(SealedRowFilter(entry_store), bob, [*entries, rekeyed.old.data(inc(task, "n", 1))])
+        already_reissued(
+            SealedRowFilter(entry_store), bob, [*entries, rekeyed.old.data(inc(task, "n", 1))]
+        )
         == expected
     )
 
@@ -96,7 +102,9 @@ def test_started_reissue_waits_for_a_peer_after_a_restart(rekeyed: RekeyedNode) 
     """The home may have been restored from a copy, so its log may be longer than it knows."""
     store, now = rekeyed.harness.node.store, rekeyed.harness.node.now
     entries = [rekeyed.old.data(inc(rekeyed.task, "n", at)) for at in (1, 2)]
-    store.commit([PutMeta(META_STRANDED, encode_set_aside(entries)), PutMeta(META_REISSUED, STARTED)])
+    store.commit(
+        [PutMeta(META_STRANDED, encode_set_aside(entries)), PutMeta(META_REISSUED, STARTED)]
+    )
     reissue = Reissue.load(store, rekeyed.replica.held, rekeyed.replica.writer)
     assert not reissue.is_due([], now)
     assert reissue.is_due([rekeyed.harness.root.author], now)

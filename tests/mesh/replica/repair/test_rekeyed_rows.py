@@ -49,7 +49,9 @@ def remaining(row_filter: SealedRowFilter, entry: Entry) -> list[int]:
     return [at for at, _ in row_filter.left(entry, data)]
 
 
-def filter_for(rekeyed: RekeyedNode, entry: Entry, *, old_until: int = 0, oldest: int = 0) -> SealedRowFilter:
+def filter_for(
+    rekeyed: RekeyedNode, entry: Entry, *, old_until: int = 0, oldest: int = 0
+) -> SealedRowFilter:
     return SealedRowFilter(rekeyed.replica.held, frozenset({entry.id}), old_until, oldest)
 
 
@@ -57,14 +59,24 @@ def filter_for(rekeyed: RekeyedNode, entry: Entry, *, old_until: int = 0, oldest
 
 
 def test_rows_sealed_in_the_old_log_are_omitted(rekeyed: RekeyedNode) -> None:
-    first, second = rekeyed.old.data(inc(rekeyed.task, "n", 1)), rekeyed.old.data(inc(rekeyed.task, "n", 2))
+    first, second = (
+        rekeyed.old.data(inc(rekeyed.task, "n", 1)),
+        rekeyed.old.data(inc(rekeyed.task, "n", 2)),
+    )
     rekeyed.harness.node.receive([first, second])
     first_hlc, second_hlc = first.header.hlc, second.header.hlc
-    rows = [row(rekeyed, 1, first_hlc), row(rekeyed, 2, second_hlc), row(rekeyed, 3, second_hlc), row(rekeyed, 2, second_hlc, "m")]
+    rows = [
+        row(rekeyed, 1, first_hlc),
+        row(rekeyed, 2, second_hlc),
+        row(rekeyed, 3, second_hlc),
+        row(rekeyed, 2, second_hlc, "m"),
+    ]
     (entry,) = entries(rekeyed, *rows)
     assert remaining(filter_for(rekeyed, entry), entry) == [2, 3]
     assert remaining(filter_for(rekeyed, entry, oldest=first_hlc), entry) == [2, 3]
-    assert remaining(filter_for(rekeyed, entry, oldest=first_hlc + 1), entry) == [0, 2, 3], "none of theirs is older"
+    assert remaining(filter_for(rekeyed, entry, oldest=first_hlc + 1), entry) == [0, 2, 3], (
+        "none of theirs is older"
+    )
 
 
 def test_writes_that_were_not_rows_are_all_kept(rekeyed: RekeyedNode) -> None:
@@ -176,8 +188,16 @@ def test_mark_of_an_earlier_rekey_is_carried_over(rekeyed: RekeyedNode) -> None:
     before = rekeyed.old.data(inc(rekeyed.task, "n", 1))
     (entry,) = entries(rekeyed, row(rekeyed, 1, 5))
     ids = (before.id, entry.id)
-    assert decoded_marker({META_STRANDED_ROWS: encode((3, 1, ids[:1]))}, [entry], before) == (5, 5, ids)
-    assert decoded_marker({META_STRANDED_ROWS: encode((8, 1, ids[:1]))}, [entry], before) == (8, 5, ids)
+    assert decoded_marker({META_STRANDED_ROWS: encode((3, 1, ids[:1]))}, [entry], before) == (
+        5,
+        5,
+        ids,
+    )
+    assert decoded_marker({META_STRANDED_ROWS: encode((8, 1, ids[:1]))}, [entry], before) == (
+        8,
+        5,
+        ids,
+    )
 
 
 @pytest.mark.parametrize(
@@ -206,7 +226,9 @@ def test_mark_round_trips(rekeyed: RekeyedNode) -> None:
 @pytest.mark.parametrize("marker", [None, b"", b"\xc1", encode(5), encode((7, "a", (SOME,)))])
 def test_unreadable_mark_lists_nothing(rekeyed: RekeyedNode, marker: bytes | None) -> None:
     entry_store = rekeyed.replica.held
-    assert SealedRowFilter.load(entry_store, marker) == SealedRowFilter(entry_store, frozenset(), 0, 0)
+    assert SealedRowFilter.load(entry_store, marker) == SealedRowFilter(
+        entry_store, frozenset(), 0, 0
+    )
 
 
 def test_a_restart_knows_which_entries_were_rows() -> None:

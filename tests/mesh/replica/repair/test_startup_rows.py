@@ -33,7 +33,9 @@ def load(harness: Desk, **meta: bytes) -> FoundRows:
     store = harness.node.store
     store.commit([PutMeta(key, value) for key, value in meta.items()])
     now = Now(harness.node.now.mono_ms + 77, harness.node.now.wall_ms)
-    return FoundRows.load(store, harness.node.replica.held, harness.bob.author, load_rows(store), now)
+    return FoundRows.load(
+        store, harness.node.replica.held, harness.bob.author, load_rows(store), now
+    )
 
 
 def inc(harness: Desk, amount: int = 1, name: str = "n") -> Increment:
@@ -62,7 +64,10 @@ def test_later_start_detects_possibly_copied_rows_again() -> None:
     startup_rows = load(harness, rows_found=encode(first))
     last = startup_rows.pending.last_hlc()
     assert (startup_rows.pending.found_until, startup_rows.pending.due_ms) == (2, None)
-    assert (startup_rows.old_until, startup_rows.unsaved) == (last, [PutMeta(META_FOUND, encode(last))])
+    assert (startup_rows.old_until, startup_rows.unsaved) == (
+        last,
+        [PutMeta(META_FOUND, encode(last))],
+    )
 
 
 @pytest.mark.parametrize("key", [META_BLOCKED, META_RECOVER])
@@ -105,7 +110,11 @@ def _founder(harness: Desk) -> EntryStore:
 def test_start_without_rows_writes_no_mark() -> None:
     harness = Desk()
     startup_rows = load(harness)
-    assert (startup_rows.waits, startup_rows.unsaved, startup_rows.pending.due_ms) == (False, [], None)
+    assert (startup_rows.waits, startup_rows.unsaved, startup_rows.pending.due_ms) == (
+        False,
+        [],
+        None,
+    )
 
 
 def test_stale_mark_is_removed_when_there_are_no_early_entries() -> None:
@@ -302,7 +311,9 @@ def test_whole_log_is_read_with_its_write_times() -> None:
     last = harness.root.data(put(harness.task, "f", 2, age=1))
     harness.node.receive([first, broken, other, last])
     key = (b"", harness.task, (0, "f", REGISTER))
-    startup_rows = FoundRows(harness.node.replica.held, harness.root.author, PendingRows(found_until=1))
+    startup_rows = FoundRows(
+        harness.node.replica.held, harness.root.author, PendingRows(found_until=1)
+    )
     startup_rows.came_back()
     assert startup_rows._sealed == SealedWrites(
         {key: last.header.hlc - 1},

@@ -59,7 +59,10 @@ def authorize(
 
 
 def is_valid(scenario: Stage, op: Op, perms: int, *, author: bytes = ME) -> bool:
-    return authorize(scenario, op, authority_with(perms, scenario=scenario), author=author).verdict is Verdict.COUNTS
+    return (
+        authorize(scenario, op, authority_with(perms, scenario=scenario), author=author).verdict
+        is Verdict.COUNTS
+    )
 
 
 @pytest.mark.parametrize("ns", sorted(REQUIRED))
@@ -68,7 +71,10 @@ def test_field_requires_the_permission_of_its_namespace(scenario: Stage, ns: int
     assert is_valid(scenario, op, REQUIRED[ns])
     assert not is_valid(scenario, op, ALL & ~REQUIRED[ns])
     (permission,) = map(str.lower, names(REQUIRED[ns]))
-    assert authorize(scenario, op, authority_with(0, scenario=scenario)).reason == f"permission to {permission} is not granted"
+    assert (
+        authorize(scenario, op, authority_with(0, scenario=scenario)).reason
+        == f"permission to {permission} is not granted"
+    )
 
 
 @pytest.mark.parametrize("ns", range(7))
@@ -84,7 +90,10 @@ def test_owner_only_field_is_denied_to_others_despite_grants(scenario: Stage) ->
     assert not is_valid(scenario, op, ALL, author=OTHER)
     assert not is_valid(scenario, op, ALL & ~OWN, author=scenario.bob.author)
     reason = "the Worknode's birth key does not name the author"
-    assert authorize(scenario, op, authority_with(ALL, scenario=scenario), author=OTHER).reason == reason
+    assert (
+        authorize(scenario, op, authority_with(ALL, scenario=scenario), author=OTHER).reason
+        == reason
+    )
     below = put(worknode_id(scenario.task, 1, b"below"), "f", 1, ns=5)
     assert not is_valid(scenario, below, ALL, author=scenario.bob.author)
 
@@ -97,7 +106,9 @@ def test_ownership_check_waits_for_the_origin(scenario: Stage) -> None:
 
 
 def test_a_namespace_of_a_later_version_is_void(scenario: Stage) -> None:
-    result = authorize(scenario, put(scenario.task, "f", 1, ns=7), authority_with(ALL, scenario=scenario))
+    result = authorize(
+        scenario, put(scenario.task, "f", 1, ns=7), authority_with(ALL, scenario=scenario)
+    )
     assert result == Judgement(Verdict.VOID, "unknown namespace 7")
 
 
@@ -108,7 +119,12 @@ def test_origin_path_must_reach_a_scope(scenario: Stage) -> None:
     assert authorize(scenario, put(scenario.task, "f", 1), inside).verdict is Verdict.COUNTS
     outside = authorize(scenario, put(scenario.top, "f", 1), inside)
     assert outside == Judgement(Verdict.VOID, "outside the grant's scope")
-    assert authorize(scenario, put(below, "f", 1), authority_with(WRITE, below, scenario=scenario)).verdict is Verdict.COUNTS
+    assert (
+        authorize(
+            scenario, put(below, "f", 1), authority_with(WRITE, below, scenario=scenario)
+        ).verdict
+        is Verdict.COUNTS
+    )
     assert authorize(scenario, put(b"?" * 16, "f", 1), inside).missing == b"?" * 16
 
 
@@ -119,12 +135,23 @@ def test_create_needs_create_for_own_ids_and_write_for_others(scenario: Stage) -
     for op in (shared, foreign):
         assert is_valid(scenario, op, WRITE) and not is_valid(scenario, op, ALL & ~WRITE)
     assert "CREATE" not in authorize(scenario, shared, authority_with(0, scenario=scenario)).reason
-    assert authorize(scenario, own, authority_with(0, scenario=scenario)).reason == "permission to create is not granted"
-    assert "needs WRITE on the parent" in authorize(scenario, shared, authority_with(0, scenario=scenario)).reason
+    assert (
+        authorize(scenario, own, authority_with(0, scenario=scenario)).reason
+        == "permission to create is not granted"
+    )
+    assert (
+        "needs WRITE on the parent"
+        in authorize(scenario, shared, authority_with(0, scenario=scenario)).reason
+    )
     # The parent must be in scope, since the Worknode itself does not exist yet.
-    assert authorize(scenario, own, authority_with(CREATE, scenario.task, scenario=scenario)).verdict is Verdict.COUNTS
+    assert (
+        authorize(scenario, own, authority_with(CREATE, scenario.task, scenario=scenario)).verdict
+        is Verdict.COUNTS
+    )
     orphan = create(b"?" * 16, own=(ME, 1))
-    assert authorize(scenario, orphan, authority_with(CREATE, scenario=scenario)).missing == b"?" * 16
+    assert (
+        authorize(scenario, orphan, authority_with(CREATE, scenario=scenario)).missing == b"?" * 16
+    )
     assert own_key(ME, (1).to_bytes(16, "big")) == own.payload.key  # type: ignore[union-attr]
 
 
@@ -135,9 +162,9 @@ def test_move_needs_write_on_both_parents_and_archive_when_archiving(scenario: S
     assert not is_valid(scenario, move(below, scenario.top), ALL & ~WRITE)
     assert authorize(scenario, move(below, scenario.task), inside).verdict is Verdict.COUNTS
     assert authorize(scenario, move(below, scenario.top), inside).verdict is Verdict.VOID
-    assert authorize(scenario, move(scenario.task, below), authority_with(WRITE, below, scenario=scenario)).verdict is (
-        Verdict.VOID
-    )
+    assert authorize(
+        scenario, move(scenario.task, below), authority_with(WRITE, below, scenario=scenario)
+    ).verdict is (Verdict.VOID)
     assert authorize(scenario, move(b"?" * 16, below), inside).missing == b"?" * 16
     assert authorize(scenario, move(below, b"?" * 16), inside).missing == b"?" * 16
     assert is_valid(scenario, move(below, TRASH), ARCHIVE)
@@ -145,7 +172,8 @@ def test_move_needs_write_on_both_parents_and_archive_when_archiving(scenario: S
     may_archive = authority_with(ARCHIVE, below, scenario=scenario)
     assert authorize(scenario, move(scenario.task, TRASH), may_archive).verdict is Verdict.VOID
     reasons = [
-        authorize(scenario, move(below, parent), authority_with(0, scenario=scenario)).reason for parent in (scenario.top, TRASH)
+        authorize(scenario, move(below, parent), authority_with(0, scenario=scenario)).reason
+        for parent in (scenario.top, TRASH)
     ]
     assert reasons == [
         "permission to move is not granted",
@@ -155,7 +183,9 @@ def test_move_needs_write_on_both_parents_and_archive_when_archiving(scenario: S
 
 def test_the_root_does_not_move(scenario: Stage) -> None:
     for parent in (scenario.task, TRASH):
-        result = authorize(scenario, move(scenario.top, parent), authority_with(ALL, scenario=scenario))
+        result = authorize(
+            scenario, move(scenario.top, parent), authority_with(ALL, scenario=scenario)
+        )
         assert result == Judgement(Verdict.VOID, "the root Worknode does not move")
     assert root_worknode(scenario.mesh.id) == scenario.top
 
@@ -195,8 +225,14 @@ def test_task_state_changes_need_the_claim_permission(scenario: Stage) -> None:
     release = Op(ops.OP_RELEASE, 0, scenario.task, (), ops.Release(()))
     result = Op(ops.OP_RESULT, 0, scenario.task, (), ops.Result(1, ok=True, value=None))
     for op in (claim, release, result):
-        assert authorize(scenario, op, authority_with(CLAIM, scenario=scenario)).verdict is Verdict.COUNTS
-        assert authorize(scenario, op, authority_with(ALL & ~CLAIM, scenario=scenario)).verdict is Verdict.VOID
+        assert (
+            authorize(scenario, op, authority_with(CLAIM, scenario=scenario)).verdict
+            is Verdict.COUNTS
+        )
+        assert (
+            authorize(scenario, op, authority_with(ALL & ~CLAIM, scenario=scenario)).verdict
+            is Verdict.VOID
+        )
 
 
 def test_reserved_operations_are_inert(scenario: Stage) -> None:

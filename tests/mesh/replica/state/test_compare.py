@@ -51,11 +51,18 @@ def _restart_both_ways(number: int) -> None:
             node.reload()
         node.tick(random.choice((0, 1000, FUTURE_MS)))
         node.run(node.replica.wake(node.now))
-    deliver(node, random.sample(generated.entries, len(generated.entries) // 2), generated.proofs, random)
+    deliver(
+        node,
+        random.sample(generated.entries, len(generated.entries) // 2),
+        generated.proofs,
+        random,
+    )
     assert node.store.snapshot() is not None
     from_snapshot = loaded(node)
     for author in set(from_snapshot.table.authors):
-        heads = partial(causality.heads_of, from_snapshot, author, before=from_snapshot.table.last + 1)
+        heads = partial(
+            causality.heads_of, from_snapshot, author, before=from_snapshot.table.last + 1
+        )
         with mock.patch.object(causality, "_NEAR", from_snapshot.table.last):
             entry_by_entry = heads()
         with mock.patch.object(causality, "_NEAR", number % 3):

@@ -48,7 +48,11 @@ def test_log_with_a_different_head_has_a_different_row() -> None:
     carol = hand(scenario.mesh, "carol")
     twin = scenario.bob.twin()
     erin = hand(scenario.mesh, "erin")
-    grants = [scenario.root.grant(carol), scenario.bob.grant(carol.author), scenario.bob.grant(erin)]
+    grants = [
+        scenario.root.grant(carol),
+        scenario.bob.grant(carol.author),
+        scenario.bob.grant(erin),
+    ]
     lost = erin.data(put(scenario.task, "g", 1))
     own = carol.data(put(scenario.task, "f", 0))
     others = [carol.data(put(scenario.task, "f", at), leaf=grants[1].id) for at in range(1, 6)]
@@ -122,7 +126,9 @@ def test_reapplied_entries_are_read_through_the_verifier() -> None:
         return data_of(entry)
 
     node = scenario.node
-    entry_store = Replica.load(node.store, signer=node.signer, now=node.now, notary=Notary(data=data)).held
+    entry_store = Replica.load(
+        node.store, signer=node.signer, now=node.now, notary=Notary(data=data)
+    ).held
     seen.clear()
     entry_store.fold.fold_again([scenario.task])
     assert seen == [scenario.first]

@@ -22,7 +22,7 @@ from mesh.worknode.backlog import Backlog
 from mesh.worknode.names import short_id
 from tests.mesh.replica.checks import observer
 from tests.mesh.replica.desk import Desk
-from tests.mesh.replica.oracle import shown
+from tests.mesh.replica.oracle import state_of
 from tests.mesh.worknode.test_backlog import answers
 
 
@@ -112,7 +112,7 @@ def test_eviction_between_writes_changes_no_answer(seed):
     reference.receive(desk.node.log())
     assert not reference.replica.store.pages
     assert replica.state_hash() == reference.replica.state_hash()
-    assert shown(replica) == shown(reference.replica)
+    assert state_of(replica) == state_of(reference.replica)
     assert replica.store.count() == reference.replica.store.count()
     assert answers(backlog) == answers(Backlog(reference.replica.store))
     for task in tasks:

@@ -90,7 +90,9 @@ def test_snapshot_with_a_bad_record_unpacked_by_the_tail_is_not_used(cut: int) -
     assert isinstance(record, PutSnapshot)
     data = altered(record.data, lambda node, r: r[:-cut] if node == scenario.task else r)
     scenario.node.store.commit([PutSnapshot(record.n, data)])
-    scenario.node.receive([scenario.bob.data(inc(scenario.task, "n", 10), put(scenario.task, "f", "new"))])
+    scenario.node.receive(
+        [scenario.bob.data(inc(scenario.task, "n", 10), put(scenario.task, "f", "new"))]
+    )
     before = situation(scenario.node)
     scenario.node.reload()
     assert situation(scenario.node) == before
@@ -101,7 +103,9 @@ def test_parked_entries_wake_after_a_restart(*, is_kept: bool) -> None:
     scenario = Stage()
     ahead = TODAY_MS + 3 * SKEW_MS_MAX
     before = scenario.node.replica.state_hash()
-    parked = [scenario.bob.data(inc(scenario.task, "n", 1), hlc=pack(ahead + n, 0)) for n in range(3)]
+    parked = [
+        scenario.bob.data(inc(scenario.task, "n", 1), hlc=pack(ahead + n, 0)) for n in range(3)
+    ]
     scenario.node.receive(parked)
     if is_kept:
         scenario.node.run(scenario.node.replica.snapshot(least=1))
@@ -136,7 +140,9 @@ def test_only_the_tail_after_a_snapshot_is_applied(
     assert folded == list(range(1, last + 1))
     assert set(scenario.node.replica.table.verdicts[1:]) == {Verdict.COUNTS}
     scenario.node.run(scenario.node.replica.snapshot(least=1))
-    scenario.node.receive([scenario.bob.data(inc(scenario.task, "n", 10)) for _ in range(tail_length)])
+    scenario.node.receive(
+        [scenario.bob.data(inc(scenario.task, "n", 10)) for _ in range(tail_length)]
+    )
     folded.clear()
     before = situation(scenario.node)
     scenario.node.reload()

@@ -152,7 +152,9 @@ def full_scenario() -> Stage:
             scenario.root.grant(carol),
             scenario.bob.data(below, move(below.node, scenario.top, b"\x40")),
             scenario.bob.data(put(missing.node, "f", 1), put(missing.node, "g", 1)),
-            scenario.bob.data(put(scenario.task, "f", 1), hlc=pack(scenario.node.now.wall_ms * 2, 0)),
+            scenario.bob.data(
+                put(scenario.task, "f", 1), hlc=pack(scenario.node.now.wall_ms * 2, 0)
+            ),
             carol.twin().data(put(scenario.task, "f", 1)),
             carol.data(put(scenario.task, "f", 2)),
         ]
@@ -164,7 +166,14 @@ def empty(scenario: Stage) -> EntryStore:
     """Return the log of *scenario*, with nothing applied."""
     entry_store = scenario.node.replica.held
     store = Store(scenario.top, entry_store.table.order, entry_store.table.dot_id)
-    return EntryStore(entry_store.ledger, entry_store.table, store, Clock(), entry_store.reader, entry_store.author)
+    return EntryStore(
+        entry_store.ledger,
+        entry_store.table,
+        store,
+        Clock(),
+        entry_store.reader,
+        entry_store.author,
+    )
 
 
 def restored(entry_store: EntryStore, data: bytes, n: int) -> Basis | None:
@@ -221,7 +230,11 @@ def test_snapshot_of_another_version_or_length_is_ignored() -> None:
         (encode(7), last),
     ):
         assert restored(restored_store, data, n) is None
-    assert (restored_store.store.births, dict(restored_store.store.worknodes), restored_store.fold.waiting) == ({}, {}, {})
+    assert (
+        restored_store.store.births,
+        dict(restored_store.store.worknodes),
+        restored_store.fold.waiting,
+    ) == ({}, {}, {})
     assert restored(restored_store, good, last) is not None
 
 
@@ -244,7 +257,9 @@ def test_old_layout_snapshot_is_rebuilt_from_the_log() -> None:
         ("ab", (("c", 3), ("d", -1)), "-1 children"),
     ],
 )
-def test_origins_that_do_not_form_a_tree_are_refused(nodes: str, parents: Any, message: str) -> None:
+def test_origins_that_do_not_form_a_tree_are_refused(
+    nodes: str, parents: Any, message: str
+) -> None:
     scenario = full_scenario()
     entry_store = scenario.node.replica.held
     runs = tuple((name.encode() * 16, count) for name, count in parents)

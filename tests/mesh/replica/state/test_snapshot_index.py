@@ -36,7 +36,9 @@ def page_of(facts: list[TableRow]) -> TablePage:
 
 def facts_of(page: TablePage) -> list[TableRow]:
     lanes = enumerate(page.lanes)
-    return [(page.author(at), lane, page.seq(at), page.hlc(at), page.leaf(at)) for at, lane in lanes]
+    return [
+        (page.author(at), lane, page.seq(at), page.hlc(at), page.leaf(at)) for at, lane in lanes
+    ]
 
 
 @given(rows)
@@ -77,7 +79,9 @@ def scenario(monkeypatch: pytest.MonkeyPatch) -> Stage:
 
 def write(scenario: Stage, rounds: int) -> None:
     both = (scenario.root, scenario.bob)
-    scenario.node.receive([by.data(put(scenario.task, "f", i)) for i in range(rounds) for by in both])
+    scenario.node.receive(
+        [by.data(put(scenario.task, "f", i)) for i in range(rounds) for by in both]
+    )
 
 
 def from_log(scenario: Stage) -> EntryStore:
@@ -92,7 +96,9 @@ def test_neither_a_start_nor_a_new_member_reads_pages_or_old_entries(
         monkeypatch.setattr(MemoryStore, name, lambda _, n: pytest.fail(f"{n} was read"))
     scenario.node.reload()
     last = scenario.node.replica.table.last
-    scenario.node.receive([scenario.root.grant(hand(scenario.mesh, "carol")), scenario.root.grant(scenario.bob)])
+    scenario.node.receive(
+        [scenario.root.grant(hand(scenario.mesh, "carol")), scenario.root.grant(scenario.bob)]
+    )
     assert scenario.node.replica.table.last == last + 2
 
 
@@ -114,8 +120,12 @@ def test_old_entries_are_found_by_id_position_grant_and_time(scenario: Stage) ->
         assert lane is not None and lane.at(header.seq) == entry.id
         assert lane.facts(header.seq) == (header.hlc, header.leaf)
         assert entry_store.table.number[entry.id] == n
-        assert entry_store.table.citing(header.leaf) == [m for m, e in log if e.header.leaf == header.leaf]
-        assert entry_store.table.count_since(header.hlc) == sum(e.header.hlc >= header.hlc for _, e in log)
+        assert entry_store.table.citing(header.leaf) == [
+            m for m, e in log if e.header.leaf == header.leaf
+        ]
+        assert entry_store.table.count_since(header.hlc) == sum(
+            e.header.hlc >= header.hlc for _, e in log
+        )
 
 
 def test_repeated_misses_read_no_page_again(scenario: Stage) -> None:

@@ -57,7 +57,9 @@ def test_grant_is_the_request_limited_to_held_permissions() -> None:
     grant = grant_under(under, request, store)
     caveats = ((9, 1), (11, 7))
     assert grant == Grant(KEY, MEMBER, scopes, permissions.READ, 3, 5, 9_000, caveats, "door")
-    narrower = grant_under(under, grant_request(harness, harness.top, max_depth=2, exp_ms=8_000), store)
+    narrower = grant_under(
+        under, grant_request(harness, harness.top, max_depth=2, exp_ms=8_000), store
+    )
     assert narrower is not None and (narrower.max_depth, narrower.exp_ms) == (2, 8_000)
     assert grant_under(under, grant_request(harness, harness.top, perms=1 << 20), store) is None
     assert grant_under(under, grant_request(harness, b"?" * 16), store) is None
@@ -77,7 +79,9 @@ def test_scopes_are_reached_through_origin_paths() -> None:
         sorted((own, lower), key=lambda scope: scope.id)
     )
     at_root = evolve(authority_with(), scopes=(harness.top,))
-    assert scopes_under(at_root, [below], store) == (Scope(0, ((1, b"task"), (1, b"below")), below),)
+    assert scopes_under(at_root, [below], store) == (
+        Scope(0, ((1, b"task"), (1, b"below")), below),
+    )
     assert scopes_under(at_root, [], store) == ()
     # An ancestor or an unknown item is out of scope.
     assert scopes_under(under, [harness.top], store) is None

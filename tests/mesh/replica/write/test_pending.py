@@ -194,7 +194,10 @@ def test_rows_are_sealed_at_their_limit(monkeypatch: pytest.MonkeyPatch) -> None
     harness = Desk()
     for at in range(3):
         harness.node.write(Append(harness.task, 0, "log", at), level=LOCAL)
-    assert harness.node.replica.counts()["pending"] == 0 and harness.node.replica.pending.due_ms is None
+    assert (
+        harness.node.replica.counts()["pending"] == 0
+        and harness.node.replica.pending.due_ms is None
+    )
     harness.agrees()
 
 

@@ -157,7 +157,10 @@ def test_origins_use_a_shared_key_or_the_own_key(harness: Desk) -> None:
         Birth(harness.task, CLASS_SHARED, b"k"),
     )
     node, origin = plan.identify(own)
-    assert (node, origin) == (worknode_id(harness.task, CLASS_OWN, key), Birth(harness.task, 0, key))
+    assert (node, origin) == (
+        worknode_id(harness.task, CLASS_OWN, key),
+        Birth(harness.task, 0, key),
+    )
     assert plan.origin_of(node) is None
     plan.check([own])
     assert plan.origin_of(node) == origin

@@ -101,7 +101,7 @@ def test_first_grant_that_covers_the_draft_is_chosen(harness: Desk) -> None:
     plain, config = put(harness.task, "f", 1), put(harness.task, "x", 1, ns=6)
 
     def covering(*draft: Op) -> bytes:
-        return grants_of(harness).covering(draft, b"", harness.node.now, origins=origins).leaf
+        return grants_of(harness).covering(draft, b"", harness.node.now, births=origins).leaf
 
     assert covering(config) == covering(plain, config) == admin.id
     assert covering(plain) == leaves(grants_of(harness).candidates(b"", harness.node.now))[0]
@@ -173,7 +173,9 @@ def test_non_delegable_grant_makes_no_session(harness: Desk) -> None:
         assert (issued is not None) is is_allowed, (caveats, perms)
 
 
-def test_sessions_are_granted_up_to_the_limit(harness: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sessions_are_granted_up_to_the_limit(
+    harness: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("mesh.replica.write.session_grants.SESSIONS_MAX", 2)
     now = harness.node.now
     (under,) = grants_of(harness).candidates(b"", now)
@@ -222,7 +224,9 @@ def test_longest_lived_membership_grant_is_presented(harness: Desk) -> None:
     narrow = [harness.root.grant(harness.bob.author, perms=permissions.COMMENT) for _ in range(3)]
     short_lived = [harness.root.grant(harness.bob.author, exp_ms=TODAY_MS) for _ in range(3)]
     joins = [harness.root.grant(harness.bob.author, akind=JOIN)]
-    harness.node.receive([*narrow, *short_lived, *joins, *(harness.root.grant(harness.bob) for _ in range(3))])
+    harness.node.receive(
+        [*narrow, *short_lived, *joins, *(harness.root.grant(harness.bob) for _ in range(3))]
+    )
     assert grants_of(harness).membership() == harness.bob.leaf
     chain = harness.node.replica.own_chain()
     evidence = read_chain(chain, newcomer, harness.bob.author)

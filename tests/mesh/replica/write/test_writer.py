@@ -220,7 +220,8 @@ def test_origin_that_was_only_planned_is_unknown() -> None:
     planned = create(harness.top, shared=b"new")
     with pytest.raises(Denied):
         harness.submit(
-            Create(harness.top, "task", shared_key=b"new"), SetRegister(harness.task, 6, "setting", 1)
+            Create(harness.top, "task", shared_key=b"new"),
+            SetRegister(harness.task, 6, "setting", 1),
         )
     harness.node.receive([harness.root.data(put(planned.node, "f", 1))])
     assert harness.node.replica.counts()["undecided"] == 1
