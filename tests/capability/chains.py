@@ -1,4 +1,4 @@
-"""Chains of grants by their definitions: who passes on what to whom. See `oracle`."""
+"""A naive reference implementation of grant chain validation, used by `oracle`."""
 
 from __future__ import annotations
 
@@ -37,14 +37,14 @@ DIRECT = {b.CAVEAT_CHILD_PERMS, b.CAVEAT_GRANTS, b.CAVEAT_ISSUE_BEFORE}
 
 @frozen
 class Result:
-    """What follows from a set. Of what is held, only what is required can make a difference."""
+    """The expected results for a set of entries. Only the required entries affect them."""
 
     held: frozenset[bytes]
     required: frozenset[bytes]
     counted: frozenset[bytes]
     introduced: frozenset[bytes]
     verdicts: dict[bytes, Verdict]
-    #: Of what counts only because somebody adopted it: the adoption.
+    #: For each entry that is valid only through an adoption: that adoption.
     adopted: dict[bytes, Entry]
     rows: dict[tuple[bytes, int], Row]
 
@@ -85,7 +85,7 @@ def rotate_of(entry: Entry) -> Rotate | None:
 
 
 def rotations(held: Iterable[Entry], kept: Collection[bytes]) -> list[Entry]:
-    """The rotations by one of these keys that have their form, in their order."""
+    """Return the well-formed key rotations signed by one of the keys *kept*, by seq."""
     said = [
         entry
         for entry in held
@@ -106,13 +106,13 @@ def adopt_of(entry: Entry) -> Adopt | None:
 def chain_to(
     mesh_id: bytes, held: dict[bytes, Entry], roots: Collection[bytes], leaf: bytes
 ) -> Chain | Verdict:
-    """The links from the root to a leaf if they attenuate, else VOID, or UNDECIDED for a gap."""
+    """Return the grants from the root to *leaf*; VOID if invalid, UNDECIDED if one is missing."""
     links: list[Entry] = []
     here = leaf
     while here:
         entry = held.get(here)
         if entry is None or entry.header.kind != KIND_GRANT:
-            # What is seen to be bad stays so, whatever its missing ancestors turn out to be.
+            # A visibly invalid link stays invalid, whatever its missing ancestors are.
             return VOID if _seen_bad(links, None) else UNDECIDED
         links.insert(0, entry)
         if grant_of(entry) is None:
@@ -124,7 +124,7 @@ def chain_to(
 
 
 def _seen_bad(links: list[Entry], mesh_id: bytes | None) -> bool:
-    """Whether a link is not by its parent's audience or, with the root known, is too wide."""
+    """Whether a grant has the wrong issuer or, if the root is known, exceeds its parent."""
     for above, below in pairwise(links):
         if grant(above).audience != below.header.author:
             return True
@@ -140,7 +140,7 @@ def grant(entry: Entry) -> Grant:
 
 
 def paths(mesh_id: bytes, links: Collection[Entry]) -> list[list[bytes]] | None:
-    """For each scope of the last link every Worknode from the root down to it."""
+    """Return the path of Worknodes from the root to each scope of the chain's last grant."""
     paths = [[root_worknode(mesh_id)]]
     for link in links:
         new = []
@@ -158,7 +158,7 @@ def paths(mesh_id: bytes, links: Collection[Entry]) -> list[list[bytes]] | None:
 
 
 def _too_wide(mesh_id: bytes, links: list[Entry]) -> bool:
-    """Whether the last of these links passes on more than it has."""
+    """Whether the last grant of a chain allows more than its parents do."""
     *above, entry = links
     child = grant(entry)
     parents = [grant(link) for link in above]
@@ -196,7 +196,7 @@ def _too_wide(mesh_id: bytes, links: list[Entry]) -> bool:
 
 
 def acts_barred(grants: Iterable[Grant]) -> bool:
-    """Whether a caveat denies all, or wants a session, which no authority entry has."""
+    """Whether a condition of these grants forbids issuing, revoking and pinning under them."""
     numbers = {b.CAVEAT_SEQ, b.CAVEAT_DEPTH, *DIRECT}
     lists = {b.CAVEAT_OPS: int, b.CAVEAT_FIELDS: str}
     for key, value in (pair for grant in grants for pair in grant.caveats):
@@ -209,7 +209,7 @@ def acts_barred(grants: Iterable[Grant]) -> bool:
 
 
 def follows(mesh_id: bytes, header: Header, held: dict[bytes, Entry]) -> bool:
-    """Whether an entry is chained to what is held."""
+    """Whether an entry's predecessor in its author's log is among the *held* entries."""
     genesis = held[mesh_id].header
     if header.seq == 1:
         founding = (header.author, header.lane) == (genesis.author, genesis.lane)

@@ -1,4 +1,4 @@
-"""Random histories of a mesh: mostly honest authors, some who fork, widen, back-date and bluff."""
+"""Random mesh histories: mostly honest authors, and some that fork, over-grant or backdate."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ Proof = tuple[SignedHeader, SignedHeader]
 
 @define
 class History:
-    """What was written, and fork proofs of which the entries may be among it or not."""
+    """The entries of one random history, and fork proofs whose entries may be withheld."""
 
     mesh: Mesh
     entries: list[Entry]
@@ -63,11 +63,11 @@ class _Teller:
         return self.random.randrange(100) < percent
 
     def odd(self, percent: int) -> bool:
-        """A chance of what honest software hardly ever does."""
+        """Return True at random, for an action that honest software almost never takes."""
         return self.chance(percent) and (not self.is_calm or self.chance(10))
 
     def usual(self, percent: int) -> bool:
-        """A chance of what honest software does nearly always."""
+        """Return True at random, for an action that honest software almost always takes."""
         return self.chance(percent) or (self.is_calm and self.chance(90))
 
     def step(self) -> None:
@@ -106,21 +106,21 @@ class _Teller:
             self.misstep(hand, roll)
 
     def tips(self) -> list[Entry]:
-        """Entries to pin: of anybody, or, more to the point, of those who have forked."""
+        """Choose entries to confirm as log heads (pin), preferring authors that have forked."""
         forked = {author for author, hands in self.hands.items() if len(hands) > 1}
         known = self.mesh.entries
         if self.chance(70):
             known = [entry for entry in known if entry.header.author in forked] or known
-        # Late entries more often than early ones, because a pin before the fork says nothing.
+        # Prefer late entries, because a pin before the fork has no effect.
         late = known[len(known) // 2 :] if self.chance(50) else known
         return self.random.sample(late, k=min(4, len(late)))
 
     def ends(self) -> list[Entry]:
-        """Where all lanes are."""
+        """Return the last entry of every author's logs."""
         return [tip for hands in self.hands.values() for tip in hands[0].tips.values() if tip]
 
     def cut(self, hand: Log) -> None:
-        """Revoke or seal a grant, often an own one, at the tips of all or where it may hurt."""
+        """Revoke or seal a random grant, at the current log heads or at earlier entries."""
         by_id = {entry.id: entry for entry in self.mesh.entries}
         known = [by_id[grant_id] for grant_id in self.grants]
         own = [entry for entry in known if entry.header.author == hand.author]
@@ -134,7 +134,7 @@ class _Teller:
         hand.cut(target, *tips, kind=kind)
 
     def adopt(self, hand: Log) -> None:
-        """Take in what others wrote, of some of them from the first entry on."""
+        """Adopt random ranges of data entries, some starting at the first entry."""
         data = [entry for entry in self.mesh.entries if entry.header.lane]
         tips = self.random.sample(data, k=min(3, len(data)))
         hand.adopt(*((self.random.choice([1, tip.header.seq]), tip) for tip in tips))
@@ -167,7 +167,7 @@ class _Teller:
             audience = key(f"member {self.names}")
         akind = self.random.choice([MEMBER, MEMBER, MEMBER, JOIN, SESSION])
         if akind == SESSION and self.usual(0):
-            # By such a grant no act counts.
+            # No authority entry is valid under a session grant.
             akind = MEMBER
         if akind == SESSION and self.usual(90):
             audience = hand.author
@@ -208,7 +208,7 @@ class _Teller:
         if akind == JOIN and self.chance(50):
             found[CAVEAT_GRANTS] = self.random.randrange(1, 3)
         if self.odd(25):
-            # Reserved and unknown ones, and some whose value has not its form, deny all acts.
+            # Reserved, unknown and malformed caveats forbid all authority entries.
             name, value = self.random.choice(
                 [
                     (CAVEAT_GLOBS, "*"),
@@ -229,9 +229,9 @@ class _Teller:
 
 def history(seed: int, *, steps: int, is_calm: bool = False) -> History:
     """
-    The history that this seed gives; some entries are withheld, proofs stand for some.
+    Generate the history for *seed*. Some entries are withheld or replaced by fork proofs.
 
-    In a calm one nearly everybody is honest, and most of what is written counts.
+    With *is_calm*, almost all authors are honest and most entries are valid.
     """
     random = Random(seed)
     # In every third mesh, data lanes end after a few dead entries.

@@ -1,8 +1,8 @@
 """
-The verdicts by their definitions: a SET of entries and fork proofs in, everything out, no order.
+A naive, order-independent reference implementation of entry validation.
 
-Slow and plain on purpose, and written without the code that it judges: it shares the readers of
-bodies and the hashes with it, nothing else. Cost: O(n²) and worse.
+It takes a set of entries and fork proofs. It is deliberately slow and simple, and shares only the
+body decoders and hash functions with the code under test. Cost: O(n²) and worse.
 """
 
 from __future__ import annotations
@@ -50,9 +50,9 @@ COUNTS, VOID, UNDECIDED = Verdict.COUNTS, Verdict.VOID, Verdict.UNDECIDED
 
 def evaluate(mesh_id: bytes, entries: Iterable[Entry], proofs: Iterable[Proof] = ()) -> Result:
     """
-    Everything that a ledger ought to say of this set, whoever of its authors is introduced.
+    Return everything that a ledger should report for this set of entries and proofs.
 
-    What is held of authors who are not has no effect, so it may be in the set or not.
+    Entries by authors without a valid grant have no effect, so they may be included or not.
     """
     given = {entry.id: entry for entry in entries}
     if mesh_id not in given:
@@ -85,7 +85,7 @@ class _Judge:
         self.adopts = [entry for entry in held.values() if adopt_of(entry) is not None]
         self.rotations = rotations(held.values(), self.roots - self.founders)
         self.cuts = [entry for entry in held.values() if cut_of(entry) is not None]
-        # Every chained id by lane and seq, of entries and of proofs; and what precedes it.
+        # All chained ids by lane and seq, from entries and proofs, and each one's predecessor.
         self.chained: dict[tuple[bytes, int], dict[int, set[bytes]]] = {}
         self.prev: dict[bytes, bytes] = {}
         for entry in held.values():
@@ -99,7 +99,7 @@ class _Judge:
                 self._chain(half.header, half.id)
 
     def is_kept(self, key: bytes) -> bool:
-        """Whether it is the recovery key."""
+        """Whether *key* is the mesh's recovery key."""
         return digest(DOMAIN_RECOVERY, key) == self.genesis.recovery
 
     def _chain(self, header: Header, entry_id: bytes) -> None:
@@ -133,7 +133,7 @@ class _Judge:
         )
 
     def fork(self, key: tuple[bytes, int]) -> int | None:
-        """The least seq of two chained entries, unless the lane has ended before it."""
+        """Return the first seq at which a log has two entries, unless it ended earlier."""
         forks = [seq for seq, ids in self.chained[key].items() if len(ids) > 1]
         if not forks:
             return None
@@ -142,7 +142,7 @@ class _Judge:
         return min(forks) if self.dead(key, self.line(prev)) < self.dead_max else None
 
     def dead(self, key: tuple[bytes, int], line: Iterable[bytes]) -> int:
-        """How many of these entries are dead; authority lanes have no dead entries."""
+        """Count the unauthorized (dead) entries of a data log; -1 for an authority log."""
         if key[1] == 0:
             return -1
         return sum(self.is_dead(self.held[entry_id]) for entry_id in line)
@@ -165,7 +165,7 @@ class _Judge:
         return len(chain), act.header.author, act.header.seq, act.id
 
     def adopted(self, header: Header) -> list[tuple[b.Tip, Entry]]:
-        """The ends of the ranges that name this place, by whoever stands above its author."""
+        """Return the authorized adoptions that cover this entry, each with its range's end."""
         found = []
         for act in self.adopts:
             said = adopt_of(act)
@@ -177,12 +177,12 @@ class _Judge:
         return found
 
     def is_above(self, act: Entry, author: bytes) -> bool:
-        """Whether an act counts and would bind what some grant to *author* that counts makes."""
+        """Whether the entry *act* is valid and its author outranks a valid grant to *author*."""
         chains = (chain for e in self.grants for chain in self._passed(e, author, CHAIN_DEPTH_MAX))
         return any(self.binds(act, chain) for chain in chains)
 
     def cut_at(self, chain: Chain, key: tuple[bytes, int]) -> list[b.Tip | None]:
-        """Where the cuts that bind a link of this chain end a lane."""
+        """Return the cutoffs in the log *key* of all revocations in force on a grant chain."""
         tips = []
         for cut in self.cuts:
             said = cut_of(cut)
@@ -199,7 +199,7 @@ class _Judge:
         return tips
 
     def retired(self, key: tuple[bytes, int]) -> list[b.Tip | None]:
-        """Where a lane ends because its author, a root key, has given way; else nothing."""
+        """Return the cutoff of a replaced root key's log; empty if it was not replaced."""
         rotation = self.rotation() if key[0] in self.founders else None
         if rotation is None:
             return []
@@ -209,11 +209,11 @@ class _Judge:
         return [rows[key[0]][key[1]] if key[0] in rows else None]
 
     def rotation(self) -> Entry | None:
-        """The first one by the recovery key that counts."""
+        """Return the first valid key rotation by the recovery key."""
         return next((each for each in self.rotations if self.judge(each.id) is COUNTS), None)
 
     def is_before(self, tip: b.Tip | None, header: Header, rank: int) -> bool:
-        """Whether an entry stands before a cut, as far as what is required can tell."""
+        """Whether an entry precedes a revocation's cutoff, judging by the required entries."""
         if tip is None or header.seq > tip[0]:
             return False
         key = (header.author, header.lane)
@@ -229,13 +229,13 @@ class _Judge:
         return any(tip[1] in self.line(heard) for _, heard in self.heard(key, rank))
 
     def last_within(self, key: tuple[bytes, int]) -> float:
-        """The last seq of a lane that has ended; of one that has not, beyond all numbers."""
+        """Return the last seq of a log that has ended, or infinity if it is open."""
         seq, head, _ = self.row(key)
         is_over = seq and self.dead(key, self.line(head)) >= self.dead_max
         return seq if is_over else float("inf")
 
     def is_within(self, entry: Entry) -> bool:
-        """Whether its lane has not ended before it."""
+        """Whether an entry precedes the end of its author's log."""
         key = (entry.header.author, entry.header.lane)
         return self.dead(key, self.line(entry.header.prev)) < self.dead_max
 
@@ -257,7 +257,7 @@ class _Judge:
         return verdict
 
     def granted(self, entry: Entry) -> Chain | Verdict:
-        """The chain by which an entry is made in time, each link of which counts."""
+        """Return an entry's grant chain if it is valid and unexpired, or else a verdict."""
         header = entry.header
         chain = self.under(header)
         if not isinstance(chain, Verdict) and chain:
@@ -293,7 +293,7 @@ class _Judge:
         return COUNTS if any(entry.id in self.line(tip) for tip in tips) else VOID
 
     def _of_bytes(self, entry: Entry) -> Verdict | None:
-        """What the bytes of a grant or pin and of its chain settle already."""
+        """Return the verdict that follows from an entry's and its chain's bytes alone."""
         if entry.header.kind == KIND_GRANT and grant_of(entry) is not None:
             own = chain_to(self.mesh_id, self.held, self.roots, entry.id)
             return own if isinstance(own, Verdict) else None
@@ -307,7 +307,7 @@ class _Judge:
         return VOID if malformed else None
 
     def line(self, entry_id: bytes) -> list[bytes]:
-        """An entry and all its ancestors."""
+        """Return an entry's id and those of all its predecessors in its log."""
         found = []
         while entry_id in self.held and entry_id != self.mesh_id:
             found.append(entry_id)
@@ -327,9 +327,9 @@ class _Judge:
 
     def heard(self, key: tuple[bytes, int], rank: int) -> list[tuple[Entry, bytes]]:
         """
-        The pins that select the one branch of a forked lane, with their tips, all on that branch.
+        Return the pins that select a forked log's branch, each with the head it confirms.
 
-        By what ranks before *rank*, of which those of a greater one take nothing back.
+        Only grants up to *rank* are considered; those of a higher rank cannot undo the result.
         """
         author, lane = key
         fork = self.fork(key)
@@ -364,7 +364,7 @@ class _Judge:
     def left_to(
         self, key: tuple[bytes, int], fork: int, tip: b.Tip | None
     ) -> list[tuple[Entry, bytes]]:
-        """As `heard`, of a lane of which a rotation names the end."""
+        """Like `selecting_pins`, for a replaced root key's log whose head a rotation names."""
         there = self.held.get(tip[1]) if tip is not None and tip[0] >= fork else None
         where = there and (there.header.author, there.header.lane, there.header.seq)
         rotation = self.rotation()
@@ -373,7 +373,7 @@ class _Judge:
         return [(rotation, there.id)] * self.is_within(there)
 
     def _passed(self, entry: Entry, author: bytes, rank: int) -> list[Chain]:
-        """The chain that a grant to *author* ends, if it counts and makes nothing beyond *rank*."""
+        """Return the chain of a valid grant to *author*, if it is at most *rank* long."""
         if grant(entry).audience != author:
             return []
         chain = chain_to(self.mesh_id, self.held, self.roots, entry.id)

@@ -1,4 +1,4 @@
-"""Small meshes for tests: identities that need no cryptography, and a log for each of them."""
+"""Builders for small test meshes, whose authors write unsigned entries to their logs."""
 
 from __future__ import annotations
 
@@ -49,18 +49,18 @@ __all__ = ["COUNTS", "Log", "Mesh", "deliver", "judged", "key", "void"]
 
 COUNTS = (Verdict.COUNTS, Reason.COUNTS)
 
-#: Stamps of stories begin here, in ms; one entry per ms.
+#: The first timestamp in ms. Each entry advances it by one.
 START_MS = 1_000
 
 
 def key(name: str) -> bytes:
-    """The public key of the identity *name*. The ledger never sees signatures."""
+    """Return the fake public key of the author *name*. The ledger never checks signatures."""
     return hashlib.blake2b(name.encode(), digest_size=32).digest()
 
 
 @define
 class Log:
-    """One author's hand: it writes at the end of its lanes, or wherever it is told to."""
+    """Writes one author's entries, at the end of its logs unless told otherwise."""
 
     mesh: Mesh
     author: bytes
@@ -68,7 +68,7 @@ class Log:
     tips: dict[int, Entry | None] = field(factory=lambda: {LANE_AUTHORITY: None, LANE_DATA: None})
 
     def twin(self) -> Log:
-        """The same identity once more, from the same state: what it writes forks the lane."""
+        """Return a copy of this writer. If both go on writing, they fork the author's log."""
         return evolve(self, tips=dict(self.tips))
 
     def write(
@@ -105,7 +105,7 @@ class Log:
     def grant(
         self, to: Log | bytes, *, entry: dict[str, object] | None = None, **what: object
     ) -> Entry:
-        """Pass on everything at the root Worknode, but for what *what* says otherwise."""
+        """Write a grant of all permissions on the whole tree, with overrides from *what*."""
         fields: dict[str, object] = {
             "audience": to.author if isinstance(to, Log) else to,
             "akind": MEMBER,
@@ -124,12 +124,12 @@ class Log:
         return made
 
     def pin(self, *tips: Entry, **where: object) -> Entry:
-        """Pin each entry as the tip of its lane."""
+        """Write a pin, which confirms each of these entries as the head of its log."""
         body = Pin(_rows(tips), 0).encode()
         return self.write(KIND_PIN, body, **where)  # type: ignore[arg-type]
 
     def adopt(self, *ranges: tuple[int, Entry], **where: object) -> Entry:
-        """Take in entries of data lanes: of each from a number to an entry."""
+        """Write an adoption of data entries, with each range given as (first seq, last entry)."""
         rows = {
             (tip.header.author, first): Adoption(tip.header.author, first, tip.header.seq, tip.id)
             for first, tip in ranges
@@ -138,12 +138,12 @@ class Log:
         return self.write(KIND_ADOPT, body, **where)  # type: ignore[arg-type]
 
     def rotate(self, *tips: Entry, **where: object) -> Entry:
-        """Have the root keys give way to this one: of each lane what is up to its tip counts."""
+        """Replace the root keys with this key. Their logs stay valid up to *tips*."""
         body = Rotate((self.author,), 1, ZERO_ID, _rows(tips)).encode()
         return self.write(KIND_ROTATE, body, **where)  # type: ignore[arg-type]
 
     def cut(self, grant: Entry, *tips: Entry, kind: int = KIND_REVOKE, **where: object) -> Entry:
-        """Revoke *grant*: of what is made under it each lane counts up to its tip."""
+        """Revoke *grant*. Entries under it stay valid up to *tips*."""
         body = Cut(grant.id, (), _rows(tips), 0, "").encode()
         return self.write(kind, body, **where)  # type: ignore[arg-type]
 
@@ -158,7 +158,7 @@ def _rows(tips: Sequence[Entry]) -> tuple[PinRow, ...]:
 
 
 class Mesh:
-    """A mesh with one root key, its clock and everything that was written in it."""
+    """A test mesh with its root key, its clock and all entries written so far."""
 
     def __init__(
         self, name: str = "mesh", *, roots: Sequence[str] = ("root",), **what: Value
@@ -184,7 +184,7 @@ class Mesh:
 
     @staticmethod
     def kept(name: str) -> bytes:
-        """What a genesis says of the recovery key of this name."""
+        """Return the hash that a genesis stores for the recovery key *name*."""
         return digest(DOMAIN_RECOVERY, key(name))
 
     def tick(self) -> int:
@@ -195,7 +195,7 @@ class Mesh:
         return Log(self, key(name), leaf)
 
     def scope(self, *keys: str, parent: int = 0, under: bytes | None = None) -> Scope:
-        """The scope that shared keys lead to from *under*, by default the root Worknode."""
+        """Return the scope reached by the creation *keys* from *under*, or from the root."""
         steps = tuple((1, step.encode()) for step in keys)
         here = under if under is not None else root_worknode(self.id)
         for key_class, step in steps:
@@ -203,14 +203,14 @@ class Mesh:
         return Scope(parent, steps, here)
 
     def ledger(self) -> Ledger:
-        """A ledger that holds whatever of the story can be placed."""
+        """Return a ledger with every entry of this mesh that it accepts."""
         ledger = Ledger(self.id)
         deliver(ledger, self.entries)
         return ledger
 
 
 def deliver(ledger: Ledger, entries: Sequence[Entry]) -> list[Change]:
-    """Bring entries in, those that cannot be placed again and again until nothing moves."""
+    """Add entries to a ledger, retrying those that do not fit until nothing changes."""
     changes = []
     waiting = list(entries)
     while waiting:
@@ -232,5 +232,5 @@ def void(reason: Reason) -> tuple[Verdict, Reason]:
 
 
 def judged(mesh: Mesh, entry: Entry) -> tuple[Verdict, Reason]:
-    """What a ledger says that holds the whole story."""
+    """Return the result of validating *entry* in a ledger that has the whole mesh."""
     return mesh.ledger().judge(entry.header, entry.id)

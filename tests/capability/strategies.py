@@ -1,4 +1,4 @@
-"""Strategies for signed bodies, and the ways in which bytes from outside go wrong."""
+"""Hypothesis strategies for entry bodies, and for corrupted versions of their bytes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ nodes = st.binary(min_size=16, max_size=16)
 unsigned = st.integers(0, INT_MAX)
 signed = st.integers(-INT_MAX, INT_MAX)
 instants = st.integers(0, NEVER_MS)
-# Four bytes of UTF-8 at most for each character: 16 of them fit every bound of 64.
+# A character takes at most four bytes of UTF-8, so 16 fit every 64-byte limit.
 words = st.text(st.characters(exclude_categories=["Cs"]), max_size=16)
 
 
@@ -30,7 +30,7 @@ def rows_by(key: Any, items: Any, most: int = 6) -> Any:
 
 
 plain = st.none() | st.booleans() | signed | words | st.binary(max_size=20)
-#: Anything that the codec can write, whatever it means.
+#: Any value that the codec can encode, meaningful or not.
 anything: Any = st.recursive(plain, lambda inner: st.lists(inner, max_size=4).map(tuple))
 
 values: Any = st.recursive(
@@ -85,7 +85,7 @@ tips = st.none() | st.tuples(st.integers(1, INT_MAX), keys)
 rows = rows_by(lambda row: row.author, st.builds(PinRow, keys, tips, tips))
 pins = st.builds(Pin, rows, unsigned)
 
-#: Dots that need no table: own entries before this one.
+#: Dots that need no reference table: they name the author's earlier entries.
 dots = rows_by(lambda dot: dot, st.tuples(st.integers(-INT_MAX, -1), st.integers(0, 4095)), 4)
 namespaces = st.integers(0, 6)
 
@@ -138,7 +138,7 @@ any_op: Any = creates() | st.builds(_op, payloads, unsigned, nodes, dots)
 
 
 def damaged(valid: Any) -> Any:
-    """Bytes near *valid* ones: some changed, cut off or put in; and some that never were near."""
+    """Return a strategy for mutations of *valid* bytes, mixed with arbitrary bytes."""
 
     @st.composite
     def damage(draw: Any) -> bytes:
@@ -157,7 +157,7 @@ def damaged(valid: Any) -> Any:
 
 
 def _replaced(value: Any, draw: Any) -> Any:
-    """*value* with one part, at any depth, taken for something else: good msgpack, bad meaning."""
+    """Replace one nested part of *value*, giving valid msgpack with invalid content."""
     if not isinstance(value, tuple) or not value or draw(st.integers(0, 9)) == 0:
         return draw(plain)
     at = draw(st.integers(0, len(value) - 1))

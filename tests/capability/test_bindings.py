@@ -1,4 +1,4 @@
-"""Which pins bind a grant, and so how far along the winning branch its entries are valid."""
+"""Which pins apply to a grant, and so how far its entries are valid on a forked log's branch."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def mesh() -> Mesh:
 
 
 def test_revoker_does_not_bind_grants_of_equal_rank(mesh: Mesh) -> None:
-    """Though its pin is heard, for the sake of what the same author makes by a grant below it."""
+    """Its pin still selects the branch, for the same author's entries under a lower grant."""
     mid, ann, warden = mesh.log("mid"), mesh.log("ann"), mesh.log("warden")
     for member in (mid, ann, warden):
         mesh.root.grant(member)
@@ -46,7 +46,7 @@ def test_a_revoker_binds_nothing_outside_its_scope(mesh: Mesh) -> None:
 
 
 def test_each_link_of_a_chain_binds_the_grants_derived_from_it(mesh: Mesh) -> None:
-    """Without REVOKE, and of a chain of three not only the first."""
+    """This needs no REVOKE, and applies to every link of a chain of three."""
     ann, ben, cec = mesh.log("ann"), mesh.log("ben"), mesh.log("cec")
     without = ALL & ~REVOKE
     mesh.root.grant(ann, perms=without)

@@ -95,7 +95,7 @@ def test_corrupt_bodies_raise_only_form_errors(name: str, data: st.DataObject) -
     made, decode = CODECS[name]
     raw = data.draw(damaged(made.map(lambda body: body.encode())))
     with contextlib.suppress(FormError):
-        # What is read at all has one encoding.
+        # Anything that decodes has exactly one encoding.
         assert decode(raw).encode() == raw
 
 

@@ -77,7 +77,7 @@ def nested(depth: int) -> object:
 
 @pytest.mark.parametrize("odd", [1.5, 1 << 63, nested(13)])
 def test_invalid_values_are_refused_next_to_plain_registers(odd: object) -> None:
-    """Nothing of a body is believed because some of it was proved by columns."""
+    """Validating some operations by column must not skip the checks on the others."""
     good = (OP_REGISTER, 0, 0, (), 0, 0, "done")
     strange = (99, 0, 0, (), odd)
     with pytest.raises(FormError):

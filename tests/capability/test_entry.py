@@ -127,7 +127,7 @@ GOOD = (1, b"a" * 32, 1, 3, b"p" * 32, 7, 16, b"", 4, b"h" * 32)
 
 
 def test_unknown_lane_is_refused() -> None:
-    """The kind alone would not tell: a grant belongs in any lane but that of data."""
+    """The kind check alone would miss this: it only keeps grants out of the data log."""
     for lane in (2, INT_MAX):
         with pytest.raises(FormError, match="lane"):
             decode_header(encode((*GOOD[:2], lane, *GOOD[3:6], KIND_GRANT, *GOOD[7:])))
@@ -206,7 +206,7 @@ def test_a_genesis_is_accepted_in_its_own_mesh_only() -> None:
     first, second = genesis_entry(b"one"), genesis_entry(b"two")
     verify_entry(first, first.id)
     verify_entry(second.signed_header, second.id)
-    # Same author, lane, seq and prev: without the refusal a proof that the root had forked.
+    # They share author, lane, seq and prev, so accepting both would prove a false fork.
     with pytest.raises(SignatureRefused, match="another mesh"):
         verify_entry(second, first.id)
     with pytest.raises(SignatureRefused, match="another mesh"):

@@ -21,7 +21,7 @@ def mesh() -> Mesh:
     return Mesh()
 
 
-# Who is known.
+# Known authors.
 
 
 def test_introduction_reports_each_key_once(mesh: Mesh) -> None:
@@ -122,7 +122,7 @@ def test_a_pin_selects_a_branch_and_others_extend_it_or_are_skipped(mesh: Mesh) 
     where = (ann.author, 1)
     assert deliver(ledger, [mid.pin(lefts[2])]) == [Change(lanes=(where,))]
     assert counting() == lefts
-    # The lesser rank is heard first, however late it comes.
+    # The pin of lower rank wins, however late it arrives.
     assert deliver(ledger, [mesh.root.pin(rights[0])]) == [Change(lanes=(where,))]
     assert counting() == rights[:1]
     deliver(ledger, [mid.pin(rights[2]), mesh.root.pin(rights[1])])
@@ -136,7 +136,7 @@ def test_a_pin_of_an_earlier_tip_does_not_hide_later_pins(mesh: Mesh) -> None:
     left = ann.twin()
     lefts = [left.data(str(n)) for n in range(4)]
     ann.data("right")
-    # Of one rank they come by id: some of the lesser ones after the greater.
+    # Pins of one rank are ordered by id, so some earlier tips follow the later one.
     for _ in range(8):
         mesh.root.pin(lefts[0])
     mesh.root.pin(lefts[2])
@@ -257,7 +257,7 @@ def test_proof_forks_a_lane_without_either_entry(mesh: Mesh) -> None:
 
 
 def test_entries_that_no_pin_binds_are_invalid_on_the_selected_branch(mesh: Mesh) -> None:
-    """At the very first seq, too, where a lane may fork."""
+    """This also holds for a log that forks at its first entry."""
     mid, ann = mesh.log("mid"), mesh.log("ann")
     mesh.root.grant(mid)
     below = mid.grant(ann)
@@ -311,7 +311,7 @@ def test_a_missing_pinned_tip_is_awaited(mesh: Mesh) -> None:
     assert not ledger.awaits(ann.author, 1, 3, tip.id)
     deliver(ledger, [e for e in mesh.entries if e.header.author != ann.author])
     deliver(ledger, main)
-    # While no fork is known the lane just goes on.
+    # No tip is awaited before the fork is known.
     assert not ledger.awaits(ann.author, 1, 3, tip.id)
     first = next(e for e in mesh.entries if e.body == b"twin 0")
     deliver(ledger, [first])

@@ -26,13 +26,13 @@ def naive_int(value: int) -> bytes:
 
 
 def naive_row(author: bytes, seq: int, head: bytes, proof: bytes) -> bytes:
-    """A row by the msgpack specification alone: fixarray of 4, bin 8, uint, bin 8, bin 8."""
+    """Encode a log head from the msgpack specification: fixarray 4, bin 8, uint, bin 8, bin 8."""
     binary = [b"\xc4" + bytes([len(part)]) + part for part in (author, head, proof)]
     return b"\x94" + binary[0] + naive_int(seq) + binary[1] + binary[2]
 
 
 def naive_root(rows: list[tuple[bytes, int, bytes, bytes]]) -> bytes:
-    """The root by the words of docs/internals/formats/state.md."""
+    """Compute the Merkle root directly from docs/internals/formats/state.md."""
     hashes = []
     for first in range(256):
         bucket = sorted(row for row in rows if row[0][0] == first)
@@ -99,7 +99,7 @@ def test_rows_since_returns_the_latest_change_first() -> None:
     gone = FrontierRow(two.author, 1, 0, key("mesh"), b"")
     assert frontier.update(gone)
     assert not frontier.update(gone)
-    # Who knew the row must be told that there is none now.
+    # Peers that knew the row must learn of its removal.
     assert frontier.rows_since(since) == [gone, moved]
     assert list(frontier.rows(1)) == [moved]
     assert len(frontier) == 1

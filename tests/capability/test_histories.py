@@ -19,30 +19,30 @@ from capability.verdict import Reason, Verdict
 from tests.capability.histories import History, Proof, history
 from tests.capability.oracle import Result, evaluate
 
-#: Histories are examples as well, and the dearest of all.
+#: Histories are the most expensive examples, so they follow the Hypothesis profile.
 FEW = settings().max_examples < 100
 SEEDS = range(24 if FEW else 120)
 ORDERS = 3
 MOMENTS = 3
-#: Histories of seeds that no run had before.
+#: Histories with new random seeds on each run.
 FRESH = 12
 
-#: What is not held is never judged; every mesh here has m = 1, and nobody builds on pins.
+#: Only stored entries are validated, all meshes have m = 1, and no cut uses base pins.
 NOT_IN_HISTORIES = [Reason.NOT_HELD, Reason.NEEDS_QUORUM, Reason.BASE_PINS]
 
 
 @define
 class Replica:
-    """A ledger, and what somebody would believe who judges anew only what a Change names."""
+    """A ledger, and a cache of results that is updated only as its `Change`s report."""
 
     ledger: Ledger
     held: dict[bytes, Entry] = field(factory=dict)
-    # Held, or waiting in their lanes; those have no effect by the definitions either.
+    # Stored or waiting proofs. The oracle also gives waiting ones no effect.
     proofs: list[Proof] = field(factory=list)
     believed: dict[bytes, tuple[Verdict, Reason]] = field(factory=dict)
     frontier: Frontier = field(factory=Frontier)
     introduced: set[bytes] = field(factory=set)
-    #: Whether a proof that waited may have been dropped, and be new when it comes again.
+    #: Whether a waiting proof may have been evicted, so that it is new when resent.
     drops: bool = False
 
     def offer(self, entry: Entry) -> bool:
@@ -90,7 +90,7 @@ class Replica:
             self.frontier.update(row_of(self.ledger, *key))
 
     def agrees(self, expected: Result) -> None:
-        """Everything that this replica says is what follows from the set that it holds."""
+        """Assert that this replica's results equal the oracle's for the same entries."""
         assert expected.required <= self.held.keys() <= expected.held
         judged = {e.id: self.ledger.judge(e.header, e.id) for e in self.held.values()}
         verdicts = {key: expected.verdicts[key] for key in judged}
@@ -106,7 +106,7 @@ class Replica:
 
 
 def told(story: History, random: Random) -> list[Entry | Proof]:
-    """The story in a random order that is more or less the causal one, with repetitions."""
+    """Return a history's entries and proofs in roughly causal order, with duplicates."""
     spread = random.choice([1, 20, 1000])
     items: list[tuple[float, int, Entry | Proof]] = []
     for index, entry in enumerate(story.entries):
@@ -119,12 +119,12 @@ def told(story: History, random: Random) -> list[Entry | Proof]:
 
 
 def deliver(story: History, random: Random, *, drops: bool = False) -> Replica:
-    """One replica that is told the story, and is right at some moments on the way."""
+    """Deliver a history to a new replica, comparing it with the oracle at random points."""
     replica = Replica(Ledger(story.mesh.id), drops=drops)
     waiting = told(story, random)
     moments = sorted(random.sample(range(len(waiting)), k=MOMENTS))
     if drops:
-        # Nothing is looked at on the way: what was dropped is news until it comes again.
+        # Skip the intermediate checks: an evicted proof is missing until it is resent.
         moments.clear()
         waiting.sort(key=lambda item: isinstance(item, Entry))
     offered = 0
@@ -147,18 +147,18 @@ def deliver(story: History, random: Random, *, drops: bool = False) -> Replica:
 
 @pytest.fixture(autouse=True)
 def nothing_is_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What a full waiting place drops is a matter of order; see the last test, and test_lane."""
+    """Raise the limit on waiting fork proofs, because eviction depends on arrival order."""
     monkeypatch.setattr("capability.lane.PROOFS_WAITING_MAX", 1000)
 
 
 def follows_from_the_set(seed: int, *, steps: int, is_calm: bool) -> None:
-    """Replicas that are told one story in several orders say what the definitions say."""
+    """Assert that one history, delivered in several orders, always matches the oracle."""
     story = history(seed, steps=steps, is_calm=is_calm)
     expected = evaluate(story.mesh.id, story.entries, story.proofs)
     roots = set()
     for order in range(ORDERS):
         replica = deliver(story, Random(f"{seed} {order}"))
-        # What is held of authors who are not introduced is a matter of order, and of no effect.
+        # Which entries of unknown authors are stored depends on the order, but has no effect.
         own = evaluate(story.mesh.id, replica.held.values(), replica.proofs)
         replica.agrees(own)
         assert (own.required, own.introduced) == (expected.required, expected.introduced)
@@ -176,7 +176,7 @@ def test_validation_depends_only_on_the_set_of_entries(seed: int) -> None:
 def test_validation_of_a_random_history_depends_only_on_the_set_of_entries(
     number: int, record_property: Callable[[str, object], None]
 ) -> None:
-    # Both names are those of tests/conftest.py, which draws the first seed and prints what is said.
+    # tests/conftest.py sets the seed variable and prints the summary property.
     seed = int(os.environ["MESH_SIM_SEED"]) + number
     record_property("summary", f"history {seed}")
     follows_from_the_set(seed, steps=20 + number * 5, is_calm=number % 2 == 0)
@@ -214,7 +214,7 @@ def test_histories_cover_their_intended_cases() -> None:
 def test_proofs_dropped_at_capacity_are_accepted_when_resent(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # The lanes of these meshes end early, and a proof that stands behind an end waits for ever.
+    # These meshes' logs end early, and a proof beyond a log's end waits forever.
     monkeypatch.setattr("capability.lane.PROOFS_WAITING_MAX", 1)
     story = history(seed, steps=120)
     expected = evaluate(story.mesh.id, story.entries, story.proofs)

@@ -19,7 +19,7 @@ def mesh() -> Mesh:
 
 
 def invited(mesh: Mesh, *, uses: int = 2) -> tuple[Log, Log]:
-    """Ann, who may do all until `EXPIRY_MS`, and the door that she opens."""
+    """Return a member Ann, valid until `EXPIRY_MS`, and the key of a ticket she issued."""
     ann, door = mesh.log("ann"), mesh.log("door")
     mesh.root.grant(ann, exp_ms=EXPIRY_MS)
     ann.grant(door, akind=JOIN, caveats=((10, uses),), exp_ms=EXPIRY_MS)
@@ -30,7 +30,7 @@ def use(door: Log, name: str) -> Entry:
     return door.grant(door.mesh.log(name), exp_ms=EXPIRY_MS)
 
 
-# What is to be pinned.
+# Uses that need a pin.
 
 
 def test_each_use_needs_a_pin_up_to_the_use_limit(mesh: Mesh) -> None:
@@ -41,7 +41,7 @@ def test_each_use_needs_a_pin_up_to_the_use_limit(mesh: Mesh) -> None:
         assert mesh.ledger().join_keys.pins_wanted(ann.author) == (row,)
         ann.pin(entry)
         assert mesh.ledger().join_keys.pins_wanted(ann.author) == ()
-    # The bearer may write on; its inviter need not.
+    # The bearer can keep writing, but that must not make its inviter write.
     use(door, "beyond")
     assert mesh.ledger().join_keys.pins_wanted(ann.author) == ()
 
@@ -68,7 +68,7 @@ def test_the_use_of_a_void_invitation_is_not_pinned(mesh: Mesh) -> None:
 
 
 def test_pin_is_signed_under_the_inviting_grant(mesh: Mesh) -> None:
-    """Others may sign grants to the same key, and an invitation may be void."""
+    """Others may sign grants to the same key, and an invitation may be invalid."""
     ann, ben, door = mesh.log("ann"), mesh.log("ben"), mesh.log("door")
     mesh.root.grant(ann, exp_ms=EXPIRY_MS)
     mesh.root.grant(ben)
@@ -83,7 +83,7 @@ def test_pin_is_signed_under_the_inviting_grant(mesh: Mesh) -> None:
     assert keys.invited_under(ben.author, door.author) == ben.leaf
 
 
-# Who is provisional.
+# Provisional members.
 
 
 def test_a_key_that_has_not_joined_is_not_provisional(mesh: Mesh) -> None:
@@ -127,7 +127,7 @@ def test_confirming_needs_revoke_and_a_lower_rank_than_the_join_key(mesh: Mesh) 
     assert keys.confirmation(entry.id) == pin.id
 
 
-# The pin that is shown to a guest.
+# The pin that confirms a guest's use.
 
 
 def test_a_use_is_confirmed_by_the_pin_that_names_it(mesh: Mesh) -> None:

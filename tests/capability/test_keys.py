@@ -45,7 +45,7 @@ def test_a_signature_verifies_under_its_key_and_data_only(seed: bytes, data: byt
 
 
 def test_boundary_between_signature_and_data_is_fixed() -> None:
-    """Shorter or longer, it would be the signature of other data."""
+    """Moving the boundary would make the signature valid for different data."""
     signer = SeedSigner(b"s" * 32)
     signature = signer.sign(b"data")
     assert not verify(signer.public, signature[-1:] + b"data", signature[:-1])

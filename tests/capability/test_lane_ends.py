@@ -61,7 +61,7 @@ def test_lane_continues_one_dead_entry_below_the_limit() -> None:
 
 
 def test_conditions_that_make_an_entry_dead() -> None:
-    """Each alone, as often as the limit, ends a lane: by its grant or its time."""
+    """A bad grant or timestamp of each kind, repeated up to the limit, ends a data log."""
     for kind in ("nobody's", "another's", "void", "late", "unlinked"):
         mesh = mesh_of()
         ann, ben, cec = mesh.log("ann"), mesh.log("ben"), mesh.log("cec")
@@ -69,7 +69,7 @@ def test_conditions_that_make_an_entry_dead() -> None:
         other = mesh.root.grant(ben)
         short = mesh.root.grant(ann.author, exp_ms=5_000)
         wide = ann.grant(ann.author, max_depth=9)
-        # Its own link is nowhere.
+        # The grant that it cites does not exist.
         lost = cec.grant(ann.author, entry={"leaf": NOBODYS})
         leaf = {
             "nobody's": NOBODYS,
@@ -108,7 +108,7 @@ def test_invalid_entries_never_end_an_authority_lane() -> None:
 
 
 def _unmade(mesh: Mesh) -> tuple[Log, list[Entry], Entry, Entry]:
-    """Ben by Ann and by the root, and the fork of Ann's that makes her grant void."""
+    """Build a mesh in which a fork of Ann's log invalidates one of Ben's two grants."""
     ann, ben = mesh.log("ann"), mesh.log("ben")
     mesh.root.grant(ann)
     twin = ann.twin()
@@ -131,7 +131,7 @@ def test_a_late_end_voids_the_entries_beyond_it_and_a_pin_restores_them() -> Non
     assert change.between == ((DEAD_MAX, len(written)),)
     assert covered(ledger, ben) == DEAD_MAX
     last = written[-1]
-    # Its own grant is good, but only some hold it: so it must not count with those.
+    # Its own grant is valid, but only some replicas store it, so it must be invalid on all.
     assert ledger.judge(last.header, last.id) == void(Reason.LANE_ENDED)
     assert not ledger.requires(last.header, last.id)
     (change,) = deliver(ledger, [pin])
@@ -158,7 +158,7 @@ def test_which_side_an_entry_is_on_does_not_depend_on_the_order() -> None:
 
 
 def test_a_fork_beyond_the_end_is_not_reported() -> None:
-    """Who holds no more than the lane could not even place its proof."""
+    """A replica that stores the log only up to its end could not even place the proof."""
     mesh = mesh_of()
     ann = mesh.log("ann")
     mesh.root.grant(ann)
@@ -176,7 +176,7 @@ def test_a_fork_beyond_the_end_is_not_reported() -> None:
 
 
 def test_at_the_end_itself_a_lane_can_fork() -> None:
-    """The dead entry that ends it has a rival that is not dead."""
+    """The unauthorized entry that ends the log conflicts with an authorized one."""
     mesh = mesh_of()
     ann = mesh.log("ann")
     mesh.root.grant(ann)
@@ -246,7 +246,7 @@ def test_nothing_changes_without_dead_entries() -> None:
 
 
 def test_end_is_recomputed_only_for_cited_grants() -> None:
-    """Anybody may grant something to a key that has written for years, again and again."""
+    """Anyone can issue grants repeatedly to a key that has a very long log."""
     mesh = mesh_of()
     ann = mesh.log("ann")
     mesh.root.grant(ann)
@@ -271,10 +271,10 @@ def test_end_is_recomputed_only_for_cited_grants() -> None:
         return moved, list(looked_at)
 
     ends = LaneEnds(is_dead, 2)
-    # Nobody has looked yet.
+    # The first call scans the whole log.
     assert settle(other=True) == (False, [ann.leaf, NOBODYS, ann.leaf])
     assert settle(other=True) == settle(other=False) == (False, [])
-    # What live entries cite counts still, what dead ones cite counts not yet.
+    # No recheck: live entries' grants are still valid, and dead entries' are still invalid.
     assert settle(live=True, late=False) == (False, [])
     dead.clear()
     assert settle(late=True) == (False, [NOBODYS])
@@ -282,7 +282,7 @@ def test_end_is_recomputed_only_for_cited_grants() -> None:
     dead.add(ann.leaf)
     assert settle(live=False) == (True, [ann.leaf, ann.leaf])
     assert ends.of(ann.author, lane) == 3
-    # Dead by its stamp, say: it stays where it was.
+    # Entries that are dead for another reason, such as their timestamp, stay dead.
     assert settle(live=True) == (False, [ann.leaf, ann.leaf])
     assert ends.of(ann.author, lane) == 3
     dead.clear()
@@ -292,13 +292,13 @@ def test_end_is_recomputed_only_for_cited_grants() -> None:
 
 @given(st.data())
 def test_incremental_end_matches_a_full_recomputation(data: st.DataObject) -> None:
-    """Whatever grants come to count, or count no more, in whatever order, while the log grows."""
+    """Grants become valid and invalid in any order while the log grows."""
     mesh = mesh_of()
     ann = mesh.log("ann")
     mesh.root.grant(ann)
     leaves = [bytes([number]) * 32 for number in range(4)]
     counting = {leaf: data.draw(st.booleans()) for leaf in leaves}
-    # By its stamp, which no grant mends.
+    # These entries are dead because of their timestamp, whatever their grant.
     late = data.draw(st.sets(st.integers(1, 12)))
     stamps: dict[int, int] = {}
 
@@ -326,7 +326,7 @@ def test_incremental_end_matches_a_full_recomputation(data: st.DataObject) -> No
 
 
 def test_unaffected_end_does_not_mask_another() -> None:
-    """One late grant says something new of many authors at once."""
+    """One late grant affects the logs of several authors at once."""
     mesh = mesh_of()
     chief, mid = mesh.log("chief"), mesh.log("mid")
     mesh.root.grant(chief)

@@ -352,7 +352,7 @@ def test_membership_lasts_until_the_last_grant_expires() -> None:
     twin = ann.twin()
     deliver(ledger, [ann.grant(ben)])
     assert ledger.member_until(ben.author) == NEVER_MS
-    # What let it in for ever counts no more.
+    # The fork invalidates the grant that never expires.
     deliver(ledger, [twin.grant(mesh.log("carol"))])
     assert ledger.member_until(ben.author) == 6_000_000
     assert ledger.member_until(mesh.log("carol").author) == 0

@@ -13,7 +13,7 @@ SALT = b"s" * 16
 
 @pytest.fixture(autouse=True)
 def guesses_are_cheap(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Back-ups have the real cost (`tests/worst/test_backup.py`)."""
+    """Lower the key derivation cost. `tests/worst/test_backup.py` uses the real one."""
     monkeypatch.setattr("capability.passphrase._MEMORY_BYTES", 1024 * 1024)
 
 

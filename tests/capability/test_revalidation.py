@@ -24,7 +24,7 @@ def acts(ledger: Ledger) -> dict[bytes, tuple[Verdict, Reason]]:
 
 
 def judge_all(ledger: Ledger) -> None:
-    """The definition: every grant and pin, in the order of rank, with nothing remembered."""
+    """Revalidate every grant and pin in rank order, without any cached results."""
     judging = ledger._validator
     judging.choices.clear()
     for act in sorted(judging.links.acts.values(), key=lambda act: act.rank):
@@ -42,7 +42,7 @@ def offer(ledger: Ledger, item: Entry | Proof) -> bool:
 
 
 def tell(story: History, random: Random) -> Ledger:
-    """After each entry whatever was judged is as judging all would have it."""
+    """Deliver a history in random order, comparing with a full revalidation after each entry."""
     ledger = Ledger(story.mesh.id)
     spread = random.choice([1, 20, 1000])
     items = [*enumerate(story.entries), *((random.randrange(100), p) for p in story.proofs)]
@@ -68,7 +68,7 @@ def test_incremental_revalidation_equals_full_revalidation(seed: int) -> None:
 
 
 def test_a_pin_that_moves_a_branch_back_and_forth_is_followed() -> None:
-    """Grants of a forked lane count and do not count, and so does what is made by them."""
+    """Grants in a forked log change validity, and so do the entries under them."""
     mesh = Mesh()
     mal, sub = mesh.log("mal"), mesh.log("sub")
     mesh.root.grant(mal)
@@ -80,7 +80,7 @@ def test_a_pin_that_moves_a_branch_back_and_forth_is_followed() -> None:
     ledger = mesh.ledger()
     for tip in (here[1], here[3], there[2], here[0], there[3]):
         for pin in (mal.pin(tip), mesh.root.pin(tip)):
-            # Whose grant does not count is not introduced, so it may not be held yet.
+            # An author without a valid grant is not introduced, so its entry may not be stored yet.
             deliver(ledger, [pin, leaf])
             found = acts(ledger)
             judge_all(ledger)
@@ -123,7 +123,7 @@ def test_earlier_fork_voids_entries_that_preceded_the_later_one() -> None:
 
 @pytest.mark.parametrize("first", [0, 1])
 def test_an_author_introduced_by_both_branches_is_never_dropped(first: int) -> None:
-    """Whichever of the two grants is judged first: one is lost and one gained in one step."""
+    """One step loses one grant and gains the other, whichever is validated first."""
     mesh = Mesh()
     mid, ann, ben = (mesh.log(name) for name in ("mid", "ann", "ben"))
     mesh.root.grant(mid)
@@ -156,7 +156,7 @@ def test_root_stays_introduced_regardless_of_grants_to_it() -> None:
 
 @pytest.mark.parametrize("by", [0, 1])
 def test_each_grant_of_an_author_reaches_as_far_as_its_own_pins(by: int) -> None:
-    """Two grants of one rank: a pin binds what is made by one of them, whichever came first."""
+    """Of two grants of equal rank, a pin validates only the entries under the one it outranks."""
     mesh = Mesh()
     mids, ann = [mesh.log("mid 0"), mesh.log("mid 1")], mesh.log("ann")
     for mid in mids:
@@ -177,7 +177,7 @@ def test_each_grant_of_an_author_reaches_as_far_as_its_own_pins(by: int) -> None
 
 
 def test_an_invalidated_pin_no_longer_selects_its_branch() -> None:
-    """And is heard again when it counts again: what rests on a pin follows it both ways."""
+    """The pin selects its branch again when it becomes valid again."""
     mesh = Mesh()
     mid, ann = mesh.log("mid"), mesh.log("ann")
     mesh.root.grant(mid)
@@ -188,7 +188,7 @@ def test_an_invalidated_pin_no_longer_selects_its_branch() -> None:
     pin = mid.pin(grant)
     ledger = mesh.ledger()
     assert ledger.judge(grant.header, grant.id) == COUNTS
-    # Her own fork takes Mid's pin along, and what that had selected of Ann's log.
+    # Mid's own fork invalidates her pin, and with it the selected branch of Ann's log.
     deliver(ledger, [mids.pin(mesh.genesis)])
     assert ledger.judge(pin.header, pin.id) == void(Reason.FORKED)
     assert ledger.judge(grant.header, grant.id) == void(Reason.FORKED)
@@ -226,13 +226,13 @@ def test_an_ineffective_pin_changes_nothing() -> None:
     tip, rival = ann.data("tip"), twin.data("rival")
     ledger = mesh.ledger()
     assert deliver(ledger, [mesh.root.pin(tip)]) == [Change(lanes=((ann.author, 1),))]
-    # It would bind, but it names another branch, and ranks after the one that was heard.
+    # It is authorized, but names another branch and ranks after the winning pin.
     assert deliver(ledger, [mid.pin(rival)]) == [Change()]
     assert ledger.judge(tip.header, tip.id) == COUNTS
 
 
 def test_a_grant_of_a_greater_rank_may_bring_a_branch_of_data_within_its_limit() -> None:
-    """What settles a fork of data at a rank is not of lesser ranks alone: the dead are of all."""
+    """A data log's fork depends on grants of all ranks, as they decide which entries are dead."""
     mesh = Mesh(limits=((LIMIT_VOID_SUFFIX, 2),))
     chief, mal = mesh.log("chief"), mesh.log("mal")
     mesh.root.grant(chief)
@@ -247,7 +247,7 @@ def test_a_grant_of_a_greater_rank_may_bring_a_branch_of_data_within_its_limit()
     tip = mal.data()
     mesh.root.pin(tip)
     ledger = mesh.ledger()
-    # Two entries before the tip are dead, so the pin is not heard.
+    # Two entries before the tip are dead, so the pin is ignored.
     assert ledger.pinned(mal.author, 1) is None
     assert ledger.judge(first.header, first.id) == void(Reason.FORKED)
     deliver(ledger, [mesh.root.pin(low)])

@@ -16,13 +16,13 @@ pytestmark = pytest.mark.skipif(
     not SPECIFICATION.exists(), reason="the specification does not stand beside the project"
 )
 
-#: Histories of one test, so that the work can be shared out.
+#: Histories per test, so that the work can run in parallel.
 EACH = 25
 ORDERS = 3
 
 
 def agrees(seed: int) -> tuple[int, int]:
-    """Told in several orders, a ledger finds what the specification says; (counting, all)."""
+    """Check one history in several orders against the specification; return (valid, total)."""
     story = twofold(seed, steps=20 + seed % 5 * 25, is_calm=seed % 2 == 0)
     expected = story.counting()
     for order in range(ORDERS):

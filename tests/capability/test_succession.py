@@ -19,7 +19,7 @@ FIRST = Voters(b"l" * 16, KEYS[:3]).encode()
 
 
 def signed(seat: Seat, index: int, keys: tuple[bytes, ...], *signers: bytes) -> bytes:
-    """The word of those of *seat*, or of others, that *keys* decide from *index* on."""
+    """Return a handover from the voters *seat* to *keys* at *index*, signed by *signers*."""
     lot = Voters.decode(seat.voters).lot
     said = statement(lot, index, keys)
     pairs = tuple((key, SIGNERS[key].sign(said)) for key in sorted(signers))

@@ -106,14 +106,14 @@ TEXT = TICKET.encode()
 
 
 def text_of(value: Any) -> str:
-    """A text with right check digits, whatever is inside."""
+    """Return a ticket text with a correct checksum around any payload."""
     data = encode(value)
     whole = data + digest(DOMAIN_TICKET, data, 4)
     return "wnjoin" + base64.b32encode(whole).decode().rstrip("=").lower()
 
 
 def ticket_bytes(ticket: Ticket) -> bytes:
-    """What the text spells, without the check bytes."""
+    """Return a ticket's decoded payload, without the checksum."""
     letters = ticket.encode().removeprefix("wnjoin").upper()
     return base64.b32decode(letters + "=" * (-len(letters) % 8))[:-4]
 
@@ -267,7 +267,7 @@ def test_a_chain_of_another_mesh_is_refused() -> None:
 
 
 def test_chain_must_start_with_a_genesis() -> None:
-    """Even where its body reads as a genesis and its id is the mesh that it is signed for."""
+    """This holds even if the first entry has a genesis body and its id is the mesh id."""
     body = GENESIS.body
     first = issued(ROOT, ZERO_ID, body, prev=ZERO_ID)
     first = issued(ROOT, first.id, body, prev=ZERO_ID)

@@ -1,16 +1,16 @@
 """
-Histories that are written twice: for the ledger, and for the specification of revocations.
+Random histories in two encodings: as mesh entries, and for the revocation specification.
 
-The specification (`Source:`) knows links, revocations, pins and data in one log for each author; an
-entry of the mesh is one or more of its entries. So both lanes of a key are two authors there, a
-grant is a link to each, and a revocation, which also pins its rows, is followed by that pin.
+The specification has one log per author, with links, revocations, pins and data. One mesh entry
+maps to one or more of its entries: a key's two logs are two authors there, a grant is a link to
+each, and a revocation is followed by a pin of its rows.
 
-It knows neither scopes, seals and adoptions nor what is *required*, so here every grant is for the
-whole mesh, all that was written is delivered, and each lane forks at one place at most. Who may not
-revoke names only lanes that never fork: there, too, a pin needs that right. What it leaves out is
-held against the definitions of `oracle`.
+The specification has no scopes, seals, adoptions or required set. So here every grant covers the
+whole mesh, every entry is delivered, and each log forks at one position at most. An author without
+REVOKE names only logs that never fork, because the specification's pins need that permission.
+`oracle` covers what this leaves out.
 
-Source: ../shared/oracles/revocation_oracle.py, where that stands beside the project.
+Source: ../shared/oracles/revocation_oracle.py, if it is present next to the project.
 """
 
 from __future__ import annotations
@@ -34,9 +34,9 @@ __all__ = ["SPECIFICATION", "Twofold", "specification", "twofold"]
 SPECIFICATION: Final = (
     Path(__file__).parents[2] / "../shared/oracles/revocation_oracle.py"
 ).resolve()
-#: Links of a chain, so that the mesh's own limit is never met.
+#: Maximum chain length, below the mesh's own limit.
 _DEPTH_MAX: Final = 5
-#: Permissions of the specification, and ours.
+#: The specification's permission bits → the mesh's.
 _PERMS: Final = {1: WRITE, 2: DELEGATE, 4: REVOKE}
 _ALL: Final = 7
 
@@ -46,7 +46,7 @@ Writer = tuple[bytes, int]
 
 @cache
 def specification() -> Any:
-    """The module that says what counts."""
+    """Load the specification module, which decides which entries are valid."""
     spec = spec_from_file_location("revocation_specification", SPECIFICATION)
     assert spec is not None and spec.loader is not None
     module = module_from_spec(spec)
@@ -56,7 +56,7 @@ def specification() -> Any:
 
 @define
 class Right:
-    """A grant to somebody: in the mesh, and the two chains that end with it."""
+    """A grant's id in the mesh, and its two chains in the specification."""
 
     leaf: bytes
     chain: tuple[str, ...]
@@ -66,7 +66,7 @@ class Right:
 
 @define
 class Person:
-    """A key; who is no honest one writes with several hands that began at one place."""
+    """An author. A dishonest one has several writers that fork from the same position."""
 
     key: bytes
     is_honest: bool
@@ -81,22 +81,22 @@ class Twofold:
     mesh: Mesh
     entries: list[Entry] = field(factory=list)
     said: list[Any] = field(factory=list)
-    #: By entry of the mesh: the first and the last of those that say it.
+    #: By mesh entry: the first and last of the specification entries that it maps to.
     _first: dict[bytes, Any] = field(factory=dict)
     _last: dict[bytes, Any] = field(factory=dict)
 
     def counting(self) -> set[bytes]:
-        """The entries that count by the specification."""
+        """Return the ids of the entries that the specification considers valid."""
         limit = sys.getrecursionlimit()
         try:
             valid = specification().evaluate(self.said, (self.mesh.root.author, LANE_AUTHORITY))
         finally:
-            # It raises it for itself.
+            # The specification raises the recursion limit.
             sys.setrecursionlimit(limit)
         return {entry.id for entry in self.entries if self._first[entry.id].id in valid}
 
     def say(self, entry: Entry, chain: tuple[str, ...], *what: tuple[str, object]) -> list[str]:
-        """Write *entry* down for the specification, as (kind, body) each; the ids of these."""
+        """Record *entry* as the specification entries (kind, body), and return their ids."""
         header = entry.header
         before = self._last.get(header.prev)
         made = []
@@ -104,7 +104,7 @@ class Twofold:
             seq, prev = (before.seq + 1, before.id) if before is not None else (1, None)
             writer = (header.author, header.lane)
             before = specification().E(writer, seq, prev, header.hlc + at, chain, kind, body)
-            # Of two pins of one rank that with the lesser id comes first, there and here.
+            # In both encodings, pins of equal rank are ordered by id.
             before.id = f"{entry.id.hex()} {at}"
             self._first.setdefault(entry.id, before)
             made.append(before)
@@ -114,7 +114,7 @@ class Twofold:
         return [each.id for each in made]
 
     def rows(self, tips: Iterable[Entry]) -> dict[Writer, tuple[int, str]]:
-        """The tips as a revocation or pin of the specification names them."""
+        """Return log heads in the format of the specification's revocations and pins."""
         last = {(t.header.author, t.header.lane): self._last[t.id] for t in tips}
         return {writer: (each.seq, each.id) for writer, each in last.items()}
 
@@ -125,7 +125,7 @@ class _Teller:
     is_calm: bool
     story: Twofold
     people: dict[bytes, Person]
-    #: Grants, with the links that say them.
+    #: Grants, with the ids of their links in the specification.
     granted: list[tuple[Entry, list[str]]] = field(factory=list)
 
     def chance(self, percent: int) -> bool:
@@ -153,13 +153,13 @@ class _Teller:
             self.story.say(entry, right.data_chain, ("D", roll))
 
     def twin(self, person: Person) -> None:
-        """One more hand, from where the first stood when there was a second."""
+        """Give a dishonest author two more writers that continue from its current position."""
         if len(person.hands) == 1:
-            # It stays where it is, so that all that follow fork the lanes at one place.
+            # All are created at once, so that the logs fork at a single position.
             person.hands = [person.hands[0], person.hands[0].twin(), person.hands[0].twin()]
 
     def grant(self, hand: Log, right: Right) -> None:
-        """Pass on some of a right, to somebody new or to anybody."""
+        """Delegate part of a grant's permissions to a new or existing author."""
         if self.chance(40):
             to = self.random.choice(list(self.people.values()))
         else:
@@ -176,7 +176,7 @@ class _Teller:
         self.granted.append((entry, made))
 
     def cut(self, hand: Log, right: Right) -> None:
-        """Take back a grant, an own one more often than not."""
+        """Revoke a random grant, preferring the author's own."""
         own = [each for each in self.granted if each[0].header.author == hand.author]
         target, links = self.random.choice(own if own and self.chance(60) else self.granted)
         tips = self.tips(right)
@@ -188,7 +188,7 @@ class _Teller:
         return "P", self.story.rows(tips)
 
     def tips(self, right: Right) -> list[Entry]:
-        """What is named of each: where one of its hands is, or was."""
+        """Choose log heads to name in a pin or revocation, from one writer of each author."""
         found = []
         for person in self.people.values():
             if not person.is_honest and not right.perms & 4:
@@ -200,7 +200,7 @@ class _Teller:
 
 
 def twofold(seed: int, *, steps: int, is_calm: bool) -> Twofold:
-    """The history that this seed gives; in a calm one most are honest, and most of it counts."""
+    """Generate the history for *seed*. With *is_calm*, most authors and entries are valid."""
     random = Random(seed)
     mesh = Mesh(f"mesh {seed}")
     story = Twofold(mesh)

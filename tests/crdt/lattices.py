@@ -1,9 +1,9 @@
 """
-`LATTICES`: every lattice with its operations and its naive definition.
+`LATTICES`: every lattice with its operations and a naive reference model.
 
-The naive definition knows events and which of them each replica holds. An event names the events
-that it removes: those live ones, of the events its replica held, that the operation is about.
-An event is live in a set if nothing in the set removes it. The value is read from the live events.
+The model tracks events and which of them each replica has. An event lists the events that it
+removes: those that were live on its replica and that its operation targets. An event is live if no
+known event removes it. The value is computed from the live events.
 """
 
 from collections.abc import Callable, Iterable
@@ -25,7 +25,7 @@ Operation = tuple[Value, ...]
 
 @frozen
 class Event:
-    """One act, by its number; *removes* are numbers of events."""
+    """One numbered operation. *removes* has the numbers of the events that it removes."""
 
     number: int
     replica: bytes
@@ -46,9 +46,9 @@ class Case:
     read: Callable[[Any], Value]
     # The value of live events, ascending by number.
     naive: Callable[[list[Event]], Value]
-    # Whether an operation is about a live event, and so removes it.
+    # Whether an operation targets a live event, and so removes it.
     about: Callable[[Operation, Operation], bool] = lambda operation, event: False
-    # Whether the delta of the first event also carries the second, of the same replica, earlier.
+    # Whether the first event's delta also includes the second, an earlier one of its replica.
     carries: Callable[[Event, Event], bool] = lambda event, earlier: False
 
 
@@ -113,7 +113,7 @@ class World:
 
 
 def ordered(values: Iterable[Value]) -> tuple[Value, ...]:
-    """The distinct values by encoding."""
+    """Return the distinct values, sorted by their encoding."""
     return tuple({encode(value): value for value in sorted(values, key=encode)}.values())
 
 
@@ -193,7 +193,7 @@ def mutate_map_of_sets(state: ORMap[AWSet], replica: bytes, _: int, op: Operatio
 
 
 def about_map(op: Operation, event: Operation) -> bool:
-    # An operation is about every add below the path that it names.
+    # An operation targets every add below the path that it names.
     path = op[1:] if op[0] != "write" else op[1:-1]
     return all(
         encode(mine) == encode(theirs) for mine, theirs in zip(path, event[1:], strict=False)
@@ -214,7 +214,7 @@ def naive_map_of_sets(live: list[Event]) -> Value:
 
 
 def mutate_gmap(mutate: Callable[[Any, bytes, int, Operation], Any]) -> Callable[..., Any]:
-    """The key stands before the arguments of the values' own operation."""
+    """Wrap a mutator for use in a map; the operation's first argument is the key."""
     return lambda state, replica, stamp, op: state.apply(
         op[1], lambda cell: mutate(cell, replica, stamp, op[1:])
     )

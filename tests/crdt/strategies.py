@@ -30,7 +30,7 @@ few_values = st.sampled_from([None, False, True, 0, 1, -1, "", "a", b"", b"a", (
 
 @frozen
 class Act:
-    """*replica* performs *operation*; its clock has moved on by *pause* before."""
+    """A step in which *replica* advances its clock by *pause* and performs *operation*."""
 
     replica: int
     operation: tuple[Value, ...]
@@ -39,7 +39,7 @@ class Act:
 
 @frozen
 class Meet:
-    """*replica* joins the whole state of *other*."""
+    """A step in which *replica* merges the full state of *other*."""
 
     replica: int
     other: int
@@ -47,7 +47,7 @@ class Meet:
 
 @frozen
 class Deliver:
-    """*replica* joins the delta of some earlier act, alone and out of causal order."""
+    """A step in which *replica* merges one earlier delta, possibly out of causal order."""
 
     replica: int
     choice: int
@@ -59,7 +59,7 @@ _replicas = st.integers(0, REPLICAS - 1)
 
 
 def histories(operations: st.SearchStrategy[tuple[Value, ...]]) -> st.SearchStrategy[list[Step]]:
-    """Concurrent histories of three replicas that act, meet, and receive lone deltas."""
+    """Generate histories of three replicas that write, merge states and receive deltas."""
     step = st.one_of(
         st.builds(Act, _replicas, operations, st.integers(1, 3)),
         st.builds(Act, _replicas, operations, st.integers(1, 3)),

@@ -27,7 +27,7 @@ def test_ancestry_matches_a_parent_walk_after_any_moves(seed: int) -> None:
     parents: dict[bytes, bytes] = {}
     ancestry = Ancestry(parents.get)
     for _ in range(400):
-        # Several may move between two questions, and pass through any order.
+        # Several nodes may move between two queries.
         for _ in range(choose.choice((0, 1, 1, 5, 30))):
             child, parent = choose.sample(nodes, 2)
             parents.pop(child, None)
@@ -42,7 +42,7 @@ def test_ancestry_matches_a_parent_walk_after_any_moves(seed: int) -> None:
 def test_worst_case_query_order_costs_no_more_than_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Turned by single steps, and not by two at once, each would go through half of the chain."""
+    """With single rotations instead of double ones, each query would traverse half the chain."""
     rotate, turns, depth = module._rotate, 0, 500
 
     def counting(node: module._Node) -> None:
@@ -59,7 +59,7 @@ def test_worst_case_query_order_costs_no_more_than_others(
 
 
 class Counting(dict[bytes, bytes]):
-    """Births that count how often they are looked up."""
+    """A map of parents that counts its lookups."""
 
     looked_up = 0
 
@@ -70,7 +70,7 @@ class Counting(dict[bytes, bytes]):
 
 @pytest.mark.parametrize("is_past", [False, True])
 def test_moves_to_the_end_of_a_long_chain_do_not_walk_it_each_time(*, is_past: bool) -> None:
-    """Before, an entry of 25 KB with 1,000 of them took 54 s, below a chain of 100,000 births."""
+    """With a walk per move, 1,000 moves below a chain of 100,000 nodes take about a minute."""
     depth, moves = 10_000, 200
     tree, births = MovableTree(), Counting()
     tree._births = births

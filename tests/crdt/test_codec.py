@@ -173,7 +173,7 @@ def test_lists_nest_as_deep_as_tuples_and_large_ints_are_refused() -> None:
 
 
 def test_every_possible_long_array_header_byte_is_counted() -> None:
-    """Also the one after another: the first of two may be a number's last."""
+    """This includes consecutive ones, since the first may be the last byte of a number."""
     header = b"\xdc\x00\x05"
 
     def claimed(data: bytes) -> int:
@@ -306,7 +306,7 @@ def test_header_scan_enforces_the_exact_nesting_limit() -> None:
 
 
 def head_of(value: Value) -> tuple[int, tuple[bool, int, int]]:
-    """The first byte of a value's encoding, and what it says: see `crdt.codec._heads`."""
+    """Return a value's first encoded byte, and its expected entry in `crdt.codec._heads`."""
     data = encode(value)
     if not isinstance(value, (str, bytes, tuple)):
         return data[0], (False, 0, len(data) - 1)

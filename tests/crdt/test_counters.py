@@ -6,7 +6,7 @@ from crdt.counters import Counter, PNCounter
 def test_reset_spares_a_concurrent_increment() -> None:
     base = Counter().increment(replica=b"x", amount=5)
     reset = base.join(base.reset())
-    # The same replica counts on elsewhere: its first increment is gone all the same.
+    # The same replica increments concurrently; its first increment is still removed.
     counted = base.join(base.increment(replica=b"x", amount=-2))
     assert (reset.value, counted.value, reset.join(counted).value) == (0, 3, -2)
 

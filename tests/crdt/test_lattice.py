@@ -28,7 +28,7 @@ def pools(draw: st.DrawFn, case: Case) -> list[Any]:
 def test_join_is_a_least_upper_bound(case: Case, data: st.DataObject) -> None:
     pool = data.draw(pools(case))
     b, c = pool[0], pool[-1]
-    # Many a for each b: one that has removed what b keeps is rare among single pairs.
+    # Try many a for each b: few pairs have a removal in a of something that b keeps.
     for a in pool:
         assert a.join(b).join(c) == a.join(b.join(c))
         assert a.join(b) == b.join(a)
@@ -87,10 +87,10 @@ def test_mutators_are_pure_and_return_deltas(case: Case, data: st.DataObject) ->
     change, mutated = world.deltas[-1], world.states[0]
     assert state == before
     assert state.leq(mutated)
-    # The delta says no more than the mutated state, and all that the mutation added.
+    # The delta contains everything that the mutation added, and no more than the new state.
     assert change.leq(mutated)
     assert delta(mutated, state).leq(change)
-    # Sent alone to whoever holds the old state, it does what the full state does.
+    # For a replica that has the old state, the delta has the same effect as the full state.
     assert other.join(state).join(change) == other.join(mutated)
     assert mutated.join(change) == mutated
 

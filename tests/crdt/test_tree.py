@@ -17,7 +17,7 @@ Place = tuple[bytes | None, bytes | None, MoveKey | None]
 
 
 def replay(births: dict[bytes, bytes], log: dict[MoveKey, Move]) -> dict[bytes, Place]:
-    """The definition: births first, then every move by key unless it would close a cycle."""
+    """The reference model: apply all creations, then each move in order unless it forms a cycle."""
     places: dict[bytes, Place] = {child: (births.get(child), None, None) for child in NODES}
     for key in sorted(log):
         move = log[key]
@@ -62,7 +62,7 @@ def lineage(births: dict[bytes, bytes], node: bytes) -> list[bytes]:
 
 @st.composite
 def birth_maps(draw: st.DrawFn) -> dict[bytes, bytes]:
-    # Every node but the root is born under one before it: acyclic, as hashes make it.
+    # Every node but the root is created under an earlier one. Hashed ids ensure this in practice.
     order = draw(st.permutations(NODES[1:]))
     known = [ROOT]
     births = {}
@@ -161,7 +161,7 @@ def test_replicas_with_the_same_operations_agree(
 def test_deep_tree_matches_the_oracle(
     births: dict[bytes, bytes], moves: list[Move], seed: int
 ) -> None:
-    """As if every way up were too long to be walked."""
+    """Force the ancestry index to be used for every query, as in a very deep tree."""
     tree = MovableTree()
     known: dict[bytes, bytes] = {}
     log: dict[MoveKey, Move] = {}
@@ -203,7 +203,7 @@ def test_late_creation_undoes_a_move_under_a_descendant() -> None:
     tree = MovableTree()
     tree.birth(b"b", ROOT)
     assert tree.apply([Move((1,), b"b", b"d", b"m")]) == (b"b",)
-    # d turns out to be born below b, so b could never go there.
+    # d turns out to be created below b, so the move would have formed a cycle.
     assert tree.birth(b"d", b"c") == (b"d",)
     assert tree.birth(b"c", b"b") == (b"b", b"c")
     assert tree.parent(b"b") == ROOT

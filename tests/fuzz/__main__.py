@@ -1,9 +1,9 @@
 """
 Fuzz one decoder: `python -m tests.fuzz TARGET --seconds 600`.
 
-New inputs that reach new code are added to the corpus folder; what breaks a target is written to
-`tests/fuzz/crashers/TARGET`, where the quick tests take it up. The long campaign of `make slow` is
-`python -m tests.fuzz --all`, which goes on where it was stopped; `--table` says how far it is.
+Inputs that reach new code are added to the corpus folder. Failing inputs are written to
+`tests/fuzz/crashers/TARGET`, where the quick tests replay them. `python -m tests.fuzz --all` runs
+or resumes the long campaign of `make slow`, and `--table` shows its progress.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""One run of the fuzzer over one target, and what is told of it."""
+"""Running libFuzzer on one target, and parsing its statistics."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from tests.fuzz.target import CORPUS, CRASHERS, INPUT_S_MAX, ROOT, Target, find,
 
 Line = tuple[str, int, int]
 
-#: Of the whole process, in MiB: the interpreter, the corpus, and what inputs leave behind.
+#: Memory limit of the whole process, in MiB: interpreter, corpus and retained allocations.
 RSS_MIB_MAX: Final = 768
-#: What one `keep` may add to a corpus.
+#: Bytes that one call of `merge_corpus` may add.
 KEPT_BYTES_MAX: Final = 12_000
 _UNDER_TEST: Final = tuple(f"{ROOT}/{name}/" for name in ("crdt", "capability", "mesh"))
 _WORDS_KEPT: Final = 6_000
@@ -33,10 +33,10 @@ _WRITTEN: Final = re.compile(r"Test unit written to (\S+)")
 @frozen
 class Tally:
     """
-    What came of one run.
+    The statistics of one fuzzing run.
 
-    `edges` is libFuzzer's coverage: edges of the code under test that any input of the corpus took.
-    `features` also tells how often an edge was taken, and what was compared.
+    `edges` is libFuzzer's coverage: the edges of the code under test that any input took.
+    `features` also reflects how often an edge was taken, and which values were compared.
     """
 
     target: str
@@ -44,7 +44,7 @@ class Tally:
     cpu_s: float
     edges: int
     features: int
-    #: The file of the input that broke it, empty if none did.
+    #: The path of the failing input; empty if there is none.
     finding: str
     words: str
 
@@ -57,14 +57,14 @@ class Tally:
 
 
 def plant(target: Target, folder: Path) -> None:
-    """Write the target's first inputs, each under the hash of itself, as libFuzzer does."""
+    """Write a target's seed inputs to files named by their hash, as libFuzzer does."""
     folder.mkdir(parents=True, exist_ok=True)
     for data in target.seeds():
         (folder / hashlib.sha1(data).hexdigest()).write_bytes(data)
 
 
 def campaign(name: str, corpus: Path, *, seconds: int, seed: int = 0) -> Tally:
-    """Fuzz for so long by the clock, on one core."""
+    """Fuzz one target on one core for *seconds* of wall time."""
     corpus.mkdir(parents=True, exist_ok=True)
     crashers = CRASHERS / name
     crashers.mkdir(parents=True, exist_ok=True)
@@ -99,7 +99,7 @@ def campaign(name: str, corpus: Path, *, seconds: int, seed: int = 0) -> Tally:
 
 
 def keep(name: str, found: Path) -> int:
-    """Of *found*, keep what runs lines that the corpus does not, small ones first; how many."""
+    """Add the inputs in *found* that increase coverage, smallest first; return how many."""
     target, seen, room, taken = find(name), set[Line](), KEPT_BYTES_MAX, 0
     for path in kept(name):
         seen |= _lines(target, path.read_bytes())
@@ -115,7 +115,7 @@ def keep(name: str, found: Path) -> int:
 
 
 def _lines(target: Target, data: bytes) -> set[Line]:
-    """The pairs of lines of the project that follow each other when *data* is run."""
+    """Return the pairs of consecutive source lines that the input *data* executes."""
     seen: set[Line] = set()
     last: list[int] = [0]
 
@@ -137,11 +137,11 @@ def _lines(target: Target, data: bytes) -> set[Line]:
 
 
 def _told(said: str) -> str:
-    """The traceback, if Python raised; else the fuzzer's last words."""
+    """Return the Python traceback in the fuzzer's output, or else the output's end."""
     at = said.find("Uncaught Python exception")
     return said[at:].split("\n\n", maxsplit=1)[0][:_WORDS_KEPT] if at >= 0 else said[-_WORDS_KEPT:]
 
 
 def _folders(*folders: Path) -> Iterable[Path]:
-    """Each once; new inputs go into the first."""
+    """Return the existing folders without duplicates. New inputs go into the first."""
     return dict.fromkeys(folder for folder in folders if folder.is_dir())

@@ -1,4 +1,4 @@
-"""The secure channel: what a stranger sends, what a peer sends that has its keys, and its proof."""
+"""Fuzz targets for the secure channel: the handshake, authenticated frames and identity."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _REKEY_FRAMES: Final = 8
 
 
 def _feed(channel: Channel, data: bytes, sizes: bytes) -> None:
-    """Show *data* in pieces of *sizes*; only the two errors that name the peer may come of it."""
+    """Feed *data* in pieces of *sizes*. Only the two peer errors may be raised."""
     pieces, at = [], 0
     for size in sizes:
         pieces.append(data[at : at + size])
@@ -47,9 +47,9 @@ def _feed(channel: Channel, data: bytes, sizes: bytes) -> None:
 
 def _channel(data: bytes) -> None:
     """
-    Which side and how far it is, how the stream is cut, and the stream of a man in the middle.
+    Fuzz the handshake. The input selects a side, a step, a split of the stream, and noise.
 
-    His bytes are laid over what an honest peer sends, by exclusive or: zeros leave it as it is.
+    The noise is XORed onto an honest peer's bytes, so zeros leave them unchanged.
     """
     if len(data) < 2:
         return
@@ -64,7 +64,7 @@ def _channel(data: bytes) -> None:
         right.receive(opening)
         stream = right.take_output()
     if steps % 3 == 0:
-        # The last step of the handshake, and what comes behind it.
+        # The last handshake message, and the frames after it.
         left, right = make_initiator(), make_responder()
         right.receive(left.take_output())
         left.receive(right.take_output())
@@ -85,9 +85,9 @@ def _channel_seeds() -> Iterator[bytes]:
 
 def _frames(data: bytes) -> None:
     """
-    What an authenticated peer may seal: any flags, any sizes, any order, any cut.
+    Fuzz the frames of an authenticated peer: any flags, sizes, order and split.
 
-    Each frame is a flag, its size in two bytes, and a byte that says how it is filled.
+    Each frame is described by a flag, a two-byte size and a fill byte.
     """
     left = make_initiator(rekey_frames=_REKEY_FRAMES)
     right = make_responder(rekey_frames=_REKEY_FRAMES)

@@ -1,4 +1,6 @@
-"""Decoders that are functions: bytes in, a value or the one named error out."""
+"""
+Fuzz targets for stateless decoders, which must return a value or raise their documented error.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +45,7 @@ from tests.fuzz.mending import Mender, mended
 from tests.fuzz.target import KIB, ROOT, Broken, Target
 
 _VECTORS: Final = ROOT / "tests" / "vectors"
-#: The first byte of an entry or a ticket says whether its chain is signed again.
+#: The first byte of an entry or ticket input selects whether it is re-signed.
 _AS_IT_IS, _SIGNED = b"\0", b"\1"
 
 
@@ -77,7 +79,7 @@ def _codec(data: bytes) -> None:
 def _codec_seeds() -> Iterator[bytes]:
     yield from (_hex(vector, "body") for vector in _vectors())
     yield codec.encode((None, True, False, 0, -1, 2**40, -(2**40), "ä", b"\0", (), ((),) * 20))
-    # What looks like headers of long arrays: in a binary, and in earnest.
+    # Bytes that look like long array headers, both inside a binary and as real headers.
     yield codec.encode((b"\xdd\0\0\1\0" * 80, (b"\xdc\1\0" * 90,)))
     yield b"\xdd\0\0\1\0" * 80
     yield b"\xdc\1\0" * 100
@@ -134,7 +136,7 @@ _AUTHORITY: Final[dict[int, Callable[[bytes], Any]]] = {
 
 
 def _body(data: bytes) -> None:
-    """The kind, then the body."""
+    """Fuzz authority entry bodies. The first byte selects the kind."""
     if not data:
         return
     kind, body = data[0] % 12, data[1:]
@@ -162,7 +164,7 @@ def _data(body: bytes) -> None:
     if any(op.code not in LOOSE | STRICT and op.code > 13 for op in good):
         raise Broken("an op of a later version was read")
     with suppress(FormError):
-        # What is read can be written: the same ops come back, the tables sorted.
+        # Re-encoding must give the same ops, with sorted tables.
         again = build_data(good, refs=data.refs)
         found = [parse_op(again, index) for index in range(len(good))]
         if len(good) == len(parsed):
@@ -170,7 +172,7 @@ def _data(body: bytes) -> None:
 
 
 def _check_columns(data: Data, parsed: list[Op | None]) -> None:
-    """The two readers of register writes accept the same rows, and read the same."""
+    """Assert that the columnar and per-operation decoders agree on register writes."""
     columns = data.registers
     assert columns is not None
     if columns.are_all != (len(columns.indexes) == len(parsed)):
@@ -200,7 +202,7 @@ def _data_seeds() -> Iterator[bytes]:
 
 
 def _ticket(data: bytes) -> None:
-    """A text, or behind a 1 the inside of a ticket whose chain is signed and check digits right."""
+    """Fuzz tickets: as text or, after a 1 byte, as a payload that is re-signed and checksummed."""
     if data[:1] == _SIGNED:
         inside = mended(data[1:], Mender(b"", _signers()))
         whole = inside + digest(DOMAIN_TICKET, inside, 4)
@@ -235,7 +237,7 @@ def _wire(data: bytes) -> None:
         return
     again = encode_message(message)
     if isinstance(message, Hello | Peers) and len(again) < len(data):
-        # More addresses than are remembered: the further ones are left out.
+        # Addresses beyond the limit are dropped.
         equal(decode_message(again, size_max=MESSAGE_BYTES_MAX), message, "a message read again")
     else:
         equal(again, data, "a message encoded again")

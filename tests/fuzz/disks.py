@@ -1,7 +1,7 @@
 """
-What this node reads of its own disk: damage must be named, or not matter, and never be believed.
+Fuzz targets for the node's own storage: damage must be reported or harmless, never trusted.
 
-Nobody outside writes these bytes; a worn disk and a careless copy do.
+These bytes do not come from an attacker, but from failing disks and bad copies.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ EDITS_MAX: Final = 64
 
 @cache
 def _node() -> Node:
-    """Ann's node with something of everything on its disk."""
+    """Return a node whose store has entries, pending writes and most kinds of operations."""
     store = copy_of(scene().store)
     node = Node(ANN, store, Replica.load(store, signer=ANN, now=NOW), NOW)
     node.receive(scene().entries[:2])
@@ -50,7 +50,7 @@ def _node() -> Node:
 
 
 def _snapshot(data: bytes) -> None:
-    """Bytes whose checksum is right, so that they come as far as they can."""
+    """Load *data* as a snapshot with a valid checksum, so that it reaches the decoder."""
     node = _node()
     store = copy_of(node.store)
     store.commit([PutSnapshot(node.replica.table.last, data)])
@@ -70,7 +70,7 @@ def _snapshot_seeds() -> Iterator[bytes]:
 
 @cache
 def _database() -> bytes:
-    """A whole database, as it lies on disk after a clean stop. The same on every run."""
+    """Return the deterministic bytes of a database file after a clean shutdown."""
     node = _node()
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder) / "mesh.db"
@@ -97,9 +97,9 @@ def _records(node: Node) -> Iterator[Any]:
 
 def _storage(data: bytes) -> None:
     """
-    [[offset, bytes]…] are laid over a good database by exclusive or.
+    Corrupt a valid database by XORing the input's [[offset, bytes]…] onto it.
 
-    Only `StorageError` may come of it; or nothing, and then what is read is what was written.
+    Reading it must either raise `StorageError` or return exactly what was written.
     """
     try:
         edits = unpack(data)

@@ -1,4 +1,4 @@
-"""The engine behind its door: hellos of strangers, then whatever members may say, in any order."""
+"""Fuzz targets for the engine: hellos from strangers, and members' messages in any order."""
 
 from __future__ import annotations
 
@@ -51,10 +51,10 @@ from tests.fuzz.packed import pack, unpack
 from tests.fuzz.scene import ANN, BOB, EVE, KEYS, LEAD, MAD, NEW, Stage, proof_of, scene
 from tests.fuzz.target import KIB, Broken, Target
 
-#: One input is at most so many steps, each at most so far apart in time.
+#: The most steps per input, and the longest time between two.
 STEPS_MAX: Final = 24
 WAIT_MS_MAX: Final = 120_000
-#: The answers of this node to one input.
+#: Limit on the bytes that the node sends in response to one input.
 SENT_BYTES_MAX: Final = 24 << 20
 
 
@@ -65,9 +65,9 @@ _HONEST, _STRANGER = b"\1", b"\0"
 
 def _greeting(data: bytes) -> None:
     """
-    One hello. Behind a 1, a ticket's bearer signs the chain again with its keys, and proves.
+    Fuzz one hello. After a 1 byte, a ticket's bearer re-signs the chain with its keys.
 
-    Behind a 0, Eve shows what she likes, all that others ever sent included, and stays out.
+    After a 0 byte, Eve has no ticket and must be refused, even if she replays others' messages.
     """
     bears, data = data[:1] == _HONEST, data[1:]
     stage, here = Stage(), scene()
@@ -84,7 +84,7 @@ def _greeting_seeds() -> Iterator[bytes]:
     here, stage = scene(), Stage()
     hello = encode_message(stage.hello(Join(here.chain, proof_of(here.join_key, KEYS[NEW].public))))
     yield _HONEST + hello
-    # For somebody else's key, and of somebody who has the chain without the proof.
+    # A proof for another node's key, and a chain without a proof.
     stolen = proof_of(here.join_key, KEYS[MAD].public)
     yield _STRANGER + encode_message(stage.hello(Join(here.chain, stolen)))
     yield _STRANGER + encode_message(stage.hello(Join(here.chain[:-1], b"")))
@@ -97,9 +97,9 @@ def _greeting_seeds() -> Iterator[bytes]:
 
 def _engine(data: bytes) -> None:
     """
-    [keys, step…]: with keys 0 hostile members sign with their own keys, else with Ann's, too.
+    Run the script [keys, step…]. With keys 0, attackers sign only with their own keys.
 
-    With their own keys they cannot make Ann drop Bob, who has said nothing wrong.
+    In that case they must not be able to make Ann disconnect the honest member Bob.
     """
     try:
         script = unpack(data)
@@ -144,7 +144,7 @@ def _step(stage: Stage, mender: Mender, step: list[Any]) -> None:
 
 
 def _say(stage: Stage, mender: Mender, link: int, message: Any, *, answers: bool) -> None:
-    """A message of a peer; as an answer it bears the number of what it was asked last."""
+    """Send a peer's message. With *answers*, it gets the number of the last request."""
     if not isinstance(message, list):
         return
     if answers and message[:1] == [4] and len(message) == 5:

@@ -1,9 +1,9 @@
 """
-Signing again what the fuzzer changed, as a hostile member would.
+Re-signing of mutated entries, as a malicious member would do.
 
-A changed entry has a wrong hash and a wrong signature, and everything behind that check would stay
-untried. A `Mender` finds entries and signed headers in a message by their shape, and makes hashes,
-ids and signatures good again where it has the author's key.
+A mutated entry has a wrong hash and signature, so the code after those checks would never run. A
+`Resigner` finds entries and signed headers in a message by their shape, and recomputes the hashes,
+ids and signatures for which it has the author's key.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ AUTHOR, KIND, BODY_LEN, BODY_HASH = 1, 6, 8, 9
 
 
 class Mender:
-    """Makes entries good again, one after the other: what names a mended one is mended, too."""
+    """Re-signs mutated entries in order, and updates later references to their ids."""
 
     def __init__(self, mesh_id: bytes, signers: Iterable[SeedSigner]) -> None:
         self.mesh_id = mesh_id
@@ -30,12 +30,12 @@ class Mender:
         self.renamed: dict[bytes, bytes] = {}
 
     def mend(self, value: Any) -> Any:
-        """*value*, as `unpack` gives it, with every entry in it signed by its author."""
+        """Return the unpacked *value* with every entry in it re-signed by its author."""
         if not isinstance(value, list):
             return self.renamed.get(value, value) if isinstance(value, bytes) else value
         items = [self.mend(item) for item in value]
         if _is_signed(value):
-            # What cannot be packed or hashed stays as it is.
+            # Leave values that cannot be packed or hashed unchanged.
             with suppress(ValueError, TypeError):
                 items = self._signed(value[0], items)
         return type(value)(items)
@@ -55,7 +55,7 @@ class Mender:
         return [header_bytes, *items[1:]]
 
     def message(self, value: Any) -> bytes:
-        """The bytes of a mended message; ValueError if it has none."""
+        """Re-sign and pack a message. Raises ValueError if it cannot be packed."""
         return pack(self.mend(value))
 
 
@@ -68,7 +68,7 @@ def _is_signed(value: list[Any]) -> bool:
 
 
 def mended(data: bytes, mender: Mender) -> bytes:
-    """*data* with every entry in it signed again; as it is, if it is no MessagePack."""
+    """Return *data* with every entry re-signed, or unchanged if it is not MessagePack."""
     try:
         return mender.message(unpack(data))
     except (ValueError, RecursionError):

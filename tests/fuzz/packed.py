@@ -1,9 +1,9 @@
 """
-Mutations that keep MessagePack in shape, also where it is wrapped in binaries of itself.
+Structure-preserving mutations of MessagePack, including MessagePack nested in binaries.
 
-Random changes of bytes rarely leave canonical MessagePack behind, so nearly all of them would end
-in the codec. These change the value: an item goes, comes twice, changes places, is replaced by an
-edge of its type or by something from elsewhere in the same input.
+Random byte changes rarely leave canonical MessagePack, so the codec would reject nearly all of
+them. These mutations change the value instead: they delete, duplicate or swap an item, or replace
+it with a boundary value or with another part of the same input.
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ _ODD: Final = (1.0, float("nan"), {}, msgpack.ExtType(1, b"x"), "\u0000", "\U000
 _ARRAYS: Final = (*range(0x90, 0xA0), 0xDC, 0xDD)
 
 
-# One for all: each has a buffer of 256 KiB, which would drown what is measured.
+# One shared packer: each has a 256 KiB buffer, which would distort memory measurements.
 _packer: Final = msgpack.Packer(autoreset=True, use_bin_type=True)
 
 
 class Nested(list[Any]):
-    """An array that stands inside a binary."""
+    """An array that is encoded inside a binary."""
 
 
 def unpack(data: bytes) -> Any:
-    """The value of *data*, with arrays in binaries opened; ValueError if it is none."""
+    """Decode *data*, including arrays nested in binaries. Raises ValueError."""
     try:
         return _opened(msgpack.unpackb(data, strict_map_key=False, raw=False))
     except Exception as error:
@@ -40,7 +40,7 @@ def unpack(data: bytes) -> Any:
 
 
 def pack(value: Any) -> bytes:
-    """The bytes of a value; ValueError if it has none."""
+    """Encode a value, repacking nested arrays. Raises ValueError."""
     try:
         packed: bytes = _packer.pack(_closed(value))
     except Exception as error:
@@ -70,7 +70,7 @@ def _closed(value: Any) -> Any:
 
 
 def mutate(data: bytes, size_max: int, seed: int, plain: Mutate, *, prefix: int = 0) -> bytes:
-    """*data* with a few changes; *plain* is the fuzzer's own mutation, of bytes."""
+    """Return *data* with a few mutations. *plain* is libFuzzer's byte-level mutator."""
     random = Random(seed)
     if random.random() < 0.15:
         return plain(data, size_max)
@@ -92,7 +92,7 @@ def _mutate(data: bytes, size_max: int, random: Random, plain: Mutate) -> bytes:
 
 
 def cross(one: bytes, two: bytes, size_max: int, seed: int, *, prefix: int = 0) -> bytes:
-    """*one* with a part of *two* in it."""
+    """Return *one* with a random part of *two* spliced into it."""
     random = Random(seed)
     try:
         value, other = [unpack(one[prefix:])], [unpack(two[prefix:])]
@@ -117,7 +117,7 @@ def _arrays(value: list[Any]) -> list[list[Any]]:
 
 
 def _change(value: list[Any], random: Random, plain: Mutate) -> None:
-    """One change somewhere below *value*, whose one item is the whole."""
+    """Apply one random mutation inside *value*, a list whose only item is the input."""
     arrays = _arrays(value)
     where = random.choice(arrays)
     if where is value or not where:
@@ -144,7 +144,7 @@ def _change(value: list[Any], random: Random, plain: Mutate) -> None:
 
 
 def _copied(value: Any) -> Any:
-    # The same list in two places would be changed in both, or hold itself.
+    # Copy, because a shared list would be mutated in both places or contain itself.
     if isinstance(value, list):
         return type(value)(_copied(item) for item in value)
     return value

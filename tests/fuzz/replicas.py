@@ -1,4 +1,4 @@
-"""The replica alone: entries and proofs of hostile authors, and two orders of the same."""
+"""A fuzz target for the replica: malicious entries and fork proofs, delivered in two orders."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.mesh.replica.histories import History, history
 from tests.mesh.replica.world import Node, seed
 
 STEPS_MAX: Final = 64
-#: Rounds after which a replica that is shown the same again has come to rest.
+#: Rounds of redelivery within which a replica must stop changing.
 ROUNDS_MAX: Final = 8
 _NAMES: Final = ("acme", "bob", "carol", "dave", "erin")
 _SEEDS: Final = range(8)
@@ -33,10 +33,10 @@ def _history(number: int) -> History:
 
 def _replica(data: bytes) -> None:
     """
-    A list of entries and of pairs of signed headers; every member's key is the fuzzer's.
+    Deliver a list of entries and fork proofs, re-signed with the members' keys.
 
-    Shown one by one, again and again until nothing moves, and to a second replica from the end:
-    both must then hold the same, also after a restart.
+    Two replicas receive them in opposite orders until nothing changes. They must end in the same
+    state, also after a restart.
     """
     try:
         script = unpack(data)
@@ -64,7 +64,7 @@ def _item(mender: Mender, step: Any) -> bytes | None:
 
 
 def _settle(node: Node, items: list[bytes]) -> object:
-    """Show all of *items* until nothing moves."""
+    """Deliver all *items* repeatedly until the replica's state stops changing."""
     before, rounds = None, 0
     while before != (before := situation(node)):
         rounds += 1
@@ -76,7 +76,7 @@ def _settle(node: Node, items: list[bytes]) -> object:
 
 
 def _show(node: Node, item: bytes) -> None:
-    """One entry, or one proof as it comes in a message."""
+    """Deliver one entry, or one fork proof that decodes as a peer message."""
     replica = node.replica
     halves = unpack(item)
     if len(halves) != 2:

@@ -1,10 +1,8 @@
 """
-The inner half of `python -m tests.fuzz`: one target in a process of its own, under libFuzzer.
+The child process of `python -m tests.fuzz`, which runs one target under libFuzzer.
 
-    python -m tests.fuzz.run TARGET [options of libFuzzer] [folders]
-
-libFuzzer ends its process when it is done or has found something, so whoever wants more than its
-words must be another process.
+Usage: `python -m tests.fuzz.run TARGET [libFuzzer options] [folders]`. libFuzzer exits the process
+when it finishes or finds a failure, so a parent process must collect the results.
 """
 
 from __future__ import annotations
@@ -22,7 +20,7 @@ with atheris.instrument_imports(include=["crdt", "capability", "mesh"]):
 
 from tests.fuzz import packed
 
-#: To trace allocations makes Python three times as slow, so only one input in so many is measured.
+#: Tracing allocations makes Python three times slower, so only every nth input is measured.
 _MEASURED_EVERY: Final = 257
 _executions: Final = count()
 

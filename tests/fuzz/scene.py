@@ -1,4 +1,4 @@
-"""The scene of the fuzzed engine: Ann's node, the peers that speak to her, and what they know."""
+"""The fixture for engine fuzzing: Ann's node, her peers, and the entries that they can send."""
 
 from __future__ import annotations
 
@@ -34,10 +34,10 @@ from tests.mesh.swarm.homes import invite, joining
 from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.world import World
 
-#: Who speaks on which link. Bob never says more than his hello.
+#: The peer on each link. Bob sends only his hello.
 MAD, LEAD, NEW, BOB = range(4)
 NAMES: Final = ("mad", "lead", "new", "bob")
-#: Somebody with no ticket, whatever it has heard.
+#: An outsider without a ticket.
 EVE: Final = SeedSigner(seed("eve"))
 KEYS: Final = tuple(SeedSigner(seed(name)) for name in NAMES)
 ANN: Final = SeedSigner(seed("ann"))
@@ -45,24 +45,24 @@ ANN: Final = SeedSigner(seed("ann"))
 
 @frozen
 class Scene:
-    """A mesh as it is before an input: Ann's disk, and what others can say of it."""
+    """The mesh before each fuzz input: Ann's store, and the data that her peers have."""
 
     mesh: Mesh
     store: MemoryStore
     ticket: Ticket
     join_key: SeedSigner
-    #: A new node's chain: the ticket's, and the grant that its join key gave it.
+    #: A new node's grant chain: the ticket's, plus the grant issued with the ticket's key.
     chain: tuple[bytes, ...]
     leaves: tuple[bytes, bytes]
     node: bytes
-    #: Entries of Mad and Lead that Ann has not seen, and two halves of each fork.
+    #: Entries by Mad and Lead that Ann has not seen, and the two entries of each fork.
     entries: tuple[Entry, ...]
     forks: tuple[tuple[Entry, Entry], ...]
 
 
 @cache
 def scene() -> Scene:
-    """Always the same."""
+    """Build the deterministic initial state for fuzzing the engine."""
     world = World(seed=5)
     world.join("bob", by="ann")
     check.converges(world)
@@ -109,7 +109,7 @@ def _member(ann: Host, key: bytes, perms: int) -> bytes:
 def _said(
     mesh: Mesh, leaves: tuple[bytes, bytes], node: bytes
 ) -> tuple[tuple[Entry, ...], tuple[tuple[Entry, Entry], ...]]:
-    """One entry at least of every kind and of every op."""
+    """Build unseen entries that cover every kind of entry and operation, and two forks."""
     mad, lead = (Hand(KEYS[who], mesh, leaf) for who, leaf in zip((MAD, LEAD), leaves, strict=True))
     made = create(node, own=(lead.author, 1))
     born = made.node
@@ -134,7 +134,7 @@ def _said(
 
 
 def copy_of(store: MemoryStore) -> MemoryStore:
-    """The same disk, to be written by somebody else. Cost: O(store), but for the entries."""
+    """Return an independent copy of *store* that shares only the immutable entries."""
     copy = MemoryStore()
     for name in MemoryStore.__slots__:
         value = getattr(store, name)
@@ -148,13 +148,13 @@ def copy_of(store: MemoryStore) -> MemoryStore:
 
 @define
 class Stage:
-    """Ann's node as it runs, with its clock and its links."""
+    """Ann's running node during one fuzz input, with its clock and links."""
 
     mono_ms: int = 100_000
     host: Host = field(init=False)
-    #: The last number by which Ann asked something, by link.
+    #: The number of Ann's last request, by link.
     asked: dict[int, int] = field(factory=dict)
-    #: The last nonce with which she compared roots, by link.
+    #: The nonce of her last root comparison, by link.
     nonces: dict[int, int] = field(factory=dict)
     sent_bytes: int = 0
 
@@ -187,7 +187,7 @@ class Stage:
             raise Broken("a commit failed that nothing had hindered")
 
     def open(self, link: int, key: SeedSigner | None = None) -> None:
-        """A connection of the link's owner, or of another *key*; no hello yet."""
+        """Open a link from its usual peer, or from *key*, without sending a hello."""
         self.batch(LinkOpened(link, (key or KEYS[link]).public, False, None, HANDSHAKE))
 
     def hello(self, join: Join | None = None) -> Hello:
@@ -208,7 +208,7 @@ class Stage:
         )
 
     def greet(self, link: int) -> None:
-        """A connection of a member, who is let in."""
+        """Open a link from a member and send its hello."""
         self.open(link)
         self.tell(link, encode_message(self.hello()))
 
@@ -220,7 +220,7 @@ class Stage:
         return state is not None and state.hello is not None
 
     def check(self) -> None:
-        """What must hold whatever was said: a restart from disk gives the same state."""
+        """Assert that the node has the same state after a restart from its store."""
         before = check.situation(self.host)
         self.host.die()
         self.host.start()
@@ -229,6 +229,6 @@ class Stage:
 
 
 def proof_of(key: SeedSigner, node_key: bytes) -> bytes:
-    """The join proof over the one handshake of all scenes."""
+    """Return the ticket *key*'s signature for *node_key* over the fixed test handshake."""
     mesh_id = scene().mesh.id
     return join_proof(key, mesh_id=mesh_id, handshake_hash=HANDSHAKE, node_key=node_key)

@@ -1,9 +1,9 @@
 """
-The long campaign and how far it is: `.slow/fuzz.jsonl`, a row for each stretch of fuzzing.
+Progress of the long fuzzing campaign: `.slow/fuzz.jsonl` has one row per run.
 
-A target has its minutes when its stretches add up to them on the code as it is now, that is on all
-files of the project that the target loads. So a campaign can be stopped at any time and goes on
-where it was, and a change is fuzzed anew where it matters and nowhere else.
+A target is done when its runs on the current code add up to the required time. The code is
+identified by a hash of all project files that the target loads. So a campaign can be stopped and
+resumed, and a change restarts only the targets that it affects.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from tests.fuzz.campaign import Tally, campaign
 from tests.fuzz.target import MODULES, ROOT
 
 TALLY: Final = ROOT / ".slow" / "fuzz.jsonl"
-#: Of each target, of CPU time. A shorter look may ask for less: `FUZZ_SECONDS=60`.
+#: CPU time per target. Set `FUZZ_SECONDS=60` for a shorter campaign.
 SECONDS: Final = int(os.environ.get("FUZZ_SECONDS", "600"))
-#: By the clock. What is lost when a campaign is stopped, and what its last stretch may exceed.
+#: Wall time of one run: the most that an interruption loses, or that the last run overshoots.
 STRETCH_S: Final = 120
 
 _LOADED: Final = """
@@ -39,7 +39,7 @@ for module in list(sys.modules.values()):
 
 @frozen
 class Row:
-    """One stretch."""
+    """The recorded statistics of one fuzzing run."""
 
     target: str
     code: str
@@ -56,7 +56,7 @@ class Row:
 
 
 def code_of(name: str) -> str:
-    """What stands for the code that a target loads."""
+    """Return a hash of the project files that a fuzz target loads."""
     command = [sys.executable, "-c", _LOADED, name]
     said = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
     inside = {Path(line) for line in said.stdout.splitlines() if line.startswith(f"{ROOT}/")}
@@ -67,13 +67,13 @@ def code_of(name: str) -> str:
 
 
 def rows() -> list[Row]:
-    """Every stretch so far."""
+    """Return all recorded fuzzing runs."""
     lines = TALLY.read_text().splitlines() if TALLY.exists() else []
     return [Row(**json.loads(line)) for line in lines]
 
 
 def total(name: str, code: str) -> Tally:
-    """The stretches of a target on this code that found nothing, as one run."""
+    """Sum a target's runs on this version of the code that found no failure."""
     mine = [row for row in rows() if (row.target, row.code, row.finding) == (name, code, "")]
     return Tally(
         target=name,
@@ -87,9 +87,9 @@ def total(name: str, code: str) -> Tally:
 
 
 def fuzz(name: str) -> Tally:
-    """Fuzz a target until it has its minutes or something is found."""
+    """Fuzz a target until it has used its CPU time or a failure is found."""
     code = code_of(name)
-    # What is new goes beside the tally, not among what is kept.
+    # New inputs are stored next to the progress file, not in the committed corpus.
     corpus = TALLY.parent / "corpus" / name
     while (done := total(name, code)).cpu_s < SECONDS:
         tally = campaign(name, corpus, seconds=STRETCH_S)
@@ -102,6 +102,6 @@ def fuzz(name: str) -> Tally:
 
 
 def table() -> Iterator[str]:
-    """How far each target is, on the code as it is now."""
+    """Yield each fuzz target's progress on the current code."""
     for name in MODULES:
         yield total(name, code_of(name)).line()

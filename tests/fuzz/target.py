@@ -1,4 +1,4 @@
-"""What a fuzz target is, the bounds that each input is held to, and where targets are found."""
+"""Fuzz targets: their definition, their registry, and the time and memory limits per input."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ FOLDER: Final = Path(__file__).resolve().parent
 ROOT: Final = FOLDER.parents[1]
 CORPUS: Final = FOLDER / "corpus"
 CRASHERS: Final = FOLDER / "crashers"
-#: Longer than any input needs, by far; a hang is a finding.
+#: Far longer than any input needs; a hang counts as a failure.
 INPUT_S_MAX: Final = 10
 KIB: Final = 1024
 
@@ -46,7 +46,7 @@ MODULES: Final = {
 
 
 class Broken(AssertionError):
-    """A promise that a decoder makes was not kept."""
+    """A fuzz target violated one of its invariants."""
 
 
 @frozen
@@ -73,19 +73,19 @@ class Target:
 
 
 def find(name: str) -> Target:
-    """The target *name*; imports what it tests."""
+    """Return the fuzz target *name*, importing the code that it tests."""
     module = importlib.import_module(f"tests.fuzz.{MODULES[name]}")
     return next(target for target in module.TARGETS if target.name == name)
 
 
 def kept(name: str) -> list[Path]:
-    """The inputs that are kept for a target: its corpus and what once broke it."""
+    """Return a target's saved inputs: its corpus and its past failures."""
     folders = (CORPUS / name, CRASHERS / name)
     return sorted(path for folder in folders if folder.is_dir() for path in folder.iterdir())
 
 
 def run_measured(target: Target, data: bytes) -> int:
-    """Run once; the peak of allocated bytes. Broken if it is above the target's bound."""
+    """Run one input and return its peak allocation. Raises if that exceeds the limit."""
     base, per_byte = target.memory
     tracemalloc.start()
     try:
@@ -100,7 +100,7 @@ def run_measured(target: Target, data: bytes) -> int:
 
 @contextmanager
 def in_time() -> Iterator[None]:
-    """Break what does not end within `INPUT_S_MAX`."""
+    """Raise if the block does not finish within `INPUT_S_MAX` seconds."""
 
     def ring(_signal: int, _frame: FrameType | None) -> None:
         raise Broken(f"not done within {INPUT_S_MAX} s")

@@ -7,7 +7,7 @@ import pytest
 from tests.fuzz import packed
 from tests.fuzz.target import CORPUS, MODULES, find, in_time, kept, run_measured
 
-#: All that is kept, in bytes; what is not needed for coverage is not kept.
+#: Limit on the committed corpus, which keeps only the inputs needed for coverage.
 CORPUS_BYTES_MAX = 500_000
 
 

@@ -14,7 +14,7 @@ from tests.fuzz.target import MODULES
 @pytest.mark.timeout(20 * SECONDS + 120)
 @pytest.mark.parametrize("name", MODULES)
 def test_fuzzer_finds_no_failure(name: str, capsys: pytest.CaptureFixture[str]) -> None:
-    """Resumable: what a target had of its minutes on this code it need not have again."""
+    """The campaign is resumable: earlier runs on the same code count towards the time."""
     if find_spec("atheris") is None:
         pytest.skip("there is no atheris here: pip install atheris")
     tally = fuzz(name)

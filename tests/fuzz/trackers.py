@@ -1,4 +1,4 @@
-"""The import of a tracker's lines: whatever a file holds is imported, or is a remark."""
+"""A fuzz target for issue tracker imports: any file is imported or reported, without a crash."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _REGISTRY: Final = KindRegistry()
 
 
 def _beads(data: bytes) -> None:
-    """Twice: the second time nothing may be left to write."""
+    """Import the same data twice; the second import must write nothing."""
     node = a_node()
     for turn in range(2):
         issues, skipped = read_lines(data)

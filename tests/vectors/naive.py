@@ -1,9 +1,9 @@
 """
-A second implementation of docs/internals/formats/log.md, which writes the test vectors.
+An independent implementation of docs/internals/formats/log.md that writes the test vectors.
 
-Nothing of the project is imported: a vector that both sides make the same way by calling the
-same code would show nothing. `python -m tests.vectors.naive` writes the files anew, and a change
-that it makes to one of them is a breaking change of the format.
+It imports nothing from the project, because a vector made by the code under test would prove
+nothing. `python -m tests.vectors.naive` regenerates the files; any change to them is a breaking
+change of the format.
 """
 
 from __future__ import annotations
@@ -212,7 +212,7 @@ def data(known: list[dict[str, Any]]) -> dict[str, Any]:
 
 
 def reserved(known: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Bodies that nothing issues yet."""
+    """Return vectors for the administrative and reserved entry bodies."""
     rows = known[4]["value"][0]
     cut = [known[2]["id"], [known[4]["id"]], rows, 1, "lost laptop"]
     keys = sorted([public(ROOT), public(INVITER)])

@@ -56,7 +56,7 @@ def pin_rows(value: Any) -> tuple[bodies.PinRow, ...]:
 
 
 def body_of(kind: int, value: Any) -> Any:
-    """The production object that a vector's plain value means."""
+    """Return the production object that corresponds to a vector's plain value."""
     match kind:
         case 0:
             return bodies.Genesis(*value[1:])
@@ -125,7 +125,7 @@ def test_reserved_bodies_match_the_vectors(vector: Any) -> None:
 
 
 def expected_ops(nodes: tuple[bytes, ...], parent: bytes) -> list[Op]:
-    """What the data vector says, op by op, in the words of the production code."""
+    """Return the operations of the data vector as production objects."""
     own = own_key(SeedSigner(naive.NODE).public, b"n" * 16)
     task, shared = worknode_id(parent, 0, own), worknode_id(parent, 1, b"import-7")
     assert set(nodes) == {task, shared}

@@ -1,4 +1,4 @@
-"""What the channel's tests share: a pair of channels, and a wire between them."""
+"""Helpers for the channel tests: a pair of channels, and byte transport between them."""
 
 from collections.abc import Iterable
 
@@ -46,7 +46,7 @@ def make_responder(
 
 
 def exchange(left: Channel, right: Channel) -> tuple[list[ChannelEvent], list[ChannelEvent]]:
-    """Carry bytes both ways until both are silent; the events of each side."""
+    """Exchange bytes until neither side has output, and return each side's events."""
     seen: tuple[list[ChannelEvent], list[ChannelEvent]] = ([], [])
     while True:
         to_right, to_left = left.take_output(), right.take_output()
@@ -65,7 +65,7 @@ def open_pair(*, rekey_frames: int = REKEY_FRAMES) -> tuple[Channel, Channel]:
 
 
 def split_frames(wire: bytes) -> list[bytes]:
-    """Cut a stretch of the stream into its frames, lengths included."""
+    """Split wire bytes into frames, keeping their length prefixes."""
     frames = []
     while wire:
         size = 2 + int.from_bytes(wire[:2], "big")
@@ -75,7 +75,7 @@ def split_frames(wire: bytes) -> list[bytes]:
 
 
 def cut(wire: bytes, sizes: Iterable[int]) -> list[bytes]:
-    """Cut *wire* into pieces of the given sizes; what is left is the last piece."""
+    """Split *wire* into pieces of the given sizes, followed by the remainder."""
     pieces = []
     for size in sizes:
         pieces.append(wire[:size])
@@ -84,7 +84,7 @@ def cut(wire: bytes, sizes: Iterable[int]) -> list[bytes]:
 
 
 def receive_all(channel: Channel, pieces: Iterable[bytes]) -> tuple[list[ChannelEvent], str]:
-    """Feed pieces, then the end of the stream; all events, and the error's class name if any."""
+    """Feed *pieces* and end the stream. Return the events and any error's class name."""
     events: list[ChannelEvent] = []
     try:
         for piece in pieces:

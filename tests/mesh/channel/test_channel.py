@@ -126,7 +126,7 @@ def test_output_is_bounded_and_usable_again_once_taken() -> None:
     with pytest.raises(OutputFull):
         left.send(bytes(OUTPUT_BYTES_MAX - waiting))
     assert left.output_bytes == waiting
-    # What must always be possible: to say that this is the end.
+    # Closing must be possible even with a full output buffer.
     left.close("enough")
     _, events = exchange(left, right)
     count = OUTPUT_BYTES_MAX // MESSAGE_BYTES_MAX - 1
@@ -314,7 +314,7 @@ def test_ends_that_disagree_about_rekeying_fail() -> None:
 
 
 def conversation() -> tuple[bytes, bytes, list[ChannelEvent], list[ChannelEvent]]:
-    """All bytes each side sends when the other answers at once, and the events of each side."""
+    """Run a fixed conversation, and return the bytes and the events of each side."""
     left, right = make_initiator(rekey_frames=3), make_responder(rekey_frames=3)
     wires = [b"", b""]
     events: list[list[ChannelEvent]] = [[], []]

@@ -45,14 +45,14 @@ Tamper = Callable[[bytes], bytes]
 
 
 class Run(NamedTuple):
-    """What one side of a conversation saw, and the class name of its error."""
+    """The events that one side of a conversation received, and its error's class name."""
 
     events: list[ChannelEvent]
     error: str
 
 
 class Side:
-    """One end of a conversation, and what reaches it through a tamper function."""
+    """One end of a conversation, whose input passes through a tamper function."""
 
     def __init__(self, channel: Channel, tamper: Tamper) -> None:
         self.channel = channel
@@ -61,7 +61,7 @@ class Side:
         self.error = ""
 
     def act(self, call: Callable[[Channel], list[ChannelEvent] | None]) -> None:
-        """Do something with the channel, unless it failed before."""
+        """Call a channel method and record its events, unless the channel has failed."""
         if self.error:
             return
         try:
@@ -71,12 +71,12 @@ class Side:
             self.error = type(error).__name__
 
     def say(self, call: Callable[[Channel], None]) -> None:
-        """Send something, if the channel is open by now."""
+        """Call a sending method, if the channel is open."""
         if self.channel.can_send:
             self.act(call)
 
     def hear(self, other: "Side") -> None:
-        """Take what the other end has to send; a failed end sends nothing."""
+        """Receive the other end's pending output. A failed end sends nothing."""
         if not other.error:
             wire = self.tamper(other.channel.take_output())
             self.act(lambda channel: channel.receive(wire))
@@ -84,7 +84,7 @@ class Side:
 
 def converse(*, to_left: Tamper, to_right: Tamper) -> tuple[Run, Run]:
     """
-    A fixed conversation with somebody on the wire.
+    Run a fixed conversation with an attacker on the wire.
 
     Each tamper function sees every stretch of bytes, in order. A side that fails is cut off, and
     the other one then sees the end of the stream, as with a real connection.
@@ -119,7 +119,7 @@ def honest(wire: bytes) -> bytes:
 
 
 class Recorder:
-    """Lets everything through and remembers it."""
+    """A tamper function that changes nothing and records the bytes."""
 
     def __init__(self) -> None:
         self.wire = b""
@@ -130,7 +130,7 @@ class Recorder:
 
 
 class Flipper:
-    """Flips one bit at a place counted over the whole stream."""
+    """A tamper function that flips one bit, at an offset into the whole stream."""
 
     def __init__(self, bit: int) -> None:
         self.bit = bit
@@ -151,10 +151,10 @@ HANDSHAKE_TO_RIGHT = b"".join(split_frames(TO_RIGHT)[:2])
 
 def is_prefix(run: Run, whole: Run) -> bool:
     """
-    Whether what was delivered was sent, in that order, with nothing left out before it.
+    Whether the delivered events are a prefix of those in an undisturbed run.
 
-    Names of the connection are set aside, and so are pongs: a peer that waits for the rest of a
-    frame goes on sending, but answers nothing. No pong may be new.
+    Handshake hashes are ignored. Pongs are compared separately, because a peer that waits for the
+    rest of a frame keeps sending but answers no pings.
     """
 
     def plain(events: list[ChannelEvent]) -> list[object]:
@@ -309,7 +309,7 @@ def test_key_of_small_order_fails_the_handshake(key: bytes) -> None:
 
 
 def rule_breaker() -> tuple[FrameSealer, Channel]:
-    """An authenticated peer whose frames we make by hand, and the channel at the other end."""
+    """Return an authenticated peer's raw frame encrypter, and the channel that it talks to."""
     channel = make_responder()
     handshake = HandshakeState.start(
         is_initiator=True,

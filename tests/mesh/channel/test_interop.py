@@ -20,9 +20,9 @@ from tests.mesh.channel.keys import (
 
 
 def other(*, is_initiator: bool) -> Any:
-    """The package's connection with our fixed keys."""
+    """Return a `noiseprotocol` connection that uses the tests' fixed keys."""
     with warnings.catch_warnings():
-        # The package is old; what its imports are warned of is not ours to mend.
+        # The package is old, and its imports cause deprecation warnings.
         warnings.simplefilter("ignore")
         module = pytest.importorskip("noise.connection")
     peer = module.NoiseConnection.from_name(b"Noise_XX_25519_ChaChaPoly_SHA256")
@@ -36,7 +36,7 @@ def other(*, is_initiator: bool) -> Any:
     else:
         peer.set_as_responder()
     with warnings.catch_warnings():
-        # It warns of fixed ephemeral keys, rightly; here they make a failure repeatable.
+        # It rightly warns about fixed ephemeral keys; here they make failures reproducible.
         warnings.simplefilter("ignore")
         peer.start_handshake()
     return peer

@@ -1,4 +1,4 @@
-"""One voter whose log and messages a test writes down."""
+"""Helpers for testing a single Raft voter with a scripted log and messages."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from mesh.consensus import (
 from mesh.consensus.timing import ELECTION_MS_MAX
 from tests.mesh.consensus.group import A, B, C
 
-#: Later than any election time that was drawn at the start.
+#: Later than any initial election timeout.
 LATE = ELECTION_MS_MAX
 
 
 def entries(*terms: int, after: int = 0) -> tuple[Entry, ...]:
-    """Entries of these terms, whose commands tell them apart."""
+    """Return entries with these terms and distinct commands."""
     numbered = enumerate(terms, start=after + 1)
     return tuple(Entry(index, term, b"%d of term %d" % (index, term)) for index, term in numbered)
 
@@ -49,7 +49,7 @@ def voter(
 def append(
     term: int, *terms: int, after: tuple[int, int] = (0, 0), commit: int = 0, number: int = 1
 ) -> Append:
-    """A leader's entries of these terms after an entry (index, term)."""
+    """Return a leader's `Append` with entries of these terms, after (index, term)."""
     return Append(term, number, *after, entries(*terms, after=after[0]), commit)
 
 
@@ -61,13 +61,13 @@ def ask(
 
 
 def answer(effects: list[Effect]) -> RaftMessage:
-    """The one message among *effects*."""
+    """Return the only message that *effects* send."""
     (tell,) = (effect for effect in effects if isinstance(effect, SendMessage))
     return tell.message
 
 
 def told(effects: list[Effect]) -> dict[bytes, RaftMessage]:
-    """The last message to each."""
+    """Return the last message that *effects* send to each voter."""
     return {effect.to: effect.message for effect in effects if isinstance(effect, SendMessage)}
 
 
@@ -76,7 +76,7 @@ def decided(effects: list[Effect]) -> list[int]:
 
 
 def kept(effects: list[Effect]) -> list[tuple[int, int]]:
-    """Index and term of what is kept of the log."""
+    """Return (index, term) of the entries that *effects* persist."""
     logs = [effect.entries for effect in effects if isinstance(effect, PersistLog)]
     return [(entry.index, entry.term) for log in logs for entry in log]
 
@@ -86,7 +86,7 @@ def matching(term: int, index: int, *, number: int = 1) -> Appended:
 
 
 def candidate(*terms: int, voters: tuple[bytes, ...] = (A, B, C)) -> tuple[Raft, list[Effect]]:
-    """A, whose trial B has answered with yes, and what it did then."""
+    """Return voter A after it has won the PreVote, and its resulting effects."""
     raft = voter(*terms, voters=voters)
     raft.tick(LATE)
     effects: list[Effect] = []
@@ -96,7 +96,7 @@ def candidate(*terms: int, voters: tuple[bytes, ...] = (A, B, C)) -> tuple[Raft,
 
 
 def leader(*terms: int, voters: tuple[bytes, ...] = (A, B, C)) -> tuple[Raft, list[Effect]]:
-    """A, elected by as many as it needs, and what it did then."""
+    """Return voter A after a bare majority has elected it, and its resulting effects."""
     raft, effects = candidate(*terms, voters=voters)
     for other in voters[1 : len(voters) // 2 + 1]:
         effects = raft.handle(other, Vote(raft.term, True, False), LATE)

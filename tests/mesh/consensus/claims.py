@@ -1,8 +1,8 @@
 """
-Tasks that are free or held by one, as the state that voters decide; and agents that want them.
+A model state machine of task claims for Raft tests, and simulated agents that use it.
 
-Each agent notes when it asked, when it was answered, and what. A claim has a number of its own, so
-that two holders of one task are never taken for the same.
+Each agent records when it made a request, and when and how it was answered. Each claim has a unique
+number, so that two holders of one task cannot be confused.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 @frozen
 class Act:
-    """Claim, release or read a task; 0 is nobody."""
+    """A command to claim, release or read a task. Holder 0 means unclaimed."""
 
     kind: str
     task: int
@@ -27,7 +27,7 @@ class Act:
 
 
 def step(holder: int, act: Act) -> tuple[int, object]:
-    """The holder after *act*, and its answer."""
+    """Apply a command to one task, and return the new holder and the response."""
     match act.kind:
         case "claim":
             holder = holder or act.number
@@ -39,7 +39,7 @@ def step(holder: int, act: Act) -> tuple[int, object]:
 
 
 class Tasks:
-    """Who holds which task."""
+    """The model state machine: the holder of each task."""
 
     def __init__(self, holders: dict[int, int] | None = None) -> None:
         self.holders = holders or {}
@@ -63,7 +63,7 @@ class Tasks:
 
 @define
 class Call:
-    """An act, when it was asked for and answered; without an answer nobody knows."""
+    """A command with its request and response times. No response means unknown outcome."""
 
     act: Act
     asked: int
@@ -73,7 +73,7 @@ class Call:
 
 
 class Agents:
-    """Some who claim tasks at whichever node they reach, and give back what they got."""
+    """Simulated agents that claim tasks through any voter, and release them again."""
 
     PATIENCE = 300_000
 
@@ -96,7 +96,7 @@ class Agents:
             kind = random.choice(("claim", "claim", "read"))
             act = Act(kind, random.randrange(self._tasks), len(self.calls) + 1)
         machines = self.world.machines
-        # Who leads, and who only believes so, is asked more often than others.
+        # Prefer nodes that consider themselves leaders, including stale ones.
         leading = [m for m in machines if m.raft is not None and m.raft.is_leader]
         machine = random.choice(random.choice((machines, leading or machines)))
         if machine.raft is None or machine.asleep_until > self.world.now:
@@ -137,6 +137,6 @@ class Agents:
 
     def _give_up(self, call: Call) -> None:
         if call.answered is None:
-            # It may still be decided: the call stays open.
+            # It may still commit, so the outcome stays unknown.
             call.answered = -1
             self._later(None)

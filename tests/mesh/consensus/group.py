@@ -1,4 +1,4 @@
-"""Voters beside each other, whose messages a test carries by hand or lets flow."""
+"""An in-process Raft group whose messages a test can deliver, drop or partition."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ A, B, C, D, E = b"a", b"b", b"c", b"d", b"e"
 
 
 def begin(*voters: bytes) -> Saved:
-    """What the voters of a new group have on disk."""
+    """Return the initial stored state of a new group's voters."""
     return Saved(snapshot=Snapshot(0, 0, voters, b""))
 
 
 @define
 class Disk:
-    """What was kept, as the effects say."""
+    """A voter's stored state, updated from its persist effects."""
 
     saved: Saved
 
@@ -50,7 +50,7 @@ class Disk:
 
 @define
 class Node:
-    """One machine, its disk, and what has come of its effects."""
+    """One voter, its disk, and the commands and snapshots that it has applied."""
 
     own: bytes
     disk: Disk
@@ -60,16 +60,16 @@ class Node:
 
 
 class Group:
-    """Nodes in one room: every message takes a millisecond, unless it is between parted ones."""
+    """A Raft group in which every message takes 1 ms, unless a partition drops it."""
 
-    #: A mistake that can be planted.
+    #: Set to False to seed a bug.
     keeps_votes = True
 
     def __init__(self, *voters: bytes) -> None:
         self.now = 0
         self.nodes: dict[bytes, Node] = {}
         self.parted: set[bytes] = set()
-        #: What else is lost on the way.
+        #: Selects further messages to drop.
         self.is_lost: Callable[[bytes, SendMessage], bool] = lambda _sender, _tell: False
         self.said: list[tuple[bytes, SendMessage]] = []
         self._flying: list[tuple[bytes, SendMessage]] = []
@@ -103,7 +103,7 @@ class Group:
         self.do(own, self[own].handle(sender, message, self.now))
 
     def run(self, ms: int) -> None:
-        """Let so much time pass."""
+        """Advance the clock by *ms*, delivering messages and running timers."""
         for _ in range(ms):
             self.now += 1
             self._carry()
@@ -120,7 +120,7 @@ class Group:
                 self.hear(tell.to, sender, tell.message)
 
     def lead(self, own: bytes) -> bool:
-        """Let *own* ask for votes, while the time of the others stands still."""
+        """Run an election for *own* while the other voters' timers are paused."""
         for _ in range(5):
             self.now = max(self.now, self[own].deadline)
             self.do(own, self[own].tick(self.now))

@@ -1,4 +1,4 @@
-"""One history: agents claim tasks amid a seed's worth of trouble; then rest, and a look back."""
+"""One random Raft history: agents claim tasks under faults, then the results are checked."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from tests.mesh.consensus.linear import impossible
 from tests.mesh.consensus.world import MS, Machine, Weather, World
 
 TROUBLE_MS = 8_000
-#: Within this time of rest a leader is found, and everybody has the log.
+#: Time without faults in which a leader must be elected and all logs must converge.
 REST_MS = 8_000
 
 
 @frozen
 class Result:
-    """What one history was like."""
+    """Statistics of one random history."""
 
     decided: int
     answered: int
@@ -28,15 +28,15 @@ class Result:
 
 
 class Trouble:
-    """What befalls the machines, one strike after the other."""
+    """Injects random faults into the voters, one after another."""
 
     def __init__(self, world: World) -> None:
         self._world = world
-        #: A majority of the disks must stay.
+        #: A majority of the disks must survive.
         self._spare = (len(world.machines) - 1) // 2
         self.strikes: dict[str, int] = {}
         self.is_over = False
-        #: Some mistakes show only where one strike has time to have an effect.
+        #: Some bugs appear only if a fault has time to take effect.
         self._pause = world.random.choice((400, 1000, 2000)) * MS
         self._kinds: dict[str, Callable[[Machine], None]] = {
             "crash": self._crash,
@@ -93,7 +93,7 @@ class Trouble:
         self._cut_off(cuts)
 
     def _leave_alone(self, machine: Machine) -> None:
-        """Cut it off; on a slow machine it goes on to believe that it leads for a while."""
+        """Isolate a voter. With a slow clock, it keeps acting as the leader for a while."""
         self._cut(machine, both=True)
         self._world.turn_clock(machine, self._world.random.choice((1, 0.2)))
 
@@ -108,7 +108,7 @@ class Trouble:
         self._world.after(self._while(), lambda: self._world.cuts.difference_update(cuts))
 
     def _sleep(self, machine: Machine) -> None:
-        """Stand still. Linux does not count that time, others do."""
+        """Suspend a machine. Its monotonic clock may stop, as on Linux, or keep running."""
         machine.asleep_until = self._world.now + self._while()
         if self._world.random.random() < 0.5:
             self._world.turn_clock(machine, 0)
@@ -137,12 +137,11 @@ class Trouble:
 
 def run(seed: int) -> Result:
     """
-    Run one history.
+    Run one random history and check Raft's invariants and linearizability.
 
-    Raises:
-        AssertionError: A promise was broken. Which one, when, and by which seed is said.
+    An AssertionError names the violated invariant, the time and the seed.
     """
-    # Those who are behind get entries or a snapshot, by how much of the log is still there.
+    # The retention limit decides whether lagging followers get entries or a snapshot.
     behind = (0, 500, log.RETAINED_BYTES_MAX)[seed % 3]
     with patch.object(log, "RETAINED_BYTES_MAX", behind):
         return _run(World(seed, voters=5 if seed % 4 == 0 else 3), seed)
@@ -167,7 +166,7 @@ def _run(world: World, seed: int) -> Result:
 
 
 def _rest(world: World, agents: Agents) -> None:
-    """Heal everything; then what was asked must be decided, by everybody."""
+    """Remove all faults, and check that every voter commits the outstanding requests."""
     world.cuts.clear()
     world.weather = Weather(loss=0, doubling=0, delay=MS, straggling=0, fsync=MS)
     for machine in world.machines:

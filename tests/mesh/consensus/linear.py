@@ -1,11 +1,11 @@
 """
-Whether what agents were told could have come from one place that does one thing at a time.
+A linearizability checker for the responses that agents received.
 
-Each task is looked at by itself: if each of them could, all together could (locality).
+Each task is checked separately: a history is linearizable if that of every task is (locality).
 
 Source: Wing, Gong: Testing and Verifying Concurrent Objects, 1993; Lowe: Testing for
-Linearizability, 2017 (what was seen before is not tried again); Herlihy, Wing: Linearizability: A
-Correctness Condition for Concurrent Objects, 1990 (locality).
+    Linearizability, 2017 (memoization of visited states); Herlihy, Wing: Linearizability: A
+    Correctness Condition for Concurrent Objects, 1990 (locality).
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from collections.abc import Iterable
 
 from tests.mesh.consensus.claims import Act, Call, step
 
-#: Orders that are looked at for one task. A history that needs more is too dense to say anything.
+#: Search states per task. A history that needs more is too concurrent to check.
 STATES_MAX = 500_000
 
 
 def impossible(calls: Iterable[Call]) -> list[list[Call]]:
-    """The tasks whose answers no order of the calls explains."""
+    """Return the calls of each task whose history is not linearizable."""
     by_task: dict[int, list[Call]] = defaultdict(list)
     for call in calls:
         if not call.is_void:
@@ -29,17 +29,17 @@ def impossible(calls: Iterable[Call]) -> list[list[Call]]:
 
 
 def is_linear(calls: list[Call]) -> bool:
-    """Whether an order explains the calls of one task; each happened while it was open."""
+    """Whether one task's calls have a sequential order that respects their timing."""
     known = [call for call in calls if call.answered is not None and call.answered >= 0]
     seen = {call.answer for call in known} | {c.act.number for c in calls if c.act.kind != "claim"}
-    # What nobody knows of matters only if somebody met its effect.
+    # A call with an unknown outcome matters only if another call observed its effect.
     open_ = [c for c in calls if c not in known and c.act.kind != "read" and c.act.number in seen]
     ordered = sorted(known, key=lambda call: call.asked) + open_
     return _search(ordered, len(known))
 
 
 def _search(calls: list[Call], known: int) -> bool:
-    """Depth first; *known* of the calls have an answer, and stand first."""
+    """Search depth first for a valid order. The first *known* calls have a response."""
     waiting = [(0, 0)]
     tried = {(0, 0)}
     while waiting:
@@ -47,7 +47,7 @@ def _search(calls: list[Call], known: int) -> bool:
         left = [n for n in range(known) if not done >> n & 1]
         if not left:
             return True
-        # Whatever was asked after another call was answered comes after that one.
+        # A call that starts after another has returned must be ordered after it.
         end = min(calls[n].answered or 0 for n in left)
         for n in (*range(known, len(calls)), *reversed(left)):
             call = calls[n]
@@ -66,9 +66,9 @@ def _search(calls: list[Call], known: int) -> bool:
 
 def told(*lines: str) -> list[Call]:
     """
-    Calls written as they are read: `claim 1 from 0 to 5: 1`.
+    Parse calls written as `claim 1 from 0 to 5: 1`.
 
-    Without an answer nobody knows what became of it: `claim 1 from 0`.
+    A call without a response, such as `claim 1 from 0`, has an unknown outcome.
     """
     calls = []
     for line in lines:

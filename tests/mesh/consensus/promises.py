@@ -1,4 +1,4 @@
-"""The four promises of Raft's figure 3, looked at whenever something happens."""
+"""The four safety properties of the Raft paper's figure 3, checked after every event."""
 
 from __future__ import annotations
 
@@ -6,24 +6,24 @@ from mesh.consensus import Effect, Entry, PersistLog, Raft, Saved, Snapshot
 
 
 class Promises:
-    """What all nodes together have done so far."""
+    """Records what all voters have done, and asserts Raft's safety properties."""
 
     def __init__(self) -> None:
         self.leaders: dict[int, bytes] = {}
         self.decisions: dict[int, Entry] = {}
-        #: In which term each was decided at the latest.
+        #: The earliest term in which each entry was seen to commit.
         self._terms: dict[int, int] = {}
         self.states: dict[int, bytes] = {}
-        #: Of each entry that is on a disk: what it says, and the term of the one before it.
+        #: For each persisted (index, term): the entry, and the term of its predecessor.
         self._logs: dict[tuple[int, int], tuple[Entry, int]] = {}
 
     def stepped(self, key: bytes, raft: Raft) -> None:
-        """Election safety, and leader completeness for a leader that is new."""
+        """Check election safety, and leader completeness for a new leader."""
         if not raft.is_leader:
             return
         if raft.term not in self.leaders:
             self.leaders[raft.term] = key
-            # Who slept may be elected for a term that is over: it need not know what came later.
+            # A suspended voter may win an obsolete term, and need not have later entries.
             for entry in self.decisions.values():
                 if self._terms[entry.index] <= raft.term:
                     self._complete(raft, entry)
@@ -35,7 +35,7 @@ class Promises:
         assert is_there, f"the leader of term {raft.term} lacks {entry}"
 
     def kept(self, saved: Saved, effect: Effect) -> None:
-        """Log matching: equal index and term, equal entry, and an equal one before it."""
+        """Check log matching: equal index and term imply equal entries and predecessors."""
         if not isinstance(effect, PersistLog):
             return
         terms = {entry.index: entry.term for entry in saved.entries}
@@ -48,7 +48,7 @@ class Promises:
             assert known == seen, f"two logs differ at or before {entry}"
 
     def decided(self, entry: Entry, term: int, state: bytes, leading: list[Raft]) -> None:
-        """State-machine safety, and completeness of the leaders since."""
+        """Check state machine safety, and that the leaders of later terms have the entry."""
         known = self.decisions.setdefault(entry.index, entry)
         self._terms[entry.index] = min(term, self._terms.get(entry.index, term))
         assert known == entry, f"{known} and {entry} are both decided"

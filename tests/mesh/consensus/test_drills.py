@@ -17,7 +17,7 @@ from tests.mesh.consensus.linear import is_linear
 
 
 class Desk:
-    """Where agents claim the one task, at a node of their choice."""
+    """Claims a single task through chosen voters, and records the responses."""
 
     def __init__(self, group: Group) -> None:
         self.group = group
@@ -36,7 +36,7 @@ class Desk:
         self._claims.append((call, node, index, command))
 
     def wait(self, ms: int) -> None:
-        """Let time pass, and agents hear what is decided where they asked."""
+        """Advance the clock, and answer the claims that their voters have committed."""
         for _ in range(ms):
             self.group.run(1)
             for call, node, index, command in self._claims:
@@ -56,7 +56,7 @@ def votes_not_kept(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def twice_in_a_term(desk: Desk) -> None:
-    """B votes for A, starts again, and is asked by C in the same term."""
+    """B votes for A, restarts, and gets a vote request from C in the same term."""
     group = desk.group
     group.is_lost = lambda sender, tell: C in {sender, tell.to} or isinstance(tell.message, Append)
     group.lead(A)
@@ -78,11 +78,11 @@ def earlier_terms_counted(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def figure_8(desk: Desk) -> None:
-    """The paper's figure 8: an entry of an early term is on a majority, and is lost."""
+    """The Raft paper's figure 8: an old term's entry is on a majority, yet is overwritten."""
     group = desk.group
     group.lead(A)
     group.is_lost = lambda _sender, tell: tell.to in {C, D, E}
-    # So large that it goes alone, without the first entry of the next term.
+    # Large enough to be sent alone, without the first entry of the next term.
     desk.claim(A, size=APPEND_BYTES_MAX)
     desk.wait(2)
     group.start(A)

@@ -37,7 +37,7 @@ from tests.mesh.consensus.alone import (
 )
 from tests.mesh.consensus.group import A, B, C, D, E
 
-# State: term, vote and log are kept before anything is answered.
+# State: term, vote and log are persisted before any response.
 
 
 def test_vote_is_persisted_before_it_is_sent() -> None:
@@ -259,7 +259,7 @@ def test_6_log_with_the_snapshots_last_entry_is_kept() -> None:
 def test_7_and_8_conflicting_log_is_discarded_and_state_is_reset() -> None:
     raft = voter(1, 1, 1, 1)
     effects = raft.handle(B, install(2, b"state"), 0)
-    # Also if the machine stops in between, nothing false is left on disk.
+    # A crash between these effects leaves no conflicting entry on disk.
     assert effects[1] == PersistLog((Entry(3, 0, b""),))
     assert effects[2:4] == [PersistSnapshot(STATE), Restored(STATE)]
     assert (raft._log.last, raft.commit) == (3, 3)

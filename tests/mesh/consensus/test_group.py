@@ -54,7 +54,7 @@ def test_failed_leader_is_replaced_without_losing_commits() -> None:
 
 
 def away(group: Group) -> None:
-    """C misses ten decisions, and a snapshot stands for some of them."""
+    """Partition C while ten commands commit and some are compacted, then reconnect it."""
     group.lead(A)
     group.run(BEAT_MS)
     group.parted = {C}

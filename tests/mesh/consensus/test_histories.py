@@ -10,7 +10,7 @@ from tests.mesh.consensus.histories import run
 
 #: Histories of one quick run: a few seconds.
 SEEDS = 6
-#: Kinds of trouble; a hundred histories meet all of them.
+#: The number of fault kinds. A hundred histories include all of them.
 KINDS = 12
 
 
@@ -22,7 +22,7 @@ def first() -> int:
 @pytest.mark.parametrize("number", range(SEEDS))
 def test_random_history_satisfies_all_invariants(number: int) -> None:
     result = run(first() + number)
-    # At rest alone more than that is asked.
+    # The fault-free phase alone makes more requests than this.
     assert result.decided > 50 and result.answered > 50
 
 

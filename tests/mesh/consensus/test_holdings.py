@@ -15,7 +15,7 @@ LOT, TASK = b"l" * 16, b"t" * 16
 
 
 def claim(who: str, number: int, **more: Any) -> Claim:
-    """Of the session behind the colon of the node before it."""
+    """Return a claim by *who*, given as "NODE" or "NODE:SESSION"."""
     node, _, session = who.partition(":")
     return Claim(LOT, TASK, node.encode() * 32, session.encode(), number, **more)
 
@@ -34,7 +34,7 @@ def test_repeated_claim_is_idempotent_and_stale_release_is_ignored() -> None:
     group.apply(1, claim("a", 10))
     again = group.apply(2, claim("a", 11))
     assert again is not None and again.index == 1
-    # What was sent before it, and comes later.
+    # Delayed messages that were sent earlier.
     assert group.apply(3, claim("a", 10)) is None
     assert group.apply(4, claim("a", 10, wants=False)) is None
     held = group.apply(5, claim("b", 1))
@@ -56,7 +56,7 @@ def test_sessions_of_a_node_take_turns() -> None:
     group.apply(1, claim("a:x", 10))
     held = group.apply(2, claim("a:y", 11))
     assert held is not None and held.session == b"x"
-    # The node has started anew, and nobody there holds it.
+    # The node has restarted, and none of its sessions holds the task.
     taken = group.apply(3, claim("a:y", 12, is_alone=True))
     assert taken is not None and (taken.index, taken.session) == (3, b"y")
     late = group.apply(4, claim("a:x", 11, is_alone=True))

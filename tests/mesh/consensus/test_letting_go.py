@@ -43,7 +43,7 @@ def test_claimant_of_a_seemingly_finished_task_may_have_seen_it_reopened(
     held = ExclusiveClaim(LOT, task, 1, bob.author, b"", 1)
     assert replica.store.course(task).claims and replica.store.course(task).holder is None
     assert not machines._is_over(replica, held)
-    # It comes last, whether Bob had seen it or not.
+    # This write arrives last, whether or not Bob had seen it.
     free = put(task, "status", "pending", ns=NS_WORK)
     stage.node.receive([carl.data(free, hlc=stamp + opened)])
     assert (replica.store.course(task).holder is None) == is_over

@@ -54,7 +54,7 @@ def test_non_linearizable_history_is_detected(name: str) -> None:
 
 
 def naive(calls: list[Call]) -> bool:
-    """The definition: some of the open calls, and all orders."""
+    """Check linearizability by brute force: all subsets of unanswered calls, all orders."""
     known = [call for call in calls if call.answered is not None]
     lost = [call for call in calls if call.answered is None]
     for chosen in range(1 << len(lost)):

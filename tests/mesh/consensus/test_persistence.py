@@ -19,7 +19,7 @@ def test_persisted_state_is_reloaded() -> None:
         for record in kept.records(effect):
             disk[record.key] = record.value
     saved = Saved(term=3, vote=VOTERS[1], snapshot=snapshot, entries=entries[2:])
-    # Before the commit, and after a start.
+    # Both before the commit and after a restart.
     assert kept.load(lambda _: None, VOTERS) == saved
     assert GroupStorage("voting:x").load(disk.get, VOTERS) == saved
 

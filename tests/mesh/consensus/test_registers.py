@@ -56,7 +56,7 @@ def test_retry_gets_the_same_result_after_later_writes() -> None:
         again = fields.apply(100 + index, change("a", 1, 0, is_again=True))
         assert again is not None and again.is_applied and again.current.index == index
     fields.apply(CHANGE_IDS_MAX + 1, change("b", CHANGE_IDS_MAX + 1, CHANGE_IDS_MAX))
-    # Nobody can tell any more, so nobody says that it was not made.
+    # The outcome is now unknown, so it must not be reported as a failure.
     assert fields.apply(200, change("a", 1, 0, is_again=True)) is None
     late = fields.apply(201, change("c", 1, 0))
     assert late is not None and not late.is_applied
@@ -72,7 +72,7 @@ def test_logged_value_frees_capacity_and_is_still_compared() -> None:
     assert fields.apply(9, change("b", 2, 0)) is None, "he has not seen the last one"
     made = fields.apply(10, change("b", 3, 7))
     assert made is not None and made.is_applied and not fields.evicted
-    # Of one that is long forgotten the log is asked, by who proposes the change.
+    # For a field that was evicted long ago, the proposer consults the mesh's log.
     fields = Registers()
     assert fields.apply(11, change("a", 1, 3, is_last=False)) is None
     assert fields.apply(12, change("a", 1, 3)) is not None

@@ -12,7 +12,7 @@ LOT, OTHER = b"l" * 16, b"m" * 16
 
 
 def lose(room: Room, kind: type) -> None:
-    """Nobody hears any such thing that is on its way."""
+    """Drop all in-flight messages of this class."""
     for at, (sender, to, ballot) in enumerate(room.flying):
         heard = tuple(said for said in ballot.messages if not isinstance(said, kind))
         room.flying[at] = sender, to, VoterBatch(ballot.voters, heard)
@@ -24,7 +24,7 @@ def test_decision_takes_one_round_plus_a_round_trip_to_the_leader() -> None:
     room.answer(3, voters)
     leader = room.leader(voters)
     assert room.answer(leader, voters, OTHER) == 2
-    # Who has asked before knows whom to ask.
+    # A previous requester already knows the leader.
     assert room.answer(3, voters, b"o" * 16) == 4
 
 
@@ -38,18 +38,18 @@ def test_permit_is_valid_and_issued_on_commit() -> None:
     voters = room.voters(0, 1, 2)
     room.answer(0, voters)
     leader = room.leader(voters)
-    # No beat is under way.
+    # Wait until no heartbeat is in flight.
     room.run(10)
     request = room.ask(leader, voters, OTHER)
     room.run(1)
-    # All others have kept it and signed what it comes to; their word that they have is lost.
+    # The followers have persisted and signed it, but their acknowledgements are lost.
     lose(room, Appended)
     assert [type(said) for _, _, ballot in room.flying for said in ballot.messages] == [
         OutcomeSignature
     ] * 2
     room.run(2)
     assert request not in room.nodes[leader].replies, "nobody knows yet that it is decided"
-    room.run(100)  # The next beat is answered.
+    room.run(100)  # The next heartbeat is acknowledged.
     permit = room.nodes[leader].replies[request].value
     assert isinstance(permit, bytes)
     group = Voters(OTHER, voters).encode()
@@ -65,7 +65,7 @@ def test_request_repeated_in_flight_is_decided_once() -> None:
     request = room.ask(asker, voters, OTHER)
     room.said.clear()
     for _ in range(250):
-        # Disks that are busy for a while.
+        # Simulate slow disks.
         room.run(1)
         lose(room, Appended)
     room.run(250)
@@ -81,7 +81,7 @@ def test_request_repeated_in_flight_is_decided_once() -> None:
 
 
 def test_requester_connects_to_the_leader() -> None:
-    # Each of four askers is linked with one voter, or with none.
+    # Each of four requesters is linked to at most two voters.
     apart = frozenset({(0, 3), (1, 3), (2, 3), (0, 4), (1, 4), (0, 5), (2, 5), (1, 6), (2, 6)})
     room = Room.of(7, apart=apart)
     voters = room.voters(0, 1, 2)
@@ -156,7 +156,7 @@ def test_only_voters_may_relay_for_others() -> None:
     leader = room.leader(voters)
     ask = ClaimRequest(1, OTHER, b"n" * 16, b"", is_alone=True)
     for to in range(3):
-        # Node 3 says that node 4 wants it.
+        # Node 3 forwards a request in the name of node 4.
         passed = room.nodes[4].voting.router.wrap(room.key(leader), ask)
         room.do(to, room.nodes[to].voting.handle(3, VoterBatch(voters, (passed,)), room.now))
     room.run(20)

@@ -1,4 +1,4 @@
-"""Nodes that ask voters, and are some, in one room: what they say takes a ms, as their disks do."""
+"""An in-process cluster of voters and requesters, in which each message takes 1 ms."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from mesh.core.inputs import Decide, Now
 from mesh.core.ports import Peer
 from mesh.core.records import PutMeta
 
-#: Until a link is open.
+#: Time to open a link.
 DIAL_MS = 20
 
 
 @define
 class Node:
-    """One of them; the number of each of its links is that of the other node."""
+    """One node of the cluster. Each link has the number of the node at its other end."""
 
     voting: Voting
     disk: dict[str, bytes]
@@ -32,22 +32,22 @@ class Node:
 
 @define
 class Room:
-    """All of them, and the messages that are under way."""
+    """All nodes of the cluster, and the messages in flight."""
 
     now_ms: int = 0
     nodes: list[Node] = field(factory=list)
     #: Messages that arrive in the next ms, by sender and receiver.
     flying: list[tuple[int, int, VoterBatch]] = field(factory=list)
-    #: All that was ever said.
+    #: All messages delivered so far.
     said: list[tuple[int, int, VoterBatch]] = field(factory=list)
     asked: int = 0
-    #: Links that are being opened, and when they are; and pairs that cannot have one.
+    #: When each dialled link will open, and the pairs that cannot connect.
     dialled: dict[tuple[int, int], int] = field(factory=dict)
     cut: set[tuple[int, int]] = field(factory=set)
 
     @classmethod
     def of(cls, count: int, *, apart: frozenset[tuple[int, int]] = frozenset()) -> Room:
-        """So many nodes, linked with each other but for the pairs *apart*, the lesser one first."""
+        """Create *count* nodes, all linked except the pairs *apart* (lower number first)."""
         room = cls()
         room.nodes = [room.started(number, {}) for number in range(count)]
         for one in range(count):
@@ -57,7 +57,7 @@ class Room:
         return room
 
     def started(self, number: int, disk: dict[str, bytes]) -> Node:
-        """What its disk makes of a node."""
+        """Create a node from its stored state."""
         signer = SeedSigner(bytes([number + 1]) * 32)
         log = MeshLog(
             lambda _: False, lambda *_: True, lambda _: True, lambda *_: True, lambda _: 0
@@ -67,7 +67,7 @@ class Room:
         return Node(Voting(signer, log, disk.get, encode, Random(number), reach), disk)
 
     def restart(self, number: int) -> None:
-        """Start one again that was cut off."""
+        """Restart a partitioned node and reconnect it."""
         self.cut = {pair for pair in self.cut if number not in pair}
         self.nodes[number] = self.started(number, self.nodes[number].disk)
         for other in range(len(self.nodes)):
@@ -86,11 +86,11 @@ class Room:
         return tuple(sorted(map(self.key, numbers)))
 
     def link(self, one: int, other: int) -> None:
-        """*one* may speak to *other*."""
+        """Open a link in one direction, from *one* to *other*."""
         self.do(one, self.nodes[one].voting.ready(other, Peer(self.key(other), 0, ()), self.now))
 
     def reach(self, one: int, key: bytes, _now: Now) -> list[Effect]:
-        """As a node dials whom it needs."""
+        """Dial the node *key*, as a real node does when it needs a link."""
         other = next(n for n in range(len(self.nodes)) if self.key(n) == key)
         pair = min(one, other), max(one, other)
         if other != one and other not in self.nodes[one].voting.links and pair not in self.cut:
@@ -98,7 +98,7 @@ class Room:
         return []
 
     def part(self, *number: int) -> None:
-        """Cut these off from all others."""
+        """Partition these nodes from all others."""
         for one in number:
             for other in range(len(self.nodes)):
                 self.cut.add((min(one, other), max(one, other)))
@@ -117,7 +117,7 @@ class Room:
                     node.replies[effect.request] = effect
 
     def ask(self, number: int, voters: tuple[bytes, ...], lot: bytes = b"l" * 16) -> int:
-        """Node *number* wants a task; the number of its request."""
+        """Request a task from node *number*, and return the request's id."""
         self.asked += 1
         item = Decide(self.asked, voters, lot, b"n" * 16, b"", is_alone=True)
         self.do(number, self.nodes[number].voting.decide(item, self.now))
@@ -141,7 +141,7 @@ class Room:
                     self.do(number, node.voting.tick(self.now))
 
     def answer(self, number: int, voters: tuple[bytes, ...], lot: bytes = b"l" * 16) -> int:
-        """How many ms node *number* waits for what it wants."""
+        """Request a task from node *number*, and return the latency in ms."""
         request, began_ms = self.ask(number, voters, lot), self.now_ms
         while request not in self.nodes[number].replies:
             self.run(1)
@@ -150,7 +150,7 @@ class Room:
         return self.now_ms - began_ms
 
     def leader(self, voters: tuple[bytes, ...]) -> int:
-        """The number of the node that leads them."""
+        """Return the number of the node that leads these voters."""
         groups = ((n, node.voting.groups.get(voters)) for n, node in enumerate(self.nodes))
         (found,) = (n for n, group in groups if group is not None and group.raft.is_leader)
         return found

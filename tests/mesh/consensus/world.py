@@ -1,8 +1,8 @@
 """
-Voters in virtual time, with everything that can befall them, and a watch over Raft's promises.
+A Raft simulator in virtual time, with fault injection and invariant checks.
 
-Effects happen in their order, and those that keep something take a while: a machine that stops in
-between has lost what was not kept, and has not said what would have followed.
+Effects run in order, and persisting takes time. A machine that crashes in between loses the
+unpersisted state and does not send the messages that would have followed.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ from tests.mesh.consensus.group import Disk, begin
 from tests.mesh.consensus.promises import Promises
 
 MS = 1000
-#: A state is made of the log after so many entries.
+#: Entries between two snapshots.
 COMPACTED_AFTER = 25
 
 
 @frozen
 class Weather:
-    """What the network and the disks of one history are like; times in µs."""
+    """The network and disk conditions of one history. Times are in µs."""
 
     loss: float
     doubling: float
@@ -58,11 +58,11 @@ class Weather:
 
 @define(eq=False)
 class Machine:
-    """A node: its key lasts as long as its disk."""
+    """A simulated voter. It keeps its key for as long as it keeps its disk."""
 
     key: bytes
     disk: Disk
-    #: Its clock showed so much at that time, and goes so fast since.
+    #: The clock's reading at `set_at`, and its rate since then.
     clock_ms: float
     set_at: int
     rate: float = 1
@@ -72,17 +72,17 @@ class Machine:
     #: Effects that wait for the disk.
     queue: deque[Effect] = field(factory=deque)
     is_keeping: bool = False
-    #: What is under way ends with the life in which it began.
+    #: Incremented by each crash, which cancels pending callbacks.
     life: int = 0
     wakes_at: int | None = None
-    #: Until when it stands still, as a laptop with its lid closed.
+    #: The end of a suspension, as of a laptop with its lid closed.
     asleep_until: int = 0
-    #: Who waits for the decision at an index.
+    #: Callbacks that wait for an index to commit.
     waiting: dict[int, tuple[bytes, Callable[[object], None]]] = field(factory=dict)
 
 
 class World:
-    """All machines, the messages between them, and time."""
+    """The simulated voters, their network and the virtual clock."""
 
     def __init__(self, seed: int, *, voters: int = 3) -> None:
         self.random = Random(seed)
@@ -90,7 +90,7 @@ class World:
         self.weather = Weather.draw(self.random)
         self.promises = Promises()
         self.machines: list[Machine] = []
-        #: Pairs of which the first is not heard by the second.
+        #: (sender, receiver) pairs whose messages are dropped.
         self.cuts: set[tuple[bytes, bytes]] = set()
         self._heap: list[tuple[int, int, Callable[[], None]]] = []
         self._count = 0
@@ -118,7 +118,7 @@ class World:
         return int(machine.clock_ms + (self.now - machine.set_at) * machine.rate / MS)
 
     def turn_clock(self, machine: Machine, rate: float) -> None:
-        """From now on the machine's clock goes at this rate, or stands still."""
+        """Set the rate of a machine's clock. A rate of 0 stops it."""
         machine.clock_ms += (self.now - machine.set_at) * machine.rate / MS
         machine.set_at, machine.rate = self.now, rate
         machine.wakes_at = None
@@ -137,7 +137,7 @@ class World:
         return machine
 
     def start(self, machine: Machine) -> None:
-        """Start from what is on disk."""
+        """Start a machine from its stored state."""
         if machine.raft is not None:
             return
         saved = machine.disk.saved
@@ -149,7 +149,7 @@ class World:
         self._wake_later(machine)
 
     def crash(self, machine: Machine) -> None:
-        """Lose everything but the disk; what was being written may be there or not."""
+        """Crash a machine. Only its disk survives, with or without the write in progress."""
         if machine.is_keeping and self.random.random() < 0.5:
             self._keep(machine, machine.queue[0])
         machine.raft = None
@@ -159,7 +159,7 @@ class World:
         machine.waiting.clear()
 
     def lose(self, machine: Machine) -> None:
-        """The disk is gone, too: whatever comes in its place is somebody else, and has no vote."""
+        """Destroy a machine and its disk. A replacement would have a new key and no vote."""
         self.crash(machine)
         self.machines.remove(machine)
 
@@ -235,7 +235,7 @@ class World:
                 machine.tasks = Tasks.decode(snapshot.state)
                 machine.applied = snapshot.index
                 self.promises.restored(snapshot)
-                # What became of them is not known here any more.
+                # The outcome of these requests is no longer known here.
                 for index in [i for i in machine.waiting if i <= snapshot.index]:
                     del machine.waiting[index]
 

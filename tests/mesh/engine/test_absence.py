@@ -23,9 +23,9 @@ from tests.mesh.swarm.scenes import pair
 from tests.mesh.swarm.world import World
 
 FEW, MANY = 1_000, 10_000
-#: Between two writes of one agent: ten thousand of them take six days.
+#: Time between one agent's writes: ten thousand take six days.
 PAUSE_MS = 52_000
-#: Everything that is sent, beside the entries that are missing.
+#: Limit on all bytes sent, relative to the bytes of the missing entries.
 BYTES_FACTOR = 1.2
 ROUND_TRIPS_MAX = 2.0
 ONE_WAY_MS = 50
@@ -35,12 +35,12 @@ REPAIR_MS = 600_000
 
 @define
 class Meter:
-    """What goes over the wire of a world, and when."""
+    """Measures the traffic of a simulated mesh and its timing."""
 
     world: World
     sent_bytes: int = 0
     entries_bytes: int = 0
-    #: The most that was under way to one host at once.
+    #: The most bytes in flight to one host at once.
     most_under_way: int = 0
     most_deferred: int = 0
     hello_ms: dict[str, int] = field(factory=dict)
@@ -76,13 +76,13 @@ class Meter:
             self.most_deferred = max(self.most_deferred, len(deferred))
 
     def round_trips(self, name: str) -> float:
-        """Round trips from when the hellos had arrived until entries arrived at a host."""
+        """Count the round trips between the hellos and the first entries that a host got."""
         ready_ms = max(self.hello_ms.values()) + ONE_WAY_MS
         return (self.data_ms[name] - ready_ms) / (2 * ONE_WAY_MS)
 
 
 def apart(count: int, monkeypatch: pytest.MonkeyPatch) -> tuple[World, Meter, int]:
-    """Ann and Bob, parted, after so many writes of each: and how many bytes each lacks in all."""
+    """Partition two hosts that then each write *count* times; also return the bytes unsynced."""
     monkeypatch.setattr("tests.mesh.swarm.world.LATENCY_MS", (ONE_WAY_MS, ONE_WAY_MS))
     world, ann, bob, node = pair()
     world.partition(["ann"], ["bob"])
@@ -160,7 +160,7 @@ def _broken_reunion(count: int, window: int, monkeypatch: pytest.MonkeyPatch) ->
     assert all(later > before for before, later in pairwise(held)), "it goes on where it was"
     again = meter.entries_bytes - missing
     print(f"{CUTS} cuts: {again:,} bytes of entries sent again, a window is {window:,}")
-    # A cut may lose the window that was under way, in each direction.
+    # A disconnect may lose the window in flight, in each direction.
     assert again <= 2 * CUTS * window
     assert meter.sent_bytes <= BYTES_FACTOR * (missing + again)
     assert meter.most_deferred == 0

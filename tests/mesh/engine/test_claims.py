@@ -27,7 +27,7 @@ def course(host: Host, node: bytes) -> TaskState:
 
 
 def claims(host: Host, node: bytes) -> dict[str, str]:
-    """What the claims of two hosts have come to."""
+    """Return the outcomes of this host's claim on a task and of the other host's."""
     found = course(host, node)
     return {
         "own" if author == host.signer.public else "other": found.fates[claim.at]
@@ -108,7 +108,7 @@ def test_claim_that_ended_by_itself_is_not_released(end: Callable[[bytes], Write
 
 
 def test_lost_claim_never_becomes_valid_again() -> None:
-    """An earlier release that comes later would give the task back to who was taken over."""
+    """A delayed earlier release must not return the task to the superseded holder."""
     world, ann, bob, node = pair()
     ann.write(ClaimTask(node, LEASE_MS))
     check.converges(world)
@@ -151,13 +151,13 @@ def test_task_state_survives_a_restart(least: int) -> None:
     ann.start()
     after = course(ann, node)
     assert after is not before
-    # The last step had no id yet when it was taken.
+    # The last step had no id yet when it was applied.
     assert evolve(after, order=before.order, last=before.last) == before
     assert before.status == "completed"
 
 
 def test_home_writes_nothing_until_its_log_is_writable() -> None:
-    """A copy that was put back would fork its log."""
+    """A home that was restored from a copy would fork its log by writing."""
     _, ann, _, node = apart()
     ann.write(ClaimTask(node, LEASE_MS))
     ann.die()

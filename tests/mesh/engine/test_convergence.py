@@ -23,7 +23,7 @@ def test_random_histories_converge_and_lose_nothing(seed: int) -> None:
 
 
 class Histories(RuleBasedStateMachine):
-    """The same acts, chosen by hypothesis, so that a failure is made small."""
+    """The same random actions, chosen by Hypothesis so that a failure is shrunk."""
 
     @initialize(
         seed=st.integers(0, 1 << 20), hosts=st.integers(2, 5), topology=st.sampled_from(TOPOLOGIES)
@@ -115,15 +115,15 @@ def test_idle_hosts_only_compare_roots(hosts: int, topology: str) -> None:
     for _ in range(20):
         story.write()
     check.converges(story.world)
-    # After three beats it is settled by which way they come.
+    # After three heartbeats, their relay routes are stable.
     story.world.run(45_000)
     links = len(story.world.pipes) // 2
     with story.world.counting() as sent:
         story.world.run(60_000)
     assert set(sent) == {"Roots", "RootsReply", "Beat"}
-    # One comparison in five seconds and each link, a question and an answer.
+    # One request and one response per link every five seconds.
     assert sent["Roots"] + sent["RootsReply"] <= 2 * 12 * links
-    # Each of a host's beats, five at most, comes to each other once.
+    # Each of a host's heartbeats, at most five, reaches every other host once.
     assert sent["Beat"] <= 5 * hosts * (hosts - 1)
 
 

@@ -170,7 +170,7 @@ def test_inputs_from_closed_links_are_ignored() -> None:
 
 
 def questions(host: Host) -> list[Message]:
-    """One message of most kinds, about things that are there."""
+    """Return valid messages of most kinds that refer to the host's stored entries."""
     replica = host.engine.replica
     port = replica.port
     row = port.row(replica.author, 0)
@@ -189,7 +189,7 @@ def questions(host: Host) -> list[Message]:
 
 
 def check_bounded(ann: Host, link: int) -> None:
-    """Whatever was said, only this link may have suffered."""
+    """Assert that the last batch changed no state and closed no link but *link*."""
     for effect in ann.effects:
         match effect:
             case Disconnect(other, _):
@@ -269,7 +269,7 @@ def test_bad_signature_closes_the_link_and_reports_the_violation() -> None:
 
 
 def test_nothing_follows_a_goodbye_on_its_link() -> None:
-    """Not even the question for what a good entry before the bad one lacks."""
+    """This includes the request for a gap that a valid entry before the bad one reveals."""
     world, ann, caller = member_by_hand()
     grants = ann.engine.replica.held.ledger.grants_to(caller.signer.public)
     hand = Hand(caller.signer, world.mesh, grants[0][0])

@@ -25,7 +25,7 @@ MAL = SeedSigner(seed("mal"))
 
 
 class Scene:
-    """Ann, Bob and Cec in a line, apart; Mal is a member, and has written one Worknode for all."""
+    """Three partitioned hosts, and a member Mal whose task they all have."""
 
     def __init__(self, number: int = 0) -> None:
         self.world = World(seed=number)
@@ -50,24 +50,24 @@ class Scene:
         self.world.partition(["ann"], ["bob"], ["cec"])
 
     def show(self, host: Host, entries: Sequence[Entry]) -> None:
-        """Mal pushes these to one host, and goes."""
+        """Connect to one host as Mal, push these entries, and disconnect."""
         caller = Caller(host, MAL)
         caller.tell(caller.hello(), Push(tuple(entry.encode() for entry in entries)))
         caller.close()
 
     def branch(self, word: str, length: int = 2) -> list[Entry]:
-        """Another continuation of the trunk."""
+        """Return a new branch of Mal's log that continues the common prefix."""
         twin = self.hand.twin()
         return [twin.data(put(self.node, "a", f"{word} {i}")) for i in range(length)]
 
     def pin(self, host: Host, tip: Entry) -> None:
-        """A root's word for one branch."""
+        """Have the founder confirm (pin) *tip*, which selects its branch."""
         row = PinRow(MAL.public, None, (tip.header.seq, tip.id))
         replica = host.engine.replica
         host._finish(replica.writer.pin([row], b"", host.now) + replica.finish(), ())
 
     def agree_on_the_fork(self, value: object) -> None:
-        """One proof, one state, the same after a restart; and the links are in sync."""
+        """Heal the partition; assert one fork proof and state everywhere, also after restarts."""
         self.world.heal()
         check.converges(self.world)
         check.reloads_equal(self.world)
@@ -97,7 +97,7 @@ def test_two_branches_are_void_from_the_fork_on(
             n for n, seq in enumerate(table.seqs) if table.authors[n] == MAL.public and seq > 2
         ]
         assert fork["void"] == len(behind) <= sum(lengths)
-    # Of one branch entry each a host may hold the proof alone.
+    # A host may know a branch's first entry only from the proof.
     assert any(host.status()["forks"][0]["void"] for host in scene.hosts)
 
 

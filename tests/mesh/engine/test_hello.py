@@ -31,7 +31,7 @@ NEW = SeedSigner(seed("new"))
 
 @pytest.fixture
 def world() -> Iterator[World]:
-    """Ann and Bob, in sync; whatever is said to Ann, nothing between them may change."""
+    """Yield Ann and Bob in sync, and check afterwards that their link was not disturbed."""
     world = World()
     world.join("bob", by="ann")
     check.converges(world)
@@ -44,7 +44,7 @@ def world() -> Iterator[World]:
 
 
 def join_hand(world: World, ticket: Ticket) -> Hand:
-    """The join key of a ticket, at the beginning of its log."""
+    """Return a signer of entries for a ticket's key, with an empty log."""
     return Hand(ticket.signer(), Mesh(SeedSigner(seed("ann")), world.mesh.genesis), ticket.grant)
 
 
@@ -53,7 +53,7 @@ def stamped(world: World) -> dict[str, object]:
 
 
 def grant_of(world: World, ticket: Ticket, to: bytes = NEW.public, **what: object) -> Entry:
-    """The member grant that the bearer of a ticket makes, but for *what*."""
+    """Return the member grant that a ticket's bearer issues, with fields overridden."""
     made = {"perms": permissions.MEMBER, "max_depth": 8} | what
     return join_hand(world, ticket).grant(to, entry=stamped(world), **made)
 
@@ -68,7 +68,7 @@ CASES: dict[str, tuple[Case, GoodbyeCode, str]] = {}
 
 
 def case(code: GoodbyeCode, text: str) -> Callable[[Case], Case]:
-    """A hello that is refused with this code, and a text that has these words in it."""
+    """Register a hello that must be refused with this code and a reason containing *text*."""
 
     def note(make: Case) -> Case:
         CASES[make.__name__] = (make, code, text)
@@ -252,7 +252,7 @@ def test_bearer_may_retry_with_the_same_bytes(world: World) -> None:
 def test_ticket_expiry_uses_the_admitting_nodes_clock(world: World) -> None:
     ann = world.hosts["ann"]
     ticket = invite(ann, ttl_ms=HOUR_MS)
-    # Stamped in time: the bearer's clock is not asked.
+    # The grant's timestamp is within the limit, but the bearer's clock is not trusted.
     grant = grant_of(world, ticket)
     world.skew_ms["ann"] = HOUR_MS
     caller = Caller(ann, NEW)
@@ -273,7 +273,7 @@ def test_ticket_key_is_not_a_member(world: World) -> None:
 
 
 def test_malformed_pin_does_not_confirm_a_join(world: World) -> None:
-    # Only the inviter can sign it, and the inviter may be the one who means harm.
+    # Only the inviter can sign it, but the inviter may be malicious.
     bob = world.hosts["bob"]
     ticket = invite(bob)
     check.converges(world)
@@ -334,7 +334,7 @@ def test_goodbye_is_reported_and_trusted(world: World) -> None:
 
 
 def test_goodbye_from_an_unknown_peer_closes_the_link_unreported(world: World) -> None:
-    """It would push out what members say, and end a join: anybody may know the mesh's id."""
+    """Anyone may know the mesh id, and could otherwise hide real goodbyes or abort a join."""
     ann = world.hosts["ann"]
     caller = Caller(ann, NEW)
     caller.tell(Goodbye(GoodbyeCode.TICKET_USED, "used"))
@@ -356,7 +356,7 @@ def test_the_last_goodbyes_are_shown(world: World) -> None:
 
 @pytest.mark.parametrize("late_ms", [0, HELLO_MS_MAX, HELLO_MS_MAX + 10])
 def test_hello_processed_before_the_timeout_check_is_accepted(world: World, late_ms: int) -> None:
-    """Its chain is news, by which all links are looked at again; and a slow disk is no fault."""
+    """A slow disk can delay the hello, and its new grants trigger a check of all links."""
     ann = world.hosts["ann"]
     ticket = invite(ann)
     caller = Caller(ann, NEW)
@@ -369,7 +369,7 @@ def test_hello_processed_before_the_timeout_check_is_accepted(world: World, late
 
 
 def test_missing_hello_times_out_without_mentioning_a_ticket(world: World) -> None:
-    """Nor does the node need another reason to look: the alarm is set."""
+    """The engine must also schedule its own deadline for the timeout."""
     ann = world.hosts["ann"]
     caller = Caller(ann, NEW)
     caller.tell(encode((99,)))

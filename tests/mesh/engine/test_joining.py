@@ -17,7 +17,7 @@ from tests.mesh.swarm.world import World
 
 @pytest.fixture
 def world() -> World:
-    """Ann, who founded it, Bob and Cec."""
+    """Return a converged mesh of the founder Ann and the members Bob and Cec."""
     world = World(seed=7)
     for name in ("bob", "cec"):
         world.join(name, by="ann")
@@ -27,14 +27,14 @@ def world() -> World:
 
 
 def enter(world: World, ticket: Ticket, name: str, *, at: str) -> Host:
-    """*name* bears the ticket and dials *at*."""
+    """Add the host *name*, which joins with *ticket* by dialling *at*."""
     host = world.add(name, joining(ticket, name, world.hosts[at].now.wall_ms))
     world.meet(name, at)
     return host
 
 
 def create(host: Host) -> bytes | None:
-    """A Worknode of this host; None if it may not write."""
+    """Create a task on this host and return its id, or None if permission is denied."""
     reply = host.write(Create(host.engine.replica.store.root, "task", b"by " + host.name.encode()))
     if reply.error is None:
         return reply.value.created[0]
@@ -91,7 +91,7 @@ def test_join_elsewhere_is_provisional_until_the_inviter_sees_it(world: World) -
 
 @pytest.mark.parametrize("first", ["ann", "cec"])
 def test_pinned_ticket_use_wins_after_a_partition(world: World, first: str) -> None:
-    """At the inviter's side and another's; or both out of its sight, so that one is pinned late."""
+    """One ticket is used twice during a partition, with or without the inviter present."""
     ticket = invite(world.hosts["ann"])
     check.converges(world)
     if first == "ann":
@@ -164,13 +164,13 @@ def test_multi_use_ticket_admits_up_to_its_limit(world: World) -> None:
     check.converges(world)
     eve = enter(world, ticket, "eve", at="ann")
     world.run(30_000)
-    # Both bearers issue at seq 1, since neither can know of the other: the first one has it.
+    # Neither bearer knows of the other, so both issue at seq 1. The first one wins.
     assert counts(world.hosts["ann"], dan)
     assert codes(eve) == {GoodbyeCode.TICKET_USED}
 
 
 def test_unknown_member_is_admitted_by_its_chain(world: World) -> None:
-    """Even when its ticket has expired since, for it shows the pin."""
+    """This works even after its ticket has expired, because it has the inviter's pin."""
     ticket = invite(world.hosts["ann"], ttl_ms=HOUR_MS)
     check.converges(world)
     world.partition(["ann", "dan"], ["bob"], ["cec"])

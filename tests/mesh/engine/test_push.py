@@ -21,7 +21,7 @@ from tests.mesh.swarm.world import World
 
 
 def sent(host: Host, link: int) -> list[Message]:
-    """What the last batch sent on a link."""
+    """Return the messages that the host's last batch sent on a link."""
     found = []
     for effect in host.effects:
         if isinstance(effect, Send) and effect.link == link:
@@ -32,7 +32,7 @@ def sent(host: Host, link: int) -> list[Message]:
 
 
 def wait(world: World, host: Host, link: int, ms: int) -> list[Message]:
-    """What a host sends on a link that leads out of the world, in this time."""
+    """Run for *ms*, and return the broadcast messages that a host sent on *link*."""
     found: list[Message] = []
     plain = host.network
 
@@ -55,7 +55,7 @@ def hand_of(world: World, ann: Host, caller: Caller) -> Hand:
 
 
 def note(ann: Host, value: int) -> int:
-    """Ann writes; the number of her entry."""
+    """Write a field on Ann, and return the seq of her entry."""
     (node,) = sorted(ann.engine.replica.store.worknodes)[:1]
     assert ann.write(SetRegister(node, 0, "a", value)).error is None
     return ann.engine.replica.port.row(ann.signer.public, 1).seq
@@ -194,7 +194,7 @@ def test_false_announcement_does_not_delay_honest_ones() -> None:
     world, ann, caller = member_by_hand()
     bob = world.hosts["bob"]
     (end,) = world.links_of("bob")
-    # Bob pushes his entries to Ann no more; the liar has them all, it says.
+    # Bob stops pushing his entries to Ann, and the malicious peer announces them all.
     bob.batch([Received(end[1], encode_message(Prune((bob.signer.public,))))])
     caller.tell(Have(0, (bob.signer.public,), (Held(0, 1, 1 << 40, 0),)))
     note(bob, 1)

@@ -19,7 +19,7 @@ PAPER = recovery_key(recovery_code(bytes(range(16))))
 
 
 def mesh_of_three(seed: int = 3) -> tuple[World, Host, Host, Host]:
-    """Ann, who founded it, Bob and Cec; all of them linked."""
+    """Return a fully linked mesh of the founder Ann and the members Bob and Cec."""
     world = World(seed=seed, recovery=recovery_of(PAPER.public))
     for name in ("bob", "cec"):
         world.join(name, by="ann")
@@ -107,7 +107,7 @@ def test_successor_leads_and_can_be_succeeded() -> None:
     assert take_over(cec) is None
     world.run(check.CONVERGE_MS)
     ledger = cec.engine.replica.held.ledger
-    # Bob was let in by Ann as well, and stays.
+    # Bob was also admitted by Ann, and remains a member.
     assert {bob.signer.public, cec.signer.public} <= set(ledger.members())
     assert check.situation(bob) == check.situation(cec) and shows(cec, by_dan)
     grants = membership_of(cec.engine.replica.held, bob.signer.public)
@@ -131,7 +131,7 @@ def test_concurrent_successors_do_not_lead(apart_ms: int) -> None:
         ledger = host.engine.replica.held.ledger
         assert (PAPER.public, 0) in host.engine.replica.forked()
         assert not any(act.counts for act in ledger.links.made_by(b"") if act.grant and _by(act))
-        # Within one millisecond both say the same of Ann, so that this much stands.
+        # Within one millisecond both write the same rotation, so it stays valid.
         assert ledger.leads(ann.signer.public) is bool(apart_ms)
 
 

@@ -28,7 +28,7 @@ from tests.mesh.swarm.world import World
 
 @pytest.fixture
 def world() -> World:
-    """Ann, Bob and Cec, in sync, with one Worknode of Bob's."""
+    """Return a converged mesh of Ann, Bob and Cec, with one task that Bob created."""
     world = World(seed=3)
     world.join("bob", by="ann")
     check.converges(world)
@@ -134,7 +134,7 @@ def test_home_that_is_equal_or_ahead_keeps_writing(world: World) -> None:
 
 @pytest.mark.parametrize("continues", [True, False])
 def test_own_entries_from_elsewhere_stop_the_writer(world: World, continues: bool) -> None:
-    """A doubled home: the other one goes on from the same place, or has parted earlier."""
+    """A copy of the home either continues this node's log, or has forked from it."""
     bob = world.hosts["bob"]
     tip = own_entries(bob)[-1]
     double = Hand(bob.signer, world.mesh, tip.header.leaf)

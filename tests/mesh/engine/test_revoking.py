@@ -20,7 +20,7 @@ DAY_MS = 86_400_000
 
 
 def mesh_of_three(seed: int = 3) -> tuple[World, Host, Host, Host]:
-    """Ann, who founded it, Bob and Cec; all of them linked."""
+    """Return a fully linked mesh of the founder Ann and the members Bob and Cec."""
     world = World(seed=seed)
     for name in ("bob", "cec"):
         world.join(name, by="ann")
@@ -66,7 +66,7 @@ def test_writes_before_the_cutoff_stay_valid_and_later_ones_do_not(seed: int, sk
     assert revoke(ann, cec, reason="stolen laptop") is None
     world.run(1_000)
     world.heal()
-    # Nobody talks to Cec any more, so that only the two can agree.
+    # Cec is disconnected now, so only the other two can converge.
     world.run(check.CONVERGE_MS)
     assert check.situation(ann) == check.situation(bob)
     for host in (ann, bob, cec):

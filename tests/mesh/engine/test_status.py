@@ -52,8 +52,8 @@ def test_clock_set_forward_wakes_parked_entries_without_a_deadline() -> None:
     bob.write(SetRegister(node, 0, "a", "later"))
     world.run(10_000)
     assert ann.status()["parked"] == 1
-    # A machine that was suspended: its monotonic clock stood still meanwhile. Where peers
-    # always ask first no other deadline passes, so whatever it hears must do.
+    # After a suspend, the monotonic clock has not advanced. If peers always compare first, no
+    # deadline fires, so any input must wake the entries.
     world.skew_ms["ann"] = HOUR_MS
     ann.batch([Measured(world.links_of("ann")[0][1], 1.0)])
     assert ann.status()["parked"] == 0
@@ -73,7 +73,7 @@ def test_clock_skew_is_reported_and_not_corrected() -> None:
 
 
 def test_clock_correction_shows_on_both_sides_of_a_live_link() -> None:
-    """A board without a clock of its own starts hours behind, and is set seconds later."""
+    """A board without a hardware clock boots hours behind, and is set seconds later."""
     world, ann, bob, _ = pair()
     world.skew_ms["bob"] = -HOUR_MS
     world.cut(world.links_of("ann")[0])
@@ -145,7 +145,7 @@ def test_peers_claim_of_equality_is_not_trusted() -> None:
     ann.batch([SyncNow(ann.next_request())])
     peers = {peer["node_id"]: peer["in_sync"] for peer in ann.status()["peers"]}
     assert peers[caller.signer.public.hex()] is None
-    # A reply that nobody awaits, with the flag set.
+    # An unsolicited reply with the equality flag set.
     caller.tell(encode((4, bytes(32), bytes(32), 999, True)))
     peers = {peer["node_id"]: peer["in_sync"] for peer in ann.status()["peers"]}
     assert peers[caller.signer.public.hex()] is None

@@ -71,7 +71,7 @@ HEADS = (header(7, lane=0), header(9))
 ROW = FrontierRow(author=A, lane=1, seq=3, head=B, proof=b"")
 FORKED = FrontierRow(author=B, lane=1, seq=70_000, head=A, proof=B)
 
-#: name → (message, the same by hand)
+#: name → (message, its expected wire value)
 BEAT = A, 1_700_000_000_000, "eu", 3, 15_000, b"s" * 64
 CASES: dict[str, tuple[Message, list[object]]] = {
     "hello": (
@@ -193,7 +193,7 @@ CASES: dict[str, tuple[Message, list[object]]] = {
     "ask": (VoterBatch((A, B), (ASK,)), [23, [A, B], [0, [7, LOT, LOT, b"", True, True]]]),
 }
 _APPEND = Append(3, 9, 1, 2, (Entry(2, 3, b"c"), Entry(3, 3, b"")), 1)
-#: What is said to the voter A alone.
+#: Batches for a group whose only voter is A.
 _SAID: dict[str, tuple[tuple[VoterMessage, ...], list[object]]] = {
     "change": ((CHANGE,), [[11, [7, LOT, LOT, 0, b"f", 3, b"\xa12", False]]]),
     "passed": ((Forwarded(A, B, b"\x90"),), [[12, [A, B, b"\x90"]]]),
@@ -296,7 +296,7 @@ def wrong_forms() -> list[object]:
 
 
 def test_excess_addresses_are_truncated() -> None:
-    """A machine with many networks is as good a peer as any."""
+    """A machine with many network interfaces must not be refused."""
     many = tuple((f"10.0.0.{host}", 7) for host in range(2 * ADDRESSES_MAX))
     hello = decode_message(encode((1, *hello_fields(addresses=many))), size_max=1 << 16)
     assert isinstance(hello, m.Hello)
@@ -411,7 +411,7 @@ def test_flipped_byte_round_trips_or_is_a_violation(name: str, at: int, change: 
 def test_an_announcement_costs_three_small_integers() -> None:
     held = tuple(m.Held(number, 1, 100, 2) for number in range(15))
     assert len(encode_message(m.Have(0, (), held))) <= 8 + 3 * 15
-    # Even the largest numbers, where every author is named anew.
+    # This holds even for the largest numbers, with a new alias for every author.
     full = tuple(m.Held(number, 1, 2**62, 255) for number in range(limits.HAVES_MAX))
     named = tuple(number.to_bytes(32, "big") for number in range(limits.HAVE_AUTHORS_MAX))
     assert len(encode_message(m.Have(0, named, full))) <= 48 * limits.HAVES_MAX

@@ -1,4 +1,4 @@
-"""One push machine, told by hand what its links say."""
+"""A harness for one `Broadcast` state machine, whose peers' messages the test supplies."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ ME, A, B, C = (name(label) for label in ("me", "a", "b", "c"))
 
 
 class Node:
-    """One machine over a replica, with its clock; links 1, 2, … lead to peers of these names."""
+    """One `Broadcast` with a fake replica and clock. Link n leads to "peer n"."""
 
     def __init__(self, *links: int) -> None:
         self.replica = FakeReplica()
@@ -32,12 +32,12 @@ class Node:
         return Now(self.now_ms, 0)
 
     def write(self, *entries: Entry) -> list[Effect]:
-        """Own entries."""
+        """Store this node's own entries and broadcast them."""
         assert [self.replica.take(entry) for entry in entries] == ["held"] * len(entries)
         return self.machine.new_entries(entries, None, self.now)
 
     def take(self, link: int, *entries: Entry, hops: int = 0) -> list[Effect]:
-        """A push, as the engine hands it on."""
+        """Deliver a push from *link*, making the same calls as the engine."""
         held, shown = [], []
         for entry in entries:
             header = entry.header
@@ -75,7 +75,7 @@ def push(link: int, *entries: Entry, hops: int = 0) -> Send:
 
 
 def have(author: bytes, seq: int, hops: int = 0, *, number: int = 0, lane: int = 1) -> Have:
-    """The announcement that gives the author his number."""
+    """Return an announcement that also assigns the author's alias, *number*."""
     return Have(number, (author,), (Held(number, lane, seq, hops),))
 
 
@@ -90,7 +90,7 @@ def said(effects: Sequence[Effect]) -> list[tuple[int, Message | Unknown]]:
 
 
 def known_by_push(*links: int) -> tuple[Node, list[Entry]]:
-    """Entries of an author whose first came over link 1."""
+    """Return a node and five entries of one author; the first was pushed on link 1."""
     node, entries = Node(*links), chain(A, 5)
     node.take(1, entries[0], hops=2)
     return node, entries

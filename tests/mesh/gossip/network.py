@@ -1,8 +1,8 @@
 """
-A network of pushing and repairing nodes in virtual time, and what a broadcast costs on it.
+A simulated network that runs broadcast and anti-entropy, and measures their cost.
 
-The paper's measures (§4): relative message redundancy, payloads sent less those needed over those
-needed; and the last delivery hop, the longest way that an entry took.
+The metrics are those of the Plumtree paper (§4). Relative message redundancy is the surplus of
+payloads sent over those needed. The last delivery hop is the longest path that an entry took.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from tests.mesh.gossip.world import SIZE_MAX, WALL_MS, FakeReplica, Peer, chain,
 
 Edge = tuple[int, int]
 
-#: Enes et al., ICDE 2019: their overlays of fifteen nodes.
+#: The 15-node overlays of Enes et al., ICDE 2019.
 TREE15: list[Edge] = [
     *((0, 1), (0, 8), (0, 13), (1, 6), (2, 5), (3, 10), (4, 5), (5, 6), (6, 10)),
     *((7, 13), (8, 9), (8, 14), (10, 12), (11, 13)),
@@ -37,7 +37,7 @@ FULL15: list[Edge] = [(a, b) for b in range(15) for a in range(b)]
 
 
 def random_graph(nodes: int, degree: int, seed: int) -> list[Edge]:
-    """A connected graph: a ring, and random links until the mean degree is reached."""
+    """Return a connected graph: a ring plus random edges, up to the mean *degree*."""
     dice = random.Random(seed)
     edges = {tuple(sorted((node, (node + 1) % nodes))) for node in range(nodes)}
     while len(edges) < nodes * degree // 2:
@@ -47,11 +47,11 @@ def random_graph(nodes: int, degree: int, seed: int) -> list[Edge]:
 
 @define
 class Costs:
-    """What was sent, and how far it went."""
+    """Counts of the messages sent, and the longest delivery path."""
 
-    #: Entries in pushes and in answers of repair.
+    #: Entries in pushes and in anti-entropy responses.
     payloads: int = 0
-    #: Entries that nodes held newly, other than their own.
+    #: Entries that nodes newly stored, excluding their own.
     delivered: int = 0
     haves: int = 0
     have_bytes: int = 0
@@ -65,7 +65,7 @@ class Costs:
 
 
 class Network:
-    """Nodes, links with latencies, and one clock. Everything is a function of the seed."""
+    """Simulated nodes and links with latencies. The seed determines every run."""
 
     def __init__(self, nodes: int, edges: Iterable[Edge], *, seed: int = 0) -> None:
         self.random = random.Random(seed)
@@ -84,7 +84,7 @@ class Network:
         self._queue: list[tuple[int, int, int, int, bytes]] = []
         self._free_ms: dict[tuple[int, int], int] = {}
         self._latency_ms: dict[Edge, tuple[int, int]] = {}
-        #: Node → when it is next to be told the time.
+        #: Node → its next deadline.
         self._due_ms: dict[int, tuple[int, int]] = {}
         self._count = 0
         self._link = 0
@@ -117,13 +117,13 @@ class Network:
             self.execute(node, self.peers[node].reconcile.link_closed(link, self.now))
 
     def fail(self, node: int) -> None:
-        """The node is gone, and all its links; what it held is on its disk."""
+        """Crash a node and close its links. Its log survives."""
         self.down.add(node)
         for link in [link for link, ends in self.links.items() if node in ends]:
             self.disconnect(link)
 
     def restart(self, node: int) -> None:
-        """It remembers nothing but its log."""
+        """Restart a node with only its log, and reconnect it."""
         self.down.discard(node)
         self.peers[node] = Peer(str(node), self.replicas[node])
         for one, two in self.edges:
@@ -188,7 +188,7 @@ class Network:
     # -- time
 
     def write(self, node: int, count: int = 1) -> list[Entry]:
-        """Local writes, pushed as one flush."""
+        """Write *count* entries on a node and broadcast them as one batch."""
         assert node not in self.down
         log = self._logs[node]
         new = chain(name(str(node)), count, after=log)[len(log) :]
@@ -215,11 +215,11 @@ class Network:
                 self.execute(node, self.peers[node].tick(self.now))
 
     def measure(self) -> Costs:
-        """What was counted since the last call."""
+        """Return the costs since the last call, and reset them."""
         self.costs, counted = Costs(), self.costs
         return counted
 
     def lacking(self, entries: Iterable[Entry]) -> int:
-        """How many copies are missing on nodes that are up."""
+        """Count the copies of *entries* that running nodes have not received."""
         ups = [node for node in range(len(self.peers)) if node not in self.down]
         return sum((node, entry.id) not in self.arrived_ms for entry in entries for node in ups)

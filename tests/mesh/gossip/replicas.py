@@ -1,4 +1,4 @@
-"""Replicas that are nothing but dicts of lanes, and chains of entries that nobody verifies."""
+"""Fake in-memory replicas, and hash chains of entries with fake signatures."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def name(label: str | int) -> bytes:
 
 
 class FakeSigner:
-    """Signs nothing: reconciliation never verifies, its engine does."""
+    """Produces fake signatures. Anti-entropy leaves verification to the engine."""
 
     def __init__(self, public: bytes) -> None:
         self.public = public
@@ -38,7 +38,7 @@ def chain(
     after: Sequence[Entry] = (),
     mark: bytes = b"x",
 ) -> list[Entry]:
-    """*length* entries that follow *after*; another *mark* gives another branch."""
+    """Extend the log *after* by *length* entries. Another *mark* gives another branch."""
     made = list(after)
     for seq in range(len(made) + 1, len(made) + length + 1):
         made.append(
@@ -61,18 +61,18 @@ def chain(
 class Lane:
     entries: list[Entry] = field(factory=list)
     proof: Proof | None = None
-    #: Proofs of which the predecessor is not held.
+    #: Fork proofs whose predecessor is not stored yet.
     waiting: list[ForkFound] = field(factory=list)
 
     def before(self, seq: int) -> bytes | None:
-        """What an entry at *seq* would have as its predecessor, None if that is not held."""
+        """Return the id of the entry before *seq*, or None if it is not stored."""
         if seq == 1:
             return MESH
         return self.entries[seq - 2].id if seq - 2 < len(self.entries) else None
 
 
 class FakeReplica:
-    """Holds what chains. A fork truncates its lane, as the required set does."""
+    """An in-memory replica. Like the real one, it cuts a log off at a proven fork."""
 
     mesh_id = MESH
 
@@ -80,14 +80,14 @@ class FakeReplica:
         self.lanes: dict[tuple[bytes, int], Lane] = {}
         self.version = 0
         self.moved: dict[tuple[int, bytes], int] = {}
-        #: Lanes of which a proof that waited is held now.
+        #: Logs for which a waiting fork proof has now been stored.
         self.settled: list[tuple[bytes, int]] = []
         for entries in lanes:
             for entry in entries:
                 self.take(entry)
 
     def take(self, entry: Entry) -> str:
-        """held, known, gap, mismatch or fork."""
+        """Ingest an entry. Return "held" (stored), "known", "gap", "mismatch" or "fork"."""
         header = entry.header
         lane = self.lanes.setdefault((header.author, header.lane), Lane())
         if lane.proof is not None and header.seq >= lane.proof[0].header.seq:
@@ -106,7 +106,7 @@ class FakeReplica:
         return "held"
 
     def add_proof(self, fork: ForkFound) -> bool:
-        """Whether the canonical proof is another one now."""
+        """Store evidence of a fork, and return whether the canonical proof changed."""
         header = fork.first.header
         lane = self.lanes.setdefault((header.author, header.lane), Lane())
         if lane.before(header.seq) != header.prev:
@@ -123,7 +123,7 @@ class FakeReplica:
         return True
 
     def parted(self, fork: ForkFound) -> list[tuple[tuple[int, bytes], int]]:
-        """Where another entry is held than the one before a fork."""
+        """Return the position before a fork, if a different entry is stored there."""
         header = fork.first.header
         lane = self.lanes[header.author, header.lane]
         before = lane.before(header.seq)
@@ -186,7 +186,7 @@ class FakeReplica:
         return any(e.id == entry_id and e.header.seq == seq for e in entries) or not seq
 
     def awaits(self, row: FrontierRow) -> bool:
-        """There are no pins here."""
+        """Return False: the fake replica never selects a branch of a forked log."""
         return False
 
     def expect(self, ids: Sequence[bytes]) -> None:

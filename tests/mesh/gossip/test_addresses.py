@@ -20,7 +20,7 @@ from tests.mesh.gossip.test_membership import (
 
 
 def test_new_node_at_a_known_address_is_dialled() -> None:
-    """A lease was given to another machine, or a home got a new key."""
+    """This happens when DHCP reassigns the address, or a node gets a new key."""
     machine = membership(remembered(LOW, HERE))
     assert machine.handle(Tick(), at(0)) == [Connect(HERE, LOW)]
     assert machine.handle(Found(HERE, "user"), at(1)) == []
@@ -28,7 +28,7 @@ def test_new_node_at_a_known_address_is_dialled() -> None:
     assert machine.handle(other, at(2)) == [Connect(HERE, None)]
     machine.handle(opened(1, HIGH, outbound=True, address=HERE), at(3))
     machine.accepted(1, (HERE,), "", at(3))
-    # Who was there is still looked for, but whoever is there now is met already.
+    # The old peer is still dialled, but the new one is already connected.
     now = machine.deadline
     assert now is not None
     assert machine.handle(Tick(), at(now)) == [Connect(HERE, LOW)]
@@ -58,7 +58,7 @@ def test_refusing_node_at_a_reused_address_is_not_dialled_forever() -> None:
 
 
 def test_hint_to_self_is_dropped_and_the_peer_address_kept() -> None:
-    """This machine may move, and what it now shares with a peer is that peer's alone again."""
+    """This machine may move, after which the shared address belongs to the peer alone."""
     machine = membership(remembered(LOW, HERE))
     assert machine.handle(Tick(), at(0)) == [Connect(HERE, LOW)]
     assert machine.handle(Found(THERE, "ticket"), at(0)) == [Connect(THERE, None)]
@@ -107,13 +107,13 @@ def test_configured_peer_is_kept_when_a_stranger_answers() -> None:
 
 
 def test_gossiped_addresses_do_not_evict_a_configured_address() -> None:
-    """It may not have worked yet, and a member can tell of any number that never will."""
+    """The configured address may not work yet, and members can gossip many bad ones."""
     machine = membership()
     machine.handle(Found(HERE, "user", LOW), at(0))
     machine.learned(LOW, [address(index) for index in range(ADDRESSES_MAX + 3)], at(1))
     (view,) = machine.peers_view()
     assert HERE in view.addresses and len(view.addresses) == ADDRESSES_MAX
-    # Of those that were only told of, the first make room.
+    # The oldest gossiped addresses are evicted.
     assert address(ADDRESSES_MAX + 2) in view.addresses and address(0) not in view.addresses
 
 
@@ -124,7 +124,7 @@ def test_gossiped_address_is_dropped_when_all_are_configured() -> None:
         machine.handle(Found(each, "user", LOW), at(0))
     machine.learned(LOW, [HERE], at(1))
     assert set(machine.peers_view()[0].addresses) == set(named)
-    # Only another one by a person does: the first makes room.
+    # Only another configured address evicts one, the oldest.
     machine.handle(Found(HERE, "user", LOW), at(2))
     assert set(machine.peers_view()[0].addresses) == {*named[1:], HERE}
 

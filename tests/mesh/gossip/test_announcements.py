@@ -37,7 +37,7 @@ def test_announced_logs_per_link_are_limited_and_freed_on_close() -> None:
     for number in range(AWAITED_MAX + 5):
         awaited.announced(1, lane(number), 1, 0, 0, immediate=False)
     assert len(awaited) == AWAITED_MAX
-    # Another link's are its own, and a lane that is known already takes no room.
+    # The limit is per link, and a log that is already awaited takes no more room.
     awaited.announced(2, lane(AWAITED_MAX), 1, 0, 0, immediate=False)
     awaited.announced(1, lane(0), 9, 0, 0, immediate=False)
     assert len(awaited) == AWAITED_MAX + 1
@@ -69,7 +69,7 @@ def test_entries_from_repair_satisfy_an_announcement() -> None:
     awaited = MissingEntries()
     awaited.announced(1, LANE, 3, 0, 0, immediate=False)
     awaited.announced(1, LANE, 5, 0, 100, immediate=False)
-    # Up to 4 it is here: the fifth has its own time, from when it was announced.
+    # Entries up to 4 have arrived. The timer for the fifth runs from its announcement.
     assert ask(awaited, GRAFT_MS, seq=4) == ([], [])
     assert awaited.deadline == GRAFT_MS + 100
     assert ask(awaited, GRAFT_MS + 100, seq=5) == ([], [])
@@ -120,7 +120,7 @@ def test_pending_announcements_and_their_messages_are_bounded() -> None:
     named: dict[int, bytes] = {}
     heard = []
     for have in messages:
-        # As it is read at the other end: numbers are given anew when they have run out.
+        # Decode as the receiver does: aliases are reassigned once they run out.
         assert decode_message(encode_message(have), size_max=MESSAGE_BYTES_MAX) == have
         named |= dict(enumerate(have.authors, have.first))
         heard += [named[item.number] for item in have.held]
@@ -141,7 +141,7 @@ def test_author_table_is_bounded() -> None:
     node = Node(1, 2)
     for number in range(TREES_MAX + 1):
         node.machine.handle(1, Prune((lane(number)[0],)), node.now)
-    # The author pruned first is the one that was forgotten: he is pushed again.
+    # The first pruned author was evicted, so its entries are pushed again.
     (first,), (last,) = chain(lane(0)[0], 1), chain(lane(TREES_MAX)[0], 1)
     assert [type(effect) for effect in node.take(2, first)] == [Send]
     assert node.take(2, last) == []

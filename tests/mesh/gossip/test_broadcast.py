@@ -37,14 +37,14 @@ def test_repaired_entries_are_relayed_without_changing_the_tree() -> None:
     assert node.replica.take(one) == "held"
     new = node.machine.new_entries([one], 1, node.now, None, [(A, 1, 1)])
     assert new == [push(2, one, hops=1), push(3, one, hops=1)]
-    # Nobody has pushed it, so that link 2, which does, is the first and is kept.
+    # No link has pushed it yet, so link 2 is the first to do so and is kept.
     assert node.take(2, one) == []
     assert node.take(3, one) == [say(3, Prune((A,)))]
     assert node.take(2, two, hops=6) == [push(1, two, hops=7)]
 
 
 def test_sender_of_a_missing_predecessor_learns_of_unblocked_entries() -> None:
-    # They came over other links before; that the one who brings the first has them nobody knows.
+    # They arrived earlier on other links, so the sender of the first may not have them.
     node, entries = Node(1, 2), chain(A, 3)
     assert [node.replica.take(entry) for entry in entries] == ["held"] * 3
     places = [(A, 1, 1)]
@@ -89,7 +89,7 @@ def test_sender_of_a_duplicate_is_pruned() -> None:
     node, (one, two) = Node(1, 2, 3), chain(A, 2)
     node.take(1, one, hops=2)
     assert node.take(2, one, hops=2) == [say(2, Prune((A,)))]
-    # And is announced to from now on, not pushed to (algorithm 1: it becomes lazy here, too).
+    # From now on link 2 gets only announcements (algorithm 1: it becomes lazy here, too).
     assert node.take(1, two, hops=2) == [push(3, two, hops=3)]
     assert node.wait_for_deadline() == [say(2, have(A, 2, hops=3))]
 
@@ -124,7 +124,7 @@ def test_of_two_links_one_is_kept_although_entries_cross_the_prune() -> None:
     node, (one, two, three) = Node(1, 2), chain(A, 3)
     node.take(1, one, hops=1)
     assert node.take(2, one, hops=1) == [say(2, Prune((A,)))]
-    # Sent before the prune arrived there, and faster this time: link 1 is no duplicate's.
+    # Link 2 sent this before it got the prune, and was faster. Link 1 must not be pruned too.
     node.take(2, two, hops=1)
     assert node.take(1, two, hops=1) == []
     assert node.take(2, two, hops=1) == [say(2, Prune((A,)))]
@@ -257,6 +257,6 @@ def test_memory_of_a_link_is_bounded() -> None:
     shown = [(index.to_bytes(32, "big"), 1, 1) for index in range(KNOWN_LANES_MAX + 1)]
     node.machine.peer_has(1, shown)
     (first,), (last,) = (chain(place[0], 1) for place in (shown[0], shown[-1]))
-    # The lane learnt first is the one that was forgotten.
+    # The oldest log was evicted.
     assert node.take(2, last) == []
     assert node.take(2, first) == [push(1, first, hops=1)]

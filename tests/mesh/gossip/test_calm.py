@@ -29,7 +29,7 @@ def test_equal_peers_compare_rarely_until_one_changes() -> None:
     assert pauses == [REPAIR_INTERVAL_MS, IDLE_COMPARE_MS, IDLE_COMPARE_MS]
     machine.handle(1, RootsReply(*replica.roots(), 4, equal=True), Now(at, 0))
     for later in range(at, at + IDLE_COMPARE_MS, SETTLE_MS // 2):
-        # It is never quiet.
+        # The replica changes continuously.
         machine.frontier_changed(Now(later, 0))
         if machine.tick(Now(later, 0)):
             break

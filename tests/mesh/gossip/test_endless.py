@@ -24,12 +24,12 @@ from tests.mesh.gossip.world import MESH, FakeReplica, chain, name
 
 PROOF = b"p" * 32
 SHORT = chain(name("somebody"), 3)
-#: Longer than anybody walks in these tests.
+#: Too long to be fetched in these tests.
 ENDLESS = chain(name("a liar"), 1_000)
 
 
 class Pinned(FakeReplica):
-    """Every lane has forked at its beginning, and whatever tip a row names is pinned."""
+    """A replica in which every log has forked at its start, and every head is pinned."""
 
     def row(self, author: bytes, lane: int) -> FrontierRow:
         return FrontierRow(author, lane, 0, MESH, PROOF)
@@ -42,7 +42,7 @@ class Pinned(FakeReplica):
 
 
 def begun(*branches: Sequence[Entry]) -> tuple[Reconcile, list[Effect]]:
-    """A machine that is told of these branches at 0 ms, and what it asks then."""
+    """Return a state machine that learned of these branches at 0 ms, and its requests."""
     machine, exchange = ready(Pinned())
     tips = sorted((b[-1] for b in branches), key=lambda entry: entry.header.author)
     rows = tuple(FrontierRow(e.header.author, 1, e.header.seq, e.id, PROOF) for e in tips)
@@ -52,7 +52,7 @@ def begun(*branches: Sequence[Entry]) -> tuple[Reconcile, list[Effect]]:
 def walk(
     machine: Reconcile, effects: list[Effect], branch: Sequence[Entry], *, step_ms: int
 ) -> tuple[int, list[Effect]]:
-    """Show ever more of a branch, as slowly as that: the end of it, and what comes then."""
+    """Answer header requests every *step_ms*. Return the end time and the last effects."""
     at = 0
     while True:
         (asked,) = sent(effects)
@@ -66,7 +66,7 @@ def walk(
 
 
 def test_endless_branch_is_abandoned_for_waiting_ones() -> None:
-    """Its answers come in time and are as they have to be; before, they went on for ever."""
+    """The peer's responses are timely and well-formed, so only the time limit stops it."""
     assert ENDLESS[0].header.author < SHORT[0].header.author
     machine, effects = begun(ENDLESS, SHORT)
     at, effects = walk(machine, effects, ENDLESS, step_ms=BRANCH_WALK_MS_MIN // 6)
@@ -83,7 +83,7 @@ def test_endless_branch_is_abandoned_for_waiting_ones() -> None:
 
 
 def test_finite_branch_is_fetched_however_late() -> None:
-    """The time is looked at where another question would follow."""
+    """The time limit is checked only when another request for headers is needed."""
     branch = ENDLESS[: 2 * HEADERS_MAX]
     machine, effects = begun(branch)
     at, effects = walk(machine, effects, branch, step_ms=BRANCH_WALK_MS_MIN - 1)

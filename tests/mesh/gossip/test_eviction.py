@@ -16,7 +16,7 @@ from simulations.world import World
 from tests.mesh.gossip.test_views import is_one_piece
 
 NOW_MS = 100_000
-#: A mesh of eight is a large one here.
+#: Scaled-down limits, with which eight nodes are a large mesh.
 MOST = 4
 SMALL = {"ALL_PAIRS_MAX": 4, "VIEW_MIN": 2, "VIEW_MAX": 3, "DENSE_MIN": 3, "LINKS_KEPT_MAX": MOST}
 
@@ -70,7 +70,7 @@ def test_full_peer_is_temporarily_dialled_last() -> None:
 
 
 def test_link_limit_is_never_exceeded(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Not while all begin at once, nor when half of them die and the others look for new links."""
+    """Covers a simultaneous start, and reconnection after half of the nodes crash."""
     for name in SMALL.keys() & vars(views).keys():
         monkeypatch.setattr(views, name, SMALL[name])
     world = World(1, beat_ms=2_000)

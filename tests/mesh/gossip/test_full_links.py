@@ -20,7 +20,7 @@ NOW = Now(1, 1)
 
 
 def holder(count: int = 3) -> FakeReplica:
-    """A replica with some entries of one author."""
+    """Return a replica with *count* entries of one author."""
     replica = FakeReplica()
     for entry in chain(AUTHOR, count):
         assert replica.take(entry) == "held"
@@ -28,14 +28,14 @@ def holder(count: int = 3) -> FakeReplica:
 
 
 def full() -> tuple[Reconcile, int]:
-    """A machine that has sent its rows on link 1, which is full now."""
+    """Return a state machine that has started a comparison on link 1, which is now full."""
     machine, exchange = ready(holder())
     machine.blocked(1)
     return machine, exchange
 
 
 def compare(machine: Reconcile, now: Now) -> list[Message]:
-    """What is sent when it is time to compare again."""
+    """Return the messages sent when the next comparison is due."""
     assert machine.deadline is not None and machine.deadline <= now.mono_ms
     return sent(machine.tick(now))
 
@@ -82,7 +82,7 @@ def test_comparison_is_deferred_on_a_full_link() -> None:
     at += 20 * REPAIR_INTERVAL_MS
     (roots,) = compare(machine, Now(at, at))
     assert isinstance(roots, Roots)
-    # What was refused a base is sent whole.
+    # The peer did not know the base, so all rows are sent.
     reply = RootsReply(ROOT, ROOT, roots.nonce, equal=False)
     (rows,) = sent(machine.handle(1, reply, Now(at, at)).effects)
     assert isinstance(rows, Rows)
@@ -105,7 +105,7 @@ def test_reply_on_a_full_link_starts_no_exchange() -> None:
 def test_rows_that_exceed_the_buffer_are_completed_by_the_peer(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """With 30,000 members a whole list never arrived, and its last rows were never compared."""
+    """With 30,000 members the list of log heads exceeds the send buffer."""
     monkeypatch.setattr("mesh.gossip.comparison.ROWS_LISTED_MAX", 2)
     chains = [chain(name(f"author {number}"), 2) for number in range(8)]
     # Each side lacks an entry of one of the last authors.
@@ -118,7 +118,7 @@ def test_rows_that_exceed_the_buffer_are_completed_by_the_peer(
     world.run_until(world.in_sync, for_ms=30_000)
     begun = [m for label, m, _ in world.sent if isinstance(m, Rows) and label == "one"]
     assert len(begun[0].rows) == 2 and begun[0].last
-    # A row has 77 bytes; the other half of the buffer is for whatever else is said.
+    # A row takes 77 bytes. The other half of the buffer is for other messages.
     assert 77 * ROWS_LISTED_MAX <= OUTBOX_BYTES_MAX // 2
 
 
@@ -140,7 +140,7 @@ def test_oldest_common_root_is_evicted_at_the_limit() -> None:
     peers = [name(f"peer {number}") for number in range(COMMON_ROOTS_MAX + 2)]
     for version, peer in enumerate(peers):
         common.remember(peer, (peer, ROOT), version)
-        # One that is confirmed again and again stays.
+        # A root that is confirmed repeatedly is not evicted.
         common.remember(PEER, (PEER, ROOT), version)
     assert common.of_peer(peers[0]) is None
     assert common.of_peer(peers[2]) is None

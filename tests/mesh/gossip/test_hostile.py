@@ -52,7 +52,7 @@ def logged(effects: list[Effect]) -> list[str]:
 
 
 def ready(replica: FakeReplica) -> tuple[Reconcile, int]:
-    """A machine that has begun an exchange on link 1, and the exchange's number."""
+    """Return a state machine that has started a comparison on link 1, and its number."""
     machine = Reconcile(name("a"), replica, encode_message)
     (rows,) = sent(machine.link_ready(1, PEER, ROOT, ROOT, Now(0, 0)))
     assert isinstance(rows, Rows)
@@ -77,7 +77,7 @@ def test_undelivered_advertised_entries_are_reported_and_abandoned() -> None:
         effects = machine.entries_done(1, answer, [], [], Now(1, 1))
     assert questions == -(-ROWS_MAX // RANGES_MAX)
     assert logged(effects) == ["repair.unkept"]
-    # It compares once more, and then not before the pause is over.
+    # It compares once more, and then waits for the backoff.
     (roots,) = sent(effects)
     assert isinstance(roots, Roots)
     reply = RootsReply(ROOT, ROOT, roots.nonce, equal=False)
@@ -96,7 +96,7 @@ def test_backoff_after_undelivered_entries_grows_to_its_limit() -> None:
         (roots,) = sent(effects)
         assert isinstance(roots, Roots)
         machine.handle(1, RootsReply(ROOT, ROOT, roots.nonce, equal=False), Now(at, at))
-        # Whatever the peer says in the meantime, nothing is asked of it.
+        # During the backoff nothing is requested, whatever the peer advertises.
         own = Rows(exchange + 1, b"", 0, True, (lie(2),))
         assert not [m for m in sent(machine.handle(1, own, Now(at, at)).effects) if type(m) is Get]
         assert machine.deadline is not None
@@ -120,7 +120,7 @@ def test_withheld_entries_are_requested_from_another_peer() -> None:
     assert isinstance(rows, Rows)
     promise = Rows(exchange, b"", 0, True, (row,))
     (get,) = sent(machine.handle(1, promise, Now(0, 0)).effects)
-    # The same lane is not asked of the second link while the first one has the question.
+    # The log is not requested on the second link while the first request is open.
     same = Rows(rows.exchange, b"", 0, True, (row,))
     assert machine.handle(2, same, Now(0, 0)) == Outcome([])
     assert isinstance(get, Get)
@@ -182,7 +182,7 @@ def test_peer_that_keeps_comparing_still_times_out_on_its_response() -> None:
     at = 7
     while at < REPAIR_TIMEOUT_MS - REPAIR_INTERVAL_MS:
         at += REPAIR_INTERVAL_MS
-        # An exchange of the peer's own: it counts as something that moves.
+        # A comparison that the peer starts counts as progress.
         machine.handle(1, Rows(exchange + 1, b"", 0, True, (lie(1),)), Now(at, at))
     at = 7 + REPAIR_TIMEOUT_MS
     assert machine.deadline == at
@@ -306,7 +306,7 @@ def test_found_fork_is_verified_and_sent_once_per_link() -> None:
     halves = sorted((mine[0].signed_header, other[0].signed_header), key=lambda half: half.id)
     fork = ForkFound(*halves)
     assert machine.handle(1, headers, Now(0, 0)).forks == (fork,)
-    # Nothing is told before the replica holds it.
+    # The proof is not sent before the replica has stored it.
     assert machine.proof_stored(AUTHOR, 1) == []
     replica.add_proof(fork)
     proof = encode_message(ForkProof(*halves))
@@ -314,7 +314,7 @@ def test_found_fork_is_verified_and_sent_once_per_link() -> None:
     assert effects[:2] == [Send(1, proof), Send(2, proof)]
     assert [type(m) for m in sent(effects[2:])] == [Roots]
     assert machine.proof_stored(AUTHOR, 1) == []
-    # A peer that sends it back is not believed to have something new.
+    # The same proof from a peer is not verified again.
     assert machine.handle(2, ForkProof(*halves), Now(0, 0)) == Outcome([])
 
 

@@ -41,7 +41,7 @@ def test_an_author_is_named_once_per_link() -> None:
     assert node.wait_for_deadline() == [say(1, have(ME, 1))]
     node.write(mine[1])
     assert node.wait_for_deadline() == [say(1, Have(0, (), (Held(0, 1, 2, 0),)))]
-    # After a full send buffer nobody knows what was lost: all are named anew.
+    # A full send buffer may have dropped messages, so all aliases are reassigned.
     node.machine.blocked(1)
     node.machine.drained(1, node.now)
     node.write(mine[2])
@@ -117,7 +117,7 @@ def test_the_nearest_announcer_is_asked_first_and_the_others_in_turn() -> None:
     assert node.wait(REGRAFT_MS - 1) == []
     assert node.wait(1) == [graft(4, A, after=1)]
     assert node.wait(REGRAFT_MS) == [graft(2, A, after=1)]
-    # Nobody is left: it is repair's.
+    # No announcer is left, so anti-entropy takes over.
     assert node.wait(REGRAFT_MS) == []
     assert node.machine.deadline is None
 
@@ -138,15 +138,15 @@ def test_unresponsive_peer_is_asked_last_until_it_pushes() -> None:
 
 def test_announcer_is_asked_immediately_without_an_eager_peer() -> None:
     node, entries = known_by_push(1, 2, 3)
-    # An author who never came by push.
+    # An author whose entries were never pushed.
     node.tell(2, have(B, 4))
     assert node.machine.deadline == node.now_ms
     assert node.wait(0) == [graft(2, B, after=0)]
-    # One whose link is gone.
+    # An author whose eager link has closed.
     node.machine.closed(1)
     node.tell(3, have(A, 2))
     assert node.wait(0) == [graft(3, A, after=1)]
-    # One whom the link that used to push him announces itself.
+    # An author that is announced by the link that used to push it.
     node.take(3, entries[1])
     node.tell(3, Have(0, (), (Held(0, 1, 3, 0),)))
     assert node.wait(0) == [graft(3, A, after=2)]
@@ -217,7 +217,7 @@ def test_much_nearer_announcer_replaces_the_eager_peer() -> None:
         graft(2, A, after=2),
         say(1, Prune((A,))),
     ]
-    # It is the tree's link now: what it pushes is no duplicate.
+    # Link 2 is now part of the tree, so its pushes are not duplicates.
     assert node.take(2, entries[2], hops=1) == []
 
 
@@ -239,7 +239,7 @@ def test_peer_with_unanswered_requests_cannot_attract_the_tree() -> None:
     node.take(1, entries[1], hops=9)
     node.tell(2, Have(0, (), (Held(0, 1, 3, 0),)))
     assert node.take(1, entries[2], hops=9) == []
-    # What it writes itself pays back one question, and then its announcements count again.
+    # Its own entry clears one unanswered request, so its announcements are used again.
     assert node.take(2, *chain(name("peer 2"), 1)) != []
     node.tell(2, Have(0, (), (Held(0, 1, 4, 0),)))
     assert graft(2, A, after=4) in node.take(1, entries[3], hops=9)
@@ -264,7 +264,7 @@ def test_grafted_peer_rejoins_the_tree() -> None:
     node.tell(2, have(A, 2, hops=2))
     assert node.wait(GRAFT_MS) == [graft(2, A, after=1)]
     node.take(2, entries[1], hops=2)
-    # Link 1 comes second now, and link 2 is not one that was pruned.
+    # Link 1 now delivers the duplicate, and link 2 is no longer pruned.
     assert node.take(1, entries[1], hops=2) == [say(1, Prune((A,)))]
 
 

@@ -33,7 +33,7 @@ THERE: Address = ("10.0.0.2", 7001)
 
 
 class Even(Random):
-    """No jitter: the middle of the range."""
+    """A random source that always returns 0.5, which removes jitter."""
 
     def random(self) -> float:
         return 0.5
@@ -150,7 +150,7 @@ def test_fresh_hint_ends_the_backoff_but_is_rate_limited() -> None:
 
 
 def refuse(machine: Membership, link: int, now_ms: int) -> int:
-    """The peer's hello is accepted, and then it says goodbye; until when the next dial waits."""
+    """Accept a peer's hello, let it refuse this node, and return the redial delay."""
     machine.handle(Tick(), at(now_ms))
     machine.handle(opened(link, LOW, outbound=True, address=HERE), at(now_ms))
     machine.accepted(link, (HERE,), "low", at(now_ms))
@@ -166,13 +166,13 @@ def test_known_hints_do_not_speed_up_dialling_a_refusing_peer() -> None:
     for link in range(6):
         pauses.append(refuse(machine, link, now))
         due = now + pauses[-1]
-        # Each node that lets it in tells all others of it, and they tell this one.
+        # Each node that admits the peer gossips its address, which reaches this node.
         assert machine.learned(LOW, [HERE], at(due - 1)) == []
         assert machine.handle(Found(HERE, "mdns", None), at(due - 1)) == []
         assert machine.deadline == due
         now = due
     assert pauses == [500, 1000, 2000, 4000, 5000, 5000]
-    # Only an address that is new is news.
+    # Only a new address ends the backoff.
     assert machine.learned(LOW, [THERE], at(now - 1)) == [Connect(HERE, LOW)]
 
 
@@ -216,7 +216,7 @@ def test_simultaneous_open_keeps_the_lower_initiators_link(peer: bytes, mine_sta
         assert machine.handle(second, at(2)) == [Disconnect(loser, "duplicate link")]
         assert (machine.holds(1), machine.holds(2)) == (mine_stays, not mine_stays)
         assert machine.link_of(peer) == 3 - loser
-        # The end of the duplicate is no failure and no news.
+        # Closing the duplicate is not a failure and changes nothing.
         assert machine.handle(LinkClosed(loser, "duplicate link"), at(3)) == []
         assert machine.peers_view()[0].link == 3 - loser
         assert machine.deadline is None
@@ -253,7 +253,7 @@ def test_redial_from_a_peer_replaces_its_older_link() -> None:
 
 
 def test_redial_is_accepted_whichever_side_opened_the_existing_link() -> None:
-    """It has given up the older link, or it is a copy of that peer's home, and has to be told."""
+    """The peer has abandoned the older link, or is a copied home that must be notified."""
     machine = membership(remembered(HIGH, HERE))
     machine.handle(Tick(), at(0))
     machine.handle(opened(1, HIGH, outbound=True, address=HERE), at(0))
@@ -350,7 +350,7 @@ def test_dials_hints_links_and_peers_are_bounded() -> None:
     assert len(machine.peers_view()) <= HINTS_MAX + DIALS_MAX
     for link in range(LINKS_MAX):
         assert machine.handle(opened(link, link.to_bytes(32, "big")), at(0)) == []
-    # Of members: one that has shown no grant would make room (tests/attack/test_strangers.py).
+    # They must be members: unverified links would be evicted (tests/attack/test_strangers.py).
     for link in range(LINKS_MAX):
         machine.accepted(link, (), "", at(0))
     assert machine.handle(opened(999, HIGH), at(0)) == [Disconnect(999, "too many links")]

@@ -24,7 +24,7 @@ from tests.mesh.gossip.network import (
     random_graph,
 )
 
-#: Latencies are 5 to 19 ms: time for whatever is under way over the longest way.
+#: Latencies are 5 to 19 ms, so this lets a message cross the longest path.
 QUIET_MS = 400
 
 
@@ -35,7 +35,7 @@ def network(nodes: int, edges: Sequence[Edge], *, seed: int = 1) -> Network:
 
 
 def rounds(net: Network, count: int, writers: Iterable[int], *, every_ms: int = 66) -> list[Entry]:
-    """All *writers* in random order, again and again; then it becomes quiet."""
+    """Let all *writers* write in random order, *count* times, and wait for delivery."""
     entries = []
     for _ in range(count):
         order = list(writers)
@@ -48,7 +48,7 @@ def rounds(net: Network, count: int, writers: Iterable[int], *, every_ms: int = 
 
 
 def steady(net: Network, count: int, writers: Sequence[int]) -> tuple[Costs, list[Entry]]:
-    """The costs of *count* rounds, when every writer's tree has formed."""
+    """Return the costs of *count* rounds, measured after all broadcast trees have formed."""
     rounds(net, 2, writers)
     net.measure()
     net.sent.clear()
@@ -57,7 +57,7 @@ def steady(net: Network, count: int, writers: Sequence[int]) -> tuple[Costs, lis
 
 
 def hops_between(edges: Sequence[Edge], nodes: int) -> int:
-    """The diameter."""
+    """Return the graph's diameter."""
     near: list[set[int]] = [{node} for node in range(nodes)]
     for one, two in edges:
         near[one].add(two)
@@ -95,12 +95,12 @@ def test_mesh_cost_with_all_nodes_writing() -> None:
     # At most twice over each link that is not on the tree, and a few bytes each.
     assert costs.haves <= 2 * (30 - 14) * len(entries)
     assert costs.have_bytes <= 12 * costs.haves
-    # Nothing was left to repair but to compare.
+    # Anti-entropy had nothing to fetch.
     assert not {"Get", "Entries"} & set(net.sent)
 
 
 def test_mesh_cost_from_the_first_entry() -> None:
-    # Every author's tree forms in this: 10 entries of each.
+    # Includes forming every author's tree, with 10 entries each.
     net = network(15, MESH15)
     entries = rounds(net, 10, range(15))
     assert net.lacking(entries) == 0
@@ -125,7 +125,7 @@ def test_cost_with_fifty_nodes_and_ten_writers() -> None:
 
 
 def test_cost_of_a_simultaneous_burst() -> None:
-    # Fifteen trees form in the same instant: a flood, which is all that it can cost.
+    # Fifteen trees form at once. The cost is at most that of a flood.
     net = network(15, MESH15)
     entries = [entry for node in range(15) for entry in net.write(node, 3)]
     net.run(2 * QUIET_MS)
@@ -149,7 +149,7 @@ def test_the_trees_heal_around_nodes_that_fail(victims: tuple[int, ...]) -> None
     entries = [entry for node in alive for entry in net.write(node)]
     net.run(REPAIR_INTERVAL_MS)
     assert net.lacking(entries) == 0
-    # By grafts: announced, missed, asked for, and that on each of a few hops at most.
+    # Recovery by graft takes one announcement and one timeout, on at most two hops.
     last_ms = max(net.arrived_ms[node, entry.id] for node in alive for entry in entries)
     assert last_ms - start_ms <= 2 * (HAVE_DELAY_MS + GRAFT_MS)
     assert net.sent["Graft"] > 0
@@ -213,7 +213,7 @@ def test_cost_under_churn() -> None:
         net.restart(node)
     net.run(3 * REPAIR_INTERVAL_MS)
     assert net.lacking(entries) == 0
-    # Repair's payloads are counted, too.
+    # This includes the payloads of anti-entropy.
     assert net.costs.ratio <= 1.5
 
 

@@ -352,7 +352,7 @@ def test_sync_now_does_not_return_an_earlier_result() -> None:
     world.connect("a", "b")
     world.run_until(world.in_sync, for_ms=2 * REPAIR_INTERVAL_MS)
     asker = world.peers["b"].reconcile
-    # What the peer holds since then has been pushed to nobody.
+    # This new entry is not pushed to anyone.
     assert world.peers["a"].replica.take(entries[1]) == "held"
     world.execute("b", asker.sync_now(world.now))
     assert not asker.status()[0].in_sync, "the peer has not said anything yet"

@@ -17,7 +17,7 @@ PAIRS = (("a", "b"), ("b", "c"), ("a", "c"), ("c", "d"))
 
 
 class Introducing(FakeReplica):
-    """Takes an author's entries only when the author before it in the list is held."""
+    """A replica that accepts an author only after it has the previous one in *order*."""
 
     def __init__(self, order: list[bytes], *lanes: list[Entry]) -> None:
         self.order = order
@@ -38,7 +38,7 @@ class Introducing(FakeReplica):
 
 @pytest.mark.parametrize("seed", range(4))
 def test_authors_introduced_in_reverse_order_all_arrive(seed: int) -> None:
-    # Worst case: every author is introduced by one that sorts behind it.
+    # Worst case: every author is admitted by one that sorts after it.
     order = [name(9 - i) for i in range(9)]
     lanes = [chain(author, 4, lane=lane, size=20_000) for author in order for lane in (0, 1)]
     world = World(seed=seed, a=Introducing(order), b=Introducing(order, *lanes))
@@ -49,7 +49,7 @@ def test_authors_introduced_in_reverse_order_all_arrive(seed: int) -> None:
 
 
 class Disorder:
-    """Random acts on a world of four nodes, each the only writer of its lanes until it forks."""
+    """Applies random writes and faults to four nodes, each of which writes its own logs."""
 
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
@@ -88,7 +88,7 @@ class Disorder:
                 self.world.execute(label, [Send(link, push)])
 
     def fork(self) -> None:
-        """A node writes another entry where a lane of somebody else ends for it."""
+        """Fork another author's log by writing a different entry at its local head."""
         label, other = self.random.sample("abcd", 2)
         if self.random.random() < 0.8:
             return

@@ -28,12 +28,12 @@ HOPS_MAX = 12
 
 
 def placed(**counts: int) -> dict[bytes, str]:
-    """So many nodes of each region."""
+    """Return node → region, with the given number of nodes in each region."""
     return {f"{name} {n}".encode(): name for name, count in counts.items() for n in range(count)}
 
 
 def pairs(places: dict[bytes, str], here: str, there: str) -> set[tuple[bytes, bytes]]:
-    """The links from one region to the other, as the nodes of the first see them."""
+    """Return the gateway links between two regions, as the first region computes them."""
     ours = [key for key in places if places[key] == here]
     return {(key, other) for key in ours for other in gateways(key, here, there, places)}
 
@@ -100,7 +100,7 @@ def most_links(world: World) -> int:
 
 
 def is_one_piece(world: World) -> bool:
-    """Whether all hosts that are up reach each other over links."""
+    """Whether the running hosts form a connected graph."""
     by_key = {host.signer.public: host for host in world.up}
     reached: set[bytes] = set()
     todo = [next(iter(by_key))]
@@ -113,7 +113,7 @@ def is_one_piece(world: World) -> bool:
 
 
 def survives(world: World) -> None:
-    """Few links and one piece, while half of the nodes die and after it; then all hear of news."""
+    """Check link limits, connectivity and delivery while half of the nodes crash."""
     assert most_links(world) <= LINKS_KEPT_MAX
     assert is_one_piece(world)
     assert lose_half(world).links_most <= LINKS_KEPT_MAX

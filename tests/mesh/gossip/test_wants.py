@@ -14,14 +14,14 @@ def chosen(wants: Wants, held: dict[LaneKey, int]) -> list[LaneKey]:
 
 
 def test_each_repair_has_its_own_passes() -> None:
-    """A link that had repaired so often stopped trusting its peer, who had kept all it promised."""
+    """A shared retry budget would eventually make a node back off from an honest peer."""
     wants = Wants()
     for _ in range(2 * PASSES_MAX):
         held: dict[LaneKey, int] = {}
         wants.add(FIRST, 1)
         wants.add(SECOND, 1)
         assert chosen(wants, held) == [FIRST, SECOND]
-        # The first one waits for what the second one introduces.
+        # The first log's author is admitted by an entry in the second.
         wants.stall(FIRST)
         held[SECOND] = 1
         wants.advanced(SECOND)

@@ -1,9 +1,9 @@
 """
-One tree for each author, or one for all? What each costs: `python -m tests.mesh.gossip.trees`.
+Compares one broadcast tree per author with a shared one: `python -m tests.mesh.gossip.trees`.
 
-For every overlay: payloads over those needed, the last delivery hop and the 50th and 100th
-percentile of the time that an entry took, while the trees form and when they have; then the
-payloads under churn. All nodes write, one entry a second each, over links of 5 to 19 ms.
+For each overlay it prints the ratio of payloads sent to those needed, the last delivery hop, and
+the median and maximum latency, both while the trees form and afterwards. It then prints the ratio
+under churn. Every node writes one entry per second, over links of 5 to 19 ms.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _OVERLAYS: Final[list[tuple[str, int, list[Edge]]]] = [
 
 
 class OneForAll(dict[bytes, bool]):
-    """A table of authors that has one place for all of them."""
+    """A per-author table in which all authors share one slot."""
 
     def get(self, key: bytes, default: bool) -> bool:  # type: ignore[override]
         return super().get(b"", default)
@@ -60,7 +60,7 @@ def _shared() -> None:
     def without_privilege(
         self: broadcast.Broadcast, link: int, _: bytes, author: bytes
     ) -> int | None:
-        # No author's own link is kept where the tree is everybody's.
+        # In a shared tree, an author's direct link has no priority.
         return loser(self, link, b"", author)
 
     broadcast.Broadcast._link_to_prune = without_privilege  # type: ignore[method-assign]
@@ -103,7 +103,7 @@ def _times(net: Network, entry: Entry) -> list[int]:
 
 
 def _churn(net: Network, nodes: int, seconds: int) -> None:
-    """One node in twenty fails in each second, and is back after two."""
+    """Run with churn: each second 5 % of the nodes crash, and restart two seconds later."""
     back_ms: dict[int, int] = {}
     for turn in range(seconds * nodes):
         for node in [node for node, at in back_ms.items() if at <= net.now_ms]:

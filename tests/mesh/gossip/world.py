@@ -1,4 +1,4 @@
-"""A tiny deterministic network of reconcilers over replicas that are nothing but dicts of lanes."""
+"""A small deterministic network that runs anti-entropy between fake replicas."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ WALL_MS = 1_000_000
 
 
 class Peer:
-    """One node as its engine would drive it."""
+    """One node's gossip state machines, driven in the same way as by the engine."""
 
     def __init__(self, label: str, replica: FakeReplica) -> None:
         self.key = name(label)
@@ -115,7 +115,7 @@ class Wire:
 
 
 class World:
-    """Delivers one message at a time, from a queue that the seed chooses; then time passes."""
+    """A network that delivers one message at a time, in an order that the seed chooses."""
 
     def __init__(self, *, seed: int = 0, **replicas: FakeReplica) -> None:
         self.random = random.Random(seed)
@@ -131,7 +131,7 @@ class World:
         return Now(self.now_ms, WALL_MS + self.now_ms)
 
     def connect(self, one: str, two: str) -> int:
-        """Both sides are ready at once, each with the other's roots."""
+        """Connect two peers as if they had exchanged hellos, and return the link."""
         self._link += 1
         self.wires[one, self._link] = Wire(two, self._link)
         self.wires[two, self._link] = Wire(one, self._link)
@@ -143,7 +143,7 @@ class World:
         return link
 
     def push_on(self, link: int) -> None:
-        """From now on new entries are pushed over this link, in both directions."""
+        """Enable broadcast on this link in both directions."""
         for label, number in sorted(self.wires):
             if number == link:
                 self.peers[label].broadcast.ready(
@@ -151,7 +151,7 @@ class World:
                 )
 
     def write(self, label: str, entry: Entry) -> None:
-        """A local write: held, then pushed."""
+        """Store a local entry and broadcast it."""
         peer = self.peers[label]
         assert peer.replica.take(entry) == "held"
         self.execute(label, peer.broadcast.new_entries([entry], None, self.now))
@@ -177,7 +177,7 @@ class World:
                 self.wires[label, effect.link].queue.append(effect.data)
 
     def step(self) -> bool:
-        """Deliver one message; False when none is under way."""
+        """Deliver one message. Return False if none is in flight."""
         full = [end for end in sorted(self.wires) if self.wires[end].queue]
         if not full:
             return False
@@ -187,14 +187,14 @@ class World:
         return True
 
     def settle(self, steps_max: int = 20_000) -> None:
-        """Deliver until nothing is under way. No time passes."""
+        """Deliver messages until none is in flight, without advancing the clock."""
         for _ in range(steps_max):
             if not self.step():
                 return
         raise AssertionError(f"still talking after {steps_max} messages")
 
     def tick(self) -> None:
-        """Let time pass to the next deadline, and settle. A deadline may be now, but not again."""
+        """Advance to the next deadline and deliver all messages. Fail on a busy loop."""
         due = [peer.deadline for peer in self.peers.values()]
         later = min(at for at in due if at is not None)
         self._spins = self._spins + 1 if later <= self.now_ms else 0

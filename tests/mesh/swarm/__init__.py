@@ -1,1 +1,1 @@
-"""A small deterministic world of engines: hosts over memory, links that break, time that jumps."""
+"""Tests of liveness and task distribution, and a small deterministic network of engines."""

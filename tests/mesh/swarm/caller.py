@@ -1,4 +1,4 @@
-"""Somebody who speaks to one host by hand: with any key, over any handshake, any bytes."""
+"""A scripted peer that sends one host arbitrary messages or bytes under any key."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from mesh.gossip.messages import Goodbye, GoodbyeCode, Hello, Join, Message
 from tests.mesh.swarm.host import Host
 
 HANDSHAKE = bytes(range(32))
-#: Above every link of a world.
+#: Higher than any link number that a `World` assigns.
 FIRST_LINK = 1_000_000
 
 
 @define(eq=False)
 class Caller:
-    """The far end of one link, whose near end is *host*."""
+    """A scripted peer at the remote end of one of *host*'s links."""
 
     host: Host
     signer: SeedSigner
@@ -29,7 +29,7 @@ class Caller:
         self.host.batch([LinkOpened(self.link, self.signer.public, False, None, HANDSHAKE)])
 
     def hello(self, join: Join | None = None, **changes: object) -> Hello:
-        """A hello in order, but for *changes*."""
+        """Return a valid hello, with the fields in *changes* replaced."""
         auth_root, data_root = self.host.engine.replica.port.roots()
         hello = Hello(
             proto_min=1,
@@ -48,7 +48,7 @@ class Caller:
         return evolve(hello, **changes)
 
     def proof(self, key: SeedSigner, *, handshake_hash: bytes = HANDSHAKE) -> bytes:
-        """A join proof by *key* for this caller."""
+        """Return the signature by which this peer proves that it has the ticket key *key*."""
         return join_proof(
             key,
             mesh_id=self.host.engine.replica.mesh_id,
@@ -57,7 +57,7 @@ class Caller:
         )
 
     def tell(self, *said: Message | bytes) -> list[Effect]:
-        """Say these, each in a batch of its own: what came of them for this link."""
+        """Send each message in its own batch, and return the effects on this link."""
         found: list[Effect] = []
         for item in said:
             data = item if isinstance(item, bytes) else encode_message(item)
@@ -74,13 +74,13 @@ class Caller:
         ]
 
     def answers(self, *said: Message | bytes) -> list[Message]:
-        """The messages that came back."""
+        """Send these messages, and return the host's responses."""
         sent = [effect for effect in self.tell(*said) if isinstance(effect, Send)]
         messages = [decode_message(effect.data, size_max=len(effect.data)) for effect in sent]
         return [message for message in messages if not isinstance(message, Unknown)]
 
     def refusal(self, *said: Message | bytes) -> tuple[GoodbyeCode, str]:
-        """The goodbye that came back, after which the link was closed and nothing else was said."""
+        """Send these messages, expect to be disconnected, and return the code and reason."""
         match self.tell(*said):
             case [*_, Send(_, data), Disconnect(_, reason)]:
                 goodbye = decode_message(data, size_max=len(data))
@@ -91,7 +91,7 @@ class Caller:
 
     @property
     def is_in(self) -> bool:
-        """Whether the host talks to this caller."""
+        """Whether the host has accepted this peer's hello."""
         state = self.host.engine.links.get(self.link)
         return state is not None and state.hello is not None
 

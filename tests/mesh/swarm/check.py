@@ -1,11 +1,11 @@
-"""What must hold of a world of honest hosts, whatever happened to it."""
+"""Invariants that a simulated mesh of honest hosts must satisfy after any faults."""
 
 from __future__ import annotations
 
 from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.world import World
 
-#: Redial (15 s and a quarter), one comparison (6.25 s), a repair or two that have to wait.
+#: A redial (15 s plus a quarter), one comparison (6.25 s), and one or two delayed repairs.
 CONVERGE_MS = 60_000
 
 
@@ -19,19 +19,19 @@ def agree(world: World) -> bool:
 
 
 def in_sync(world: World) -> bool:
-    """Every host says so of every peer that it is linked to."""
+    """Whether every host reports each of its connected peers as in sync."""
     peers = [peer for host in world.up for peer in host.status()["peers"]]
     return all(peer["in_sync"] for peer in peers if peer["state"] == "connected")
 
 
 def converges(world: World, *, within_ms: int = CONVERGE_MS) -> None:
-    """Within bounded time all agree, and then know that they do."""
+    """Assert that all hosts reach the same state in time, and report being in sync."""
     done = world.run(within_ms, until=lambda: agree(world) and in_sync(world))
     assert done, describe(world)
 
 
 def nothing_lost(world: World) -> None:
-    """P2: what was acknowledged anywhere is held everywhere; and nobody forked a log."""
+    """Assert that every host has all acknowledged writes (P2) and that no log forked."""
     for host in world.up:
         held = host.engine.replica.table.number
         for writer in world.hosts.values():
@@ -42,7 +42,7 @@ def nothing_lost(world: World) -> None:
 
 
 def reloads_equal(world: World) -> None:
-    """A restart gives the same state."""
+    """Assert that every host has the same state after a restart."""
     for host in world.up:
         before = situation(host)
         host.die()

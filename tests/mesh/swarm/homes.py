@@ -1,4 +1,4 @@
-"""Homes over memory stores: a founder's, and a ticket bearer's, as the node's set-up makes them."""
+"""In-memory stores for a founder and a joining node, built as a real node's setup does."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ HOUR_MS = 3_600_000
 
 
 def founded(mesh: Mesh) -> MemoryStore:
-    """The home of the mesh's root."""
+    """Return the store of the mesh's founder."""
     store = MemoryStore()
     store.commit([PutEntry(1, mesh.genesis, (), own=True), PutMeta("mesh_id", mesh.id)])
     return store
@@ -33,7 +33,7 @@ def invite(
     ttl_ms: int = HOUR_MS,
     exp_ms: int = NEVER_MS,
 ) -> Ticket:
-    """A ticket of *host*; *word* makes its key."""
+    """Return an invitation ticket issued by *host*. Its key is derived from *word*."""
     key = SeedSigner(seed(f"{host.name} {word}"))
     until_ms = host.now.wall_ms + ttl_ms
     replica = host.engine.replica
@@ -60,7 +60,7 @@ def invite(
 
 
 def joining(ticket: Ticket, name: str, wall_ms: int) -> MemoryStore:
-    """The home of *name*, who uses *ticket*: complete on disk before anything is dialled."""
+    """Return the store of a node *name* that joins with *ticket*, before it first dials."""
     store = MemoryStore()
     facts = verify_ticket(ticket)
     key = SeedSigner(seed(name)).public

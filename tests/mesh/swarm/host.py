@@ -1,4 +1,4 @@
-"""One engine with its disk: batches, commits, crashes. The network takes its effects."""
+"""A simulated host: one engine and its store, with batches, commits and crashes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from mesh.storage.memory import MemoryStore
 
 @define(eq=False)
 class Host:
-    """A node without its driver: the same order of things, and a disk that can refuse."""
+    """Drives an engine in the same order as the real driver, on a store that can fail."""
 
     name: str
     signer: SeedSigner
@@ -28,7 +28,7 @@ class Host:
     clock: Callable[[], Now]
     #: Takes `Send`, `Connect` and `Disconnect`.
     network: Callable[[Host, Effect], None]
-    #: The links are gone: the process died, or its engine was built anew.
+    #: Called to close all links after a crash or an engine rebuild.
     unplug: Callable[[Host], None]
     random: Random
     current: Engine | None = None
@@ -36,13 +36,13 @@ class Host:
     replies: dict[int, Reply] = field(factory=dict)
     logs: list[Log] = field(factory=list)
     events: list[Event] = field(factory=list)
-    #: Those of the last batch.
+    #: The effects of the last batch.
     effects: list[Effect] = field(factory=list)
     #: Ids of entries whose durability was acknowledged.
     acknowledged: list[bytes] = field(factory=list)
-    #: Die in the next batch, when this many of its effects are done.
+    #: Crash during the next batch, after this many effects.
     dies_after: int | None = None
-    #: Says where it listens, so that its peers tell others. Silent, a topology stays as it is laid.
+    #: Whether to announce a listen address. Without one, the topology stays as configured.
     is_open: bool = False
     failed_commits: int = 0
 
@@ -60,7 +60,7 @@ class Host:
         return (self.name, 1)
 
     def start(self) -> None:
-        """Build the engine from disk, and let it begin."""
+        """Load the engine from the store and start it."""
         self.current = Engine.load(
             self.store,
             signer=self.signer,
@@ -71,13 +71,13 @@ class Host:
         self._finish(self.engine.start(self.now), ())
 
     def die(self) -> None:
-        """The process is killed: what is on disk stays."""
+        """Kill the process. Only committed data survives."""
         self.current = None
         self.store.crash()
         self.unplug(self)
 
     def batch(self, inputs: Sequence[Input]) -> None:
-        """What a driver does with the inputs that wait. Nothing may raise but the disk."""
+        """Handle inputs as one batch, like the driver. Only the store may raise."""
         effects: list[Effect] = []
         for item in inputs:
             effects += self.engine.handle(item, self.now)
@@ -116,7 +116,7 @@ class Host:
                     self.acknowledged.append(value.entry)
             case Emit(events):
                 for event in events:
-                    # A host that died before it told has left a gap, which is on disk.
+                    # A crash before an emit leaves a gap in the cursors; the events are on disk.
                     assert not self.events or event.cursor > self.events[-1].cursor
                     self.events.append(event)
             case Log():
@@ -127,7 +127,7 @@ class Host:
         return self.requests
 
     def ask(self, item: Input) -> Reply:
-        """One request in a batch of its own; an absent answer is an error of indefinite outcome."""
+        """Handle one request in its own batch. A missing reply is returned as an error."""
         request = item.request  # type: ignore[union-attr]
         self.batch([item])
         return self.replies.get(request) or Reply(request, error=StorageError("no answer"))

@@ -1,4 +1,4 @@
-"""Small beginnings: two hosts in sync, and a member who speaks by hand."""
+"""Common test setups: two hosts in sync, and a scripted member connected to one of them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.mesh.swarm.world import World
 
 
 def pair(number: int = 5) -> tuple[World, Host, Host, bytes]:
-    """Ann and Bob in sync, with one Worknode."""
+    """Return a world with the hosts Ann and Bob in sync, and the id of their one task."""
     world = World(seed=number)
     world.join("bob", by="ann")
     check.converges(world)
@@ -27,7 +27,7 @@ def pair(number: int = 5) -> tuple[World, Host, Host, bytes]:
 
 
 def member_by_hand(number: int = 5) -> tuple[World, Host, Caller]:
-    """Somebody who is a member, and has been let in."""
+    """Return a world, the host Ann, and a scripted member that is connected to her."""
     world, ann, _, _ = pair(number)
     key = SeedSigner(seed("mad"))
     root = ann.engine.replica.store.root

@@ -1,4 +1,4 @@
-"""Random histories of a world: writes, partitions, cuts, crashes, disks that refuse."""
+"""Random histories of a simulated mesh: writes, partitions, crashes and disk failures."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ TOPOLOGIES = ("line", "ring", "full")
 
 
 def pairs(topology: str, names: Sequence[str]) -> list[tuple[str, str]]:
-    """Who is told of whom."""
+    """Return the pairs of hosts in which the first is given the second's address."""
     line = list(pairwise(reversed(names)))
     if topology == "line":
         return line
@@ -27,7 +27,7 @@ def pairs(topology: str, names: Sequence[str]) -> list[tuple[str, str]]:
 
 
 class Story:
-    """A world with members in a topology, a Worknode that all know, and a ledger of promises."""
+    """A mesh in a given topology, with a shared task and a record of acknowledged notes."""
 
     def __init__(self, seed: int, hosts: int, topology: str) -> None:
         self.world = World(seed=seed)
@@ -53,7 +53,7 @@ class Story:
 
     def write_at(self, host: Host) -> None:
         if self.random.random() < 0.3:
-            # Always another one: a host that died may have kept one that it did not acknowledge.
+            # Use unique texts: a crashed host may have stored a note that it never acknowledged.
             text = f"{host.name} {host.requests}"
             if note(host, self.node, text, level=self.random.choice((LOCAL, "eventual"))):
                 self.notes.append(text)
@@ -78,7 +78,7 @@ class Story:
             host.die()
 
     def crash_in_the_act(self) -> None:
-        """Die in the middle of the effects of a batch that is on disk."""
+        """Crash a host after a batch's commit, part of the way through its effects."""
         if (host := self.pick()) is not None:
             host.dies_after = self.random.randint(0, 6)
             self.write_at(host)
@@ -112,7 +112,7 @@ class Story:
         self.random.choice(acts)()
 
     def ends_well(self) -> None:
-        """Everybody comes back; then all agree, and all that was promised is there."""
+        """Remove all faults, and assert convergence and that no acknowledged write is lost."""
         self.world.heal()
         for host in self.world.hosts.values():
             if host.current is None:

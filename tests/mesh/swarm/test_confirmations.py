@@ -24,7 +24,7 @@ class Scene(Watcher):
     """Hosts with heartbeats on links that take the same time in each direction."""
 
     world: World
-    #: By host and request: when the reply came, and who held each task then.
+    #: By (host, request): the time of the reply, and each task's holder at that time.
     replies: dict[tuple[int, int], float] = field(factory=dict)
     holders: dict[tuple[int, int], dict[WorknodeId, bytes]] = field(factory=dict)
     tasks: list[WorknodeId] = field(factory=list)

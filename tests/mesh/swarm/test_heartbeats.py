@@ -47,7 +47,7 @@ def signed(signer: SeedSigner, wall_ms: int, mesh: bytes = MESH) -> Beat:
 
 
 def linked(*peers: SeedSigner, features: int = FEATURE_BEATS) -> Beats:
-    """The ears of ann, whose links 1, 2, … lead to *peers*."""
+    """Return Ann's heartbeat state machine, whose links 1, 2, … lead to *peers*."""
     beats = beats_of(ANN)
     for link, peer in enumerate(peers, start=1):
         beats.ready(link, Peer(peer.public, features, ()), at(0))
@@ -55,7 +55,7 @@ def linked(*peers: SeedSigner, features: int = FEATURE_BEATS) -> Beats:
 
 
 def said(effects: list[Effect]) -> dict[int, object]:
-    """By link."""
+    """Return the message that *effects* send on each link."""
     sends = [effect for effect in effects if isinstance(effect, Send)]
     assert len(sends) == len(effects)
     return {s.link: decode_message(s.data, size_max=MESSAGE_BYTES_MAX) for s in sends}
@@ -184,7 +184,7 @@ def test_newer_entries_count_as_heartbeats() -> None:
 
 
 def pass_periods(beats: Beats, count: int, *heard: SeedSigner) -> None:
-    """So many periods in which *heard* beat."""
+    """Run *count* heartbeat periods in which only the nodes *heard* send heartbeats."""
     for _ in range(count):
         now_ms = 0 if beats.period_start is None else beats.period_start.mono_ms
         for signer in heard:
@@ -237,7 +237,7 @@ def test_takeovers_double_the_timeout_up_to_two_hours_except_an_explicit_one() -
 
 @pytest.mark.parametrize("paused", [Now(10**6, TODAY_MS + 10**6), Now(BEAT_MS, TODAY_MS + 10**6)])
 def test_local_downtime_is_not_counted(paused: Now) -> None:
-    """A process that was stopped, and a machine that slept: the monotonic clock stands then."""
+    """Covers a stopped process, and a suspended machine whose monotonic clock paused."""
     beats = linked()
     beats.tick(at(0))
     beats.handle(1, signed(CEC, TODAY_MS), at(1))
@@ -254,7 +254,7 @@ PERIODS = st.lists(
 def test_timeout_follows_from_the_periods(
     periods: list[tuple[bool, set[SeedSigner]]], lapses: int
 ) -> None:
-    """Against a count over the whole history."""
+    """Compare the result with a direct count over the whole history."""
     beats, now_ms = linked(), 0
     beats.verify = lambda _public, _data, _signature: True
     beats.tick(at(0))
@@ -267,6 +267,6 @@ def test_timeout_follows_from_the_periods(
     missed = sum(1 for ran, heard in periods[last + 1 :] if ran and heard)
     word = max((n for n, (_, heard) in enumerate(periods) if heard), default=-1)
     alone = sum(1 for ran, _ in periods[word + 1 :] if ran)
-    # The last period with a word in it may itself be missed, or be alone with nobody.
+    # The last period with any heartbeat may itself count as missed or as isolated.
     expected = missed >= 3 << lapses or alone >= 24 << lapses
     assert is_silent(beats, lapses=lapses) == expected

@@ -22,7 +22,7 @@ RING = [(n, (n + step) % 8) for n in range(8) for step in (1, 2)]
 
 @define(eq=False)
 class Said(Watcher):
-    """Messages by class."""
+    """Counts the sent messages by class."""
 
     world: World
     count: Counter[type] = field(factory=Counter)
@@ -40,7 +40,7 @@ def beating(nodes: int, edges: Edges | None = None) -> World:
 
 
 def unheard_s(world: World) -> float:
-    """How long ago somebody has last heard of somebody, at most."""
+    """Return the longest time since any host last heard from any other."""
     keys = [host.signer.public for host in world.up]
     beats = [(host.running.machines.beats, host.now) for host in world.up]
     return max(heard.last_heard_s(key, now) or 0.0 for heard, now in beats for key in keys)
@@ -129,7 +129,7 @@ def test_lost_route_is_requested_from_all_peers_including_slow_ones() -> None:
 
 
 def test_peer_repeating_the_last_heartbeat_is_not_a_source() -> None:
-    """It may wait for this node itself; then both would hear nothing more."""
+    """That peer may depend on this node, and then neither would get further heartbeats."""
     relays = Relays()
     relays.on_first_arrival(1, A)
     relays.closed(1)

@@ -1,4 +1,4 @@
-"""Random local writes of every kind, on whatever a host knows at the moment."""
+"""Random local writes of every kind to the Worknodes that a host currently has."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def nodes_of(host: Host) -> list[bytes]:
 
 
 def random_write(host: Host, random: Random) -> Write:
-    """Names few fields and values, so that hosts meet in the same cells."""
+    """Return a random write. It uses few fields and values, so that hosts conflict."""
     nodes = nodes_of(host)
     root = host.engine.replica.store.root
     kind = random.choice(KINDS) if nodes else "own"
@@ -63,7 +63,7 @@ def random_write(host: Host, random: Random) -> Write:
 
 
 def write_at_random(host: Host, random: Random) -> Reply:
-    """One submit of one to three writes; a refusal by the state of things is no failure."""
+    """Submit one to three random writes. Local and storage errors are allowed."""
     writes = tuple(random_write(host, random) for _ in range(random.randint(1, 3)))
     is_local = all(isinstance(w, SetRegister | Increment | Append) for w in writes)
     level = LOCAL if is_local and random.random() < 0.5 else EVENTUAL
@@ -73,7 +73,7 @@ def write_at_random(host: Host, random: Random) -> Reply:
 
 
 def note(host: Host, node: bytes, text: str, *, level: str = LOCAL) -> bool:
-    """Append *text* to the Worknode's notes; whether it was acknowledged."""
+    """Append *text* to a Worknode's notes, and return whether that was acknowledged."""
     return host.write(Append(node, 0, "notes", text), level=level).error is None
 
 

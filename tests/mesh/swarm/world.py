@@ -1,8 +1,8 @@
 """
-Hosts, links and time. One seed decides latencies, the order of deliveries and what a cut loses.
+A simulated network of engines. The seed decides latencies, delivery order and message loss.
 
-`run` jumps from one due thing to the next. Links are made by the engines' own dialling: `meet`
-only tells one host of another's address; `reaches` says which pairs the network lets through.
+`run` advances from one deadline to the next. The engines dial their own links: `meet` only gives
+one host another's address, and `reaches` tells whether the network connects a pair.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from tests.mesh.swarm.host import Host
 
 DIAL_MS = 1_000
 LATENCY_MS = (1, 40)
-#: Batches at one instant; more is a livelock.
+#: Batches at one instant, beyond which the world is in a livelock.
 SPINS_MAX = 5_000
 BATCH_MAX = 4
 
@@ -35,16 +35,16 @@ End = tuple[str, int]
 
 @define
 class Pipe:
-    """What is under way to one end of a link."""
+    """The inputs in flight to one end of a link."""
 
     far: End
     queue: deque[tuple[int, Input]] = field(factory=deque)
-    #: This side has closed it, and hears nothing but the end.
+    #: This side has closed the link, and receives only `LinkClosed`.
     closed: bool = False
 
 
 class World:
-    """A mesh of hosts under one clock."""
+    """A simulated mesh of hosts that share one virtual clock."""
 
     def __init__(self, *, seed: int = 0, founder: str = "ann", recovery: bytes = bytes(32)) -> None:
         self.random = Random(seed)
@@ -53,7 +53,7 @@ class World:
         self.hosts: dict[str, Host] = {}
         self.pipes: dict[End, Pipe] = {}
         self.skew_ms: dict[str, int] = {}
-        #: Pairs that may not talk.
+        #: Pairs of hosts that are partitioned from each other.
         self.walls: set[frozenset[str]] = set()
         #: Messages sent, by type.
         self.sent: Counter[str] = Counter()
@@ -64,7 +64,7 @@ class World:
     # -- hosts
 
     def add(self, name: str, store: MemoryStore, *, key: str = "") -> Host:
-        """A host over *store*; with the key of another name it is that one's double."""
+        """Start a host on *store*. With another host's name as *key*, it shares that key."""
 
         def now() -> Now:
             return Now(self.now_ms, TODAY_MS + 1_000 + self.now_ms + self.skew_ms.get(name, 0))
@@ -77,7 +77,7 @@ class World:
         return host
 
     def join(self, name: str, *, by: str, meets: bool = True) -> Host:
-        """*name* becomes a member by a ticket of *by*."""
+        """Add the host *name*, which joins with a ticket from *by*."""
         inviter = self.hosts[by]
         store = joining(invite(inviter, word=name), name, inviter.now.wall_ms)
         host = self.add(name, store)
@@ -86,7 +86,7 @@ class World:
         return host
 
     def meet(self, name: str, other: str) -> None:
-        """*name* is told where *other* listens."""
+        """Give the host *name* the address of *other*."""
         host = self.hosts[name]
         host.batch([Found(self.hosts[other].address, "test")])
 
@@ -97,7 +97,7 @@ class World:
     # -- the network
 
     def partition(self, *groups: Iterable[str]) -> None:
-        """Only hosts of one group reach each other."""
+        """Partition the network, so that only hosts in the same group reach each other."""
         side = {name: number for number, group in enumerate(groups) for name in group}
         names = sorted(self.hosts)
         self.walls = {
@@ -114,7 +114,7 @@ class World:
         return frozenset((one, two)) not in self.walls
 
     def cut(self, end: End) -> None:
-        """The connection breaks: of what is under way, each side may still get the beginning."""
+        """Break a connection. Each side may still receive a prefix of what is in flight."""
         for at in (end, self.pipes[end].far):
             if (pipe := self.pipes.get(at)) is not None:
                 self._lose(pipe)
@@ -193,7 +193,7 @@ class World:
     # -- time
 
     def _due_ms(self, host: Host) -> int | None:
-        """When something is next to be done at a host."""
+        """Return the time of a host's next input or deadline."""
         dues = [self.pipes[end].queue[0][0] for end in self._waiting(host)]
         dues += [due for due, name, _ in self._timers if name == host.name]
         if (deadline := host.engine.deadline) is not None:
@@ -204,7 +204,7 @@ class World:
         return [end for end in self.links_of(host.name) if self.pipes[end].queue]
 
     def _take(self, host: Host) -> Iterator[Input]:
-        """Some of what is due at a host, as one batch."""
+        """Yield some of a host's due inputs, to be handled as one batch."""
         deadline = host.engine.deadline
         if deadline is not None and deadline <= self.now_ms:
             yield Tick()
@@ -222,7 +222,7 @@ class World:
             yield item
 
     def run(self, for_ms: int, *, until: Callable[[], bool] = lambda: False) -> bool:
-        """Let time pass; whether *until* came true. It is asked whenever the clock moves."""
+        """Run for *for_ms* or until *until* is true, and return whether it became true."""
         end, spins = self.now_ms + for_ms, 0
         while True:
             dues = [(due, host) for host in self.up if (due := self._due_ms(host)) is not None]
@@ -241,7 +241,7 @@ class World:
 
     @contextmanager
     def counting(self) -> Iterator[Counter[str]]:
-        """The messages sent meanwhile."""
+        """Count the messages sent within the `with` block, by type."""
         before, found = Counter(self.sent), Counter[str]()
         yield found
         found.update(self.sent - before)

@@ -46,7 +46,7 @@ def test_addresses_of_a_family_without_a_listener_are_omitted() -> None:
 def test_default_route_precedes_container_bridges(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """However many there are and whenever they were made, its network is among those told."""
+    """The routed address is advertised however many container bridges precede it."""
     bridges = [adapter(f"br-{n}", f"172.{n}.0.1") for n in range(17, 17 + ADDRESSES_MAX)]
     wired = adapter("eth1", "192.168.1.5", "fe80::1", "2001:db8::5", "2001:db8::6")
     others = [adapter("lo", "127.0.0.1", "::1"), adapter("wg0", "10.9.0.2"), wired]
@@ -56,7 +56,7 @@ def test_default_route_precedes_container_bridges(
     told = [host for host, _ in reachable_at(BOTH, own_addresses())]
     assert told[:4] == ["192.168.1.5", "2001:db8::5", "2001:db8::6", "10.9.0.2"]
     assert told[4:] == [f"172.{n}.0.1" for n in range(17, 17 + ADDRESSES_MAX)]
-    # Elsewhere than on Linux nobody says where the default route is.
+    # Other systems than Linux do not report the default route.
     machine(monkeypatch, tmp_path / "none", *bridges, *others)
     assert {"192.168.1.5", "10.9.0.2"} <= set(own_addresses()[:ADDRESSES_MAX])
 

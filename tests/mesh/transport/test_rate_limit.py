@@ -18,7 +18,7 @@ from mesh.transport.rate_limit import (
 
 @define
 class Clock:
-    """Seconds, as the test says."""
+    """A fake clock in seconds, which the test advances."""
 
     s: float = 1_000.0
 
@@ -91,7 +91,7 @@ def test_local_machine_has_its_own_rate_which_leaves_room_for_others() -> None:
 
 
 def test_a_flood_from_one_address_costs_nobody_else_a_token() -> None:
-    """An honest node that dials as its back-off says is always let in."""
+    """An honest node that dials with its normal backoff is always admitted."""
     clock = Clock()
     pace = HandshakePace(clock)
     for _ in range(60):
@@ -101,7 +101,7 @@ def test_a_flood_from_one_address_costs_nobody_else_a_token() -> None:
 
 
 def test_many_nodes_behind_one_address_are_admitted_before_the_second_longest_pause() -> None:
-    """Sixty nodes behind a router, each of which dials again after the longest pause."""
+    """Sixty nodes share one NAT address, and each redials after the longest backoff."""
     clock = Clock()
     pace = HandshakePace(clock)
     outside = 60
@@ -131,7 +131,7 @@ def test_a_refused_host_takes_no_room_in_the_table() -> None:
 
 
 def test_other_addresses_cannot_evict_an_empty_bucket() -> None:
-    """Whoever has many addresses gains nothing by pushing one of them out of the table."""
+    """An attacker with many addresses cannot reset a limit by evicting it from the table."""
     clock = Clock()
     pace = HandshakePace(clock)
     while pace.admits(host(0)):

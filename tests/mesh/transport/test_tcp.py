@@ -65,7 +65,7 @@ async def test_wildcard_and_ipv4_wildcard_do_not_conflict() -> None:
 
 
 def test_the_resolver_s_error_is_not_read_as_the_system_s() -> None:
-    """On macOS it has a positive number: 8, which to the system is a wrong program file."""
+    """On macOS the resolver's error code is 8, which as an errno means "Exec format error"."""
     error = socket.gaierror(8, "nodename nor servname provided, or not known")
     assert tcp.describe(error) == "nodename nor servname provided, or not known"
 

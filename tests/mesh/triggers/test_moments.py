@@ -22,7 +22,7 @@ def ms(text: str) -> int:
 
 
 def names(schedule: str, begin: str, end: str, zone: str = BERLIN) -> list[str]:
-    """All firings of a time, by the clock of the zone."""
+    """Return the local times of all firings of *schedule* between *begin* and *end*."""
     found, at_ms = [], ms(begin)
     while (moment := following(schedule, zone, at_ms)) is not None and moment.at_ms <= ms(end):
         found.append(moment.name)
