@@ -48,10 +48,10 @@ class History:
 
 
 @define
-class _Teller:
+class _Generator:
     random: Random
     mesh: Mesh
-    hands: dict[bytes, list[Log]]
+    writers: dict[bytes, list[Log]]
     leaves: dict[bytes, list[bytes]]
     grants: dict[bytes, Grant]
     is_calm: bool = False
@@ -75,39 +75,39 @@ class _Teller:
         if self.chance(15):
             authors = [author for author in authors if b"" in self.leaves[author]]
         author = self.random.choice(authors)
-        hands = self.hands.setdefault(author, [Log(self.mesh, author)])
+        writers = self.writers.setdefault(author, [Log(self.mesh, author)])
         if self.odd(1 if b"" in self.leaves[author] else 6):
-            hands.append(self.random.choice(hands).twin())
-        hand = self.random.choice(hands) if self.chance(40) else hands[0]
+            writers.append(self.random.choice(writers).twin())
+        writer = self.random.choice(writers) if self.chance(40) else writers[0]
         leaf = self.random.choice(self.leaves[author])
         if self.odd(3):
             leaf = self.random.choice([bytes(32), b"", self.random.choice(self.mesh.entries).id])
-        hand.leaf = leaf
+        writer.leaf = leaf
         if self.paper and (self.chance(25) if author == self.paper else self.odd(2)):
-            hand.rotate(*self.tips(), *self.ends())
+            writer.rotate(*self.tips(), *self.ends())
         else:
-            self.write(hand)
+            self.write(writer)
 
-    def write(self, hand: Log) -> None:
+    def write(self, writer: Log) -> None:
         roll = self.random.randrange(100)
         if roll < 32:
-            hand.data(str(roll))
+            writer.data(str(roll))
         elif roll < 62:
-            self.grant(hand)
+            self.grant(writer)
         elif roll < 80:
-            hand.pin(*self.tips())
+            writer.pin(*self.tips())
         elif roll < 88 and self.grants:
-            self.cut(hand)
+            self.cut(writer)
         elif roll < 91:
-            self.adopt(hand)
+            self.adopt(writer)
         elif self.usual(0):
-            hand.data(str(roll))
+            writer.data(str(roll))
         else:
-            self.misstep(hand, roll)
+            self.invalid_step(writer, roll)
 
     def tips(self) -> list[Entry]:
         """Choose entries to confirm as log heads (pin), preferring authors that have forked."""
-        forked = {author for author, hands in self.hands.items() if len(hands) > 1}
+        forked = {author for author, writers in self.writers.items() if len(writers) > 1}
         known = self.mesh.entries
         if self.chance(70):
             known = [entry for entry in known if entry.header.author in forked] or known
@@ -117,13 +117,13 @@ class _Teller:
 
     def ends(self) -> list[Entry]:
         """Return the last entry of every author's logs."""
-        return [tip for hands in self.hands.values() for tip in hands[0].tips.values() if tip]
+        return [tip for writers in self.writers.values() for tip in writers[0].tips.values() if tip]
 
-    def cut(self, hand: Log) -> None:
+    def cut(self, writer: Log) -> None:
         """Revoke or seal a random grant, at the current log heads or at earlier entries."""
         by_id = {entry.id: entry for entry in self.mesh.entries}
         known = [by_id[grant_id] for grant_id in self.grants]
-        own = [entry for entry in known if entry.header.author == hand.author]
+        own = [entry for entry in known if entry.header.author == writer.author]
         target = self.random.choice(own if own and self.chance(60) else known)
         ends = self.ends()
         if self.usual(0):
@@ -131,35 +131,35 @@ class _Teller:
         else:
             tips = [tip for tip in ends if self.chance(85)] if self.chance(70) else self.tips()
         kind = KIND_REVOKE if self.chance(80) else KIND_SEAL
-        hand.cut(target, *tips, kind=kind)
+        writer.cut(target, *tips, kind=kind)
 
-    def adopt(self, hand: Log) -> None:
+    def adopt(self, writer: Log) -> None:
         """Adopt random ranges of data entries, some starting at the first entry."""
         data = [entry for entry in self.mesh.entries if entry.header.lane]
         tips = self.random.sample(data, k=min(3, len(data)))
-        hand.adopt(*((self.random.choice([1, tip.header.seq]), tip) for tip in tips))
+        writer.adopt(*((self.random.choice([1, tip.header.seq]), tip) for tip in tips))
 
-    def misstep(self, hand: Log, roll: int) -> None:
-        saved = dict(hand.tips)
+    def invalid_step(self, writer: Log, roll: int) -> None:
+        saved = dict(writer.tips)
         match roll % 5:
             case 0:
-                hand.write(KIND_GRANT, b"\x91\x00")
+                writer.write(KIND_GRANT, b"\x91\x00")
                 return
             case 1:
-                hand.write(KIND_REVOKE, b"\x90")
+                writer.write(KIND_REVOKE, b"\x90")
                 return
             case 2:
-                hand.data("of another mesh", prev=key("another mesh"))
+                writer.data("of another mesh", prev=key("another mesh"))
             case 3:
-                hand.data("too early", ms=0)
+                writer.data("too early", ms=0)
             case _:
-                twin = evolve(hand, tips=dict(hand.tips))
+                twin = evolve(writer, tips=dict(writer.tips))
                 for branch in "abc":
-                    evolve(twin, tips=dict(hand.tips)).data(branch)
-        hand.tips = saved
+                    evolve(twin, tips=dict(writer.tips)).data(branch)
+        writer.tips = saved
 
-    def grant(self, hand: Log) -> None:
-        parent = self.grants.get(hand.leaf)
+    def grant(self, writer: Log) -> None:
+        parent = self.grants.get(writer.leaf)
         if self.chance(40) and self.leaves:
             audience = self.random.choice(sorted(self.leaves))
         else:
@@ -170,12 +170,12 @@ class _Teller:
             # No authority entry is valid under a session grant.
             akind = MEMBER
         if akind == SESSION and self.usual(90):
-            audience = hand.author
+            audience = writer.author
         above = parent.perms if parent else ALL
         perms = above if self.usual(60) else self.random.randrange(ALL + 1) & above
         perms |= above & DELEGATE if self.usual(90) else 0
         depth = parent.max_depth if parent else CHAIN_DEPTH_MAX
-        made = hand.grant(
+        created = writer.grant(
             audience,
             akind=akind,
             perms=ALL if self.odd(4) else perms,
@@ -185,8 +185,8 @@ class _Teller:
             exp_ms=START_MS + self.random.randrange(300) if self.odd(12) else self.exp(parent),
             caveats=self.caveats(akind),
         )
-        self.leaves.setdefault(audience, []).append(made.id)
-        self.grants[made.id] = decode_grant(made.body)
+        self.leaves.setdefault(audience, []).append(created.id)
+        self.grants[created.id] = decode_grant(created.body)
 
     def nbf(self, parent: Grant | None) -> int:
         return parent.nbf_ms if parent else 0
@@ -237,12 +237,12 @@ def history(seed: int, *, steps: int, is_calm: bool = False) -> History:
     # In every third mesh, data lanes end after a few dead entries.
     limits = ((LIMIT_VOID_SUFFIX, 1 + seed % 4),) if seed % 3 == 0 else ()
     # In every fourth one there is a recovery key.
-    paper = key("paper") if seed % 4 == 1 else b""
-    recovery = {"recovery": Mesh.kept("paper")} if paper else {}
+    recovery_key = key("paper") if seed % 4 == 1 else b""
+    recovery = {"recovery": Mesh.kept("paper")} if recovery_key else {}
     mesh = Mesh(f"mesh {seed}", roots=("root", "second root"), limits=limits, **recovery)
-    roots = {key(name): [b""] for name in ("root", "second root", *["paper"] * bool(paper))}
-    hands = {mesh.root.author: [mesh.root]}
-    teller = _Teller(random, mesh, hands, roots, {}, is_calm, paper=paper)
+    roots = {key(name): [b""] for name in ("root", "second root", *["paper"] * bool(recovery_key))}
+    writers = {mesh.root.author: [mesh.root]}
+    teller = _Generator(random, mesh, writers, roots, {}, is_calm, paper=recovery_key)
     for _ in range(steps):
         teller.step()
     places: dict[tuple[bytes, int, int, bytes], list[Entry]] = {}

@@ -68,16 +68,18 @@ def evaluate(mesh_id: bytes, entries: Iterable[Entry], proofs: Iterable[Proof] =
         if not more:
             break
         held |= more
-    return _Judge(mesh_id, held, list(proofs)).result()
+    return _Validator(mesh_id, held, list(proofs)).result()
 
 
-class _Judge:
+class _Validator:
     def __init__(self, mesh_id: bytes, held: dict[bytes, Entry], proofs: list[Proof]) -> None:
         self.mesh_id, self.held = mesh_id, held
         self.genesis = decode_genesis(held[mesh_id].body)
         self.founders = frozenset(self.genesis.roots)
         self.roots = self.founders | {
-            entry.header.author for entry in held.values() if self.is_kept(entry.header.author)
+            entry.header.author
+            for entry in held.values()
+            if self.is_recovery_key(entry.header.author)
         }
         self.dead_max = self.genesis.limit(b.LIMIT_VOID_SUFFIX, VOID_SUFFIX_MAX)
         self.memo: dict[bytes, Verdict | None] = {}
@@ -98,7 +100,7 @@ class _Judge:
             for half in pair if good else ():
                 self._chain(half.header, half.id)
 
-    def is_kept(self, key: bytes) -> bool:
+    def is_recovery_key(self, key: bytes) -> bool:
         """Whether *key* is the mesh's recovery key."""
         return digest(DOMAIN_RECOVERY, key) == self.genesis.recovery
 
@@ -108,26 +110,26 @@ class _Judge:
         self.prev[entry_id] = header.prev
 
     def result(self) -> Result:
-        verdicts = {entry_id: self.judge(entry_id) for entry_id in self.held}
+        verdicts = {entry_id: self.validate(entry_id) for entry_id in self.held}
         granted = {grant(e).audience for e in self.grants if verdicts[e.id] is COUNTS}
-        known = self.founders | {key for key in granted if not self.is_kept(key)}
-        lanes = [key for key in self.chained if key[0] in known or self.is_kept(key[0])]
+        known = self.founders | {key for key in granted if not self.is_recovery_key(key)}
+        lanes = [key for key in self.chained if key[0] in known or self.is_recovery_key(key[0])]
         rows = {key: self.row(key) for key in lanes}
         rows = {key: row for key, row in rows.items() if row[0] or row[2]}
-        required = {entry_id for seq, head, _ in rows.values() for entry_id in self.line(head)}
+        required = {entry_id for seq, head, _ in rows.values() for entry_id in self.ancestry(head)}
         required.add(self.mesh_id)
         adopted: dict[bytes, Entry] = {}
         for entry_id in required:
             header = self.held[entry_id].header
             ends = self.adopted(header) if header.lane else ()
             _, head, _ = rows[header.author, header.lane] if header.lane else (0, b"", b"")
-            line = self.line(head)
+            line = self.ancestry(head)
             good = [a for (seq, tip), a in ends if tip in line and self.seq(tip) == seq]
             if good and verdicts[entry_id] is not COUNTS:
                 verdicts[entry_id] = COUNTS
                 adopted[entry_id] = min(good, key=self.order)
         counted = frozenset(entry_id for entry_id in self.held if verdicts[entry_id] is COUNTS)
-        assert counted <= required, "what counts is required"
+        assert counted <= required, "a valid entry is required"
         return Result(
             frozenset(self.held), frozenset(required), counted, known, verdicts, adopted, rows
         )
@@ -139,7 +141,7 @@ class _Judge:
             return None
         before = {self.prev[entry_id] for entry_id in self.chained[key][min(forks)]}
         (prev,) = before
-        return min(forks) if self.dead(key, self.line(prev)) < self.dead_max else None
+        return min(forks) if self.dead(key, self.ancestry(prev)) < self.dead_max else None
 
     def dead(self, key: tuple[bytes, int], line: Iterable[bytes]) -> int:
         """Count the unauthorized (dead) entries of a data log; -1 for an authority log."""
@@ -153,7 +155,9 @@ class _Judge:
             return False
         if isinstance(chain, Verdict):
             return True
-        tips = self.cut_at(chain, (entry.header.author, 1)) + self.retired((entry.header.author, 1))
+        tips = self.cutoffs(chain, (entry.header.author, 1)) + self.retired(
+            (entry.header.author, 1)
+        )
         return any(tip is None or entry.header.seq > tip[0] for tip in tips)
 
     def seq(self, entry_id: bytes) -> int:
@@ -168,33 +172,35 @@ class _Judge:
         """Return the authorized adoptions that cover this entry, each with its range's end."""
         found = []
         for act in self.adopts:
-            said = adopt_of(act)
-            assert said is not None
-            for row in said.ranges:
+            body = adopt_of(act)
+            assert body is not None
+            for row in body.ranges:
                 if row.author == header.author and row.first_seq <= header.seq <= row.last_seq:
-                    is_heard = self.is_above(act, row.author)
+                    is_heard = self.outranks(act, row.author)
                     found += [((row.last_seq, row.tip), act)] if is_heard else []
         return found
 
-    def is_above(self, act: Entry, author: bytes) -> bool:
+    def outranks(self, act: Entry, author: bytes) -> bool:
         """Whether the entry *act* is valid and its author outranks a valid grant to *author*."""
-        chains = (chain for e in self.grants for chain in self._passed(e, author, CHAIN_DEPTH_MAX))
+        chains = (
+            chain for e in self.grants for chain in self._valid_chain(e, author, CHAIN_DEPTH_MAX)
+        )
         return any(self.binds(act, chain) for chain in chains)
 
-    def cut_at(self, chain: Chain, key: tuple[bytes, int]) -> list[b.Tip | None]:
+    def cutoffs(self, chain: Chain, key: tuple[bytes, int]) -> list[b.Tip | None]:
         """Return the cutoffs in the log *key* of all revocations in force on a grant chain."""
         tips = []
         for cut in self.cuts:
-            said = cut_of(cut)
-            assert said is not None
-            at = next((n for n, link in enumerate(chain, 1) if link.id == said.target), None)
+            body = cut_of(cut)
+            assert body is not None
+            at = next((n for n, link in enumerate(chain, 1) if link.id == body.target), None)
             if at is None or not self.binds(cut, chain[:at]):
                 continue
             by = self.under(cut.header)
             assert isinstance(by, tuple)
             if by and grant(by[-1]).akind == b.JOIN:
                 continue
-            rows = {row.author: (row.auth, row.data) for row in said.rows}
+            rows = {row.author: (row.auth, row.data) for row in body.rows}
             tips.append(rows[key[0]][key[1]] if key[0] in rows else None)
         return tips
 
@@ -203,14 +209,14 @@ class _Judge:
         rotation = self.rotation() if key[0] in self.founders else None
         if rotation is None:
             return []
-        said = rotate_of(rotation)
-        assert said is not None
-        rows = {row.author: (row.auth, row.data) for row in said.rows}
+        body = rotate_of(rotation)
+        assert body is not None
+        rows = {row.author: (row.auth, row.data) for row in body.rows}
         return [rows[key[0]][key[1]] if key[0] in rows else None]
 
     def rotation(self) -> Entry | None:
         """Return the first valid key rotation by the recovery key."""
-        return next((each for each in self.rotations if self.judge(each.id) is COUNTS), None)
+        return next((each for each in self.rotations if self.validate(each.id) is COUNTS), None)
 
     def is_before(self, tip: b.Tip | None, header: Header, rank: int) -> bool:
         """Whether an entry precedes a revocation's cutoff, judging by the required entries."""
@@ -226,18 +232,18 @@ class _Judge:
             return at == (*key, tip[0])
         if header.seq < fork:
             return True
-        return any(tip[1] in self.line(heard) for _, heard in self.heard(key, rank))
+        return any(tip[1] in self.ancestry(heard) for _, heard in self.selecting_pins(key, rank))
 
     def last_within(self, key: tuple[bytes, int]) -> float:
         """Return the last seq of a log that has ended, or infinity if it is open."""
         seq, head, _ = self.row(key)
-        is_over = seq and self.dead(key, self.line(head)) >= self.dead_max
+        is_over = seq and self.dead(key, self.ancestry(head)) >= self.dead_max
         return seq if is_over else float("inf")
 
     def is_within(self, entry: Entry) -> bool:
         """Whether an entry precedes the end of its author's log."""
         key = (entry.header.author, entry.header.lane)
-        return self.dead(key, self.line(entry.header.prev)) < self.dead_max
+        return self.dead(key, self.ancestry(entry.header.prev)) < self.dead_max
 
     def under(self, header: Header) -> Chain | Verdict:
         if not header.leaf:
@@ -248,10 +254,10 @@ class _Judge:
             return VOID
         return chain_to(self.mesh_id, self.held, self.roots, header.leaf)
 
-    def judge(self, entry_id: bytes) -> Verdict:
+    def validate(self, entry_id: bytes) -> Verdict:
         if entry_id not in self.memo:
             self.memo[entry_id] = None
-            self.memo[entry_id] = self._judge(self.held[entry_id])
+            self.memo[entry_id] = self._validate(self.held[entry_id])
         verdict = self.memo[entry_id]
         assert verdict is not None, "ill-founded"
         return verdict
@@ -263,11 +269,11 @@ class _Judge:
         if not isinstance(chain, Verdict) and chain:
             leaf = grant(chain[-1])
             in_time = leaf.nbf_ms <= header.hlc >> 16 < leaf.exp_ms
-            if self.judge(chain[-1].id) is not COUNTS or not in_time:
+            if self.validate(chain[-1].id) is not COUNTS or not in_time:
                 return VOID
         return chain
 
-    def _judge(self, entry: Entry) -> Verdict:
+    def _validate(self, entry: Entry) -> Verdict:
         header = entry.header
         if entry.id == self.mesh_id:
             return COUNTS
@@ -279,18 +285,18 @@ class _Judge:
         if header.lane == 0 and acts_barred(grant(link) for link in chain):
             return VOID
         key = (header.author, header.lane)
-        if not all(self.is_before(tip, header, len(chain)) for tip in self.cut_at(chain, key)):
+        if not all(self.is_before(tip, header, len(chain)) for tip in self.cutoffs(chain, key)):
             return VOID
         if any(tip is None or header.seq > tip[0] for tip in self.retired(key)):
             return VOID
         fork = self.fork(key)
         if fork is None or header.seq < fork:
             return COUNTS if self.is_within(entry) else VOID
-        heard = self.heard(key, len(chain))
+        heard = self.selecting_pins(key, len(chain))
         if self.retired(key):
-            return COUNTS if any(entry.id in self.line(tip) for _, tip in heard) else VOID
+            return COUNTS if any(entry.id in self.ancestry(tip) for _, tip in heard) else VOID
         tips = [tip for pin, tip in heard if self.binds(pin, chain)]
-        return COUNTS if any(entry.id in self.line(tip) for tip in tips) else VOID
+        return COUNTS if any(entry.id in self.ancestry(tip) for tip in tips) else VOID
 
     def _of_bytes(self, entry: Entry) -> Verdict | None:
         """Return the verdict that follows from an entry's and its chain's bytes alone."""
@@ -306,7 +312,7 @@ class _Judge:
         malformed = entry.header.kind in (KIND_GRANT, KIND_PIN) and pin_of(entry) is None
         return VOID if malformed else None
 
-    def line(self, entry_id: bytes) -> list[bytes]:
+    def ancestry(self, entry_id: bytes) -> list[bytes]:
         """Return an entry's id and those of all its predecessors in its log."""
         found = []
         while entry_id in self.held and entry_id != self.mesh_id:
@@ -316,7 +322,7 @@ class _Judge:
 
     def binds(self, pin: Entry, chain: Chain) -> bool:
         by = self.under(pin.header)
-        if isinstance(by, Verdict) or len(by) >= len(chain) or self.judge(pin.id) is not COUNTS:
+        if isinstance(by, Verdict) or len(by) >= len(chain) or self.validate(pin.id) is not COUNTS:
             return False
         if chain[: len(by)] == by:
             return True
@@ -325,7 +331,7 @@ class _Judge:
         assert found is not None
         return bool(grant(by[-1]).perms & REVOKE) and all(roofs & set(path) for path in found)
 
-    def heard(self, key: tuple[bytes, int], rank: int) -> list[tuple[Entry, bytes]]:
+    def selecting_pins(self, key: tuple[bytes, int], rank: int) -> list[tuple[Entry, bytes]]:
         """
         Return the pins that select a forked log's branch, each with the head it confirms.
 
@@ -336,7 +342,9 @@ class _Judge:
         assert fork is not None
         if retired := self.retired(key):
             return self.left_to(key, fork, retired[0])
-        chains = [chain for entry in self.grants for chain in self._passed(entry, author, rank)]
+        chains = [
+            chain for entry in self.grants for chain in self._valid_chain(entry, author, rank)
+        ]
         found = []
         for pin in self.held.values():
             for row in getattr(pin_of(pin) or cut_of(pin), "rows", ()):
@@ -355,8 +363,8 @@ class _Judge:
         line: list[bytes] = []
         heard = []
         for *_, tip_id, pin in sorted(found, key=lambda item: item[:3]):
-            if not line or line[0] in self.line(tip_id):
-                line = self.line(tip_id)
+            if not line or line[0] in self.ancestry(tip_id):
+                line = self.ancestry(tip_id)
             if tip_id in line:
                 heard.append((pin, tip_id))
         return heard
@@ -372,12 +380,12 @@ class _Judge:
             return []
         return [(rotation, there.id)] * self.is_within(there)
 
-    def _passed(self, entry: Entry, author: bytes, rank: int) -> list[Chain]:
+    def _valid_chain(self, entry: Entry, author: bytes, rank: int) -> list[Chain]:
         """Return the chain of a valid grant to *author*, if it is at most *rank* long."""
         if grant(entry).audience != author:
             return []
         chain = chain_to(self.mesh_id, self.held, self.roots, entry.id)
-        if isinstance(chain, Verdict) or len(chain) > rank or self.judge(entry.id) is not COUNTS:
+        if isinstance(chain, Verdict) or len(chain) > rank or self.validate(entry.id) is not COUNTS:
             return []
         return [chain]
 
@@ -392,7 +400,7 @@ class _Judge:
             last = max(within, key=lambda entry: entry.header.seq, default=None)
             return (0, self.mesh_id, b"") if last is None else (last.header.seq, last.id, b"")
         proof = digest(DOMAIN_PROOF, b"".join(sorted(self.chained[key][fork])[:2]))
-        heard = self.heard(key, CHAIN_DEPTH_MAX)
+        heard = self.selecting_pins(key, CHAIN_DEPTH_MAX)
         if heard:
             last = max((self.held[tip] for _, tip in heard), key=lambda entry: entry.header.seq)
             return last.header.seq, last.id, proof

@@ -175,15 +175,15 @@ def test_dots_are_ascending_and_bounded() -> None:
 
 
 def create(*, key_class: int = 1, key: bytes = b"k", mode: int = 0, node: bytes = b"") -> Op | None:
-    born = node or worknode_id(NODE, key_class, key)
+    node_id = node or worknode_id(NODE, key_class, key)
     row = (1, 0, 0, (), NODE, key_class, key, 0, 1, mode, b"\x80")
-    return parse_op(Data(b"", (), 0, b"", (born,), ("task",), (row,)), 0)
+    return parse_op(Data(b"", (), 0, b"", (node_id,), ("task",), (row,)), 0)
 
 
 def test_a_create_names_the_hash_of_its_origin() -> None:
-    made = create()
-    assert made is not None
-    assert made.payload == ops.Create(NODE, 1, b"k", "task", 1, 0, b"\x80")
+    creation = create()
+    assert creation is not None
+    assert creation.payload == ops.Create(NODE, 1, b"k", "task", 1, 0, b"\x80")
     assert create(node=b"x" * 16) is None
     assert create(node=TRASH) is None
 

@@ -18,8 +18,8 @@ GROUP = Voters(LOT, tuple(one.public for one in SIGNERS[:3])).encode()
 
 
 def decision(*signers: SeedSigner, name: str = "live", lot: bytes = LOT, index: int = 7) -> bytes:
-    said = statement(register_id(lot, NODE, 0, name), index, encode("2.0"))
-    signatures = tuple((one.public, one.sign(said)) for one in signers)
+    message = statement(register_id(lot, NODE, 0, name), index, encode("2.0"))
+    signatures = tuple((one.public, one.sign(message)) for one in signers)
     return Decision(0, "live", "2.0", 7, signatures).encode()
 
 

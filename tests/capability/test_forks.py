@@ -39,9 +39,9 @@ def test_introduction_reports_each_key_once(mesh: Mesh) -> None:
 
 
 def test_members_and_grants_include_only_valid_ones(mesh: Mesh) -> None:
-    ann, door = mesh.log("ann"), mesh.log("door")
+    ann, join_key = mesh.log("ann"), mesh.log("door")
     grant = mesh.root.grant(ann)
-    mesh.root.grant(door, akind=JOIN)
+    mesh.root.grant(join_key, akind=JOIN)
     ann.grant(mesh.log("ben"), max_depth=9)
     ledger = mesh.ledger()
     assert ledger.members() == tuple(sorted((mesh.root.author, ann.author)))
@@ -49,8 +49,8 @@ def test_members_and_grants_include_only_valid_ones(mesh: Mesh) -> None:
     assert ledger.grants_to(key("ben")) == ()
     assert [act.id for act in ledger.grants_held(ann.author)] == [grant.id]
     assert [act.counts for act in ledger.grants_held(key("ben"))] == [False]
-    assert ledger.authority(grant.id, door.author) is None
-    assert ledger.introduced(door.author)
+    assert ledger.authority(grant.id, join_key.author) is None
+    assert ledger.introduced(join_key.author)
     assert not ledger.introduced(key("ben"))
 
 

@@ -63,7 +63,7 @@ class Replica:
             self.proofs.append(proof)
         change = self.ledger.add_proof(*proof)
         if change is not None:
-            assert self.drops or not (known and change), "it was held or waiting: nothing is new"
+            assert self.drops or not (known and change), "a stored or pending entry changes nothing"
             self.learn(change, lane)
         return change is not None and (not known or bool(change))
 
@@ -151,7 +151,7 @@ def nothing_is_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("capability.lane.PROOFS_WAITING_MAX", 1000)
 
 
-def follows_from_the_set(seed: int, *, steps: int, is_calm: bool) -> None:
+def check_order_independence(seed: int, *, steps: int, is_calm: bool) -> None:
     """Assert that one history, delivered in several orders, always matches the oracle."""
     story = history(seed, steps=steps, is_calm=is_calm)
     expected = evaluate(story.mesh.id, story.entries, story.proofs)
@@ -169,7 +169,7 @@ def follows_from_the_set(seed: int, *, steps: int, is_calm: bool) -> None:
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_validation_depends_only_on_the_set_of_entries(seed: int) -> None:
-    follows_from_the_set(seed, steps=60 + seed % 4 * 50, is_calm=seed % 5 == 0)
+    check_order_independence(seed, steps=60 + seed % 4 * 50, is_calm=seed % 5 == 0)
 
 
 @pytest.mark.parametrize("number", range(FRESH))
@@ -179,11 +179,11 @@ def test_validation_of_a_random_history_depends_only_on_the_set_of_entries(
     # tests/conftest.py sets the seed variable and prints the summary property.
     seed = int(os.environ["MESH_SIM_SEED"]) + number
     record_property("summary", f"history {seed}")
-    follows_from_the_set(seed, steps=20 + number * 5, is_calm=number % 2 == 0)
+    check_order_independence(seed, steps=20 + number * 5, is_calm=number % 2 == 0)
 
 
 def test_an_adoption_depends_only_on_required_grants() -> None:
-    follows_from_the_set(100_292, steps=40, is_calm=True)
+    check_order_independence(100_292, steps=40, is_calm=True)
 
 
 @pytest.mark.skipif(FEW, reason="few of them do not show everything")

@@ -149,8 +149,8 @@ def test_grants_are_sorted_by_rank_and_then_by_id(mesh: Mesh) -> None:
     lesser = [ann.grant(ben, label=str(n)) for n in range(4)]
     greater = [mesh.root.grant(ben, label=str(n)) for n in range(4)]
     by_id = [sorted(entry.id for entry in entries) for entries in (greater, lesser)]
-    told = [grant_id for grant_id, _ in mesh.ledger().grants_to(ben.author)]
-    assert told == [*by_id[0], *by_id[1]]
+    listed = [grant_id for grant_id, _ in mesh.ledger().grants_to(ben.author)]
+    assert listed == [*by_id[0], *by_id[1]]
 
 
 def test_a_lane_is_listed_once_it_is_not_empty(mesh: Mesh) -> None:
@@ -270,12 +270,12 @@ def test_validity_period_is_checked_against_the_entry_timestamp(mesh: Mesh) -> N
 
 
 def test_direct_caveats_bind_the_next_link_only(mesh: Mesh) -> None:
-    door, ann, ben = (mesh.log(name) for name in ("door", "ann", "ben"))
-    mesh.root.grant(door, akind=JOIN, caveats=((10, 1), (11, 1_004)))
-    assert judged(mesh, door.grant(ann)) == COUNTS
+    join_key, ann, ben = (mesh.log(name) for name in ("door", "ann", "ben"))
+    mesh.root.grant(join_key, akind=JOIN, caveats=((10, 1), (11, 1_004)))
+    assert judged(mesh, join_key.grant(ann)) == COUNTS
     ann.write(KIND_RULES, b"")
     assert judged(mesh, ann.grant(ben)) == COUNTS
-    late = door.grant(mesh.log("late"))
+    late = join_key.grant(mesh.log("late"))
     assert judged(mesh, late) == void(Reason.CAVEAT_GRANTS)
 
 

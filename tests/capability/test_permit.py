@@ -16,8 +16,8 @@ GROUP = Voters(LOT, tuple(one.public for one in SIGNERS[:3]))
 
 
 def permit(*signers: SeedSigner, index: int = 7, lot: bytes = LOT, holder: bytes = HOLDER) -> bytes:
-    said = statement(lot, holder, SESSION, index)
-    return Permit(index, tuple((one.public, one.sign(said)) for one in signers)).encode()
+    message = statement(lot, holder, SESSION, index)
+    return Permit(index, tuple((one.public, one.sign(message)) for one in signers)).encode()
 
 
 def test_a_majority_of_the_named_voters_is_enough() -> None:

@@ -23,13 +23,13 @@ def acts(ledger: Ledger) -> dict[bytes, tuple[Verdict, Reason]]:
     return {act.id: (act.verdict, act.reason) for act in known.values()}
 
 
-def judge_all(ledger: Ledger) -> None:
+def validate_all(ledger: Ledger) -> None:
     """Revalidate every grant and pin in rank order, without any cached results."""
-    judging = ledger._validator
-    judging.choices.clear()
-    for act in sorted(judging.links.acts.values(), key=lambda act: act.rank):
-        judging.judge_act(act)
-    judging.choices.clear()
+    validation = ledger._validator
+    validation.choices.clear()
+    for act in sorted(validation.links.acts.values(), key=lambda act: act.rank):
+        validation.judge_act(act)
+    validation.choices.clear()
 
 
 def offer(ledger: Ledger, item: Entry | Proof) -> bool:
@@ -46,8 +46,8 @@ def tell(story: History, random: Random) -> Ledger:
     ledger = Ledger(story.mesh.id)
     spread = random.choice([1, 20, 1000])
     items = [*enumerate(story.entries), *((random.randrange(100), p) for p in story.proofs)]
-    told = [(at + random.random() * spread, n, item) for n, (at, item) in enumerate(items)]
-    left = [item for *_, item in sorted(told, key=lambda each: each[:2])]
+    deliveries = [(at + random.random() * spread, n, item) for n, (at, item) in enumerate(items)]
+    left = [item for *_, item in sorted(deliveries, key=lambda each: each[:2])]
     moved = True
     while moved:
         moved, waiting, left = False, left, []
@@ -57,7 +57,7 @@ def tell(story: History, random: Random) -> Ledger:
                 continue
             moved = moved or isinstance(item, Entry)
             found = acts(ledger)
-            judge_all(ledger)
+            validate_all(ledger)
             assert acts(ledger) == found
     return ledger
 
@@ -83,7 +83,7 @@ def test_a_pin_that_moves_a_branch_back_and_forth_is_followed() -> None:
             # An author without a valid grant is not introduced, so its entry may not be stored yet.
             deliver(ledger, [pin, leaf])
             found = acts(ledger)
-            judge_all(ledger)
+            validate_all(ledger)
             assert acts(ledger) == found
             above, below = (ledger.judge(e.header, e.id)[0] for e in (here[3], leaf))
             assert (above is Verdict.COUNTS) == (below is Verdict.COUNTS)
@@ -99,10 +99,10 @@ def test_only_grants_whose_verdict_changed_are_reported() -> None:
     ledger = mesh.ledger()
     where = (ann.author, 0)
     (change,) = deliver(ledger, [twin.pin(mesh.genesis)])
-    whom = (mesh.log("good").author,)
-    assert change == Change(leaves=(good.id,), lanes=(where,), forked=(where,), dropped=whom)
+    target = (mesh.log("good").author,)
+    assert change == Change(leaves=(good.id,), lanes=(where,), forked=(where,), dropped=target)
     (change,) = deliver(ledger, [mesh.root.pin(wide)])
-    assert change == Change(leaves=(good.id,), lanes=(where,), introduced=whom)
+    assert change == Change(leaves=(good.id,), lanes=(where,), introduced=target)
 
 
 def test_earlier_fork_voids_entries_that_preceded_the_later_one() -> None:

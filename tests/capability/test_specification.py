@@ -9,8 +9,8 @@ import pytest
 
 from capability.ledger import Ledger
 from capability.verdict import Verdict
+from tests.capability.dual_history import SPECIFICATION, dual_history
 from tests.capability.story import deliver
-from tests.capability.twofold import SPECIFICATION, twofold
 
 pytestmark = pytest.mark.skipif(
     not SPECIFICATION.exists(), reason="the specification does not stand beside the project"
@@ -23,15 +23,15 @@ ORDERS = 3
 
 def agrees(seed: int) -> tuple[int, int]:
     """Check one history in several orders against the specification; return (valid, total)."""
-    story = twofold(seed, steps=20 + seed % 5 * 25, is_calm=seed % 2 == 0)
-    expected = story.counting()
+    story = dual_history(seed, steps=20 + seed % 5 * 25, is_calm=seed % 2 == 0)
+    expected = story.valid_ids()
     for order in range(ORDERS):
         random = Random(f"{seed} {order}")
         again = random.sample(story.entries, k=len(story.entries) // 5)
-        told = [*story.entries, *again]
-        random.shuffle(told)
+        deliveries = [*story.entries, *again]
+        random.shuffle(deliveries)
         ledger = Ledger(story.mesh.id)
-        deliver(ledger, [story.mesh.genesis, *told])
+        deliver(ledger, [story.mesh.genesis, *deliveries])
         found = {e.id for e in story.entries if ledger.judge(e.header, e.id)[0] is Verdict.COUNTS}
         assert found == expected, f"history {seed}, order {order}"
     return len(expected), len(story.entries)

@@ -21,8 +21,8 @@ FIRST = Voters(b"l" * 16, KEYS[:3]).encode()
 def signed(seat: Seat, index: int, keys: tuple[bytes, ...], *signers: bytes) -> bytes:
     """Return a handover from the voters *seat* to *keys* at *index*, signed by *signers*."""
     lot = Voters.decode(seat.voters).lot
-    said = statement(lot, index, keys)
-    pairs = tuple((key, SIGNERS[key].sign(said)) for key in sorted(signers))
+    message = statement(lot, index, keys)
+    pairs = tuple((key, SIGNERS[key].sign(message)) for key in sorted(signers))
     return Succession(index, keys, pairs).encode()
 
 
@@ -33,7 +33,7 @@ def test_voters_can_change_repeatedly_and_return() -> None:
     back = signed(second, 5, KEYS[:3], *KEYS[2:4])
     third = seats(FIRST, (back, one))[-1]
     assert (third.base, third.keys) == (12, KEYS[:3])
-    assert third.lot != first.lot, "what they have decided before is not asked again"
+    assert third.lot != first.lot, "earlier decisions are not checked again"
 
 
 def test_a_succession_needs_a_majority_of_the_voters() -> None:
@@ -45,14 +45,14 @@ def test_a_succession_needs_a_majority_of_the_voters() -> None:
 
 def test_attempt_numbers_continue_across_handovers() -> None:
     last = seats(FIRST, (signed(Seat(FIRST), 7, KEYS[3:6], *KEYS[:3]),))[-1]
-    said = permit_statement(last.lot, KEYS[0], b"", 2)
-    permit = Permit(2, tuple((key, SIGNERS[key].sign(said)) for key in KEYS[3:5])).encode()
+    message = permit_statement(last.lot, KEYS[0], b"", 2)
+    permit = Permit(2, tuple((key, SIGNERS[key].sign(message)) for key in KEYS[3:5])).encode()
     assert last.allows(permit, KEYS[0], b"") == 9
     assert Seat(FIRST).allows(permit, KEYS[0], b"") is None
 
 
 @given(st.binary(max_size=200), st.binary(max_size=200))
-def test_arbitrary_succession_data_changes_nothing(voters: bytes, said: bytes) -> None:
-    assert seats(voters, (said,)) == (Seat(voters),)
+def test_arbitrary_succession_data_changes_nothing(voters: bytes, message: bytes) -> None:
+    assert seats(voters, (message,)) == (Seat(voters),)
     with suppress(FormError):
-        assert Succession.decode(said).encode() == said
+        assert Succession.decode(message).encode() == message

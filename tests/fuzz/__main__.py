@@ -12,8 +12,8 @@ import argparse
 import sys
 from pathlib import Path
 
-from tests.fuzz.campaign import Tally, campaign, keep, plant
-from tests.fuzz.tally import fuzz, table
+from tests.fuzz.campaign import RunStats, campaign, merge_corpus, write_seeds
+from tests.fuzz.progress import fuzz, table
 from tests.fuzz.target import CORPUS, MODULES, find
 
 
@@ -27,22 +27,22 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=0, help="0: another one on every run")
     parser.add_argument("--plant", action="store_true", help="only write the first inputs")
     parser.add_argument("--keep", type=Path, help="take up what is new in this folder, and end")
-    said = parser.parse_args()
-    if said.all:
+    args = parser.parse_args()
+    if args.all:
         return _go_on()
-    if said.table:
+    if args.table:
         print(*table(), sep="\n")
         return 0
-    if said.target is None:
+    if args.target is None:
         parser.error("which target?")
-    corpus = said.corpus or CORPUS / said.target
-    if said.plant:
-        plant(find(said.target), corpus)
+    corpus = args.corpus or CORPUS / args.target
+    if args.plant:
+        write_seeds(find(args.target), corpus)
         return 0
-    if said.keep:
-        print(f"{said.target}: {keep(said.target, said.keep)} inputs kept")
+    if args.keep:
+        print(f"{args.target}: {merge_corpus(args.target, args.keep)} inputs kept")
         return 0
-    tally: Tally = campaign(said.target, corpus, seconds=said.seconds, seed=said.seed)
+    tally: RunStats = campaign(args.target, corpus, seconds=args.seconds, seed=args.seed)
     print(tally.line())
     if tally.finding:
         print(f"{tally.finding}\n{tally.words}", file=sys.stderr)

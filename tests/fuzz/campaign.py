@@ -15,7 +15,7 @@ from typing import Final
 
 from attrs import frozen
 
-from tests.fuzz.target import CORPUS, CRASHERS, INPUT_S_MAX, ROOT, Target, find, kept
+from tests.fuzz.target import CORPUS, CRASHERS, INPUT_S_MAX, ROOT, Target, find, saved_inputs
 
 Line = tuple[str, int, int]
 
@@ -31,7 +31,7 @@ _WRITTEN: Final = re.compile(r"Test unit written to (\S+)")
 
 
 @frozen
-class Tally:
+class RunStats:
     """
     The statistics of one fuzzing run.
 
@@ -56,14 +56,14 @@ class Tally:
         )
 
 
-def plant(target: Target, folder: Path) -> None:
+def write_seeds(target: Target, folder: Path) -> None:
     """Write a target's seed inputs to files named by their hash, as libFuzzer does."""
     folder.mkdir(parents=True, exist_ok=True)
     for data in target.seeds():
         (folder / hashlib.sha1(data).hexdigest()).write_bytes(data)
 
 
-def campaign(name: str, corpus: Path, *, seconds: int, seed: int = 0) -> Tally:
+def campaign(name: str, corpus: Path, *, seconds: int, seed: int = 0) -> RunStats:
     """Fuzz one target on one core for *seconds* of wall time."""
     corpus.mkdir(parents=True, exist_ok=True)
     crashers = CRASHERS / name
@@ -80,28 +80,28 @@ def campaign(name: str, corpus: Path, *, seconds: int, seed: int = 0) -> Tally:
         command, cwd=ROOT, capture_output=True, text=True, errors="replace", check=False
     )
     after = resource.getrusage(resource.RUSAGE_CHILDREN)
-    said = done.stdout + done.stderr
-    seen, written = _SEEN.findall(said), _WRITTEN.search(said)
-    executed = _EXECUTED.search(said)
+    output = done.stdout + done.stderr
+    seen, written = _SEEN.findall(output), _WRITTEN.search(output)
+    executed = _EXECUTED.search(output)
     if not any(crashers.iterdir()):
         crashers.rmdir()
     if written is None and done.returncode:
-        raise RuntimeError(f"the fuzzer did not run: {said[-_WORDS_KEPT:]}")
-    return Tally(
+        raise RuntimeError(f"the fuzzer did not run: {output[-_WORDS_KEPT:]}")
+    return RunStats(
         target=name,
         executions=int(executed[1]) if executed else 0,
         cpu_s=after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime,
         edges=int(seen[-1][0]) if seen else 0,
         features=int(seen[-1][1]) if seen else 0,
         finding=written[1] if written else "",
-        words=_told(said) if written else "",
+        words=_failure_text(output) if written else "",
     )
 
 
-def keep(name: str, found: Path) -> int:
+def merge_corpus(name: str, found: Path) -> int:
     """Add the inputs in *found* that increase coverage, smallest first; return how many."""
     target, seen, room, taken = find(name), set[Line](), KEPT_BYTES_MAX, 0
-    for path in kept(name):
+    for path in saved_inputs(name):
         seen |= _lines(target, path.read_bytes())
     for path in sorted(found.iterdir(), key=lambda path: (path.stat().st_size, path.name)):
         data = path.read_bytes()
@@ -136,10 +136,12 @@ def _lines(target: Target, data: bytes) -> set[Line]:
     return seen
 
 
-def _told(said: str) -> str:
+def _failure_text(output: str) -> str:
     """Return the Python traceback in the fuzzer's output, or else the output's end."""
-    at = said.find("Uncaught Python exception")
-    return said[at:].split("\n\n", maxsplit=1)[0][:_WORDS_KEPT] if at >= 0 else said[-_WORDS_KEPT:]
+    at = output.find("Uncaught Python exception")
+    return (
+        output[at:].split("\n\n", maxsplit=1)[0][:_WORDS_KEPT] if at >= 0 else output[-_WORDS_KEPT:]
+    )
 
 
 def _folders(*folders: Path) -> Iterable[Path]:

@@ -12,7 +12,7 @@ from mesh.channel.channel import OUTPUT_BYTES_MAX
 from mesh.channel.events import Message
 from mesh.channel.frames import CHUNK_BYTES_MAX, MESSAGE_BYTES_MAX, FrameSealer, frame
 from mesh.channel.identity import identity_payload, verify_identity
-from tests.fuzz.target import KIB, Broken, Target
+from tests.fuzz.target import KIB, InvariantError, Target
 from tests.mesh.channel.helpers import exchange, make_initiator, make_responder
 
 _MESH: Final = b"M" * 32
@@ -34,13 +34,13 @@ def _feed(channel: Channel, data: bytes, sizes: bytes) -> None:
         except (HandshakeFailed, FrameError):
             with suppress(ChannelUnusable):
                 channel.receive(b"more")
-                raise Broken("a channel went on after it had failed") from None
+                raise InvariantError("a channel continued after a failure") from None
             return
         for event in events:
             if isinstance(event, Message) and len(event.data) > MESSAGE_BYTES_MAX:
-                raise Broken(f"a message of {len(event.data)} bytes")
+                raise InvariantError(f"a message of {len(event.data)} bytes")
         if channel.output_bytes > OUTPUT_BYTES_MAX + 64 * KIB:
-            raise Broken(f"{channel.output_bytes} bytes wait")
+            raise InvariantError(f"{channel.output_bytes} bytes are buffered")
     with suppress(HandshakeFailed, FrameError):
         channel.end_of_stream()
 
@@ -117,7 +117,7 @@ def _identity(data: bytes) -> None:
     with suppress(HandshakeFailed):
         key = verify_identity(data, mesh_id=_MESH, static_public=_STATIC)
         if len(key) != 32:
-            raise Broken(f"a key of {len(key)} bytes")
+            raise InvariantError(f"a key of {len(key)} bytes")
 
 
 def _identity_seeds() -> Iterator[bytes]:

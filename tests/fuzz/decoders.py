@@ -41,8 +41,8 @@ from mesh.engine.wire import Unknown, decode_message, encode_message
 from mesh.gossip.messages import Hello, Peers
 from mesh.gossip.targets import decode_target
 from mesh.replica.write.pending import decode_row
-from tests.fuzz.mending import Mender, mended
-from tests.fuzz.target import KIB, ROOT, Broken, Target
+from tests.fuzz.resigning import Resigner, resigned
+from tests.fuzz.target import KIB, ROOT, InvariantError, Target
 
 _VECTORS: Final = ROOT / "tests" / "vectors"
 #: The first byte of an entry or ticket input selects whether it is re-signed.
@@ -51,7 +51,7 @@ _AS_IT_IS, _SIGNED = b"\0", b"\1"
 
 def equal(found: object, expected: object, what: str) -> None:
     if found != expected:
-        raise Broken(f"{what}: {found!r:.200} is not {expected!r:.200}")
+        raise InvariantError(f"{what}: {found!r:.200} is not {expected!r:.200}")
 
 
 def _load(name: str) -> Any:
@@ -91,12 +91,12 @@ def _codec_seeds() -> Iterator[bytes]:
 
 
 def _entry(data: bytes) -> None:
-    data = mended(data[1:], _MENDER) if data[:1] == _SIGNED else data[1:]
+    data = resigned(data[1:], _RESIGNER) if data[:1] == _SIGNED else data[1:]
     with suppress(FormError, SignatureRefused):
         entry = decode_entry(data)
         equal(entry.encode(), data, "an entry encoded again")
         equal(entry.header.encode(), entry.header_bytes, "a header encoded again")
-        verify_entry(entry, _MENDER.mesh_id)
+        verify_entry(entry, _RESIGNER.mesh_id)
 
 
 def _entry_seeds() -> Iterator[bytes]:
@@ -123,7 +123,7 @@ def _signers() -> list[SeedSigner]:
     return [SeedSigner(seed) for seed in sorted({_hex(v, "seed") for v in _vectors()})]
 
 
-_MENDER: Final = Mender(_hex(_vectors()[0], "id"), _signers())
+_RESIGNER: Final = Resigner(_hex(_vectors()[0], "id"), _signers())
 
 
 # -- bodies
@@ -162,7 +162,7 @@ def _data(body: bytes) -> None:
         _check_columns(data, parsed)
     good = [op for op in parsed if op is not None]
     if any(op.code not in LOOSE | STRICT and op.code > 13 for op in good):
-        raise Broken("an op of a later version was read")
+        raise InvariantError("an op of a later version was read")
     with suppress(FormError):
         # Re-encoding must give the same ops, with sorted tables.
         again = build_data(good, refs=data.refs)
@@ -176,11 +176,11 @@ def _check_columns(data: Data, parsed: list[Op | None]) -> None:
     columns = data.registers
     assert columns is not None
     if columns.are_all != (len(columns.indexes) == len(parsed)):
-        raise Broken(f"{len(columns.indexes)} of {len(parsed)} ops are said to be all")
+        raise InvariantError(f"{len(columns.indexes)} of {len(parsed)} ops are said to be all")
     for at, index in enumerate(columns.indexes):
         op = parsed[index]
         if op is None:
-            raise Broken(f"op {index} is in the columns, and malformed by itself")
+            raise InvariantError(f"op {index} is in the columns, and malformed by itself")
         payload: Any = op.payload
         one = (op.code, op.age, op.node, payload.ns, payload.name, payload.value)
         two = (
@@ -204,7 +204,7 @@ def _data_seeds() -> Iterator[bytes]:
 def _ticket(data: bytes) -> None:
     """Fuzz tickets: as text or, after a 1 byte, as a payload that is re-signed and checksummed."""
     if data[:1] == _SIGNED:
-        inside = mended(data[1:], Mender(b"", _signers()))
+        inside = resigned(data[1:], Resigner(b"", _signers()))
         whole = inside + digest(DOMAIN_TICKET, inside, 4)
         text = TICKET_PREFIX + base64.b32encode(whole).decode().rstrip("=").lower()
     else:

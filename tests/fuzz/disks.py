@@ -24,7 +24,7 @@ from mesh.replica.state import snapshot
 from mesh.storage.sqlite import SqliteStore
 from tests.fuzz.packed import pack, unpack
 from tests.fuzz.scene import ANN, BOB, KEYS, copy_of, scene
-from tests.fuzz.target import KIB, Broken, Target
+from tests.fuzz.target import KIB, InvariantError, Target
 from tests.mesh.replica.world import TODAY_MS, Node
 
 NOW: Final = Now(0, TODAY_MS + 1_000)
@@ -38,8 +38,8 @@ def _node() -> Node:
     node = Node(ANN, store, Replica.load(store, signer=ANN, now=NOW), NOW)
     node.receive(scene().entries[:2])
     root = node.replica.store.root
-    made: Any = node.write(Create(root, "task", b"two"), Create(root, "task", b"three"))
-    two, three = made.created
+    created: Any = node.write(Create(root, "task", b"two"), Create(root, "task", b"three"))
+    two, three = created.created
     node.write(SetRegister(two, 0, "title", "Two"), Append(two, 0, "log", "said"))
     node.write(Move(three, two), Increment(three, 0, "count", 2))
     node.write(Append(two, 0, "log", "waits"), level=LOCAL)
@@ -118,7 +118,7 @@ def _storage(data: bytes) -> None:
                 _read_all(store)
         except StorageError as error:
             if not error.message or not error.hint:
-                raise Broken(f"no remedy in {error!r}") from error
+                raise InvariantError(f"no remedy in {error!r}") from error
 
 
 def _ram() -> str | None:
@@ -140,7 +140,7 @@ def _read_all(store: SqliteStore) -> None:
     for stored in store.entries():
         entry = written.get(stored.entry.id)
         if entry is None or entry.body != stored.entry.body:
-            raise Broken(f"entry {stored.n} was never written")
+            raise InvariantError(f"entry {stored.n} was never written")
     store.events(0, 1_000)
     store.touching(_node().replica.store.root)
     config = EngineConfig("ann")

@@ -46,10 +46,10 @@ from mesh.gossip.messages import (
     RootsReply,
     Rows,
 )
-from tests.fuzz.mending import Mender, mended
 from tests.fuzz.packed import pack, unpack
+from tests.fuzz.resigning import Resigner, resigned
 from tests.fuzz.scene import ANN, BOB, EVE, KEYS, LEAD, MAD, NEW, Stage, proof_of, scene
-from tests.fuzz.target import KIB, Broken, Target
+from tests.fuzz.target import KIB, InvariantError, Target
 
 #: The most steps per input, and the longest time between two.
 STEPS_MAX: Final = 24
@@ -73,10 +73,10 @@ def _greeting(data: bytes) -> None:
     stage, here = Stage(), scene()
     stage.open(NEW, KEYS[NEW] if bears else EVE)
     if bears:
-        data = mended(data, Mender(here.mesh.id, (KEYS[NEW], here.join_key)))
-    stage.tell(NEW, data)
-    if stage.is_in(NEW) and not bears:
-        raise Broken("somebody without a ticket was let in")
+        data = resigned(data, Resigner(here.mesh.id, (KEYS[NEW], here.join_key)))
+    stage.send(NEW, data)
+    if stage.is_accepted(NEW) and not bears:
+        raise InvariantError("a peer without a ticket was accepted")
     stage.check()
 
 
@@ -109,41 +109,41 @@ def _engine(data: bytes) -> None:
         return
     stage, here = Stage(), scene()
     for link in (MAD, LEAD, BOB):
-        stage.greet(link)
+        stage.open_with_hello(link)
     stage.open(NEW)
     own = script[0] == 0
     signers = (KEYS[MAD], KEYS[LEAD], KEYS[NEW])
     extra = () if own else (ANN, KEYS[BOB], here.join_key)
-    mender = Mender(here.mesh.id, (*signers, *extra))
+    resigner = Resigner(here.mesh.id, (*signers, *extra))
     for step in script[1 : STEPS_MAX + 1]:
         if isinstance(step, list) and step:
-            _step(stage, mender, step)
-    if own and not stage.is_in(BOB):
-        raise Broken("Bob lost his link by what others said")
+            _step(stage, resigner, step)
+    if own and not stage.is_accepted(BOB):
+        raise InvariantError("another peer's messages closed Bob's link")
     if stage.sent_bytes > SENT_BYTES_MAX:
-        raise Broken(f"{stage.sent_bytes} bytes were sent")
+        raise InvariantError(f"{stage.sent_bytes} bytes were sent")
     stage.check()
 
 
-def _step(stage: Stage, mender: Mender, step: list[Any]) -> None:
+def _step(stage: Stage, resigner: Resigner, step: list[Any]) -> None:
     kind, link, content, *_ = (*step, None, None, None)
     number = link if isinstance(link, int) and link >= 0 else 0
     match kind:
         case 0:
-            stage.tell(number % BOB, content if isinstance(content, bytes) else b"")
+            stage.send(number % BOB, content if isinstance(content, bytes) else b"")
         case 1 | 2:
-            _say(stage, mender, number % BOB, content, answers=kind == 2)
+            _send(stage, resigner, number % BOB, content, answers=kind == 2)
         case 3:
             stage.mono_ms += number % WAIT_MS_MAX
             stage.batch(Tick())
         case 4:
             stage.batch(LinkClosed(number % BOB, "gone"))
-            (stage.open if number % 2 else stage.greet)(number % BOB)
+            (stage.open if number % 2 else stage.open_with_hello)(number % BOB)
         case 5:
             stage.batch(_inputs(stage)[number % len(_inputs(stage))])
 
 
-def _say(stage: Stage, mender: Mender, link: int, message: Any, *, answers: bool) -> None:
+def _send(stage: Stage, resigner: Resigner, link: int, message: Any, *, answers: bool) -> None:
     """Send a peer's message. With *answers*, it gets the number of the last request."""
     if not isinstance(message, list):
         return
@@ -152,10 +152,10 @@ def _say(stage: Stage, mender: Mender, link: int, message: Any, *, answers: bool
     elif answers and len(message) > 1 and link in stage.asked:
         message = [message[0], stage.asked[link], *message[2:]]
     try:
-        data = mender.message(message)
+        data = resigner.message(message)
     except ValueError:
         return
-    stage.tell(link, data)
+    stage.send(link, data)
 
 
 def _inputs(stage: Stage) -> tuple[Input, ...]:
@@ -238,22 +238,22 @@ def _fork(one: Entry, two: Entry) -> ForkProof:
 
 
 def _engine_seeds() -> Iterator[bytes]:
-    said = [_said(message) for message in _messages()]
+    messages = [_said(message) for message in _messages()]
     wait: list[Any] = [3, 7_000]
     for keys in (0, 1):
-        for message in said:
+        for message in messages:
             for link in (MAD, LEAD):
                 yield _script([1, link, message], wait, [2, link, message], keys=keys)
-        yield _script(*([1, LEAD, message] for message in said[:6]), wait, wait, keys=keys)
-        yield _script(*([1 + n % 2, MAD, m] for n, m in enumerate(said)), wait, keys=keys)
-    roots, reply, rows = said[6:9]
+        yield _script(*([1, LEAD, message] for message in messages[:6]), wait, wait, keys=keys)
+        yield _script(*([1 + n % 2, MAD, m] for n, m in enumerate(messages)), wait, keys=keys)
+    roots, reply, rows = messages[6:9]
     for link in (MAD, LEAD):
-        asked = [[2, link, message] for message in (rows, *said[11:13], *said[15:17])]
+        asked = [[2, link, message] for message in (rows, *messages[11:13], *messages[15:17])]
         yield _script([1, link, roots], *asked, wait, *asked, wait)
         yield _script(wait, [2, link, reply], *asked, wait, [2, link, reply], *asked[::-1])
     here = scene()
     hello = Stage().hello(Join(here.chain, proof_of(here.join_key, KEYS[NEW].public)))
-    yield _script([1, NEW, _said(hello)], [1, NEW, said[0]], wait, keys=1)
+    yield _script([1, NEW, _said(hello)], [1, NEW, messages[0]], wait, keys=1)
     yield _script([0, MAD, b"\x90"], [4, MAD], *([5, n] for n in range(12)), wait)
 
 

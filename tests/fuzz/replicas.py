@@ -12,9 +12,9 @@ from capability.keys import SeedSigner
 from mesh.core.errors import ProtocolViolation
 from mesh.core.limits import MESSAGE_BYTES_MAX
 from mesh.engine.wire import decode_message
-from tests.fuzz.mending import Mender
 from tests.fuzz.packed import pack, unpack
-from tests.fuzz.target import KIB, Broken, Target
+from tests.fuzz.resigning import Resigner
+from tests.fuzz.target import KIB, InvariantError, Target
 from tests.mesh.replica.checks import observer, situation
 from tests.mesh.replica.histories import History, history
 from tests.mesh.replica.world import Node, seed
@@ -45,37 +45,37 @@ def _replica(data: bytes) -> None:
     if not isinstance(script, list):
         return
     mesh = _history(0).mesh
-    mender = Mender(mesh.id, [SeedSigner(seed(name)) for name in _NAMES])
-    items = [found for step in script[:STEPS_MAX] if (found := _item(mender, step)) is not None]
+    resigner = Resigner(mesh.id, [SeedSigner(seed(name)) for name in _NAMES])
+    items = [found for step in script[:STEPS_MAX] if (found := _item(resigner, step)) is not None]
     one, two = observer(mesh), observer(mesh)
-    before = _settle(one, items)
+    before = _deliver_until_stable(one, items)
     one.reload()
     if situation(one) != before:
-        raise Broken("another state after a restart")
-    if _settle(two, items[::-1]) != before:
-        raise Broken("another state from the same entries in another order")
+        raise InvariantError("state differs after a restart")
+    if _deliver_until_stable(two, items[::-1]) != before:
+        raise InvariantError("state depends on the order of entries")
 
 
-def _item(mender: Mender, step: Any) -> bytes | None:
+def _item(resigner: Resigner, step: Any) -> bytes | None:
     try:
-        return pack(mender.mend(step)) if isinstance(step, list) else None
+        return pack(resigner.resign(step)) if isinstance(step, list) else None
     except ValueError:
         return None
 
 
-def _settle(node: Node, items: list[bytes]) -> object:
+def _deliver_until_stable(node: Node, items: list[bytes]) -> object:
     """Deliver all *items* repeatedly until the replica's state stops changing."""
     before, rounds = None, 0
     while before != (before := situation(node)):
         rounds += 1
         if rounds > ROUNDS_MAX:
-            raise Broken(f"no rest after {ROUNDS_MAX} rounds")
+            raise InvariantError(f"not stable after {ROUNDS_MAX} rounds")
         for item in items:
-            _show(node, item)
+            _deliver(node, item)
     return before
 
 
-def _show(node: Node, item: bytes) -> None:
+def _deliver(node: Node, item: bytes) -> None:
     """Deliver one entry, or one fork proof that decodes as a peer message."""
     replica = node.replica
     halves = unpack(item)
@@ -96,11 +96,11 @@ def _plain(half: list[Any]) -> Iterator[Any]:
 
 def _seeds() -> Iterator[bytes]:
     for number in _SEEDS:
-        told = _history(number)
-        entries = [unpack(entry.encode()) for entry in told.entries]
+        generated = _history(number)
+        entries = [unpack(entry.encode()) for entry in generated.entries]
         proofs = [
             [list(half.value()) for half in sorted(halves, key=lambda half: half.id)]
-            for halves in told.proofs
+            for halves in generated.proofs
         ]
         yield pack(entries + proofs)
         yield pack(entries[-4:] + proofs)

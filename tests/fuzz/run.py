@@ -14,7 +14,7 @@ from typing import Final
 import atheris
 
 with atheris.instrument_imports(include=["crdt", "capability", "mesh"]):
-    from tests.fuzz.target import find, in_time, run_measured
+    from tests.fuzz.target import find, run_measured, time_limit
 
     TARGET: Final = find(sys.argv[1])
 
@@ -26,7 +26,7 @@ _executions: Final = count()
 
 
 def one_input(data: bytes) -> None:
-    with in_time():
+    with time_limit():
         if next(_executions) % _MEASURED_EVERY:
             TARGET.run(data)
         else:

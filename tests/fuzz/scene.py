@@ -25,12 +25,12 @@ from mesh.core.writes import Create, Increment, SetRegister
 from mesh.engine.wire import Unknown, decode_message, encode_message
 from mesh.gossip.messages import Hello, Join, Roots
 from mesh.storage.memory import MemoryStore
-from tests.fuzz.target import Broken
+from tests.fuzz.target import InvariantError
 from tests.mesh.replica.hand import Hand, add, append, create, inc, move, multi, put, rem
 from tests.mesh.replica.world import TODAY_MS, Mesh, seed
 from tests.mesh.swarm import check
 from tests.mesh.swarm.caller import HANDSHAKE
-from tests.mesh.swarm.homes import invite, joining
+from tests.mesh.swarm.homes import invite, joiner_store
 from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.world import World
 
@@ -76,7 +76,7 @@ def scene() -> Scene:
     )
     ticket = invite(ann, word="fuzz")
     check.converges(world)
-    home = joining(ticket, "new", ann.now.wall_ms)
+    home = joiner_store(ticket, "new", ann.now.wall_ms)
     chain = home.meta("join_chain")
     assert chain is not None
     entries, forks = _said(world.mesh, leaves, node)
@@ -111,16 +111,18 @@ def _said(
 ) -> tuple[tuple[Entry, ...], tuple[tuple[Entry, Entry], ...]]:
     """Build unseen entries that cover every kind of entry and operation, and two forks."""
     mad, lead = (Hand(KEYS[who], mesh, leaf) for who, leaf in zip((MAD, LEAD), leaves, strict=True))
-    made = create(node, own=(lead.author, 1))
-    born = made.node
-    first = lead.data(made, put(born, "title", "a"), add(born, "tags", "x"), inc(born, "n", 3))
+    creation = create(node, own=(lead.author, 1))
+    child = creation.node
+    first = lead.data(
+        creation, put(child, "title", "a"), add(child, "tags", "x"), inc(child, "n", 3)
+    )
     second = lead.data(
-        rem(born, "tags", ((0 - 1, 2),)),
-        move(born, node, b"p"),
-        multi(born, "m", (1, 2)),
-        append(born, "log", ("said", 1)),
-        Op(ops.OP_EMIT, 0, born, (), ops.EmitEvent("rang", None)),
-        Op(ops.OP_CLAIM, 0, born, (), ops.Claim(1, 500)),
+        rem(child, "tags", ((0 - 1, 2),)),
+        move(child, node, b"p"),
+        multi(child, "m", (1, 2)),
+        append(child, "log", ("said", 1)),
+        Op(ops.OP_EMIT, 0, child, (), ops.EmitEvent("rang", None)),
+        Op(ops.OP_CLAIM, 0, child, (), ops.Claim(1, 500)),
         refs=(first.id,),
     )
     grant = lead.grant(KEYS[NEW].public)
@@ -173,7 +175,7 @@ class Stage:
         self.sent_bytes += len(effect.data)
         message = decode_message(effect.data, size_max=MESSAGE_BYTES_MAX)
         if isinstance(message, Unknown):
-            raise Broken("a message that nobody knows was sent")
+            raise InvariantError("an unknown message type was sent")
         number = getattr(message, "request", getattr(message, "exchange", None))
         if number is not None:
             self.asked[effect.link] = number
@@ -184,7 +186,7 @@ class Stage:
         failed = self.host.failed_commits
         self.host.batch(inputs)
         if self.host.failed_commits != failed:
-            raise Broken("a commit failed that nothing had hindered")
+            raise InvariantError("a commit failed without an injected fault")
 
     def open(self, link: int, key: SeedSigner | None = None) -> None:
         """Open a link from its usual peer, or from *key*, without sending a hello."""
@@ -207,15 +209,15 @@ class Stage:
             join=join,
         )
 
-    def greet(self, link: int) -> None:
+    def open_with_hello(self, link: int) -> None:
         """Open a link from a member and send its hello."""
         self.open(link)
-        self.tell(link, encode_message(self.hello()))
+        self.send(link, encode_message(self.hello()))
 
-    def tell(self, link: int, data: bytes) -> None:
+    def send(self, link: int, data: bytes) -> None:
         self.batch(Received(link, data))
 
-    def is_in(self, link: int) -> bool:
+    def is_accepted(self, link: int) -> bool:
         state = self.host.engine.links.get(link)
         return state is not None and state.hello is not None
 
@@ -225,7 +227,7 @@ class Stage:
         self.host.die()
         self.host.start()
         if check.situation(self.host) != before:
-            raise Broken("another state after a restart")
+            raise InvariantError("state differs after a restart")
 
 
 def proof_of(key: SeedSigner, node_key: bytes) -> bytes:

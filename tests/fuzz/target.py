@@ -45,7 +45,7 @@ MODULES: Final = {
 }
 
 
-class Broken(AssertionError):
+class InvariantError(AssertionError):
     """A fuzz target violated one of its invariants."""
 
 
@@ -78,7 +78,7 @@ def find(name: str) -> Target:
     return next(target for target in module.TARGETS if target.name == name)
 
 
-def kept(name: str) -> list[Path]:
+def saved_inputs(name: str) -> list[Path]:
     """Return a target's saved inputs: its corpus and its past failures."""
     folders = (CORPUS / name, CRASHERS / name)
     return sorted(path for folder in folders if folder.is_dir() for path in folder.iterdir())
@@ -94,18 +94,18 @@ def run_measured(target: Target, data: bytes) -> int:
     finally:
         tracemalloc.stop()
     if peak > base + per_byte * len(data):
-        raise Broken(f"{target.name}: {peak} bytes allocated for an input of {len(data)}")
+        raise InvariantError(f"{target.name}: {peak} bytes allocated for an input of {len(data)}")
     return peak
 
 
 @contextmanager
-def in_time() -> Iterator[None]:
+def time_limit() -> Iterator[None]:
     """Raise if the block does not finish within `INPUT_S_MAX` seconds."""
 
-    def ring(_signal: int, _frame: FrameType | None) -> None:
-        raise Broken(f"not done within {INPUT_S_MAX} s")
+    def on_alarm(_signal: int, _frame: FrameType | None) -> None:
+        raise InvariantError(f"not done within {INPUT_S_MAX} s")
 
-    before = signal.signal(signal.SIGALRM, ring)
+    before = signal.signal(signal.SIGALRM, on_alarm)
     signal.alarm(INPUT_S_MAX)
     try:
         yield

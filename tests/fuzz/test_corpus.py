@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.fuzz import packed
-from tests.fuzz.target import CORPUS, MODULES, find, in_time, kept, run_measured
+from tests.fuzz.target import CORPUS, MODULES, find, run_measured, saved_inputs, time_limit
 
 #: Limit on the committed corpus, which keeps only the inputs needed for coverage.
 CORPUS_BYTES_MAX = 500_000
@@ -14,17 +14,17 @@ CORPUS_BYTES_MAX = 500_000
 @pytest.mark.parametrize("name", sorted(MODULES))
 def test_corpus_inputs_cause_no_failure(name: str) -> None:
     target = find(name)
-    inputs = kept(name)
+    inputs = saved_inputs(name)
     assert inputs, "a target without a corpus"
     for path in inputs:
-        with in_time():
+        with time_limit():
             target.run(path.read_bytes())
 
 
 @pytest.mark.parametrize("name", sorted(MODULES))
 def test_corpus_inputs_stay_within_the_allocation_limit(name: str) -> None:
     target = find(name)
-    for path in kept(name)[:12]:
+    for path in saved_inputs(name)[:12]:
         run_measured(target, path.read_bytes())
 
 

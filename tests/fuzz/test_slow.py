@@ -6,7 +6,7 @@ from importlib.util import find_spec
 
 import pytest
 
-from tests.fuzz.tally import SECONDS, fuzz
+from tests.fuzz.progress import SECONDS, fuzz
 from tests.fuzz.target import MODULES
 
 

@@ -9,7 +9,7 @@ from mesh.features.imports.batches import BATCH_WRITES_MAX
 from mesh.features.imports.plan import plan_import
 from mesh.features.imports.records import read_lines
 from mesh.worknode.kinds import KindRegistry
-from tests.fuzz.target import KIB, Broken, Target
+from tests.fuzz.target import KIB, InvariantError, Target
 from tests.mesh.features.tracker import a_node, child, issue, lines, link
 
 _REGISTRY: Final = KindRegistry()
@@ -24,9 +24,9 @@ def _beads(data: bytes) -> None:
         plan = plan_import(node.replica, _REGISTRY, issues, under=root, skipped=skipped)
         for batch in plan.batches():
             if turn:
-                raise Broken(f"the second import writes {batch!r:.200}")
+                raise InvariantError(f"the second import writes {batch!r:.200}")
             if len(batch) > BATCH_WRITES_MAX:
-                raise Broken(f"a batch of {len(batch)} writes")
+                raise InvariantError(f"a batch of {len(batch)} writes")
             node.tick(1)
             node.write(*batch)
         plan.report.to_json()

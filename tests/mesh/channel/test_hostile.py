@@ -70,12 +70,12 @@ class Side:
             self.events.extend(error.events)
             self.error = type(error).__name__
 
-    def say(self, call: Callable[[Channel], None]) -> None:
+    def send(self, call: Callable[[Channel], None]) -> None:
         """Call a sending method, if the channel is open."""
         if self.channel.can_send:
             self.act(call)
 
-    def hear(self, other: "Side") -> None:
+    def receive(self, other: "Side") -> None:
         """Receive the other end's pending output. A failed end sends nothing."""
         if not other.error:
             wire = self.tamper(other.channel.take_output())
@@ -93,21 +93,21 @@ def converse(*, to_left: Tamper, to_right: Tamper) -> tuple[Run, Run]:
     right = Side(make_responder(rekey_frames=2), to_right)
 
     def carry() -> None:
-        right.hear(left)
-        left.hear(right)
+        right.receive(left)
+        left.receive(right)
 
     def say(message: bytes) -> None:
         for side in (left, right):
-            side.say(lambda channel: channel.send(message))
+            side.send(lambda channel: channel.send(message))
 
     carry()
     carry()
     for number in range(3):
         say(b"m%d" % number)
-        left.say(lambda channel: channel.ping(b"01234567"))
+        left.send(lambda channel: channel.ping(b"01234567"))
         carry()
     for side in (left, right):
-        side.say(lambda channel: channel.close("end"))
+        side.send(lambda channel: channel.close("end"))
     carry()
     for side in (left, right):
         side.act(lambda channel: channel.end_of_stream())

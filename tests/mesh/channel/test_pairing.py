@@ -25,16 +25,16 @@ def test_both_see_one_code_of_six_digits() -> None:
 
 
 def test_a_committed_nonce_cannot_be_changed() -> None:
-    said = p.commitment(ONE, b"m" * 32)
-    p.check_commitment(said, ONE, b"m" * 32)
+    message = p.commitment(ONE, b"m" * 32)
+    p.check_commitment(message, ONE, b"m" * 32)
     for handshake, nonce in ((ONE, b"x" * 32), (OTHER, b"m" * 32)):
         with pytest.raises(HandshakeFailed, match="do not trust"):
-            p.check_commitment(said, handshake, nonce)
+            p.check_commitment(message, handshake, nonce)
 
 
 def test_messages_round_trip() -> None:
-    said = p.say(p.OFFER, ONE, "acme", "anna")
-    assert p.hear(said, p.OFFER) == (ONE, "acme", "anna")
+    message = p.say(p.OFFER, ONE, "acme", "anna")
+    assert p.hear(message, p.OFFER) == (ONE, "acme", "anna")
     assert p.hear(p.say(p.WELCOME), p.WELCOME) == ()
 
 

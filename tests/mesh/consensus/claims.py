@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 @frozen
-class Act:
+class Command:
     """A command to claim, release or read a task. Holder 0 means unclaimed."""
 
     kind: str
@@ -26,14 +26,14 @@ class Act:
     number: int
 
 
-def step(holder: int, act: Act) -> tuple[int, object]:
+def step(holder: int, command: Command) -> tuple[int, object]:
     """Apply a command to one task, and return the new holder and the response."""
-    match act.kind:
+    match command.kind:
         case "claim":
-            holder = holder or act.number
+            holder = holder or command.number
             return holder, holder
         case "release":
-            return (0, True) if holder == act.number else (holder, False)
+            return (0, True) if holder == command.number else (holder, False)
         case _:
             return holder, holder
 
@@ -48,7 +48,7 @@ class Tasks:
         if not command:
             return None
         _, kind, task, number = command.decode().split()
-        holder, answer = step(self.holders.get(int(task), 0), Act(kind, int(task), int(number)))
+        holder, answer = step(self.holders.get(int(task), 0), Command(kind, int(task), int(number)))
         self.holders[int(task)] = holder
         return answer
 
@@ -65,8 +65,8 @@ class Tasks:
 class Call:
     """A command with its request and response times. No response means unknown outcome."""
 
-    act: Act
-    asked: int
+    command: Command
+    requested: int
     answered: int | None = None
     answer: object = None
     is_void: bool = False
@@ -75,7 +75,7 @@ class Call:
 class Agents:
     """Simulated agents that claim tasks through any voter, and release them again."""
 
-    PATIENCE = 300_000
+    TIMEOUT_MS = 300_000
 
     def __init__(self, world: World, *, agents: int, tasks: int, pause: int) -> None:
         self.world = world
@@ -86,57 +86,57 @@ class Agents:
         for _ in range(agents):
             world.after(world.random.randrange(pause), lambda: self._choose(None))
 
-    def _choose(self, held: Act | None) -> None:
+    def _choose(self, held: Command | None) -> None:
         if not self.is_working:
             return
         random = self.world.random
         if held is not None:
-            act = Act("release", held.task, held.number)
+            command = Command("release", held.task, held.number)
         else:
             kind = random.choice(("claim", "claim", "read"))
-            act = Act(kind, random.randrange(self._tasks), len(self.calls) + 1)
+            command = Command(kind, random.randrange(self._tasks), len(self.calls) + 1)
         machines = self.world.machines
         # Prefer nodes that consider themselves leaders, including stale ones.
         leading = [m for m in machines if m.raft is not None and m.raft.is_leader]
         machine = random.choice(random.choice((machines, leading or machines)))
         if machine.raft is None or machine.asleep_until > self.world.now:
-            self._later(held)
+            self._schedule(held)
             return
-        call = Call(act, self.world.now)
+        call = Call(command, self.world.now)
         try:
-            self._ask(machine, call)
+            self._request(machine, call)
         except NotLeader as error:
             others = [m for m in self.world.machines if m.key == error.leader and m.raft]
             try:
-                self._ask(others[0], call)
+                self._request(others[0], call)
             except (NotLeader, IndexError):
-                self._later(held)
+                self._schedule(held)
                 return
         self.calls.append(call)
-        self.world.after(self.PATIENCE, lambda: self._give_up(call))
+        self.world.after(self.TIMEOUT_MS, lambda: self._time_out(call))
 
-    def _later(self, held: Act | None) -> None:
+    def _schedule(self, held: Command | None) -> None:
         delay = int(self.world.random.expovariate(1 / self._pause)) + 1
         self.world.after(delay, lambda: self._choose(held))
 
-    def _ask(self, machine: Machine, call: Call) -> None:
+    def _request(self, machine: Machine, call: Call) -> None:
         raft, now = machine.raft, self.world.clock(machine)
         assert raft is not None
-        command = f"{len(self.calls)} {call.act.kind} {call.act.task} {call.act.number}"
+        command = f"{len(self.calls)} {call.command.kind} {call.command.task} {call.command.number}"
         index, effects = raft.propose(command.encode(), now)
-        machine.waiting[index] = command.encode(), lambda answer: self._answer(call, answer)
+        machine.waiting[index] = command.encode(), lambda answer: self._respond(call, answer)
         self.world.do(machine, lambda _raft, _now: effects)
 
-    def _answer(self, call: Call, answer: object) -> None:
+    def _respond(self, call: Call, answer: object) -> None:
         if call.answered is not None:
             return
         call.answered, call.answer = self.world.now, answer
         call.is_void = answer == "not decided"
-        got = call.act.kind == "claim" and answer == call.act.number
-        self._later(call.act if got else None)
+        got = call.command.kind == "claim" and answer == call.command.number
+        self._schedule(call.command if got else None)
 
-    def _give_up(self, call: Call) -> None:
+    def _time_out(self, call: Call) -> None:
         if call.answered is None:
             # It may still commit, so the outcome stays unknown.
             call.answered = -1
-            self._later(None)
+            self._schedule(None)

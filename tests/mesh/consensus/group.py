@@ -24,7 +24,7 @@ from mesh.consensus import (
 A, B, C, D, E = b"a", b"b", b"c", b"d", b"e"
 
 
-def begin(*voters: bytes) -> Saved:
+def initial_state(*voters: bytes) -> Saved:
     """Return the initial stored state of a new group's voters."""
     return Saved(snapshot=Snapshot(0, 0, voters, b""))
 
@@ -35,7 +35,7 @@ class Disk:
 
     saved: Saved
 
-    def keep(self, effect: Effect) -> None:
+    def persist(self, effect: Effect) -> None:
         old = self.saved
         match effect:
             case PersistVote(term, vote):
@@ -68,13 +68,13 @@ class Group:
     def __init__(self, *voters: bytes) -> None:
         self.now = 0
         self.nodes: dict[bytes, Node] = {}
-        self.parted: set[bytes] = set()
+        self.partitioned: set[bytes] = set()
         #: Selects further messages to drop.
         self.is_lost: Callable[[bytes, SendMessage], bool] = lambda _sender, _tell: False
-        self.said: list[tuple[bytes, SendMessage]] = []
-        self._flying: list[tuple[bytes, SendMessage]] = []
+        self.sent: list[tuple[bytes, SendMessage]] = []
+        self._in_flight: list[tuple[bytes, SendMessage]] = []
         for own in voters:
-            self.start(own, begin(*voters))
+            self.start(own, initial_state(*voters))
 
     def __getitem__(self, own: bytes) -> Raft:
         return self.nodes[own].raft
@@ -89,43 +89,43 @@ class Group:
         node = self.nodes[own]
         for effect in effects:
             if self.keeps_votes or not isinstance(effect, PersistVote):
-                node.disk.keep(effect)
+                node.disk.persist(effect)
             match effect:
                 case SendMessage():
-                    self.said.append((own, effect))
-                    self._flying.append((own, effect))
+                    self.sent.append((own, effect))
+                    self._in_flight.append((own, effect))
                 case Committed(entry):
                     node.decided.append(entry.command)
                 case Restored(snapshot):
                     node.restored.append(snapshot.state)
 
-    def hear(self, own: bytes, sender: bytes, message: RaftMessage) -> None:
+    def receive(self, own: bytes, sender: bytes, message: RaftMessage) -> None:
         self.do(own, self[own].handle(sender, message, self.now))
 
     def run(self, ms: int) -> None:
         """Advance the clock by *ms*, delivering messages and running timers."""
         for _ in range(ms):
             self.now += 1
-            self._carry()
+            self._transmit()
             for own, node in self.nodes.items():
                 self.do(own, node.raft.tick(self.now))
 
-    def _carry(self) -> None:
-        flying, self._flying = self._flying, []
+    def _transmit(self) -> None:
+        flying, self._in_flight = self._in_flight, []
         for sender, tell in flying:
-            is_parted = tell.to not in self.nodes or (sender in self.parted) != (
-                tell.to in self.parted
+            is_parted = tell.to not in self.nodes or (sender in self.partitioned) != (
+                tell.to in self.partitioned
             )
             if not is_parted and not self.is_lost(sender, tell):
-                self.hear(tell.to, sender, tell.message)
+                self.receive(tell.to, sender, tell.message)
 
-    def lead(self, own: bytes) -> bool:
+    def elect(self, own: bytes) -> bool:
         """Run an election for *own* while the other voters' timers are paused."""
         for _ in range(5):
             self.now = max(self.now, self[own].deadline)
             self.do(own, self[own].tick(self.now))
-            while self._flying and not self[own].is_leader:
-                self._carry()
+            while self._in_flight and not self[own].is_leader:
+                self._transmit()
             if self[own].is_leader:
                 break
         self.run(5)

@@ -14,16 +14,16 @@ from mesh.consensus.validation import (
     UNCOMMITTED_MAX,
 )
 from mesh.core.errors import BackPressure, ProtocolViolation, StorageError, UsageError
-from tests.mesh.consensus.alone import (
+from tests.mesh.consensus.group import A, B, C
+from tests.mesh.consensus.single_voter import (
     LATE,
     append,
     entries,
     leader,
     matching,
-    told,
+    sent_by_voter,
     voter,
 )
-from tests.mesh.consensus.group import A, B, C
 
 
 def said(*log: Entry, after: tuple[int, int] = (0, 0)) -> Append:
@@ -91,7 +91,7 @@ def test_slow_follower_gets_large_batches_with_few_in_flight() -> None:
     raft, _ = leader()
     raft.handle(B, matching(1, 1), LATE)
     raft.handle(C, matching(1, 1), LATE)
-    sent = [told(raft.propose(bytes(1000), LATE)[1]) for _ in range(200)]
+    sent = [sent_by_voter(raft.propose(bytes(1000), LATE)[1]) for _ in range(200)]
     assert sum(B in each for each in sent) == IN_FLIGHT_MAX
     effects = raft.handle(B, matching(1, 1 + IN_FLIGHT_MAX), LATE)
     batches = [e.message for e in effects if getattr(e, "to", None) == B]
@@ -124,11 +124,11 @@ def test_leftovers_of_an_interrupted_snapshot_install_are_ignored() -> None:
     assert (old.last, old.last_term) == (4, 2)
 
 
-def test_what_comes_from_who_is_told_nothing_has_no_effect() -> None:
+def test_unexpected_responses_are_ignored() -> None:
     raft, _ = leader()
     assert raft.handle(b"stranger", matching(1, 1), LATE) == []
     assert raft.handle(b"stranger", Installed(1, 1, 1, 5), LATE) == []
-    assert raft.handle(B, Installed(1, 1, 7, 5), LATE) == [], "no such snapshot is on its way"
+    assert raft.handle(B, Installed(1, 1, 7, 5), LATE) == [], "no such snapshot is in flight"
 
 
 def test_leadership_transfers_only_to_another_voter() -> None:

@@ -13,17 +13,17 @@ from mesh.consensus import (
     Vote,
 )
 from mesh.consensus.timing import BEAT_MS, ELECTION_MS_MAX, ELECTION_MS_MIN
-from tests.mesh.consensus.alone import (
+from tests.mesh.consensus.group import A, B, C, D, E, Group
+from tests.mesh.consensus.single_voter import (
     LATE,
-    answer,
     append,
-    ask,
     leader,
     matching,
-    told,
+    only_message,
+    sent_by_voter,
+    vote_request,
     voter,
 )
-from tests.mesh.consensus.group import A, B, C, D, E, Group
 
 # 9.6: a trial before each election (PreVote).
 
@@ -39,22 +39,24 @@ def test_prevote_changes_no_term() -> None:
 def test_prevote_is_denied_while_a_leader_is_active() -> None:
     raft = voter()
     raft.handle(B, append(1), 0)
-    wish = ask(9, (9, 1), trial=True)
-    assert answer(raft.handle(C, wish, ELECTION_MS_MIN - 1)) == Vote(1, False, True)
-    assert answer(raft.handle(C, wish, ELECTION_MS_MIN)) == Vote(9, True, True)
+    command = vote_request(9, (9, 1), is_prevote=True)
+    assert only_message(raft.handle(C, command, ELECTION_MS_MIN - 1)) == Vote(1, False, True)
+    assert only_message(raft.handle(C, command, ELECTION_MS_MIN)) == Vote(9, True, True)
 
 
 def test_prevote_is_denied_to_an_outdated_log() -> None:
-    assert answer(voter(1, 2).handle(B, ask(5, (9, 1), trial=True), 0)) == Vote(2, False, True)
+    assert only_message(voter(1, 2).handle(B, vote_request(5, (9, 1), is_prevote=True), 0)) == Vote(
+        2, False, True
+    )
 
 
 def test_partitioned_voter_causes_no_election() -> None:
     group = Group(A, B, C)
-    group.lead(A)
-    group.parted = {C}
+    group.elect(A)
+    group.partitioned = {C}
     group.run(5000)
     assert group[C].term == group[A].term and group[C].leader is None
-    group.parted = set()
+    group.partitioned = set()
     group.run(2000)
     assert group.leaders == [A] and group[A].term == 1 and group[C].leader == A
 
@@ -65,7 +67,7 @@ def test_partitioned_voter_causes_no_election() -> None:
 def test_vote_requests_are_ignored_while_a_leader_is_active() -> None:
     raft = voter()
     raft.handle(B, append(1), 0)
-    assert raft.handle(C, ask(5, (9, 1)), 10) == [SendMessage(C, Vote(1, False, False))]
+    assert raft.handle(C, vote_request(5, (9, 1)), 10) == [SendMessage(C, Vote(1, False, False))]
     assert raft.term == 1 and raft.leader == B
 
 
@@ -88,8 +90,8 @@ def test_leader_without_a_quorum_steps_down() -> None:
 
 def test_unreachable_voters_are_reported() -> None:
     group = Group(A, B, C)
-    group.lead(A)
-    group.parted = {C}
+    group.elect(A)
+    group.partitioned = {C}
     group.run(ELECTION_MS_MAX + BEAT_MS)
     assert group[A].missing(group.now) == (C,)
     assert group[B].missing(group.now) == (), "the leader knows"
@@ -103,8 +105,8 @@ def test_unreachable_voters_are_reported() -> None:
 def test_transfer_target_first_gets_the_whole_log() -> None:
     raft, _ = leader()
     raft.handle(C, matching(1, 1), LATE)
-    assert TimeoutNow(1) not in told(raft.transfer_leadership(B, LATE)).values()
-    assert told(raft.handle(B, matching(1, 1), LATE))[B] == TimeoutNow(1)
+    assert TimeoutNow(1) not in sent_by_voter(raft.transfer_leadership(B, LATE)).values()
+    assert sent_by_voter(raft.handle(B, matching(1, 1), LATE))[B] == TimeoutNow(1)
 
 
 def test_transfer_blocks_proposals_and_times_out() -> None:
@@ -129,12 +131,12 @@ def test_transfer_target_is_elected_despite_an_active_leader() -> None:
     ]
     other = voter()
     other.handle(B, append(1), 0)
-    assert answer(other.handle(C, asked, 1)) == Vote(2, True, False)
+    assert only_message(other.handle(C, asked, 1)) == Vote(2, True, False)
 
 
 def test_leadership_transfer_takes_few_messages() -> None:
     group = Group(A, B, C)
-    group.lead(A)
+    group.elect(A)
     group.propose(A, b"x")
     group.do(A, group[A].transfer_leadership(C, group.now))
     group.run(10)

@@ -11,9 +11,9 @@ import pytest
 
 from mesh.consensus import Append, NotLeader, SendMessage
 from mesh.consensus.leader import APPEND_BYTES_MAX, LeaderState
-from tests.mesh.consensus.claims import Act, Call, Tasks
+from tests.mesh.consensus.claims import Call, Command, Tasks
 from tests.mesh.consensus.group import A, B, C, D, E, Group
-from tests.mesh.consensus.linear import is_linear
+from tests.mesh.consensus.linearizability import is_linearizable
 
 
 class Desk:
@@ -31,7 +31,7 @@ class Desk:
             index = self.group.propose(node, command)
         except NotLeader:
             return
-        call = Call(Act("claim", 0, number), self.group.now)
+        call = Call(Command("claim", 0, number), self.group.now)
         self.calls.append(call)
         self._claims.append((call, node, index, command))
 
@@ -59,10 +59,10 @@ def twice_in_a_term(desk: Desk) -> None:
     """B votes for A, restarts, and gets a vote request from C in the same term."""
     group = desk.group
     group.is_lost = lambda sender, tell: C in {sender, tell.to} or isinstance(tell.message, Append)
-    group.lead(A)
+    group.elect(A)
     group.start(B)
     group.is_lost = lambda sender, tell: {sender, tell.to} == {A, C}
-    group.lead(C)
+    group.elect(C)
     desk.claim(A)
     desk.wait(10)
     desk.claim(C)
@@ -80,21 +80,21 @@ def earlier_terms_counted(monkeypatch: pytest.MonkeyPatch) -> None:
 def figure_8(desk: Desk) -> None:
     """The Raft paper's figure 8: an old term's entry is on a majority, yet is overwritten."""
     group = desk.group
-    group.lead(A)
+    group.elect(A)
     group.is_lost = lambda _sender, tell: tell.to in {C, D, E}
     # Large enough to be sent alone, without the first entry of the next term.
     desk.claim(A, size=APPEND_BYTES_MAX)
     desk.wait(2)
     group.start(A)
     group.is_lost = lambda sender, tell: bool({A, B} & {sender, tell.to}) or _has_entries(tell)
-    group.lead(E)
+    group.elect(E)
     desk.claim(E)
     group.start(E)
     group.is_lost = lambda sender, tell: E in {sender, tell.to} or _has_entries(tell, term=3)
-    group.lead(A)
+    group.elect(A)
     desk.wait(250)
     group.is_lost = lambda sender, tell: A in {sender, tell.to}
-    group.lead(E)
+    group.elect(E)
     desk.claim(E)
     desk.wait(10)
 
@@ -112,19 +112,19 @@ DRILLS = {
 
 @pytest.mark.parametrize("name", DRILLS)
 def test_seeded_bug_is_detected(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    plant, story, voters = DRILLS[name]
+    plant, scenario, voters = DRILLS[name]
     plant(monkeypatch)
-    assert not is_linear(tell(story, voters))
+    assert not is_linearizable(send(scenario, voters))
 
 
 @pytest.mark.parametrize("name", DRILLS)
 def test_same_scenario_passes_without_the_bug(name: str) -> None:
-    _, story, voters = DRILLS[name]
-    assert is_linear(tell(story, voters))
+    _, scenario, voters = DRILLS[name]
+    assert is_linearizable(send(scenario, voters))
 
 
-def tell(story: Callable[[Desk], None], voters: tuple[bytes, ...]) -> list[Call]:
+def send(scenario: Callable[[Desk], None], voters: tuple[bytes, ...]) -> list[Call]:
     desk = Desk(Group(*voters))
-    story(desk)
+    scenario(desk)
     assert any(call.answered is not None for call in desk.calls)
     return desk.calls

@@ -31,7 +31,7 @@ def test_only_the_leader_accepts_proposals_and_others_redirect() -> None:
     with pytest.raises(NotLeader) as unknown:
         group[B].propose(b"one", group.now)
     assert unknown.value.leader is None
-    group.lead(A)
+    group.elect(A)
     with pytest.raises(NotLeader) as known:
         group[B].propose(b"one", group.now)
     assert known.value.leader == A
@@ -39,30 +39,30 @@ def test_only_the_leader_accepts_proposals_and_others_redirect() -> None:
 
 def test_failed_leader_is_replaced_without_losing_commits() -> None:
     group = Group(A, B, C)
-    group.lead(A)
+    group.elect(A)
     group.propose(A, b"one")
     group.run(5)
-    group.parted = {A}
+    group.partitioned = {A}
     group.run(1500)
     (leader,) = group.leaders
     assert leader != A
     group.propose(leader, b"two")
-    group.parted = set()
+    group.partitioned = set()
     group.run(1000)
-    assert group.leaders == [leader], "who comes back causes no election"
+    assert group.leaders == [leader], "a returning voter causes no election"
     assert group.nodes[A].decided == [b"", b"one", b"", b"two"]
 
 
 def away(group: Group) -> None:
     """Partition C while ten commands commit and some are compacted, then reconnect it."""
-    group.lead(A)
+    group.elect(A)
     group.run(BEAT_MS)
-    group.parted = {C}
+    group.partitioned = {C}
     for number in range(10):
         group.propose(A, b"%d" % number)
     group.run(20)
     group.do(A, group[A].compact(8, b"state" * 50_000))
-    group.parted = set()
+    group.partitioned = set()
     group.run(700)
 
 
@@ -86,13 +86,13 @@ def test_snapshot_in_transit_completes_despite_a_newer_one(
 ) -> None:
     monkeypatch.setattr(log, "RETAINED_BYTES_MAX", 2_000)
     group = Group(A, B, C)
-    group.lead(A)
-    group.parted = {C}
+    group.elect(A)
+    group.partitioned = {C}
     for number in range(40):
         group.propose(A, b"%d" % number)
     group.run(700)
     group.do(A, group[A].compact(41, b"state" * 50_000))
-    group.parted = set()
+    group.partitioned = set()
     for number in range(40, 80):
         group.propose(A, b"%d" % number)
         group.run(2)

@@ -69,9 +69,9 @@ def test_logged_value_frees_capacity_and_is_still_compared() -> None:
     other = change("b", 1, 0, node=b"m" * 16, ended=(Ended(key, 7), Ended(key, 6)))
     fields.apply(8, other)
     assert (set(fields.known), fields.evicted) == ({key_of(other.ask)}, {key: 7})
-    assert fields.apply(9, change("b", 2, 0)) is None, "he has not seen the last one"
-    made = fields.apply(10, change("b", 3, 7))
-    assert made is not None and made.is_applied and not fields.evicted
+    assert fields.apply(9, change("b", 2, 0)) is None, "based on a stale value"
+    result = fields.apply(10, change("b", 3, 7))
+    assert result is not None and result.is_applied and not fields.evicted
     # For a field that was evicted long ago, the proposer consults the mesh's log.
     fields = Registers()
     assert fields.apply(11, change("a", 1, 3, is_last=False)) is None

@@ -31,45 +31,45 @@ class Node:
 
 
 @define
-class Room:
+class Cluster:
     """All nodes of the cluster, and the messages in flight."""
 
     now_ms: int = 0
     nodes: list[Node] = field(factory=list)
     #: Messages that arrive in the next ms, by sender and receiver.
-    flying: list[tuple[int, int, VoterBatch]] = field(factory=list)
+    in_flight: list[tuple[int, int, VoterBatch]] = field(factory=list)
     #: All messages delivered so far.
-    said: list[tuple[int, int, VoterBatch]] = field(factory=list)
-    asked: int = 0
+    sent: list[tuple[int, int, VoterBatch]] = field(factory=list)
+    requests: int = 0
     #: When each dialled link will open, and the pairs that cannot connect.
     dialled: dict[tuple[int, int], int] = field(factory=dict)
     cut: set[tuple[int, int]] = field(factory=set)
 
     @classmethod
-    def of(cls, count: int, *, apart: frozenset[tuple[int, int]] = frozenset()) -> Room:
+    def of(cls, count: int, *, apart: frozenset[tuple[int, int]] = frozenset()) -> Cluster:
         """Create *count* nodes, all linked except the pairs *apart* (lower number first)."""
-        room = cls()
-        room.nodes = [room.started(number, {}) for number in range(count)]
+        cluster = cls()
+        cluster.nodes = [cluster.load_node(number, {}) for number in range(count)]
         for one in range(count):
             for other in range(count):
                 if one != other and (min(one, other), max(one, other)) not in apart:
-                    room.link(one, other)
-        return room
+                    cluster.link(one, other)
+        return cluster
 
-    def started(self, number: int, disk: dict[str, bytes]) -> Node:
+    def load_node(self, number: int, disk: dict[str, bytes]) -> Node:
         """Create a node from its stored state."""
         signer = SeedSigner(bytes([number + 1]) * 32)
         log = MeshLog(
             lambda _: False, lambda *_: True, lambda _: True, lambda *_: True, lambda _: 0
         )
         encode: Any = lambda ballot: ballot  # noqa: E731
-        reach = partial(self.reach, number)
+        reach = partial(self.dial, number)
         return Node(Voting(signer, log, disk.get, encode, Random(number), reach), disk)
 
     def restart(self, number: int) -> None:
         """Restart a partitioned node and reconnect it."""
         self.cut = {pair for pair in self.cut if number not in pair}
-        self.nodes[number] = self.started(number, self.nodes[number].disk)
+        self.nodes[number] = self.load_node(number, self.nodes[number].disk)
         for other in range(len(self.nodes)):
             if other != number:
                 self.link(number, other)
@@ -89,7 +89,7 @@ class Room:
         """Open a link in one direction, from *one* to *other*."""
         self.do(one, self.nodes[one].voting.ready(other, Peer(self.key(other), 0, ()), self.now))
 
-    def reach(self, one: int, key: bytes, _now: Now) -> list[Effect]:
+    def dial(self, one: int, key: bytes, _now: Now) -> list[Effect]:
         """Dial the node *key*, as a real node does when it needs a link."""
         other = next(n for n in range(len(self.nodes)) if self.key(n) == key)
         pair = min(one, other), max(one, other)
@@ -97,7 +97,7 @@ class Room:
             self.dialled.setdefault(pair, self.now_ms + DIAL_MS)
         return []
 
-    def part(self, *number: int) -> None:
+    def partition(self, *number: int) -> None:
         """Partition these nodes from all others."""
         for one in number:
             for other in range(len(self.nodes)):
@@ -112,16 +112,16 @@ class Room:
                 case Persist(records):
                     node.disk |= {one.key: one.value for one in records if isinstance(one, PutMeta)}
                 case Send(link, ballot):
-                    self.flying.append((number, link, ballot))  # type: ignore[arg-type]
+                    self.in_flight.append((number, link, ballot))  # type: ignore[arg-type]
                 case Reply():
                     node.replies[effect.request] = effect
 
-    def ask(self, number: int, voters: tuple[bytes, ...], lot: bytes = b"l" * 16) -> int:
+    def request(self, number: int, voters: tuple[bytes, ...], lot: bytes = b"l" * 16) -> int:
         """Request a task from node *number*, and return the request's id."""
-        self.asked += 1
-        item = Decide(self.asked, voters, lot, b"n" * 16, b"", is_alone=True)
+        self.requests += 1
+        item = Decide(self.requests, voters, lot, b"n" * 16, b"", is_alone=True)
         self.do(number, self.nodes[number].voting.decide(item, self.now))
-        return self.asked
+        return self.requests
 
     def run(self, ms: int) -> None:
         for _ in range(ms):
@@ -130,8 +130,8 @@ class Room:
                 del self.dialled[pair]
                 self.link(*pair)
                 self.link(*reversed(pair))
-            flying, self.flying = self.flying, []
-            self.said += flying
+            flying, self.in_flight = self.in_flight, []
+            self.sent += flying
             for sender, to, ballot in flying:
                 if sender in self.nodes[to].voting.links:
                     self.do(to, self.nodes[to].voting.handle(sender, ballot, self.now))
@@ -140,9 +140,9 @@ class Room:
                 if due_ms is not None and due_ms <= self.now_ms:
                     self.do(number, node.voting.tick(self.now))
 
-    def answer(self, number: int, voters: tuple[bytes, ...], lot: bytes = b"l" * 16) -> int:
+    def timed_request(self, number: int, voters: tuple[bytes, ...], lot: bytes = b"l" * 16) -> int:
         """Request a task from node *number*, and return the latency in ms."""
-        request, began_ms = self.ask(number, voters, lot), self.now_ms
+        request, began_ms = self.request(number, voters, lot), self.now_ms
         while request not in self.nodes[number].replies:
             self.run(1)
         reply = self.nodes[number].replies[request]

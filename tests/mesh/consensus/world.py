@@ -27,8 +27,8 @@ from mesh.consensus import (
     SendMessage,
 )
 from tests.mesh.consensus.claims import Tasks
-from tests.mesh.consensus.group import Disk, begin
-from tests.mesh.consensus.promises import Promises
+from tests.mesh.consensus.group import Disk, initial_state
+from tests.mesh.consensus.invariants import Invariants
 
 MS = 1000
 #: Entries between two snapshots.
@@ -36,20 +36,20 @@ COMPACTED_AFTER = 25
 
 
 @frozen
-class Weather:
+class Conditions:
     """The network and disk conditions of one history. Times are in µs."""
 
     loss: float
-    doubling: float
+    duplication: float
     delay: int
     straggling: float
     fsync: int
 
     @classmethod
-    def draw(cls, random: Random) -> Weather:
+    def draw(cls, random: Random) -> Conditions:
         return cls(
             loss=random.choice((0, 0, 0.02, 0.2)),
-            doubling=random.choice((0, 0.02, 0.2)),
+            duplication=random.choice((0, 0.02, 0.2)),
             delay=random.choice((300, 2 * MS, 20 * MS)),
             straggling=random.choice((0, 0.01, 0.1)),
             fsync=random.choice((100, 2 * MS, 15 * MS)),
@@ -71,9 +71,9 @@ class Machine:
     applied: int = 0
     #: Effects that wait for the disk.
     queue: deque[Effect] = field(factory=deque)
-    is_keeping: bool = False
+    is_persisting: bool = False
     #: Incremented by each crash, which cancels pending callbacks.
-    life: int = 0
+    incarnation: int = 0
     wakes_at: int | None = None
     #: The end of a suspension, as of a laptop with its lid closed.
     asleep_until: int = 0
@@ -87,17 +87,17 @@ class World:
     def __init__(self, seed: int, *, voters: int = 3) -> None:
         self.random = Random(seed)
         self.now = 0
-        self.weather = Weather.draw(self.random)
-        self.promises = Promises()
+        self.conditions = Conditions.draw(self.random)
+        self.invariants = Invariants()
         self.machines: list[Machine] = []
         #: (sender, receiver) pairs whose messages are dropped.
         self.cuts: set[tuple[bytes, bytes]] = set()
         self._heap: list[tuple[int, int, Callable[[], None]]] = []
         self._count = 0
-        self._born = 0
+        self._created = 0
         keys = [self.new_key() for _ in range(voters)]
         for key in keys:
-            self.add(key, begin(*keys))
+            self.add(key, initial_state(*keys))
 
     # Time
 
@@ -117,7 +117,7 @@ class World:
     def clock(self, machine: Machine) -> int:
         return int(machine.clock_ms + (self.now - machine.set_at) * machine.rate / MS)
 
-    def turn_clock(self, machine: Machine, rate: float) -> None:
+    def set_clock_rate(self, machine: Machine, rate: float) -> None:
         """Set the rate of a machine's clock. A rate of 0 stops it."""
         machine.clock_ms += (self.now - machine.set_at) * machine.rate / MS
         machine.set_at, machine.rate = self.now, rate
@@ -127,8 +127,8 @@ class World:
     # Machines
 
     def new_key(self) -> bytes:
-        self._born += 1
-        return b"n%d" % self._born
+        self._created += 1
+        return b"n%d" % self._created
 
     def add(self, key: bytes, saved: Saved) -> Machine:
         machine = Machine(key, Disk(saved), self.random.randrange(100_000), self.now)
@@ -150,12 +150,12 @@ class World:
 
     def crash(self, machine: Machine) -> None:
         """Crash a machine. Only its disk survives, with or without the write in progress."""
-        if machine.is_keeping and self.random.random() < 0.5:
-            self._keep(machine, machine.queue[0])
+        if machine.is_persisting and self.random.random() < 0.5:
+            self._persist(machine, machine.queue[0])
         machine.raft = None
-        machine.life += 1
+        machine.incarnation += 1
         machine.queue.clear()
-        machine.is_keeping = False
+        machine.is_persisting = False
         machine.waiting.clear()
 
     def lose(self, machine: Machine) -> None:
@@ -168,7 +168,7 @@ class World:
         if machine.raft is None:
             return
         effects = step(machine.raft, self.clock(machine))
-        self.promises.stepped(machine.key, machine.raft)
+        self.invariants.check_step(machine.key, machine.raft)
         machine.queue += effects
         self._work(machine)
         self._wake_later(machine)
@@ -181,10 +181,10 @@ class World:
         due = max(due, self.now + 1, machine.asleep_until)
         if machine.wakes_at is not None and machine.wakes_at <= due:
             return
-        machine.wakes_at, life = due, machine.life
+        machine.wakes_at, life = due, machine.incarnation
 
         def wake() -> None:
-            if machine.life == life and machine.wakes_at == due:
+            if machine.incarnation == life and machine.wakes_at == due:
                 machine.wakes_at = None
                 if machine.asleep_until > self.now:
                     self._wake_later(machine)
@@ -196,37 +196,39 @@ class World:
     # Effects
 
     def _work(self, machine: Machine) -> None:
-        while machine.queue and not machine.is_keeping:
+        while machine.queue and not machine.is_persisting:
             effect = machine.queue[0]
             if isinstance(effect, PersistVote | PersistLog | PersistSnapshot):
-                machine.is_keeping, life = True, machine.life
-                takes = 1 + int(self.random.expovariate(1 / self.weather.fsync))
-                self.after(takes, partial(self._kept, machine, life))
+                machine.is_persisting, life = True, machine.incarnation
+                takes = 1 + int(self.random.expovariate(1 / self.conditions.fsync))
+                self.after(takes, partial(self._persisted, machine, life))
                 return
             machine.queue.popleft()
-            self._happen(machine, effect)
+            self._execute(machine, effect)
 
-    def _kept(self, machine: Machine, life: int) -> None:
-        if machine.life == life:
-            self._keep(machine, machine.queue.popleft())
-            machine.is_keeping = False
+    def _persisted(self, machine: Machine, life: int) -> None:
+        if machine.incarnation == life:
+            self._persist(machine, machine.queue.popleft())
+            machine.is_persisting = False
             self._work(machine)
 
-    def _keep(self, machine: Machine, effect: Effect) -> None:
-        machine.disk.keep(effect)
-        self.promises.kept(machine.disk.saved, effect)
+    def _persist(self, machine: Machine, effect: Effect) -> None:
+        machine.disk.persist(effect)
+        self.invariants.check_persisted(machine.disk.saved, effect)
 
-    def _happen(self, machine: Machine, effect: Effect) -> None:
+    def _execute(self, machine: Machine, effect: Effect) -> None:
         match effect:
             case SendMessage():
-                self._carry(machine.key, effect)
+                self._transmit(machine.key, effect)
             case Committed(entry):
                 assert entry.index == machine.applied + 1, "each once, and in order"
                 machine.applied = entry.index
                 result = machine.tasks.apply(entry.command)
                 leading = [m.raft for m in self.machines if m.raft is not None and m.raft.is_leader]
                 assert machine.raft is not None
-                self.promises.decided(entry, machine.raft.term, machine.tasks.encode(), leading)
+                self.invariants.check_committed(
+                    entry, machine.raft.term, machine.tasks.encode(), leading
+                )
                 command, answer = machine.waiting.pop(entry.index, (b"", None))
                 if answer is not None:
                     answer(result if command == entry.command else "not decided")
@@ -234,7 +236,7 @@ class World:
             case Restored(snapshot):
                 machine.tasks = Tasks.decode(snapshot.state)
                 machine.applied = snapshot.index
-                self.promises.restored(snapshot)
+                self.invariants.check_restored(snapshot)
                 # The outcome of these requests is no longer known here.
                 for index in [i for i in machine.waiting if i <= snapshot.index]:
                     del machine.waiting[index]
@@ -245,14 +247,14 @@ class World:
             assert machine.raft is not None
             machine.queue += machine.raft.compact(index, state)
 
-    def _carry(self, sender: bytes, tell: SendMessage) -> None:
-        weather, random = self.weather, self.random
-        copies = 2 if random.random() < weather.doubling else 1
+    def _transmit(self, sender: bytes, tell: SendMessage) -> None:
+        conditions, random = self.conditions, self.random
+        copies = 2 if random.random() < conditions.duplication else 1
         for _ in range(copies):
-            if random.random() < weather.loss:
+            if random.random() < conditions.loss:
                 continue
-            delay = int(weather.delay * random.uniform(0.5, 1.5))
-            if random.random() < weather.straggling:
+            delay = int(conditions.delay * random.uniform(0.5, 1.5))
+            if random.random() < conditions.straggling:
                 delay += random.randrange(1500 * MS)
             self.after(delay, lambda: self._arrive(sender, tell))
 

@@ -41,7 +41,7 @@ class Meter:
     sent_bytes: int = 0
     entries_bytes: int = 0
     #: The most bytes in flight to one host at once.
-    most_under_way: int = 0
+    in_flight_max: int = 0
     most_deferred: int = 0
     hello_ms: dict[str, int] = field(factory=dict)
     #: When the first entries arrived at a host.
@@ -70,7 +70,7 @@ class Meter:
             self.data_ms.setdefault(other, self.world.now_ms + ONE_WAY_MS)
         for pipe in self.world.pipes.values():
             waiting = (i.data for _, i in pipe.queue if isinstance(i, Received))
-            self.most_under_way = max(self.most_under_way, sum(map(len, waiting)))
+            self.in_flight_max = max(self.in_flight_max, sum(map(len, waiting)))
         for each in self.world.up:
             deferred = each.engine.replica.admission.deferred
             self.most_deferred = max(self.most_deferred, len(deferred))
@@ -114,7 +114,7 @@ def _write(node: bytes, text: str, number: int) -> Write:
             return Append(node, 0, "notes", text)
 
 
-def _reunion(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def _reconnect(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
     world, meter, missing = apart(count, monkeypatch)
     world.heal()
     check.converges(world, within_ms=REPAIR_MS)
@@ -123,26 +123,26 @@ def _reunion(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
         f"{count} writes each: {meter.sent_bytes:,} bytes for {missing:,} that were missing "
         f"(×{meter.sent_bytes / missing:.3f}); data after "
         f"{max(map(meter.round_trips, world.hosts)):.1f} round trips; at most "
-        f"{meter.most_under_way:,} bytes under way"
+        f"{meter.in_flight_max:,} bytes under way"
     )
     assert meter.entries_bytes == missing, "each once"
     assert meter.sent_bytes <= BYTES_FACTOR * missing
     for name in world.hosts:
         assert meter.round_trips(name) <= ROUND_TRIPS_MAX
-    assert meter.most_under_way <= 2 * WINDOW_BYTES
+    assert meter.in_flight_max <= 2 * WINDOW_BYTES
     assert meter.most_deferred == 0
 
 
 def test_resync_after_days(monkeypatch: pytest.MonkeyPatch) -> None:
-    _reunion(FEW, monkeypatch)
+    _reconnect(FEW, monkeypatch)
 
 
 @pytest.mark.slow
 def test_resync_after_days_and_ten_thousand_writes_each(monkeypatch: pytest.MonkeyPatch) -> None:
-    _reunion(MANY, monkeypatch)
+    _reconnect(MANY, monkeypatch)
 
 
-def _broken_reunion(count: int, window: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def _interrupted_reconnect(count: int, window: int, monkeypatch: pytest.MonkeyPatch) -> None:
     for module in ("pull", "serve"):
         monkeypatch.setattr(f"mesh.gossip.{module}.WINDOW_BYTES", window)
     world, meter, missing = apart(count, monkeypatch)
@@ -157,7 +157,7 @@ def _broken_reunion(count: int, window: int, monkeypatch: pytest.MonkeyPatch) ->
         held.append(_held(world))
     check.converges(world, within_ms=REPAIR_MS)
     check.nothing_lost(world)
-    assert all(later > before for before, later in pairwise(held)), "it goes on where it was"
+    assert all(later > before for before, later in pairwise(held)), "sync resumes where it stopped"
     again = meter.entries_bytes - missing
     print(f"{CUTS} cuts: {again:,} bytes of entries sent again, a window is {window:,}")
     # A disconnect may lose the window in flight, in each direction.
@@ -171,9 +171,9 @@ def _held(world: World) -> int:
 
 
 def test_interrupted_resync_resumes(monkeypatch: pytest.MonkeyPatch) -> None:
-    _broken_reunion(FEW, WINDOW_BYTES // 16, monkeypatch)
+    _interrupted_reconnect(FEW, WINDOW_BYTES // 16, monkeypatch)
 
 
 @pytest.mark.slow
 def test_interrupted_long_resync_resumes(monkeypatch: pytest.MonkeyPatch) -> None:
-    _broken_reunion(MANY, WINDOW_BYTES, monkeypatch)
+    _interrupted_reconnect(MANY, WINDOW_BYTES, monkeypatch)

@@ -63,7 +63,7 @@ def test_one_concurrent_claim_wins_and_the_other_is_released() -> None:
     assert holder is not None
     lost = next(claim for claim in course(ann, node).claims.values() if claim is not holder)
     assert release.cites == (lost.at,)
-    assert release.session == lost.session, "who has made it gives it back"
+    assert release.session == lost.session, "the claimant releases it"
     assert sorted(claims(bob, node).values()) == [HOLDS, "lost"]
     world.run(30_000)
     check.reloads_equal(world)

@@ -10,16 +10,16 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 from mesh.core.inputs import Found
 from mesh.core.writes import Create, SetRegister
 from tests.mesh.swarm import check
-from tests.mesh.swarm.stories import TOPOLOGIES, Story
+from tests.mesh.swarm.scenarios import TOPOLOGIES, Scenario
 from tests.mesh.swarm.world import World
 
 
 @pytest.mark.parametrize("seed", range(30))
 def test_random_histories_converge_and_lose_nothing(seed: int) -> None:
-    story = Story(seed, 2 + seed % 4, TOPOLOGIES[seed % 3])
+    story = Scenario(seed, 2 + seed % 4, TOPOLOGIES[seed % 3])
     for _ in range(60):
-        story.act()
-    story.ends_well()
+        story.random_step()
+    story.check_convergence()
 
 
 class Histories(RuleBasedStateMachine):
@@ -29,7 +29,7 @@ class Histories(RuleBasedStateMachine):
         seed=st.integers(0, 1 << 20), hosts=st.integers(2, 5), topology=st.sampled_from(TOPOLOGIES)
     )
     def begin(self, seed: int, hosts: int, topology: str) -> None:
-        self.story = Story(seed, hosts, topology)
+        self.story = Scenario(seed, hosts, topology)
 
     @rule(times=st.integers(1, 8))
     def write(self, times: int) -> None:
@@ -58,7 +58,7 @@ class Histories(RuleBasedStateMachine):
 
     @rule()
     def crash_in_the_act(self) -> None:
-        self.story.crash_in_the_act()
+        self.story.crash_mid_batch()
 
     @rule()
     def restart(self) -> None:
@@ -70,7 +70,7 @@ class Histories(RuleBasedStateMachine):
 
     def teardown(self) -> None:
         if hasattr(self, "story"):
-            self.story.ends_well()
+            self.story.check_convergence()
 
 
 TestHistories = Histories.TestCase
@@ -111,7 +111,7 @@ def test_simultaneous_dials_leave_one_link() -> None:
     ("hosts", "topology"), [(2, "line"), (3, "line"), (4, "ring"), (5, "full")]
 )
 def test_idle_hosts_only_compare_roots(hosts: int, topology: str) -> None:
-    story = Story(1, hosts, topology)
+    story = Scenario(1, hosts, topology)
     for _ in range(20):
         story.write()
     check.converges(story.world)
@@ -128,7 +128,7 @@ def test_idle_hosts_only_compare_roots(hosts: int, topology: str) -> None:
 
 
 def test_a_write_arrives_by_push_without_a_comparison() -> None:
-    story = Story(2, 3, "line")
+    story = Scenario(2, 3, "line")
     ann, _, cec = story.world.up
     with story.world.counting() as sent:
         ann.write(SetRegister(story.node, 0, "title", "new"))

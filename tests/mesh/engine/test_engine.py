@@ -47,7 +47,7 @@ from tests.mesh.replica.hand import Hand, create
 from tests.mesh.swarm import check
 from tests.mesh.swarm.caller import FIRST_LINK, Caller
 from tests.mesh.swarm.host import Host
-from tests.mesh.swarm.scenes import member_by_hand, pair
+from tests.mesh.swarm.scenes import pair, scripted_member
 
 
 def kinds(effects: list[Effect]) -> list[str]:
@@ -197,25 +197,27 @@ def check_bounded(ann: Host, link: int) -> None:
             case Send() | Log():
                 pass
             case Persist() | Emit() | Reply():
-                raise AssertionError(f"nonsense led to {effect}")
+                raise AssertionError(f"invalid input led to {effect}")
             case _:
-                raise AssertionError(f"nonsense led to {effect}")
+                raise AssertionError(f"invalid input led to {effect}")
 
 
 @settings(max_examples=60)
 @given(data=st.data())
 def test_invalid_member_input_at_most_closes_its_link(data: st.DataObject) -> None:
-    world, ann, caller = member_by_hand()
+    world, ann, caller = scripted_member()
     before = check.situation(ann)
     messages = [encode_message(message) for message in questions(ann)]
     for _ in range(data.draw(st.integers(1, 12))):
-        said = bytearray(data.draw(st.sampled_from(messages) | st.binary(max_size=60)))
+        payload = bytearray(data.draw(st.sampled_from(messages) | st.binary(max_size=60)))
         for _ in range(data.draw(st.integers(0, 3))):
-            if said:
-                said[data.draw(st.integers(0, len(said) - 1))] = data.draw(st.integers(0, 255))
+            if payload:
+                payload[data.draw(st.integers(0, len(payload) - 1))] = data.draw(
+                    st.integers(0, 255)
+                )
         if data.draw(st.booleans()):
-            del said[data.draw(st.integers(0, len(said))) :]
-        ann.batch([Received(caller.link, bytes(said))])
+            del payload[data.draw(st.integers(0, len(payload))) :]
+        ann.batch([Received(caller.link, bytes(payload))])
         check_bounded(ann, caller.link)
     assert check.situation(ann) == before
     caller.close()
@@ -223,18 +225,18 @@ def test_invalid_member_input_at_most_closes_its_link(data: st.DataObject) -> No
 
 
 def test_mutated_messages_from_a_member_never_raise() -> None:
-    world, ann, caller = member_by_hand()
+    world, ann, caller = scripted_member()
     random, before = Random(11), check.situation(ann)
     for _ in range(3_000):
-        if not caller.is_in:
+        if not caller.is_accepted:
             caller.close()
             caller = Caller(ann, caller.signer, caller.link + 1)
             caller.tell(caller.hello())
-            assert caller.is_in
-        said = bytearray(encode_message(random.choice(questions(ann))))
+            assert caller.is_accepted
+        message = bytearray(encode_message(random.choice(questions(ann))))
         for _ in range(random.randint(1, 4)):
-            said[random.randrange(len(said))] ^= 1 << random.randrange(8)
-        ann.batch([Received(caller.link, bytes(said))])
+            message[random.randrange(len(message))] ^= 1 << random.randrange(8)
+        ann.batch([Received(caller.link, bytes(message))])
         check_bounded(ann, caller.link)
     caller.close()
     assert check.situation(ann) == before
@@ -251,13 +253,13 @@ def test_noise_from_a_stranger_never_raises() -> None:
         for _ in range(random.randint(0, 3)):
             hello[random.randrange(len(hello))] = random.randrange(256)
         caller.tell(bytes(hello))
-        assert not caller.is_in
+        assert not caller.is_accepted
         caller.close()
     assert check.situation(ann) == before
 
 
 def test_bad_signature_closes_the_link_and_reports_the_violation() -> None:
-    world, ann, caller = member_by_hand()
+    world, ann, caller = scripted_member()
     entry = bytearray(ann.engine.replica.port.chain_of(b"")[0])
     forged = encode_message(Push((bytes(entry[:-1]) + bytes([entry[-1] ^ 1]),)))
     code, text = caller.refusal(forged)
@@ -270,7 +272,7 @@ def test_bad_signature_closes_the_link_and_reports_the_violation() -> None:
 
 def test_nothing_follows_a_goodbye_on_its_link() -> None:
     """This includes the request for a gap that a valid entry before the bad one reveals."""
-    world, ann, caller = member_by_hand()
+    world, ann, caller = scripted_member()
     grants = ann.engine.replica.held.ledger.grants_to(caller.signer.public)
     hand = Hand(caller.signer, world.mesh, grants[0][0])
     root = ann.engine.replica.store.root
@@ -278,7 +280,7 @@ def test_nothing_follows_a_goodbye_on_its_link() -> None:
     bad = bytearray(hand.data(create(root, shared=b"y")).encode())
     bad[-1] ^= 1
     assert caller.refusal(Push((ahead.encode(), bytes(bad))))[0] == 9
-    assert kinds(caller.here()) == ["Send", "Disconnect"]
+    assert kinds(caller.link_effects()) == ["Send", "Disconnect"]
     caller.close()
     check.converges(world)
 

@@ -41,9 +41,9 @@ class Scene:
         grant = ann.ask(request).value
         assert isinstance(grant, bytes)
         self.hand = Hand(MAL, self.world.mesh, grant)
-        made = create(root, shared=b"mal")
-        self.node = made.node
-        trunk = [self.hand.data(made), self.hand.data(put(self.node, "a", "trunk"))]
+        creation = create(root, shared=b"mal")
+        self.node = creation.node
+        trunk = [self.hand.data(creation), self.hand.data(put(self.node, "a", "trunk"))]
         check.converges(self.world)
         self.show(ann, trunk)
         check.converges(self.world)

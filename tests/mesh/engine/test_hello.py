@@ -204,7 +204,7 @@ def test_invalid_hello_is_refused_and_changes_nothing(world: World, name: str) -
     assert text in found[1]
     assert (check.situation(ann), ann.store.last_n()) == before
     assert not ann.engine.replica.writer.blocked
-    assert caller.tell(caller.hello(), b"\xff") == [], "nothing more is looked at"
+    assert caller.tell(caller.hello(), b"\xff") == [], "later messages are ignored"
 
 
 def test_a_ticket_admits_its_bearer(world: World) -> None:
@@ -212,7 +212,7 @@ def test_a_ticket_admits_its_bearer(world: World) -> None:
     ticket = invite(ann)
     caller = Caller(ann, NEW)
     caller.tell(caller.hello(join_of(caller, ticket, grant_of(world, ticket))))
-    assert caller.is_in
+    assert caller.is_accepted
     assert NEW.public in ann.engine.replica.held.ledger.members()
     assert not ann.engine.replica.held.ledger.join_keys.provisional(NEW.public), (
         "the inviter pins at once"
@@ -234,7 +234,7 @@ def test_a_ticket_is_used_once(world: World) -> None:
         GoodbyeCode.TICKET_USED,
         "this ticket has been used by another node: ask for a new one",
     )
-    assert first.is_in
+    assert first.is_accepted
     assert check.situation(ann) == before
 
 
@@ -245,7 +245,7 @@ def test_bearer_may_retry_with_the_same_bytes(world: World) -> None:
     for link in (1_000_000, 1_000_001):
         caller = Caller(ann, NEW, link)
         caller.tell(caller.hello(join_of(caller, ticket, grant)))
-        assert caller.is_in
+        assert caller.is_accepted
         caller.close()
 
 
@@ -330,7 +330,7 @@ def test_goodbye_is_reported_and_trusted(world: World) -> None:
     assert ann.status()["goodbyes"] == [
         {"node_id": NEW.public.hex(), "code": 2, "text": "used"},
     ]
-    assert not caller.is_in
+    assert not caller.is_accepted
 
 
 def test_goodbye_from_an_unknown_peer_closes_the_link_unreported(world: World) -> None:
@@ -339,7 +339,7 @@ def test_goodbye_from_an_unknown_peer_closes_the_link_unreported(world: World) -
     caller = Caller(ann, NEW)
     caller.tell(Goodbye(GoodbyeCode.TICKET_USED, "used"))
     assert ann.status()["goodbyes"] == []
-    assert not caller.is_in
+    assert not caller.is_accepted
 
 
 def test_the_last_goodbyes_are_shown(world: World) -> None:
@@ -365,7 +365,7 @@ def test_hello_processed_before_the_timeout_check_is_accepted(world: World, late
     world.now_ms += late_ms
     ann.batch([Tick(), Received(caller.link, encode_message(joined))])
     assert caller.link in ann.engine.links
-    assert not any(isinstance(effect, Disconnect) for effect in caller.here())
+    assert not any(isinstance(effect, Disconnect) for effect in caller.link_effects())
 
 
 def test_missing_hello_times_out_without_mentioning_a_ticket(world: World) -> None:
@@ -383,5 +383,5 @@ def test_missing_hello_times_out_without_mentioning_a_ticket(world: World) -> No
     world.now_ms += 1
     ann.batch([Tick()])
     assert caller.link not in ann.engine.links
-    assert caller.here() == [Disconnect(caller.link, NO_HELLO)]
+    assert caller.link_effects() == [Disconnect(caller.link, NO_HELLO)]
     assert ann.engine.hello_timeouts.deadline is None

@@ -9,7 +9,7 @@ from mesh.core.errors import Denied
 from mesh.core.writes import Create
 from mesh.gossip.messages import GoodbyeCode
 from tests.mesh.swarm import check
-from tests.mesh.swarm.homes import HOUR_MS, invite, joining
+from tests.mesh.swarm.homes import HOUR_MS, invite, joiner_store
 from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.workload import nodes_of
 from tests.mesh.swarm.world import World
@@ -21,15 +21,15 @@ def world() -> World:
     world = World(seed=7)
     for name in ("bob", "cec"):
         world.join(name, by="ann")
-    world.meet("cec", "bob")
+    world.introduce("cec", "bob")
     check.converges(world)
     return world
 
 
 def enter(world: World, ticket: Ticket, name: str, *, at: str) -> Host:
     """Add the host *name*, which joins with *ticket* by dialling *at*."""
-    host = world.add(name, joining(ticket, name, world.hosts[at].now.wall_ms))
-    world.meet(name, at)
+    host = world.add(name, joiner_store(ticket, name, world.hosts[at].now.wall_ms))
+    world.introduce(name, at)
     return host
 
 
@@ -115,7 +115,9 @@ def test_pinned_ticket_use_wins_after_a_partition(world: World, first: str) -> N
     won, lost = (dan, eve) if counts(members[0], dan) else (eve, dan)
     assert first == "cec" or won is dan, "the inviter has seen this one first"
     assert [host.engine.replica.forked() for host in members] == [[(ticket.signer().public, 0)]] * 3
-    assert all(len(nodes_of(host)) == 1 for host in members), "what the void one wrote is void"
+    assert all(len(nodes_of(host)) == 1 for host in members), (
+        "the voided member's entries are void too"
+    )
     assert check.situation(won) == check.situation(members[0])
     assert not any(is_linked(host, lost) for host in members)
     assert codes(lost) <= {GoodbyeCode.NOT_A_MEMBER, GoodbyeCode.TICKET_USED}
@@ -123,8 +125,10 @@ def test_pinned_ticket_use_wins_after_a_partition(world: World, first: str) -> N
     assert not codes(won)
     with world.counting() as sent:
         world.run(60_000)
-    assert set(sent) <= {"Roots", "RootsReply", "Hello", "Goodbye", "Beat"}, "they agree, and rest"
-    assert sent["Hello"] <= 40, "the void one dials less and less often"
+    assert set(sent) <= {"Roots", "RootsReply", "Hello", "Goodbye", "Beat"}, (
+        "they converge and go idle"
+    )
+    assert sent["Hello"] <= 40, "the voided member backs off"
     before = [check.situation(host) for host in (*members, won)]
     for host in (*members, won):
         host.die()
@@ -144,16 +148,16 @@ def test_second_use_at_the_same_node_is_refused(world: World) -> None:
     stranger = eve.engine.replica.author.hex()
     for host in (world.hosts["ann"], world.hosts["bob"]):
         assert stranger not in {peer["node_id"] for peer in host.status()["peers"]}
-    assert eve.status()["peers"], "who is no member itself shows whom it tries"
+    assert eve.status()["peers"], "a non-member shows the peers it dials"
     assert create(eve) is None
-    assert 4 <= len(world.hosts["bob"].said("peer.refused")) <= 20, "it asks less and less often"
+    assert 4 <= len(world.hosts["bob"].said("peer.refused")) <= 20, "it backs off"
 
 
 def test_an_expired_ticket_admits_nobody(world: World) -> None:
     ticket = invite(world.hosts["ann"], ttl_ms=1_000)
-    dan = world.add("dan", joining(ticket, "dan", world.hosts["ann"].now.wall_ms))
+    dan = world.add("dan", joiner_store(ticket, "dan", world.hosts["ann"].now.wall_ms))
     world.run(2_000)
-    world.meet("dan", "ann")
+    world.introduce("dan", "ann")
     world.run(30_000)
     assert codes(dan) == {GoodbyeCode.TICKET_EXPIRED}
 
@@ -180,7 +184,7 @@ def test_unknown_member_is_admitted_by_its_chain(world: World) -> None:
     world.partition(["ann"], ["bob"], ["cec", "dan"])
     cec = world.hosts["cec"]
     assert not counts(cec, dan)
-    world.meet("dan", "cec")
+    world.introduce("dan", "cec")
     assert world.run(30_000, until=lambda: is_linked(cec, dan) and is_linked(dan, cec))
     assert not codes(dan)
     world.run(10_000)
@@ -196,9 +200,9 @@ def test_unpinned_member_is_refused_after_its_ticket_expires(world: World) -> No
     world.run(10_000)
     world.now_ms += 2 * HOUR_MS
     world.run(10_000)
-    assert is_linked(world.hosts["bob"], dan), "who has admitted it goes on"
+    assert is_linked(world.hosts["bob"], dan), "the admitting node stays linked"
     world.partition(["ann"], ["bob"], ["cec", "dan"])
-    world.meet("dan", "cec")
+    world.introduce("dan", "cec")
     world.run(30_000)
     assert codes(dan) == {GoodbyeCode.TICKET_EXPIRED}
     world.heal()
@@ -232,7 +236,7 @@ def test_a_joiner_that_dies_before_it_is_admitted_tries_again(world: World) -> N
         dan.die()
         world.run(50)
         dan.start()
-        world.meet("dan", "ann")
+        world.introduce("dan", "ann")
         world.run(30)
     check.converges(world)
     assert create(dan)

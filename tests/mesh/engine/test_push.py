@@ -16,7 +16,7 @@ from tests.mesh.replica.hand import Hand, create, hand, put
 from tests.mesh.swarm import check
 from tests.mesh.swarm.caller import Caller
 from tests.mesh.swarm.host import Host
-from tests.mesh.swarm.scenes import member_by_hand, pair
+from tests.mesh.swarm.scenes import pair, scripted_member
 from tests.mesh.swarm.world import World
 
 
@@ -66,7 +66,7 @@ def situated(host: Host) -> tuple[bytes, bytes]:
 
 
 def test_sent_mark_is_persisted_before_an_own_entry_is_announced() -> None:
-    world, ann, caller = member_by_hand()
+    world, ann, caller = scripted_member()
     caller.tell(Prune((ann.signer.public,)))
     seq = note(ann, 1)
     kinds = [type(effect).__name__ for effect in ann.effects]
@@ -89,11 +89,11 @@ def test_sent_mark_is_persisted_before_an_own_entry_is_announced() -> None:
 
 
 def test_graft_fetches_the_announced_entries() -> None:
-    world, ann, caller = member_by_hand()
+    world, ann, caller = scripted_member()
     caller.tell(Prune((ann.signer.public,)))
     seq = note(ann, 1)
     wait(world, ann, caller.link, HAVE_DELAY_MS)
-    (answer,) = caller.answers(Graft((Missed(ann.signer.public, 1, seq - 1),)))
+    (answer,) = caller.responses(Graft((Missed(ann.signer.public, 1, seq - 1),)))
     assert isinstance(answer, Push)
     header = decode_entry(answer.entries[0]).header
     assert (header.author, header.seq, answer.hops) == (ann.signer.public, seq, 0)
@@ -103,7 +103,7 @@ def test_graft_fetches_the_announced_entries() -> None:
 
 
 def test_broadcast_messages_before_hello_are_ignored() -> None:
-    _, ann, first = member_by_hand()
+    _, ann, first = scripted_member()
     first.close()
     caller = Caller(ann, first.signer, first.link + 1)
     code, text = caller.refusal(Graft((Missed(ann.signer.public, 1, 0),)))
@@ -111,7 +111,7 @@ def test_broadcast_messages_before_hello_are_ignored() -> None:
 
 
 def test_relayed_entry_keeps_its_hop_count_and_the_duplicate_is_pruned() -> None:
-    world, ann, caller = member_by_hand()
+    world, ann, caller = scripted_member()
     (link,) = {end[1] for end in world.links_of("ann")}
     mine = hand_of(world, ann, caller)
     entry = mine.data(create(ann.engine.replica.store.root, shared=b"mine"))
@@ -122,22 +122,22 @@ def test_relayed_entry_keeps_its_hop_count_and_the_duplicate_is_pruned() -> None
 
 
 def test_gap_in_pushed_entries_triggers_an_immediate_request() -> None:
-    world, ann, caller = member_by_hand()
+    world, ann, caller = scripted_member()
     mine = hand_of(world, ann, caller)
-    made = create(ann.engine.replica.store.root, shared=b"mine")
-    mine.data(made)
-    second = mine.data(put(made.node, "a", "two"))
-    answers = caller.answers(Push((second.encode(),)))
+    creation = create(ann.engine.replica.store.root, shared=b"mine")
+    mine.data(creation)
+    second = mine.data(put(creation.node, "a", "two"))
+    answers = caller.responses(Push((second.encode(),)))
     assert [type(message).__name__ for message in answers] == ["Get"]
 
 
 def test_buffered_entry_is_not_sent_back_to_its_source() -> None:
-    world, ann, caller = member_by_hand()
+    world, ann, caller = scripted_member()
     (link,) = {end[1] for end in world.links_of("ann")}
     other = hand(world.mesh, "other")
     grant = hand_of(world, ann, caller).grant(other)
-    made = create(ann.engine.replica.store.root, shared=b"theirs")
-    one, two = other.data(made), other.data(put(made.node, "a", "two"))
+    creation = create(ann.engine.replica.store.root, shared=b"theirs")
+    one, two = other.data(creation), other.data(put(creation.node, "a", "two"))
     caller.tell(Push((grant.encode(),)))
     caller.tell(Push((two.encode(),), 1))
     ann.batch([Received(link, encode_message(Push((one.encode(),), 1)))])
@@ -161,14 +161,14 @@ def test_entries_blocked_by_a_full_buffer_are_announced_and_grafted() -> None:
 
 
 def test_requests_for_a_false_announcement_are_limited() -> None:
-    world, ann, caller = member_by_hand()
+    world, ann, caller = scripted_member()
     asked = 0
     for turn in range(UNANSWERED_MAX + 20):
         author = b"%032d" % turn
         caller.tell(Have(turn, (author,), (Held(turn, 1, 1 << 40, 0),)))
-        said = wait(world, ann, caller.link, 2 * GRAFT_MS)
-        assert {type(message) for message in said} <= {Graft}
-        asked += len(said)
+        messages = wait(world, ann, caller.link, 2 * GRAFT_MS)
+        assert {type(message) for message in messages} <= {Graft}
+        asked += len(messages)
     assert asked == UNANSWERED_MAX
     assert ann.engine.broadcast.deadline is None
     caller.close()
@@ -176,7 +176,7 @@ def test_requests_for_a_false_announcement_are_limited() -> None:
 
 
 def test_a_flood_of_announcements_is_bounded_and_ends_with_the_link() -> None:
-    world, ann, caller = member_by_hand()
+    world, ann, caller = scripted_member()
     for turn in range(4):
         authors = tuple(b"%032d" % (turn * HAVES_MAX + n) for n in range(HAVES_MAX))
         held = tuple(Held(n, 1, 5, 0) for n in range(HAVES_MAX))
@@ -191,7 +191,7 @@ def test_a_flood_of_announcements_is_bounded_and_ends_with_the_link() -> None:
 
 
 def test_false_announcement_does_not_delay_honest_ones() -> None:
-    world, ann, caller = member_by_hand()
+    world, ann, caller = scripted_member()
     bob = world.hosts["bob"]
     (end,) = world.links_of("bob")
     # Bob stops pushing his entries to Ann, and the malicious peer announces them all.
@@ -218,9 +218,9 @@ def test_peer_that_prunes_everything_gets_announcements_and_is_served() -> None:
 
 
 def test_repeated_grafts_get_bounded_responses() -> None:
-    _, ann, caller = member_by_hand()
+    _, ann, caller = scripted_member()
     graft = Graft((Missed(ann.signer.public, 0, 0), Missed(ann.signer.public, 1, 0)))
-    answers = caller.answers(*[graft] * 5)
+    answers = caller.responses(*[graft] * 5)
     assert all(isinstance(answer, Push) for answer in answers)
     assert len(answers) == 2 * 5
     assert ann.engine.broadcast.deadline is None

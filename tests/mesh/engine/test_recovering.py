@@ -15,15 +15,15 @@ from tests.mesh.swarm import check
 from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.world import World
 
-PAPER = recovery_key(recovery_code(bytes(range(16))))
+RECOVERY_KEY = recovery_key(recovery_code(bytes(range(16))))
 
 
 def mesh_of_three(seed: int = 3) -> tuple[World, Host, Host, Host]:
     """Return a fully linked mesh of the founder Ann and the members Bob and Cec."""
-    world = World(seed=seed, recovery=recovery_of(PAPER.public))
+    world = World(seed=seed, recovery=recovery_of(RECOVERY_KEY.public))
     for name in ("bob", "cec"):
         world.join(name, by="ann")
-    world.meet("cec", "bob")
+    world.introduce("cec", "bob")
     check.converges(world)
     return (world, *world.hosts.values())  # type: ignore[return-value]
 
@@ -38,8 +38,8 @@ def create(host: Host, key: bytes) -> bytes:
 
 def take_over(host: Host, *, since_ms: int | None = None) -> object:
     replica = host.engine.replica
-    plan = takeover_of(replica.held, PAPER.public, replica.author, since_ms)
-    entries = signed(replica, PAPER, plan, since_ms=since_ms, reason="", now=host.now)
+    plan = takeover_of(replica.held, RECOVERY_KEY.public, replica.author, since_ms)
+    entries = signed(replica, RECOVERY_KEY, plan, since_ms=since_ms, reason="", now=host.now)
     return host.ask(TakeIn(host.next_request(), entries)).error
 
 
@@ -79,12 +79,12 @@ def test_members_admitted_after_the_cutoff_are_revoked_with_the_key() -> None:
     since_ms = ann.now.wall_ms
     world.run(5_000)
     eve = world.join("eve", by="ann")
-    world.meet("eve", "bob")
+    world.introduce("eve", "bob")
     check.converges(world)
     node = create(eve, b"by eve")
     check.converges(world)
     replica = bob.engine.replica
-    plan = takeover_of(replica.held, PAPER.public, replica.author, since_ms)
+    plan = takeover_of(replica.held, RECOVERY_KEY.public, replica.author, since_ms)
     assert eve.signer.public in plan.out and set(replica.held.touching(node)) <= set(plan.lost)
     assert take_over(bob, since_ms=since_ms) is None
     world.run(check.CONVERGE_MS)
@@ -100,7 +100,7 @@ def test_successor_leads_and_can_be_succeeded() -> None:
     assert take_over(bob) is None
     world.run(1_000)
     dan = world.join("dan", by="bob")
-    world.meet("dan", "cec")
+    world.introduce("dan", "cec")
     world.run(check.CONVERGE_MS)
     by_dan = create(dan, b"by dan")
     world.run(check.CONVERGE_MS)
@@ -129,11 +129,11 @@ def test_concurrent_successors_do_not_lead(apart_ms: int) -> None:
     assert check.situation(bob) == check.situation(cec)
     for host in (bob, cec):
         ledger = host.engine.replica.held.ledger
-        assert (PAPER.public, 0) in host.engine.replica.forked()
+        assert (RECOVERY_KEY.public, 0) in host.engine.replica.forked()
         assert not any(act.counts for act in ledger.links.made_by(b"") if act.grant and _by(act))
         # Within one millisecond both write the same rotation, so it stays valid.
         assert ledger.leads(ann.signer.public) is bool(apart_ms)
 
 
 def _by(act: Act) -> bool:
-    return act.header.author == PAPER.public
+    return act.header.author == RECOVERY_KEY.public

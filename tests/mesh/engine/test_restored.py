@@ -67,7 +67,7 @@ def test_home_behind_its_peers_stops_writing_and_reports_it(world: World) -> Non
     check.converges(world)
     before = check.situation(ann)
     restore(bob, backup)
-    assert note(bob, node(bob), "before it is told"), "nobody can know yet: LOCAL, so not sent"
+    assert note(bob, node(bob), "before it is told"), "undetected so far: LOCAL writes are not sent"
     assert world.run(30_000, until=lambda: bool(bob.status()["blocked"]))
     refused = write(bob, 2)
     assert isinstance(refused, Precondition)
@@ -75,7 +75,7 @@ def test_home_behind_its_peers_stops_writing_and_reports_it(world: World) -> Non
     assert refused.hint == "run `mesh doctor`"
     held = len(own_entries(bob))
     world.run(60_000)
-    assert len(own_entries(bob)) == held, "what waits is not sealed either"
+    assert len(own_entries(bob)) == held, "pending writes are not sealed either"
     assert check.situation(ann) == before
     assert not ann.engine.replica.forked()
     assert {g["code"] for g in ann.status()["goodbyes"]} == {GoodbyeCode.HEAD_MISMATCH}
@@ -89,7 +89,7 @@ def test_own_entries_are_not_sent_to_a_peer_that_is_ahead(world: World) -> None:
     check.converges(world)
     world.partition(["ann", "cec"], ["bob"])
     restore(bob, backup)
-    assert write(bob, 2) is None, "off line it cannot know"
+    assert write(bob, 2) is None, "undetectable while offline"
     fork = own_entries(bob)[-1].encode()
     world.heal()
     world.run(60_000)
@@ -107,7 +107,7 @@ def test_home_known_to_be_behind_sends_nothing_to_peers_further_behind(world: Wo
     world.run(10_000)
     world.partition(["ann"], ["bob"], ["cec"])
     restore(bob, backup)
-    assert write(bob, 2) is None, "off line it cannot know"
+    assert write(bob, 2) is None, "undetectable while offline"
     fork = own_entries(bob)[-1].encode()
     world.partition(["ann", "bob"], ["cec"])
     assert world.run(30_000, until=lambda: bool(bob.status()["blocked"]))
@@ -186,7 +186,7 @@ def test_sent_mark_precedes_a_response_with_newly_sealed_entries(world: World) -
     ask = Get(1, (Range(ann.signer.public, LANE_DATA, 1, 9),), 1 << 18)
     submit = Submit(ann.next_request(), (SetRegister(node(ann), 0, "a", 1),))
     ann.batch([submit, Received(caller.link, encode_message(ask))])
-    answer = ann.effects.index(caller.here()[0])
+    answer = ann.effects.index(caller.link_effects()[0])
     marks = [
         at
         for at, effect in enumerate(ann.effects)

@@ -12,7 +12,7 @@ from mesh.core.writes import Create, SetRegister
 from mesh.gossip.messages import GoodbyeCode
 from mesh.replica.authority.revoke import membership_of, plan_of
 from tests.mesh.swarm import check
-from tests.mesh.swarm.homes import invite, joining
+from tests.mesh.swarm.homes import invite, joiner_store
 from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.world import World
 
@@ -24,7 +24,7 @@ def mesh_of_three(seed: int = 3) -> tuple[World, Host, Host, Host]:
     world = World(seed=seed)
     for name in ("bob", "cec"):
         world.join(name, by="ann")
-    world.meet("cec", "bob")
+    world.introduce("cec", "bob")
     check.converges(world)
     return (world, *world.hosts.values())  # type: ignore[return-value]
 
@@ -37,8 +37,8 @@ def create(host: Host, key: bytes) -> bytes:
     return node
 
 
-def revoke(by: Host, whom: Host, *, since_ms: int | None = None, reason: str = "") -> object:
-    grants = membership_of(by.engine.replica.held, whom.signer.public)
+def revoke(by: Host, target: Host, *, since_ms: int | None = None, reason: str = "") -> object:
+    grants = membership_of(by.engine.replica.held, target.signer.public)
     return by.ask(Revoke(by.next_request(), tuple(grants), since_ms, reason)).error
 
 
@@ -81,8 +81,8 @@ def test_revoked_member_learns_the_revoker_and_reason() -> None:
     assert revoke(ann, cec, reason="stolen laptop") is None
     world.run(1_000)
     assert not is_linked(ann, cec) and not is_linked(bob, cec)
-    said: Any = cec.status()["goodbyes"]
-    assert {each["code"] for each in said} == {GoodbyeCode.NOT_A_MEMBER}
+    goodbyes: Any = cec.status()["goodbyes"]
+    assert {each["code"] for each in goodbyes} == {GoodbyeCode.NOT_A_MEMBER}
     status = cec.status()
     assert status["member"] is False
     assert "took back" in str(status["revoked"]) and "stolen laptop" in str(status["revoked"])
@@ -96,7 +96,7 @@ def test_revoked_member_learns_the_revoker_and_reason() -> None:
 def test_revocation_cascades_to_invitees_and_keeps_their_work() -> None:
     world, ann, bob, cec = mesh_of_three()
     dan = world.join("dan", by="cec")
-    world.meet("dan", "ann")
+    world.introduce("dan", "ann")
     check.converges(world)
     node = create(dan, b"by dan")
     check.converges(world)
@@ -145,9 +145,9 @@ def test_revoked_ticket_admits_nobody() -> None:
     ann = world.hosts["ann"]
     ticket = invite(ann, word="bob")
     assert ann.ask(Revoke(ann.next_request(), (ticket.grant,))).error is None
-    bob = world.add("bob", joining(ticket, "bob", ann.now.wall_ms))
-    world.meet("bob", "ann")
+    bob = world.add("bob", joiner_store(ticket, "bob", ann.now.wall_ms))
+    world.introduce("bob", "ann")
     world.run(5_000)
     assert not is_linked(ann, bob)
-    said: Any = bob.status()["goodbyes"]
-    assert said and all("took back" in each["text"] for each in said)
+    goodbyes: Any = bob.status()["goodbyes"]
+    assert goodbyes and all("took back" in each["text"] for each in goodbyes)

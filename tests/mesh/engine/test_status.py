@@ -15,7 +15,7 @@ from mesh.worknode.reading import register
 from tests.mesh.swarm import check
 from tests.mesh.swarm.homes import HOUR_MS
 from tests.mesh.swarm.host import Host
-from tests.mesh.swarm.scenes import member_by_hand, pair
+from tests.mesh.swarm.scenes import pair, scripted_member
 from tests.mesh.swarm.world import World
 
 # -- parking
@@ -29,7 +29,7 @@ def test_entries_an_hour_ahead_are_parked_and_woken_by_the_deadline() -> None:
     assert ann.status()["parked"] == 1
     assert register(ann.engine.replica, node, 0, "a") is None
     assert ann.engine.replica.port.roots() == bob.engine.replica.port.roots()
-    assert not ann.said("clock.differs"), "said of hellos only, and this one was before"
+    assert not ann.said("clock.differs"), "measured only at hello, which was earlier"
     for end in world.links_of("ann"):
         world.cut(end)
     # Without links nothing but the parked entry has a deadline.
@@ -124,7 +124,7 @@ def test_a_local_change_makes_it_stale_until_the_next_comparison() -> None:
     assert in_sync(ann) is False
     world.run(500)
     assert check.agree(world)
-    assert in_sync(ann) is False, "equal, but nobody has asked"
+    assert in_sync(ann) is False, "equal, but not yet compared"
     assert in_sync(bob) is False
     ann.batch([SyncNow(ann.next_request())])
     wait_for(world, lambda: in_sync(ann) is True)
@@ -140,7 +140,7 @@ def test_disconnected_peer_is_not_in_sync() -> None:
 
 
 def test_peers_claim_of_equality_is_not_trusted() -> None:
-    world, ann, caller = member_by_hand()
+    world, ann, caller = scripted_member()
     link = caller.link
     ann.batch([SyncNow(ann.next_request())])
     peers = {peer["node_id"]: peer["in_sync"] for peer in ann.status()["peers"]}

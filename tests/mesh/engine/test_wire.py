@@ -194,7 +194,7 @@ CASES: dict[str, tuple[Message, list[object]]] = {
 }
 _APPEND = Append(3, 9, 1, 2, (Entry(2, 3, b"c"), Entry(3, 3, b"")), 1)
 #: Batches for a group whose only voter is A.
-_SAID: dict[str, tuple[tuple[VoterMessage, ...], list[object]]] = {
+_MESSAGES: dict[str, tuple[tuple[VoterMessage, ...], list[object]]] = {
     "change": ((CHANGE,), [[11, [7, LOT, LOT, 0, b"f", 3, b"\xa12", False]]]),
     "passed": ((Forwarded(A, B, b"\x90"),), [[12, [A, B, b"\x90"]]]),
     "raft": ((_APPEND,), [[6, [3, 9, 1, 2, [[2, 3, b"c"], [3, 3, b""]], 1]]]),
@@ -203,7 +203,9 @@ _SAID: dict[str, tuple[tuple[VoterMessage, ...], list[object]]] = {
         [[2, [3, 1, b"s"]], [13, [7, LOT, LOT, [B]]]],
     ),
 }
-CASES |= {name: (VoterBatch((A,), said), [23, [A], *told]) for name, (said, told) in _SAID.items()}
+CASES |= {
+    name: (VoterBatch((A,), said), [23, [A], *told]) for name, (said, told) in _MESSAGES.items()
+}
 
 
 @pytest.mark.parametrize("name", CASES)

@@ -38,10 +38,10 @@ FULL15: list[Edge] = [(a, b) for b in range(15) for a in range(b)]
 
 def random_graph(nodes: int, degree: int, seed: int) -> list[Edge]:
     """Return a connected graph: a ring plus random edges, up to the mean *degree*."""
-    dice = random.Random(seed)
+    rng = random.Random(seed)
     edges = {tuple(sorted((node, (node + 1) % nodes))) for node in range(nodes)}
     while len(edges) < nodes * degree // 2:
-        edges.add(tuple(sorted(dice.sample(range(nodes), 2))))
+        edges.add(tuple(sorted(rng.sample(range(nodes), 2))))
     return sorted((a, b) for a, b in edges)
 
 
@@ -219,7 +219,7 @@ class Network:
         self.costs, counted = Costs(), self.costs
         return counted
 
-    def lacking(self, entries: Iterable[Entry]) -> int:
+    def count_missing(self, entries: Iterable[Entry]) -> int:
         """Count the copies of *entries* that running nodes have not received."""
         ups = [node for node in range(len(self.peers)) if node not in self.down]
         return sum((node, entry.id) not in self.arrived_ms for entry in entries for node in ups)

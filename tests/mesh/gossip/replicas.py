@@ -39,22 +39,22 @@ def chain(
     mark: bytes = b"x",
 ) -> list[Entry]:
     """Extend the log *after* by *length* entries. Another *mark* gives another branch."""
-    made = list(after)
-    for seq in range(len(made) + 1, len(made) + length + 1):
-        made.append(
+    entries = list(after)
+    for seq in range(len(entries) + 1, len(entries) + length + 1):
+        entries.append(
             make_entry(
                 FakeSigner(author),
                 mesh_id=MESH,
                 lane=lane,
                 seq=seq,
-                prev=made[-1].id if made else MESH,
+                prev=entries[-1].id if entries else MESH,
                 hlc=seq,
                 kind=KIND_DATA if lane else KIND_GRANT,
                 leaf=b"",
                 body=mark * size,
             )
         )
-    return made
+    return entries
 
 
 @define
@@ -100,7 +100,7 @@ class FakeReplica:
         if header.prev != (lane.entries[-1].id if lane.entries else MESH):
             return "mismatch"
         lane.entries.append(entry)
-        self._move(header.author, header.lane)
+        self._update_row(header.author, header.lane)
         waiting, lane.waiting = lane.waiting, []
         self.settled += [(header.author, header.lane) for fork in waiting if self.add_proof(fork)]
         return "held"
@@ -119,10 +119,10 @@ class FakeReplica:
         if lane.proof is not None and lane.proof[0].id == same[0] and lane.proof[1].id == same[1]:
             return False
         lane.proof = proof
-        self._move(header.author, header.lane)
+        self._update_row(header.author, header.lane)
         return True
 
-    def parted(self, fork: ForkFound) -> list[tuple[tuple[int, bytes], int]]:
+    def fork_position(self, fork: ForkFound) -> list[tuple[tuple[int, bytes], int]]:
         """Return the position before a fork, if a different entry is stored there."""
         header = fork.first.header
         lane = self.lanes[header.author, header.lane]
@@ -132,7 +132,7 @@ class FakeReplica:
             return []
         return [((header.lane, header.author), header.seq - 1)]
 
-    def _move(self, author: bytes, lane: int) -> None:
+    def _update_row(self, author: bytes, lane: int) -> None:
         self.version += 1
         self.moved[lane, author] = self.version
 
@@ -190,4 +190,4 @@ class FakeReplica:
         return False
 
     def expect(self, ids: Sequence[bytes]) -> None:
-        raise AssertionError("there are no branches here")
+        raise AssertionError("the fake replica has no branches")

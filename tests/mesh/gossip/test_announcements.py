@@ -18,7 +18,7 @@ from mesh.gossip.limits import (
 )
 from mesh.gossip.messages import Have, Held, Prune
 from mesh.gossip.tree import Lane, Link, haves
-from tests.mesh.gossip.lone import A, Node
+from tests.mesh.gossip.single_node import A, Node
 from tests.mesh.gossip.world import chain, name
 
 LANE = (A, 1)
@@ -143,8 +143,8 @@ def test_author_table_is_bounded() -> None:
         node.machine.handle(1, Prune((lane(number)[0],)), node.now)
     # The first pruned author was evicted, so its entries are pushed again.
     (first,), (last,) = chain(lane(0)[0], 1), chain(lane(TREES_MAX)[0], 1)
-    assert [type(effect) for effect in node.take(2, first)] == [Send]
-    assert node.take(2, last) == []
+    assert [type(effect) for effect in node.receive_push(2, first)] == [Send]
+    assert node.receive_push(2, last) == []
     state = node.machine._links[1]
     for number in range(TREES_MAX + 1):
         state.prune(lane(number)[0])
@@ -154,7 +154,7 @@ def test_author_table_is_bounded() -> None:
 def test_unsent_request_penalizes_no_peer() -> None:
     node = Node(1, 2)
     for author in (name("x"), name("y")):
-        node.tell(1, Have(0, (author,), (Held(0, 1, 4, 0),)))
+        node.receive(1, Have(0, (author,), (Held(0, 1, 4, 0),)))
         node.wait(0)
         node.machine.blocked(1)
         node.wait(REGRAFT_MS)

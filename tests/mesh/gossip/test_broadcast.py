@@ -12,7 +12,18 @@ from mesh.gossip.limits import (
     KNOWN_LANES_MAX,
 )
 from mesh.gossip.messages import Graft, Missed, Prune, Push
-from tests.mesh.gossip.lone import ME, A, B, C, Node, have, known_by_push, push, said, say
+from tests.mesh.gossip.single_node import (
+    ME,
+    A,
+    B,
+    C,
+    Node,
+    have,
+    node_with_first_entry,
+    push,
+    send_effect,
+    sent_messages,
+)
 from tests.mesh.gossip.world import chain, name
 
 # -- eager push
@@ -27,9 +38,9 @@ def test_own_entries_go_at_once_to_every_ready_link_in_one_message() -> None:
 
 def test_pushed_entry_is_relayed_with_one_more_hop_and_not_echoed() -> None:
     node, (entry,) = Node(1, 2, 3), chain(A, 1)
-    assert node.take(2, entry, hops=4) == [push(1, entry, hops=5), push(3, entry, hops=5)]
+    assert node.receive_push(2, entry, hops=4) == [push(1, entry, hops=5), push(3, entry, hops=5)]
     (other,) = chain(B, 1)
-    assert node.take(1, other, hops=HOPS_MAX)[0] == push(2, other, hops=HOPS_MAX)
+    assert node.receive_push(1, other, hops=HOPS_MAX)[0] == push(2, other, hops=HOPS_MAX)
 
 
 def test_repaired_entries_are_relayed_without_changing_the_tree() -> None:
@@ -38,9 +49,9 @@ def test_repaired_entries_are_relayed_without_changing_the_tree() -> None:
     new = node.machine.new_entries([one], 1, node.now, None, [(A, 1, 1)])
     assert new == [push(2, one, hops=1), push(3, one, hops=1)]
     # No link has pushed it yet, so link 2 is the first to do so and is kept.
-    assert node.take(2, one) == []
-    assert node.take(3, one) == [say(3, Prune((A,)))]
-    assert node.take(2, two, hops=6) == [push(1, two, hops=7)]
+    assert node.receive_push(2, one) == []
+    assert node.receive_push(3, one) == [send_effect(3, Prune((A,)))]
+    assert node.receive_push(2, two, hops=6) == [push(1, two, hops=7)]
 
 
 def test_sender_of_a_missing_predecessor_learns_of_unblocked_entries() -> None:
@@ -50,7 +61,7 @@ def test_sender_of_a_missing_predecessor_learns_of_unblocked_entries() -> None:
     places = [(A, 1, 1)]
     new = node.machine.new_entries(entries, 1, node.now, 0, places)
     assert new == [push(2, *entries, hops=1)]
-    assert node.wait(HAVE_DELAY_MS) == [say(1, have(A, 3, hops=1))]
+    assert node.wait(HAVE_DELAY_MS) == [send_effect(1, have(A, 3, hops=1))]
 
 
 def test_entry_is_not_sent_to_its_author_or_a_peer_that_has_it() -> None:
@@ -59,7 +70,7 @@ def test_entry_is_not_sent_to_its_author_or_a_peer_that_has_it() -> None:
     node.machine.peer_has(2, [(A, 0, 9), (B, 1, 9)])
     node.machine.peer_has(9, [(A, 1, 1)])
     node.machine.ready(4, A)
-    assert node.take(3, *entries, hops=1) == [
+    assert node.receive_push(3, *entries, hops=1) == [
         push(1, entries[1], hops=2),
         push(2, *entries, hops=2),
     ]
@@ -75,7 +86,7 @@ def test_an_older_row_does_not_undo_what_is_known() -> None:
 def test_messages_stay_below_the_size_limit() -> None:
     node = Node(1)
     counts = []
-    for _, message in said(node.write(*chain(ME, 9, size=250_000))):
+    for _, message in sent_messages(node.write(*chain(ME, 9, size=250_000))):
         assert isinstance(message, Push)
         counts.append(len(message.entries))
     assert counts == [3, 3, 3]
@@ -87,65 +98,68 @@ def test_messages_stay_below_the_size_limit() -> None:
 
 def test_sender_of_a_duplicate_is_pruned() -> None:
     node, (one, two) = Node(1, 2, 3), chain(A, 2)
-    node.take(1, one, hops=2)
-    assert node.take(2, one, hops=2) == [say(2, Prune((A,)))]
+    node.receive_push(1, one, hops=2)
+    assert node.receive_push(2, one, hops=2) == [send_effect(2, Prune((A,)))]
     # From now on link 2 gets only announcements (algorithm 1: it becomes lazy here, too).
-    assert node.take(1, two, hops=2) == [push(3, two, hops=3)]
-    assert node.wait_for_deadline() == [say(2, have(A, 2, hops=3))]
+    assert node.receive_push(1, two, hops=2) == [push(3, two, hops=3)]
+    assert node.wait_for_deadline() == [send_effect(2, have(A, 2, hops=3))]
 
 
 def test_pruned_peer_switches_to_announcements() -> None:
     node, (one, two, three) = Node(1, 2), chain(ME, 3)
     node.write(one)
-    assert node.tell(2, Prune((ME,))) == []
+    assert node.receive(2, Prune((ME,))) == []
     assert node.write(two) == [push(1, two)]
     assert node.write(three) == [push(1, three)]
-    assert node.wait_for_deadline() == [say(2, have(ME, 3))]
+    assert node.wait_for_deadline() == [send_effect(2, have(ME, 3))]
     assert node.machine.deadline is None
 
 
 def test_a_prune_is_for_the_authors_that_it_names() -> None:
     node = Node(1, 2, 3)
     first, second = chain(A, 2), chain(B, 1)
-    node.take(1, first[0])
-    node.tell(3, Prune((A,)))
-    assert node.take(1, first[1]) == [push(2, first[1], hops=1)]
-    assert node.take(1, second[0]) == [push(2, second[0], hops=1), push(3, second[0], hops=1)]
+    node.receive_push(1, first[0])
+    node.receive(3, Prune((A,)))
+    assert node.receive_push(1, first[1]) == [push(2, first[1], hops=1)]
+    assert node.receive_push(1, second[0]) == [
+        push(2, second[0], hops=1),
+        push(3, second[0], hops=1),
+    ]
 
 
 def test_partly_duplicate_message_causes_no_prune() -> None:
     node, (one, two), (other,) = Node(1, 2), chain(A, 2), chain(B, 1)
-    node.take(1, one, other, hops=1)
-    assert node.take(2, one, two, hops=1) == [push(1, two, hops=2)]
-    assert node.take(2, one, two, other, hops=1) == [say(2, Prune((B,)))]
+    node.receive_push(1, one, other, hops=1)
+    assert node.receive_push(2, one, two, hops=1) == [push(1, two, hops=2)]
+    assert node.receive_push(2, one, two, other, hops=1) == [send_effect(2, Prune((B,)))]
 
 
 def test_of_two_links_one_is_kept_although_entries_cross_the_prune() -> None:
     node, (one, two, three) = Node(1, 2), chain(A, 3)
-    node.take(1, one, hops=1)
-    assert node.take(2, one, hops=1) == [say(2, Prune((A,)))]
+    node.receive_push(1, one, hops=1)
+    assert node.receive_push(2, one, hops=1) == [send_effect(2, Prune((A,)))]
     # Link 2 sent this before it got the prune, and was faster. Link 1 must not be pruned too.
-    node.take(2, two, hops=1)
-    assert node.take(1, two, hops=1) == []
-    assert node.take(2, two, hops=1) == [say(2, Prune((A,)))]
-    assert node.take(1, three, hops=1) == []
+    node.receive_push(2, two, hops=1)
+    assert node.receive_push(1, two, hops=1) == []
+    assert node.receive_push(2, two, hops=1) == [send_effect(2, Prune((A,)))]
+    assert node.receive_push(1, three, hops=1) == []
 
 
 def test_the_authors_own_link_is_kept_and_the_relay_pruned() -> None:
     node, (one, two) = Node(1), chain(A, 2)
     node.machine.ready(2, A)
-    node.take(1, one, hops=1)
-    assert node.take(2, one) == [say(1, Prune((A,)))]
-    assert node.take(2, two) == []
-    assert node.take(1, two, hops=1) == [say(1, Prune((A,)))]
+    node.receive_push(1, one, hops=1)
+    assert node.receive_push(2, one) == [send_effect(1, Prune((A,)))]
+    assert node.receive_push(2, two) == []
+    assert node.receive_push(1, two, hops=1) == [send_effect(1, Prune((A,)))]
 
 
 def test_buffered_or_forked_entry_is_not_a_duplicate() -> None:
     node = Node(1, 2)
     entries = chain(A, 3)
-    node.take(1, entries[0])
+    node.receive_push(1, entries[0])
     assert node.machine.pushed(2, 0, [], [(A, 1, 3)]) == []
-    node.take(1, *entries[1:])
+    node.receive_push(1, *entries[1:])
     left, right = chain(A, 1, after=entries, mark=b"l")[-1], chain(A, 1, after=entries)[-1]
     halves = sorted((left.signed_header, right.signed_header), key=lambda half: half.id)
     node.replica.add_proof(ForkFound(*halves))
@@ -157,11 +171,11 @@ def test_link_that_relays_nothing_new_is_pruned_for_all_authors() -> None:
     authors = [name(number) for number in range(DUPLICATE_PUSHES_MAX)]
     for author in authors[:-1]:
         (entry,) = chain(author, 1)
-        node.take(1, entry, hops=1)
-        assert node.take(2, entry, hops=1) == [say(2, Prune((author,)))]
+        node.receive_push(1, entry, hops=1)
+        assert node.receive_push(2, entry, hops=1) == [send_effect(2, Prune((author,)))]
     (entry,) = chain(authors[-1], 1)
-    node.take(1, entry, hops=1)
-    assert node.take(2, entry, hops=1) == [say(2, Prune((authors[-1],), rest=True))]
+    node.receive_push(1, entry, hops=1)
+    assert node.receive_push(2, entry, hops=1) == [send_effect(2, Prune((authors[-1],), rest=True))]
 
 
 def test_only_relayed_entries_make_a_link_useful() -> None:
@@ -169,29 +183,29 @@ def test_only_relayed_entries_make_a_link_useful() -> None:
         node = Node(1, 2)
         for number in range(DUPLICATE_PUSHES_MAX):
             (entry,) = chain(name(number), 1)
-            node.take(1, entry, hops=1)
+            node.receive_push(1, entry, hops=1)
             if number == DUPLICATE_PUSHES_MAX - 1:
-                node.take(2, *chain(relayed, 1))
-            last = node.take(2, entry, hops=1)
-        assert last == [say(2, Prune((name(DUPLICATE_PUSHES_MAX - 1),), rest=rest))]
+                node.receive_push(2, *chain(relayed, 1))
+            last = node.receive_push(2, entry, hops=1)
+        assert last == [send_effect(2, Prune((name(DUPLICATE_PUSHES_MAX - 1),), rest=rest))]
 
 
 def test_wildcard_prune_spares_pushed_authors_and_own_entries() -> None:
     node = Node(1, 2)
     first, second, (mine,) = chain(A, 2), chain(B, 1), chain(ME, 1)
-    node.take(1, first[0])
-    assert node.tell(2, Prune((), rest=True)) == []
-    assert node.take(1, first[1]) == [push(2, first[1], hops=1)]
-    assert node.take(1, second[0]) == []
+    node.receive_push(1, first[0])
+    assert node.receive(2, Prune((), rest=True)) == []
+    assert node.receive_push(1, first[1]) == [push(2, first[1], hops=1)]
+    assert node.receive_push(1, second[0]) == []
     assert node.write(mine) == [push(1, mine), push(2, mine)]
-    assert node.wait_for_deadline() == [say(2, have(B, 1, hops=1))]
+    assert node.wait_for_deadline() == [send_effect(2, have(B, 1, hops=1))]
 
 
 def test_wildcard_prune_survives_later_author_prunes() -> None:
     node, (entry,) = Node(1, 2), chain(B, 1)
-    node.tell(2, Prune((), rest=True))
-    node.tell(2, Prune((A,)))
-    assert node.take(1, entry) == []
+    node.receive(2, Prune((), rest=True))
+    node.receive(2, Prune((A,)))
+    assert node.receive_push(1, entry) == []
 
 
 def test_duplicates_from_their_author_do_not_mark_the_link_useless() -> None:
@@ -199,18 +213,18 @@ def test_duplicates_from_their_author_do_not_mark_the_link_useless() -> None:
     node.machine.ready(2, A)
     entries = chain(A, DUPLICATE_PUSHES_MAX)
     for entry in entries:
-        node.take(1, entry, hops=1)
-        node.take(2, entry)
+        node.receive_push(1, entry, hops=1)
+        node.receive_push(2, entry)
     (other,) = chain(B, 1)
-    node.take(1, other, hops=1)
-    assert node.take(2, other, hops=1) == [say(2, Prune((B,)))]
+    node.receive_push(1, other, hops=1)
+    assert node.receive_push(2, other, hops=1) == [send_effect(2, Prune((B,)))]
 
 
 def test_no_prune_goes_into_a_full_buffer() -> None:
     node, (one,) = Node(1, 2), chain(A, 1)
-    node.take(1, one, hops=1)
+    node.receive_push(1, one, hops=1)
     node.machine.blocked(2)
-    assert node.take(2, one, hops=1) == []
+    assert node.receive_push(2, one, hops=1) == []
 
 
 # -- links
@@ -220,12 +234,12 @@ def test_blocked_link_gets_announcements_after_draining() -> None:
     node, mine = Node(1, 2), chain(ME, 3)
     node.machine.blocked(1)
     assert node.write(mine[0]) == [push(2, mine[0])]
-    assert node.tell(1, Graft((Missed(ME, 1, 0),))) == []
+    assert node.receive(1, Graft((Missed(ME, 1, 0),))) == []
     assert node.wait(HAVE_DELAY_MS) == []
     assert node.machine.deadline is None
     node.machine.drained(1, node.now)
-    assert node.wait_for_deadline() == [say(1, have(ME, 1))]
-    assert node.tell(1, Graft((Missed(ME, 1, 0),))) == [push(1, mine[0])]
+    assert node.wait_for_deadline() == [send_effect(1, have(ME, 1))]
+    assert node.receive(1, Graft((Missed(ME, 1, 0),))) == [push(1, mine[0])]
     assert node.write(mine[1]) == [push(1, mine[1]), push(2, mine[1])]
     one = LinkPush(1, pushed=2, dropped=1, announced=1)
     assert node.machine.status() == (one, LinkPush(2, 2, 0))
@@ -237,7 +251,7 @@ def test_a_closed_link_is_forgotten() -> None:
         node.machine.closed(1)
     node.machine.blocked(1)
     node.machine.drained(1, node.now)
-    assert node.tell(1, Prune((ME,))) == []
+    assert node.receive(1, Prune((ME,))) == []
     assert node.machine.pushed(1, 0, [], [(A, 1, 1)]) == []
     assert node.write(mine[0]) == []
     node.machine.ready(1, B)
@@ -245,11 +259,11 @@ def test_a_closed_link_is_forgotten() -> None:
 
 
 def test_a_new_neighbour_is_eager() -> None:
-    node, entries = known_by_push(1)
+    node, entries = node_with_first_entry(1)
     node.machine.opened(2)
-    assert node.tell(2, Prune((A,))) == [], "it is not ready, so nobody heard this"
+    assert node.receive(2, Prune((A,))) == [], "sent before the link was ready"
     node.machine.ready(2, B)
-    assert node.take(1, entries[1], hops=2) == [push(2, entries[1], hops=3)]
+    assert node.receive_push(1, entries[1], hops=2) == [push(2, entries[1], hops=3)]
 
 
 def test_memory_of_a_link_is_bounded() -> None:
@@ -258,5 +272,5 @@ def test_memory_of_a_link_is_bounded() -> None:
     node.machine.peer_has(1, shown)
     (first,), (last,) = (chain(place[0], 1) for place in (shown[0], shown[-1]))
     # The oldest log was evicted.
-    assert node.take(2, last) == []
-    assert node.take(2, first) == [push(1, first, hops=1)]
+    assert node.receive_push(2, last) == []
+    assert node.receive_push(2, first) == [push(1, first, hops=1)]

@@ -13,7 +13,7 @@ from mesh.gossip.views import LinkInfo, surplus
 from simulations.overlay import chosen
 from simulations.spread import links_of
 from simulations.world import World
-from tests.mesh.gossip.test_views import is_one_piece
+from tests.mesh.gossip.test_views import is_connected
 
 NOW_MS = 100_000
 #: Scaled-down limits, with which eight nodes are a large mesh.
@@ -79,6 +79,6 @@ def test_link_limit_is_never_exceeded(monkeypatch: pytest.MonkeyPatch) -> None:
         while world.now_s < until_s:
             world.run(until_s=world.now_s + 0.5)
             assert max(len(links_of(host)) for host in world.up) <= MOST
-        assert is_one_piece(world)
+        assert is_connected(world)
         for host in world.up[::2]:
             host.die(is_power_loss=True)

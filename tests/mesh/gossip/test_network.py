@@ -29,9 +29,9 @@ QUIET_MS = 400
 
 
 def network(nodes: int, edges: Sequence[Edge], *, seed: int = 1) -> Network:
-    made = Network(nodes, edges, seed=seed)
-    made.run(QUIET_MS)
-    return made
+    created = Network(nodes, edges, seed=seed)
+    created.run(QUIET_MS)
+    return created
 
 
 def rounds(net: Network, count: int, writers: Iterable[int], *, every_ms: int = 66) -> list[Entry]:
@@ -88,7 +88,7 @@ def test_on_a_tree_every_entry_is_sent_once_and_nothing_is_announced() -> None:
 def test_mesh_cost_with_all_nodes_writing() -> None:
     net = network(15, MESH15)
     costs, entries = steady(net, 4, range(15))
-    assert net.lacking(entries) == 0
+    assert net.count_missing(entries) == 0
     assert costs.delivered == 14 * len(entries)
     assert costs.ratio <= 1.10
     assert costs.last_hop <= 3 * hops_between(MESH15, 15)
@@ -103,7 +103,7 @@ def test_mesh_cost_from_the_first_entry() -> None:
     # Includes forming every author's tree, with 10 entries each.
     net = network(15, MESH15)
     entries = rounds(net, 10, range(15))
-    assert net.lacking(entries) == 0
+    assert net.count_missing(entries) == 0
     assert net.costs.ratio <= 1.10
 
 
@@ -119,7 +119,7 @@ def test_cost_with_fifty_nodes_and_ten_writers() -> None:
     edges = random_graph(50, 6, 1)
     net = network(50, edges)
     costs, entries = steady(net, 2, range(10))
-    assert net.lacking(entries) == 0
+    assert net.count_missing(entries) == 0
     assert costs.ratio <= 1.05
     assert costs.last_hop <= 3 * hops_between(edges, 50)
 
@@ -129,12 +129,12 @@ def test_cost_of_a_simultaneous_burst() -> None:
     net = network(15, MESH15)
     entries = [entry for node in range(15) for entry in net.write(node, 3)]
     net.run(2 * QUIET_MS)
-    assert net.lacking(entries) == 0
+    assert net.count_missing(entries) == 0
     assert net.costs.payloads <= len(entries) * (2 * 30 - 14)
     later = [entry for node in range(15) for entry in net.write(node, 3)]
     net.measure()
     net.run(2 * QUIET_MS)
-    assert net.lacking(later) == 0
+    assert net.count_missing(later) == 0
     assert net.measure().ratio <= 1.10
 
 
@@ -148,13 +148,13 @@ def test_the_trees_heal_around_nodes_that_fail(victims: tuple[int, ...]) -> None
     start_ms = net.now_ms
     entries = [entry for node in alive for entry in net.write(node)]
     net.run(REPAIR_INTERVAL_MS)
-    assert net.lacking(entries) == 0
+    assert net.count_missing(entries) == 0
     # Recovery by graft takes one announcement and one timeout, on at most two hops.
     last_ms = max(net.arrived_ms[node, entry.id] for node in alive for entry in entries)
     assert last_ms - start_ms <= 2 * (HAVE_DELAY_MS + GRAFT_MS)
     assert net.sent["Graft"] > 0
     costs, entries = steady(net, 2, alive)
-    assert net.lacking(entries) == 0
+    assert net.count_missing(entries) == 0
     assert costs.ratio <= 1.10
 
 
@@ -165,11 +165,11 @@ def test_a_node_that_returns_is_reached_again() -> None:
     missed = rounds(net, 1, [0, 8, 13])
     net.restart(5)
     net.run(2 * REPAIR_INTERVAL_MS)
-    assert net.lacking(missed) == 0
+    assert net.count_missing(missed) == 0
     entries = rounds(net, 1, range(15))
-    assert net.lacking(entries) == 0
+    assert net.count_missing(entries) == 0
     costs, entries = steady(net, 2, range(15))
-    assert (costs.ratio, net.lacking(entries)) == (1, 0)
+    assert (costs.ratio, net.count_missing(entries)) == (1, 0)
 
 
 def test_healed_partition_forms_one_tree() -> None:
@@ -180,13 +180,13 @@ def test_healed_partition_forms_one_tree() -> None:
     for link in across:
         net.disconnect(link)
     entries = rounds(net, 1, range(15))
-    assert net.lacking(entries) > 0
+    assert net.count_missing(entries) > 0
     for edge in edges:
         net.connect(*edge)
     net.run(2 * REPAIR_INTERVAL_MS)
-    assert net.lacking(entries) == 0
+    assert net.count_missing(entries) == 0
     costs, entries = steady(net, 2, range(15))
-    assert net.lacking(entries) == 0
+    assert net.count_missing(entries) == 0
     assert costs.ratio <= 1.10
 
 
@@ -212,7 +212,7 @@ def test_cost_under_churn() -> None:
     for node in back_ms:
         net.restart(node)
     net.run(3 * REPAIR_INTERVAL_MS)
-    assert net.lacking(entries) == 0
+    assert net.count_missing(entries) == 0
     # This includes the payloads of anti-entropy.
     assert net.costs.ratio <= 1.5
 

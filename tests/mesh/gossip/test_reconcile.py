@@ -44,7 +44,7 @@ def test_two_diverged_nodes_converge_without_time_passing(seed: int) -> None:
         b=FakeReplica(*some_prefixes(rng, full)),
     )
     world.connect("a", "b")
-    world.settle()
+    world.deliver_all()
     assert world.in_sync()
     assert len(world.sent) <= 20
 
@@ -95,7 +95,7 @@ def test_proofs_precede_requests_and_requests_precede_the_response() -> None:
 def test_one_way_repair_asks_for_roots_once() -> None:
     world = World(a=FakeReplica(chain(AUTHORS[0], 5)), b=FakeReplica())
     world.connect("a", "b")
-    world.settle()
+    world.deliver_all()
     assert world.in_sync()
     assert world.count() == {"Rows": 2, "Get": 1, "Entries": 1, "Roots": 1, "RootsReply": 1}
 
@@ -117,7 +117,7 @@ def test_only_changed_rows_are_sent_after_a_common_root() -> None:
     full = [chain(author, 3) for author in AUTHORS]
     world = World(a=FakeReplica(*full), b=FakeReplica(*full))
     world.connect("a", "b")
-    world.settle()
+    world.deliver_all()
     for author in AUTHORS[:2]:
         world.peers["a"].replica.take(chain(author, 4)[-1])
     world.peers["b"].replica.take(chain(AUTHORS[5], 4)[-1])
@@ -133,14 +133,14 @@ def test_forgotten_base_costs_one_request() -> None:
     full = [chain(author, 3) for author in AUTHORS]
     world = World(a=FakeReplica(*full), b=FakeReplica(*full))
     link = world.connect("a", "b")
-    world.settle()
-    world.cut(link)
+    world.deliver_all()
+    world.disconnect(link)
     again = world.peers["b"]
     again.reconcile = Reconcile(again.key, again.replica, encode_message)
     again.replica.take(chain(AUTHORS[0], 4)[-1])
     start = len(world.sent)
     world.connect("a", "b")
-    world.settle()
+    world.deliver_all()
     assert world.in_sync()
     assert world.count(start)["NeedFull"] == 1
 
@@ -170,14 +170,14 @@ def test_ten_interruptions_cost_at_most_a_window_each() -> None:
     for _ in range(10):
         while not isinstance(world.sent[-1][1], Entries):
             assert world.step()
-        world.cut(link)
+        world.disconnect(link)
         link = world.connect("a", "b")
         assert world.step()
         assert world.step()
         while not isinstance(world.sent[-1][1], Entries):
             assert world.step()
         assert world.step()
-    world.settle()
+    world.deliver_all()
     assert world.in_sync()
     total = sum(size for _, m, size in world.sent if isinstance(m, Entries))
     assert total <= 120 * 30_300 + 10 * WINDOW_BYTES
@@ -187,7 +187,7 @@ def test_authority_comes_before_data() -> None:
     lanes = [chain(AUTHORS[i], 3, lane=lane) for i in range(3) for lane in (0, 1)]
     world = World(b=FakeReplica(), c=FakeReplica(*lanes))
     world.connect("b", "c")
-    world.settle()
+    world.deliver_all()
     order = [lane for _, lane, _ in world.peers["b"].held]
     assert order == sorted(order)
 
@@ -202,7 +202,7 @@ def test_a_fork_ends_in_the_same_proof_on_both_sides(
     right = chain(AUTHORS[0], two, after=base, mark=b"r")
     world = World(seed=seed, a=FakeReplica(left), b=FakeReplica(right))
     world.connect("a", "b")
-    world.settle()
+    world.deliver_all()
     assert world.in_sync()
     rows = [world.peers[label].replica.row(AUTHORS[0], 1) for label in "ab"]
     assert rows[0] == rows[1]
@@ -222,7 +222,7 @@ def test_a_fork_that_one_side_knows_is_not_fetched_beyond(seed: int) -> None:
         replica.add_proof(ForkFound(*halves))
         world = World(seed=seed, **{knows: replica, other: FakeReplica(right)})
         world.connect("a", "b")
-        world.settle()
+        world.deliver_all()
         assert world.in_sync()
         assert world.peers[knows].logs == []
         gets = [m.ranges for _, m, _ in world.sent if isinstance(m, Get)]
@@ -258,12 +258,12 @@ def test_a_pushed_entry_after_a_gap_asks_for_the_gap_at_once() -> None:
     full = chain(AUTHORS[0], 6)
     world = World(a=FakeReplica(full[:2]), b=FakeReplica(full[:2]))
     link = world.connect("a", "b")
-    world.settle()
+    world.deliver_all()
     for entry in full[2:]:
         world.peers["b"].replica.take(entry)
     world.execute("b", [Send(link, encode_message(Push((full[5].encode(),))))])
     start = len(world.sent)
-    world.settle()
+    world.deliver_all()
     gets = [m for _, m, _ in world.sent[start:] if isinstance(m, Get)]
     assert gets[0].ranges == (Range(AUTHORS[0], 1, 3, 5),)
     world.run_until(world.in_sync, for_ms=2 * REPAIR_INTERVAL_MS)
@@ -273,7 +273,7 @@ def test_more_rows_than_a_part_holds_are_compared_whole() -> None:
     many = [chain(name(f"n{i}"), 1) for i in range(1_500)]
     world = World(a=FakeReplica(*many[:1_000]), b=FakeReplica(*many[500:]))
     world.connect("a", "b")
-    world.settle()
+    world.deliver_all()
     assert world.in_sync()
     parts = [m for label, m, _ in world.sent if isinstance(m, Rows) and label == "a"]
     assert [part.part for part in parts] == [0, 1]
@@ -355,8 +355,8 @@ def test_sync_now_does_not_return_an_earlier_result() -> None:
     # This new entry is not pushed to anyone.
     assert world.peers["a"].replica.take(entries[1]) == "held"
     world.execute("b", asker.sync_now(world.now))
-    assert not asker.status()[0].in_sync, "the peer has not said anything yet"
-    world.settle()
+    assert not asker.status()[0].in_sync, "the peer has not sent anything yet"
+    world.deliver_all()
     assert asker.status()[0].in_sync
     assert world.equal()
 
@@ -377,12 +377,12 @@ def test_pushed_entries_are_confirmed_soon_after_quiescence() -> None:
     entries = chain(author, 8, lane=1)
     world = World(a=FakeReplica(entries[:1]), b=FakeReplica(entries[:1]))
     link = world.connect("a", "b")
-    world.push_on(link)
-    world.settle()
+    world.enable_push(link)
+    world.deliver_all()
     start = len(world.sent)
     for entry in entries[1:]:
         world.write("a", entry)
-        world.settle()
+        world.deliver_all()
         for peer in world.peers.values():
             peer.reconcile.frontier_changed(world.now)
         world.now_ms += SETTLE_MS // 4

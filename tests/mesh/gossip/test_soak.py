@@ -43,7 +43,7 @@ def test_authors_introduced_in_reverse_order_all_arrive(seed: int) -> None:
     lanes = [chain(author, 4, lane=lane, size=20_000) for author in order for lane in (0, 1)]
     world = World(seed=seed, a=Introducing(order), b=Introducing(order, *lanes))
     world.connect("a", "b")
-    world.settle()
+    world.deliver_all()
     assert world.in_sync()
     assert world.peers["a"].logs == []
 
@@ -102,9 +102,9 @@ class Disorder:
         if link is None:
             self.links[pair] = self.world.connect(*pair)
             if self.random.random() < 0.5:
-                self.world.push_on(self.links[pair])
+                self.world.enable_push(self.links[pair])
         else:
-            self.world.cut(link)
+            self.world.disconnect(link)
 
 
 @pytest.mark.parametrize("seed", range(25))
@@ -127,7 +127,7 @@ def test_repair_of_a_backlog_costs_little_more_than_the_backlog() -> None:
     lanes = [chain(name(i), 50, size=1_000) for i in range(30)]
     world = World(a=FakeReplica(), b=FakeReplica(*lanes))
     world.connect("a", "b")
-    world.settle()
+    world.deliver_all()
     payload = sum(len(entry.encode()) for entries in lanes for entry in entries)
     assert payload > 1_000_000
     assert world.bytes_of("a") + world.bytes_of("b") <= payload * 1.02
@@ -136,8 +136,8 @@ def test_repair_of_a_backlog_costs_little_more_than_the_backlog() -> None:
 def linked(pairs: str, *, seed: int, **replicas: FakeReplica) -> World:
     world = World(seed=seed, **replicas)
     for pair in pairs.split():
-        world.push_on(world.connect(pair[0], pair[1]))
-    world.settle()
+        world.enable_push(world.connect(pair[0], pair[1]))
+    world.deliver_all()
     return world
 
 
@@ -148,7 +148,7 @@ def test_a_write_reaches_everybody_without_time_passing(pairs: str, seed: int) -
     start = len(world.sent)
     for entry in chain(name("a"), 20):
         world.write("a", entry)
-    world.settle()
+    world.deliver_all()
     assert world.equal()
     copies = sum(len(m.entries) for _, m, _ in world.sent[start:] if isinstance(m, Push))
     # Never back to where it came from, and at most once over each link in each direction.

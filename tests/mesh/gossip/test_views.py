@@ -47,7 +47,7 @@ def test_both_sides_find_the_same_gateways_and_the_next_ones_when_one_dies() -> 
     del places[dead]
     anew = pairs(places, "eu", "asia")
     assert len(anew) == GATEWAYS
-    assert {one for one, _ in others} <= {one for one, _ in anew}, "who lives stays"
+    assert {one for one, _ in others} <= {one for one, _ in anew}, "live peers stay"
 
 
 def test_single_node_region_has_two_links_to_a_larger_one_and_one_to_a_single() -> None:
@@ -99,7 +99,7 @@ def most_links(world: World) -> int:
     return max(len(links_of(host)) for host in world.up)
 
 
-def is_one_piece(world: World) -> bool:
+def is_connected(world: World) -> bool:
     """Whether the running hosts form a connected graph."""
     by_key = {host.signer.public: host for host in world.up}
     reached: set[bytes] = set()
@@ -115,9 +115,9 @@ def is_one_piece(world: World) -> bool:
 def survives(world: World) -> None:
     """Check link limits, connectivity and delivery while half of the nodes crash."""
     assert most_links(world) <= LINKS_KEPT_MAX
-    assert is_one_piece(world)
+    assert is_connected(world)
     assert lose_half(world).links_most <= LINKS_KEPT_MAX
-    assert is_one_piece(world)
+    assert is_connected(world)
     assert most_links(world) >= VIEW_MIN
     spread = measure(world, warm=30, counted=10)
     assert spread.copies < 1.5
@@ -135,8 +135,8 @@ def test_partitioned_sides_reconnect() -> None:
     sides = set(numbers[::2]), set(numbers[1::2])
     world.partition(*sides, during=(world.now_s, world.now_s + 60))
     world.run(until_s=world.now_s + 59)
-    assert not is_one_piece(world)
-    have_met = world.run_until(lambda: is_one_piece(world), within_s=15)
+    assert not is_connected(world)
+    have_met = world.run_until(lambda: is_connected(world), within_s=15)
     assert have_met
 
 

@@ -45,4 +45,4 @@ def test_missing_log_is_requested_once_after_the_last_progress() -> None:
     assert chosen(wants, {}) == [SECOND]
     wants.stall(SECOND)
     assert chosen(wants, {}) == []
-    assert not wants.next_pass(), "nothing of this repair has moved"
+    assert not wants.next_pass(), "this repair has made no progress"

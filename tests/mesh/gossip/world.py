@@ -61,7 +61,7 @@ class Peer:
             effects += self._ingest(link, message, outcome.entries, forks, now)
         headers = [fork.first.header for fork in forks if self.replica.add_proof(fork)]
         new = [(header.author, header.lane) for header in headers]
-        parted = [place for fork in forks for place in self.replica.parted(fork)]
+        parted = [place for fork in forks for place in self.replica.fork_position(fork)]
         settled, self.replica.settled = self.replica.settled, []
         for author, lane in settled:
             effects += self.reconcile.proof_stored(author, lane)
@@ -142,7 +142,7 @@ class World:
         self.execute(two, second.reconcile.link_ready(link, first.key, *roots[0], self.now))
         return link
 
-    def push_on(self, link: int) -> None:
+    def enable_push(self, link: int) -> None:
         """Enable broadcast on this link in both directions."""
         for label, number in sorted(self.wires):
             if number == link:
@@ -156,7 +156,7 @@ class World:
         assert peer.replica.take(entry) == "held"
         self.execute(label, peer.broadcast.new_entries([entry], None, self.now))
 
-    def cut(self, link: int) -> None:
+    def disconnect(self, link: int) -> None:
         ends = [end for end in sorted(self.wires) if end[1] == link]
         for end in ends:
             del self.wires[end]
@@ -186,12 +186,12 @@ class World:
         self.execute(wire.target, self.peers[wire.target].receive(wire.link, data, self.now))
         return True
 
-    def settle(self, steps_max: int = 20_000) -> None:
+    def deliver_all(self, steps_max: int = 20_000) -> None:
         """Deliver messages until none is in flight, without advancing the clock."""
         for _ in range(steps_max):
             if not self.step():
                 return
-        raise AssertionError(f"still talking after {steps_max} messages")
+        raise AssertionError(f"not idle after {steps_max} messages")
 
     def tick(self) -> None:
         """Advance to the next deadline and deliver all messages. Fail on a busy loop."""
@@ -204,18 +204,18 @@ class World:
             at = peer.deadline
             if at is not None and at <= self.now_ms:
                 self.execute(label, peer.tick(self.now))
-        self.settle()
+        self.deliver_all()
 
     def run(self, *, for_ms: int) -> None:
         end = self.now_ms + for_ms
-        self.settle()
+        self.deliver_all()
         while min(p.deadline or end + 1 for p in self.peers.values()) <= end:
             self.tick()
         self.now_ms = end
 
     def run_until(self, done: Callable[[], bool], *, for_ms: int) -> None:
         end = self.now_ms + for_ms
-        self.settle()
+        self.deliver_all()
         while not done():
             assert self.now_ms < end, "not done in time"
             self.tick()

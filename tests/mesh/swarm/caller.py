@@ -56,16 +56,16 @@ class Caller:
             node_key=self.signer.public,
         )
 
-    def tell(self, *said: Message | bytes) -> list[Effect]:
+    def tell(self, *messages: Message | bytes) -> list[Effect]:
         """Send each message in its own batch, and return the effects on this link."""
         found: list[Effect] = []
-        for item in said:
+        for item in messages:
             data = item if isinstance(item, bytes) else encode_message(item)
             self.host.batch([Received(self.link, data)])
-            found += self.here()
+            found += self.link_effects()
         return found
 
-    def here(self) -> list[Effect]:
+    def link_effects(self) -> list[Effect]:
         """The last batch's effects on this link."""
         return [
             effect
@@ -73,15 +73,15 @@ class Caller:
             if isinstance(effect, Send | Disconnect) and effect.link == self.link
         ]
 
-    def answers(self, *said: Message | bytes) -> list[Message]:
+    def responses(self, *outgoing: Message | bytes) -> list[Message]:
         """Send these messages, and return the host's responses."""
-        sent = [effect for effect in self.tell(*said) if isinstance(effect, Send)]
+        sent = [effect for effect in self.tell(*outgoing) if isinstance(effect, Send)]
         messages = [decode_message(effect.data, size_max=len(effect.data)) for effect in sent]
         return [message for message in messages if not isinstance(message, Unknown)]
 
-    def refusal(self, *said: Message | bytes) -> tuple[GoodbyeCode, str]:
+    def refusal(self, *messages: Message | bytes) -> tuple[GoodbyeCode, str]:
         """Send these messages, expect to be disconnected, and return the code and reason."""
-        match self.tell(*said):
+        match self.tell(*messages):
             case [*_, Send(_, data), Disconnect(_, reason)]:
                 goodbye = decode_message(data, size_max=len(data))
                 assert isinstance(goodbye, Goodbye) and goodbye.text == reason
@@ -90,7 +90,7 @@ class Caller:
                 raise AssertionError(f"not refused: {effects}")
 
     @property
-    def is_in(self) -> bool:
+    def is_accepted(self) -> bool:
         """Whether the host has accepted this peer's hello."""
         state = self.host.engine.links.get(self.link)
         return state is not None and state.hello is not None

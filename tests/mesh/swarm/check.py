@@ -47,7 +47,7 @@ def reloads_equal(world: World) -> None:
         before = situation(host)
         host.die()
         host.start()
-        assert situation(host) == before, f"{host.name} is another one after its restart"
+        assert situation(host) == before, f"{host.name} differs after its restart"
 
 
 def describe(world: World) -> str:

@@ -17,7 +17,7 @@ from tests.mesh.swarm.host import Host
 HOUR_MS = 3_600_000
 
 
-def founded(mesh: Mesh) -> MemoryStore:
+def founder_store(mesh: Mesh) -> MemoryStore:
     """Return the store of the mesh's founder."""
     store = MemoryStore()
     store.commit([PutEntry(1, mesh.genesis, (), own=True), PutMeta("mesh_id", mesh.id)])
@@ -59,7 +59,7 @@ def invite(
     )
 
 
-def joining(ticket: Ticket, name: str, wall_ms: int) -> MemoryStore:
+def joiner_store(ticket: Ticket, name: str, wall_ms: int) -> MemoryStore:
     """Return the store of a node *name* that joins with *ticket*, before it first dials."""
     store = MemoryStore()
     facts = verify_ticket(ticket)

@@ -26,7 +26,7 @@ def pair(number: int = 5) -> tuple[World, Host, Host, bytes]:
     return world, ann, bob, reply.value.created[0]
 
 
-def member_by_hand(number: int = 5) -> tuple[World, Host, Caller]:
+def scripted_member(number: int = 5) -> tuple[World, Host, Caller]:
     """Return a world, the host Ann, and a scripted member that is connected to her."""
     world, ann, _, _ = pair(number)
     key = SeedSigner(seed("mad"))
@@ -37,5 +37,5 @@ def member_by_hand(number: int = 5) -> tuple[World, Host, Caller]:
     check.converges(world)
     caller = Caller(ann, key)
     caller.tell(caller.hello())
-    assert caller.is_in
+    assert caller.is_accepted
     return world, ann, caller

@@ -104,8 +104,8 @@ def test_new_link_gets_the_latest_heartbeats_and_which_not_to_relay() -> None:
     beats.tick(at(0))
     news = signed(CEC, TODAY_MS)
     beats.handle(1, news, at(100))
-    told = beats.ready(2, Peer(EVE.public, FEATURE_BEATS, ()), at(200))
-    assert [decode_message(e.data, size_max=999) for e in told if isinstance(e, Send)] == [
+    effects = beats.ready(2, Peer(EVE.public, FEATURE_BEATS, ()), at(200))
+    assert [decode_message(e.data, size_max=999) for e in effects if isinstance(e, Send)] == [
         beats.own_beat,
         news,
         Relay(wanted=False, authors=(CEC.public,)),
@@ -175,7 +175,7 @@ def test_heartbeats_continue_after_a_small_clock_step_back() -> None:
 def test_newer_entries_count_as_heartbeats() -> None:
     beats = linked()
     beats.on_entries([entry_of(BOB, TODAY_MS - 7_200_000)], at(0))
-    assert beats.last_heard_s(BOB.public, at(0)) == 7_200.0, "it came late, and says so"
+    assert beats.last_heard_s(BOB.public, at(0)) == 7_200.0, "it arrived late and carries its age"
     beats.handle(1, signed(BOB, TODAY_MS), at(0))
     beats.on_entries([entry_of(BOB, TODAY_MS - 1)], at(9_000))
     assert beats.last_heard_s(BOB.public, at(9_000)) == 9.0
@@ -206,7 +206,7 @@ def test_three_missed_heartbeats_mean_unresponsive_if_others_were_heard() -> Non
     assert is_silent(beats)
     assert not is_silent(beats, lapses=1)
     assert not is_silent(beats, lease_ms=LEASE_MS + 1), "a claim may ask for more"
-    assert not is_silent(beats, lease_ms=0), "or for all time"
+    assert not is_silent(beats, lease_ms=0), "or for no timeout"
     assert is_silent(beats, lease_ms=1), "but not for less than three beats"
     pass_periods(beats, 1, BOB)
     assert not is_silent(beats)

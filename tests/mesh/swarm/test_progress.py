@@ -104,9 +104,9 @@ def test_only_fresh_signed_reports_of_the_holder_are_shown() -> None:
     now = reader.now
 
     def signed(author: Host, by: Host, *, number: int, stamp_ms: int) -> Report:
-        made = Report(author.signer.public, number, False, ((task, stamp_ms << 16, 99),))
-        signature = by.signer.sign(made.signed_bytes(reader.running.replica.mesh_id))
-        return evolve(made, signature=signature)
+        created = Report(author.signer.public, number, False, ((task, stamp_ms << 16, 99),))
+        signature = by.signer.sign(created.signed_bytes(reader.running.replica.mesh_id))
+        return evolve(created, signature=signature)
 
     with pytest.raises(ProtocolViolation):
         machine.handle(0, signed(holder, other, number=now.wall_ms, stamp_ms=now.wall_ms), now)

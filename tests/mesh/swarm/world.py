@@ -21,7 +21,7 @@ from mesh.core.inputs import DialFailed, Found, Input, LinkClosed, LinkOpened, N
 from mesh.engine.wire import Unknown, decode_message
 from mesh.storage.memory import MemoryStore
 from tests.mesh.replica.world import TODAY_MS, Mesh, new_mesh, seed
-from tests.mesh.swarm.homes import founded, invite, joining
+from tests.mesh.swarm.homes import founder_store, invite, joiner_store
 from tests.mesh.swarm.host import Host
 
 DIAL_MS = 1_000
@@ -54,12 +54,12 @@ class World:
         self.pipes: dict[End, Pipe] = {}
         self.skew_ms: dict[str, int] = {}
         #: Pairs of hosts that are partitioned from each other.
-        self.walls: set[frozenset[str]] = set()
+        self.partitions: set[frozenset[str]] = set()
         #: Messages sent, by type.
         self.sent: Counter[str] = Counter()
         self._timers: list[tuple[int, str, Input]] = []
         self._links = 0
-        self.add(founder, founded(self.mesh))
+        self.add(founder, founder_store(self.mesh))
 
     # -- hosts
 
@@ -79,13 +79,13 @@ class World:
     def join(self, name: str, *, by: str, meets: bool = True) -> Host:
         """Add the host *name*, which joins with a ticket from *by*."""
         inviter = self.hosts[by]
-        store = joining(invite(inviter, word=name), name, inviter.now.wall_ms)
+        store = joiner_store(invite(inviter, word=name), name, inviter.now.wall_ms)
         host = self.add(name, store)
         if meets:
-            self.meet(name, by)
+            self.introduce(name, by)
         return host
 
-    def meet(self, name: str, other: str) -> None:
+    def introduce(self, name: str, other: str) -> None:
         """Give the host *name* the address of *other*."""
         host = self.hosts[name]
         host.batch([Found(self.hosts[other].address, "test")])
@@ -100,7 +100,7 @@ class World:
         """Partition the network, so that only hosts in the same group reach each other."""
         side = {name: number for number, group in enumerate(groups) for name in group}
         names = sorted(self.hosts)
-        self.walls = {
+        self.partitions = {
             frozenset((a, b)) for a in names for b in names if a < b and side[a] != side[b]
         }
         for end in sorted(self.pipes):
@@ -108,10 +108,10 @@ class World:
                 self.cut(end)
 
     def heal(self) -> None:
-        self.walls = set()
+        self.partitions = set()
 
     def reaches(self, one: str, two: str) -> bool:
-        return frozenset((one, two)) not in self.walls
+        return frozenset((one, two)) not in self.partitions
 
     def cut(self, end: End) -> None:
         """Break a connection. Each side may still receive a prefix of what is in flight."""
@@ -194,11 +194,11 @@ class World:
 
     def _due_ms(self, host: Host) -> int | None:
         """Return the time of a host's next input or deadline."""
-        dues = [self.pipes[end].queue[0][0] for end in self._waiting(host)]
-        dues += [due for due, name, _ in self._timers if name == host.name]
+        deadlines = [self.pipes[end].queue[0][0] for end in self._waiting(host)]
+        deadlines += [due for due, name, _ in self._timers if name == host.name]
         if (deadline := host.engine.deadline) is not None:
-            dues.append(deadline)
-        return min(dues, default=None)
+            deadlines.append(deadline)
+        return min(deadlines, default=None)
 
     def _waiting(self, host: Host) -> list[End]:
         return [end for end in self.links_of(host.name) if self.pipes[end].queue]
@@ -225,8 +225,8 @@ class World:
         """Run for *for_ms* or until *until* is true, and return whether it became true."""
         end, spins = self.now_ms + for_ms, 0
         while True:
-            dues = [(due, host) for host in self.up if (due := self._due_ms(host)) is not None]
-            next_ms = min((due for due, _ in dues), default=end + 1)
+            deadlines = [(due, host) for host in self.up if (due := self._due_ms(host)) is not None]
+            next_ms = min((due for due, _ in deadlines), default=end + 1)
             if next_ms > self.now_ms:
                 if until():
                     return True
@@ -235,8 +235,8 @@ class World:
                     return False
                 self.now_ms, spins = next_ms, 0
             spins += 1
-            assert spins < SPINS_MAX, f"the world does not come to rest at {self.now_ms} ms"
-            host = self.random.choice([host for due, host in dues if due <= self.now_ms])
+            assert spins < SPINS_MAX, f"the simulation is not idle at {self.now_ms} ms"
+            host = self.random.choice([host for due, host in deadlines if due <= self.now_ms])
             host.batch(list(self._take(host)))
 
     @contextmanager

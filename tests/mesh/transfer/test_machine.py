@@ -37,10 +37,10 @@ NOW, DIGEST, SUBJECT = Now(0, 1_000), b"d" * 32, b"subject"
 
 
 def machine() -> FileTransfer:
-    made = FileTransfer.create(OWN, encode_message, lambda *_: [])
+    created = FileTransfer.create(OWN, encode_message, lambda *_: [])
     for key, link in LINKS.items():
-        made.ready(link, Peer(key, 0 if key == OLD else FEATURE_FILES, ()), NOW)
-    return made
+        created.ready(link, Peer(key, 0 if key == OLD else FEATURE_FILES, ()), NOW)
+    return created
 
 
 def sent(effects: Sequence[Effect]) -> dict[int, Any]:

@@ -53,9 +53,9 @@ def test_default_route_precedes_container_bridges(
     routes = tmp_path / "route"
     routes.write_text("Iface Destination\neth1 00000000 010200C0 0003 0 0 0 00000000 0 0 0\n")
     machine(monkeypatch, routes, *bridges, *others)
-    told = [host for host, _ in reachable_at(BOTH, own_addresses())]
-    assert told[:4] == ["192.168.1.5", "2001:db8::5", "2001:db8::6", "10.9.0.2"]
-    assert told[4:] == [f"172.{n}.0.1" for n in range(17, 17 + ADDRESSES_MAX)]
+    hosts = [host for host, _ in reachable_at(BOTH, own_addresses())]
+    assert hosts[:4] == ["192.168.1.5", "2001:db8::5", "2001:db8::6", "10.9.0.2"]
+    assert hosts[4:] == [f"172.{n}.0.1" for n in range(17, 17 + ADDRESSES_MAX)]
     # Other systems than Linux do not report the default route.
     machine(monkeypatch, tmp_path / "none", *bridges, *others)
     assert {"192.168.1.5", "10.9.0.2"} <= set(own_addresses()[:ADDRESSES_MAX])

@@ -52,18 +52,18 @@ def ip(*words: str) -> None:
 def hosts() -> Iterator[dict[str, str]]:
     if os.geteuid() != 0 or shutil.which("ip") is None:
         pytest.skip("needs root and iproute2 to make network namespaces")
-    made: list[str] = []
+    created: list[str] = []
     try:
         try:
             ip("netns", "add", BRIDGE)
         except subprocess.CalledProcessError as error:
             pytest.skip(f"no network namespaces here: {error.stderr.decode().strip()}")
-        made.append(BRIDGE)
+        created.append(BRIDGE)
         ip("-n", BRIDGE, "link", "add", "br0", "type", "bridge")
         ip("-n", BRIDGE, "link", "set", "br0", "up")
         for name, address in HOSTS.items():
             ip("netns", "add", name)
-            made.append(name)
+            created.append(name)
             pair = ("type", "veth", "peer", "name", "e0", "netns", name)
             ip("-n", BRIDGE, "link", "add", name, *pair)
             ip("-n", name, "link", "set", "lo", "up")
@@ -73,7 +73,7 @@ def hosts() -> Iterator[dict[str, str]]:
             ip("-n", BRIDGE, "link", "set", name, "up")
         yield HOSTS
     finally:
-        for name in made:
+        for name in created:
             subprocess.run(["ip", "netns", "del", name], check=False, capture_output=True)
 
 

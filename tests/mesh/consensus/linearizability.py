@@ -13,28 +13,32 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable
 
-from tests.mesh.consensus.claims import Act, Call, step
+from tests.mesh.consensus.claims import Call, Command, step
 
 #: Search states per task. A history that needs more is too concurrent to check.
 STATES_MAX = 500_000
 
 
-def impossible(calls: Iterable[Call]) -> list[list[Call]]:
+def violations(calls: Iterable[Call]) -> list[list[Call]]:
     """Return the calls of each task whose history is not linearizable."""
     by_task: dict[int, list[Call]] = defaultdict(list)
     for call in calls:
         if not call.is_void:
-            by_task[call.act.task].append(call)
-    return [task for task in by_task.values() if not is_linear(task)]
+            by_task[call.command.task].append(call)
+    return [task for task in by_task.values() if not is_linearizable(task)]
 
 
-def is_linear(calls: list[Call]) -> bool:
+def is_linearizable(calls: list[Call]) -> bool:
     """Whether one task's calls have a sequential order that respects their timing."""
     known = [call for call in calls if call.answered is not None and call.answered >= 0]
-    seen = {call.answer for call in known} | {c.act.number for c in calls if c.act.kind != "claim"}
+    seen = {call.answer for call in known} | {
+        c.command.number for c in calls if c.command.kind != "claim"
+    }
     # A call with an unknown outcome matters only if another call observed its effect.
-    open_ = [c for c in calls if c not in known and c.act.kind != "read" and c.act.number in seen]
-    ordered = sorted(known, key=lambda call: call.asked) + open_
+    open_ = [
+        c for c in calls if c not in known and c.command.kind != "read" and c.command.number in seen
+    ]
+    ordered = sorted(known, key=lambda call: call.requested) + open_
     return _search(ordered, len(known))
 
 
@@ -51,9 +55,9 @@ def _search(calls: list[Call], known: int) -> bool:
         end = min(calls[n].answered or 0 for n in left)
         for n in (*range(known, len(calls)), *reversed(left)):
             call = calls[n]
-            if done >> n & 1 or call.asked > end:
+            if done >> n & 1 or call.requested > end:
                 continue
-            after, answer = step(holder, call.act)
+            after, answer = step(holder, call.command)
             if answer != call.answer if n < known else after == holder:
                 continue
             state = done | 1 << n, after
@@ -64,7 +68,7 @@ def _search(calls: list[Call], known: int) -> bool:
     return False
 
 
-def told(*lines: str) -> list[Call]:
+def describe(*lines: str) -> list[Call]:
     """
     Parse calls written as `claim 1 from 0 to 5: 1`.
 
@@ -73,7 +77,7 @@ def told(*lines: str) -> list[Call]:
     calls = []
     for line in lines:
         words = line.replace(":", "").split()
-        act = Act(words[0], 0, int(words[1]))
+        act = Command(words[0], 0, int(words[1]))
         call = Call(act, int(words[3]))
         if len(words) > 4:
             call.answered = int(words[5])

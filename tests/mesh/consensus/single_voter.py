@@ -53,29 +53,29 @@ def append(
     return Append(term, number, *after, entries(*terms, after=after[0]), commit)
 
 
-def ask(
-    term: int, last: tuple[int, int], *, trial: bool = False, handed: bool = False
+def vote_request(
+    term: int, last: tuple[int, int], *, is_prevote: bool = False, is_transfer: bool = False
 ) -> RequestVote:
     """A request for votes; *last* is (index, term) of the candidate's last entry."""
-    return RequestVote(term, *last, trial, handed)
+    return RequestVote(term, *last, is_prevote, is_transfer)
 
 
-def answer(effects: list[Effect]) -> RaftMessage:
+def only_message(effects: list[Effect]) -> RaftMessage:
     """Return the only message that *effects* send."""
     (tell,) = (effect for effect in effects if isinstance(effect, SendMessage))
     return tell.message
 
 
-def told(effects: list[Effect]) -> dict[bytes, RaftMessage]:
+def sent_by_voter(effects: list[Effect]) -> dict[bytes, RaftMessage]:
     """Return the last message that *effects* send to each voter."""
     return {effect.to: effect.message for effect in effects if isinstance(effect, SendMessage)}
 
 
-def decided(effects: list[Effect]) -> list[int]:
+def committed(effects: list[Effect]) -> list[int]:
     return [effect.entry.index for effect in effects if isinstance(effect, Committed)]
 
 
-def kept(effects: list[Effect]) -> list[tuple[int, int]]:
+def persisted(effects: list[Effect]) -> list[tuple[int, int]]:
     """Return (index, term) of the entries that *effects* persist."""
     logs = [effect.entries for effect in effects if isinstance(effect, PersistLog)]
     return [(entry.index, entry.term) for log in logs for entry in log]

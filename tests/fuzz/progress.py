@@ -19,14 +19,14 @@ from typing import Final, Self
 
 from attrs import asdict, frozen
 
-from tests.fuzz.campaign import Tally, campaign
+from tests.fuzz.campaign import RunStats, campaign
 from tests.fuzz.target import MODULES, ROOT
 
-TALLY: Final = ROOT / ".slow" / "fuzz.jsonl"
+PROGRESS_FILE: Final = ROOT / ".slow" / "fuzz.jsonl"
 #: CPU time per target. Set `FUZZ_SECONDS=60` for a shorter campaign.
 SECONDS: Final = int(os.environ.get("FUZZ_SECONDS", "600"))
 #: Wall time of one run: the most that an interruption loses, or that the last run overshoots.
-STRETCH_S: Final = 120
+RUN_S: Final = 120
 
 _LOADED: Final = """
 import sys
@@ -50,16 +50,16 @@ class Row:
     finding: str
 
     @classmethod
-    def of(cls, tally: Tally, code: str) -> Self:
+    def of(cls, tally: RunStats, code: str) -> Self:
         counted = (tally.executions, round(tally.cpu_s, 1), tally.edges, tally.features)
         return cls(tally.target, code, *counted, tally.finding)
 
 
-def code_of(name: str) -> str:
+def code_hash(name: str) -> str:
     """Return a hash of the project files that a fuzz target loads."""
     command = [sys.executable, "-c", _LOADED, name]
-    said = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
-    inside = {Path(line) for line in said.stdout.splitlines() if line.startswith(f"{ROOT}/")}
+    output = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
+    inside = {Path(line) for line in output.stdout.splitlines() if line.startswith(f"{ROOT}/")}
     whole = hashlib.sha256()
     for path in sorted(path for path in inside if ".venv" not in path.parts):
         whole.update(str(path.relative_to(ROOT)).encode() + b"\0" + path.read_bytes())
@@ -68,14 +68,14 @@ def code_of(name: str) -> str:
 
 def rows() -> list[Row]:
     """Return all recorded fuzzing runs."""
-    lines = TALLY.read_text().splitlines() if TALLY.exists() else []
+    lines = PROGRESS_FILE.read_text().splitlines() if PROGRESS_FILE.exists() else []
     return [Row(**json.loads(line)) for line in lines]
 
 
-def total(name: str, code: str) -> Tally:
+def total(name: str, code: str) -> RunStats:
     """Sum a target's runs on this version of the code that found no failure."""
     mine = [row for row in rows() if (row.target, row.code, row.finding) == (name, code, "")]
-    return Tally(
+    return RunStats(
         target=name,
         executions=sum(row.executions for row in mine),
         cpu_s=sum(row.cpu_s for row in mine),
@@ -86,15 +86,15 @@ def total(name: str, code: str) -> Tally:
     )
 
 
-def fuzz(name: str) -> Tally:
+def fuzz(name: str) -> RunStats:
     """Fuzz a target until it has used its CPU time or a failure is found."""
-    code = code_of(name)
+    code = code_hash(name)
     # New inputs are stored next to the progress file, not in the committed corpus.
-    corpus = TALLY.parent / "corpus" / name
+    corpus = PROGRESS_FILE.parent / "corpus" / name
     while (done := total(name, code)).cpu_s < SECONDS:
-        tally = campaign(name, corpus, seconds=STRETCH_S)
-        TALLY.parent.mkdir(exist_ok=True)
-        with TALLY.open("a") as file:
+        tally = campaign(name, corpus, seconds=RUN_S)
+        PROGRESS_FILE.parent.mkdir(exist_ok=True)
+        with PROGRESS_FILE.open("a") as file:
             file.write(json.dumps(asdict(Row.of(tally, code))) + "\n")
         if tally.finding:
             return tally
@@ -104,4 +104,4 @@ def fuzz(name: str) -> Tally:
 def table() -> Iterator[str]:
     """Yield each fuzz target's progress on the current code."""
     for name in MODULES:
-        yield total(name, code_of(name)).line()
+        yield total(name, code_hash(name)).line()

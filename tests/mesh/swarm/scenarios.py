@@ -26,7 +26,7 @@ def pairs(topology: str, names: Sequence[str]) -> list[tuple[str, str]]:
     return [(a, b) for at, a in enumerate(names) for b in names[:at]]
 
 
-class Story:
+class Scenario:
     """A mesh in a given topology, with a shared task and a record of acknowledged notes."""
 
     def __init__(self, seed: int, hosts: int, topology: str) -> None:
@@ -37,7 +37,7 @@ class Story:
             self.world.join(name, by=before)
             check.converges(self.world)
         for one, two in pairs(topology, names):
-            self.world.meet(one, two)
+            self.world.introduce(one, two)
         founder = self.world.hosts[names[0]]
         created = founder.write(Create(founder.engine.replica.store.root, "task", b"shared"))
         self.node: bytes = created.value.created[0]
@@ -77,7 +77,7 @@ class Story:
         if (host := self.pick()) is not None:
             host.die()
 
-    def crash_in_the_act(self) -> None:
+    def crash_mid_batch(self) -> None:
         """Crash a host after a batch's commit, part of the way through its effects."""
         if (host := self.pick()) is not None:
             host.dies_after = self.random.randint(0, 6)
@@ -101,17 +101,17 @@ class Story:
     def wait(self) -> None:
         self.world.run(self.random.choice((0, 1, 30, 300, 3_000, 20_000)))
 
-    def act(self) -> None:
+    def random_step(self) -> None:
         acts = (
             [self.write] * 12
             + [self.wait] * 6
-            + [self.partition, self.heal, self.cut, self.crash, self.crash_in_the_act]
+            + [self.partition, self.heal, self.cut, self.crash, self.crash_mid_batch]
             + [self.restart] * 3
             + [self.disk_full, self.sync]
         )
         self.random.choice(acts)()
 
-    def ends_well(self) -> None:
+    def check_convergence(self) -> None:
         """Remove all faults, and assert convergence and that no acknowledged write is lost."""
         self.world.heal()
         for host in self.world.hosts.values():
@@ -124,6 +124,6 @@ class Story:
         check.nothing_lost(self.world)
         for host in self.world.up:
             held = notes_on(host, self.node)
-            assert len(set(held)) == len(held), "a note stands twice"
+            assert len(set(held)) == len(held), "a note is duplicated"
             assert set(self.notes) <= set(held), f"{host.name} lost a note that was acknowledged"
         check.reloads_equal(self.world)

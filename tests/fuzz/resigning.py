@@ -20,7 +20,7 @@ from tests.fuzz.packed import pack, unpack
 AUTHOR, KIND, BODY_LEN, BODY_HASH = 1, 6, 8, 9
 
 
-class Mender:
+class Resigner:
     """Re-signs mutated entries in order, and updates later references to their ids."""
 
     def __init__(self, mesh_id: bytes, signers: Iterable[SeedSigner]) -> None:
@@ -29,11 +29,11 @@ class Mender:
         #: Id before → id after.
         self.renamed: dict[bytes, bytes] = {}
 
-    def mend(self, value: Any) -> Any:
+    def resign(self, value: Any) -> Any:
         """Return the unpacked *value* with every entry in it re-signed by its author."""
         if not isinstance(value, list):
             return self.renamed.get(value, value) if isinstance(value, bytes) else value
-        items = [self.mend(item) for item in value]
+        items = [self.resign(item) for item in value]
         if _is_signed(value):
             # Leave values that cannot be packed or hashed unchanged.
             with suppress(ValueError, TypeError):
@@ -56,7 +56,7 @@ class Mender:
 
     def message(self, value: Any) -> bytes:
         """Re-sign and pack a message. Raises ValueError if it cannot be packed."""
-        return pack(self.mend(value))
+        return pack(self.resign(value))
 
 
 def _is_signed(value: list[Any]) -> bool:
@@ -67,9 +67,9 @@ def _is_signed(value: list[Any]) -> bool:
     return signed and isinstance(author, bytes)
 
 
-def mended(data: bytes, mender: Mender) -> bytes:
+def resigned(data: bytes, resigner: Resigner) -> bytes:
     """Return *data* with every entry re-signed, or unchanged if it is not MessagePack."""
     try:
-        return mender.message(unpack(data))
+        return resigner.message(unpack(data))
     except (ValueError, RecursionError):
         return data

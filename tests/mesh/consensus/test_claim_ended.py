@@ -24,21 +24,21 @@ def test_claimant_of_a_seemingly_finished_task_may_have_seen_it_reopened(
 ) -> None:
     stage, voter = Stage(), SeedSigner(b"v" * 32)
     bob, carl = stage.bob, hand(stage.mesh, "carl")
-    born = create(stage.top, own=(bob.author, 2))
-    assert isinstance(born.payload, ops.Create)
-    born = evolve(born, payload=evolve(born.payload, mode=MODE_CONSENSUS))
-    task, group = born.node, Voters(LOT, (voter.public,))
-    made = bob.data(
-        born,
+    creation = create(stage.top, own=(bob.author, 2))
+    assert isinstance(creation.payload, ops.Create)
+    creation = evolve(creation, payload=evolve(creation.payload, mode=MODE_CONSENSUS))
+    task, group = creation.node, Voters(LOT, (voter.public,))
+    entry = bob.data(
+        creation,
         put(task, VOTERS[1], group.encode(), ns=NS_SELF),
         put(task, "status", "cancelled", ns=NS_WORK),
     )
-    stamp = made.header.hlc
+    stamp = entry.header.hlc
     signed = voter.sign(statement(LOT, bob.author, b"", 1))
     permit = add(task, PERMITS[1], Permit(1, ((voter.public, signed),)).encode())
     permit = evolve(permit, payload=evolve(permit.payload, ns=NS_WORK))
     claimed = bob.data(permit, Op(OP_CLAIM, 0, task, (), Claim(1, 0)), hlc=stamp + 9)
-    stage.node.receive([stage.root.grant(carl), made, claimed])
+    stage.node.receive([stage.root.grant(carl), entry, claimed])
     replica = stage.node.replica
     held = ExclusiveClaim(LOT, task, 1, bob.author, b"", 1)
     assert replica.store.course(task).claims and replica.store.course(task).holder is None

@@ -36,7 +36,7 @@ class Node:
         assert [self.replica.take(entry) for entry in entries] == ["held"] * len(entries)
         return self.machine.new_entries(entries, None, self.now)
 
-    def take(self, link: int, *entries: Entry, hops: int = 0) -> list[Effect]:
+    def receive_push(self, link: int, *entries: Entry, hops: int = 0) -> list[Effect]:
         """Deliver a push from *link*, making the same calls as the engine."""
         held, shown = [], []
         for entry in entries:
@@ -53,7 +53,7 @@ class Node:
             effects = self.machine.new_entries(new, link, self.now, hops, there)
         return effects + self.machine.pushed(link, hops, [place for _, place in held], shown)
 
-    def tell(self, link: int, message: TreeMessage) -> list[Effect]:
+    def receive(self, link: int, message: TreeMessage) -> list[Effect]:
         return self.machine.handle(link, message, self.now)
 
     def wait(self, ms: int) -> list[Effect]:
@@ -66,12 +66,12 @@ class Node:
         return self.wait(max(due_ms - self.now_ms, 0))
 
 
-def say(link: int, message: Message) -> Send:
+def send_effect(link: int, message: Message) -> Send:
     return Send(link, encode_message(message))
 
 
 def push(link: int, *entries: Entry, hops: int = 0) -> Send:
-    return say(link, Push(tuple(entry.encode() for entry in entries), hops))
+    return send_effect(link, Push(tuple(entry.encode() for entry in entries), hops))
 
 
 def have(author: bytes, seq: int, hops: int = 0, *, number: int = 0, lane: int = 1) -> Have:
@@ -80,17 +80,17 @@ def have(author: bytes, seq: int, hops: int = 0, *, number: int = 0, lane: int =
 
 
 def graft(link: int, author: bytes, after: int, lane: int = 1) -> Send:
-    return say(link, Graft((Missed(author, lane, after),)))
+    return send_effect(link, Graft((Missed(author, lane, after),)))
 
 
-def said(effects: Sequence[Effect]) -> list[tuple[int, Message | Unknown]]:
+def sent_messages(effects: Sequence[Effect]) -> list[tuple[int, Message | Unknown]]:
     sends = [effect for effect in effects if isinstance(effect, Send)]
     assert len(sends) == len(effects)
     return [(e.link, decode_message(e.data, size_max=MESSAGE_BYTES_MAX)) for e in sends]
 
 
-def known_by_push(*links: int) -> tuple[Node, list[Entry]]:
+def node_with_first_entry(*links: int) -> tuple[Node, list[Entry]]:
     """Return a node and five entries of one author; the first was pushed on link 1."""
     node, entries = Node(*links), chain(A, 5)
-    node.take(1, entries[0], hops=2)
+    node.receive_push(1, entries[0], hops=2)
     return node, entries

@@ -5,7 +5,7 @@ from __future__ import annotations
 from mesh.consensus import Effect, Entry, PersistLog, Raft, Saved, Snapshot
 
 
-class Promises:
+class Invariants:
     """Records what all voters have done, and asserts Raft's safety properties."""
 
     def __init__(self) -> None:
@@ -17,7 +17,7 @@ class Promises:
         #: For each persisted (index, term): the entry, and the term of its predecessor.
         self._logs: dict[tuple[int, int], tuple[Entry, int]] = {}
 
-    def stepped(self, key: bytes, raft: Raft) -> None:
+    def check_step(self, key: bytes, raft: Raft) -> None:
         """Check election safety, and leader completeness for a new leader."""
         if not raft.is_leader:
             return
@@ -34,7 +34,7 @@ class Promises:
         is_there = entry.index <= log.snapshot.index or log.term_at(entry.index) == entry.term
         assert is_there, f"the leader of term {raft.term} lacks {entry}"
 
-    def kept(self, saved: Saved, effect: Effect) -> None:
+    def check_persisted(self, saved: Saved, effect: Effect) -> None:
         """Check log matching: equal index and term imply equal entries and predecessors."""
         if not isinstance(effect, PersistLog):
             return
@@ -47,16 +47,16 @@ class Promises:
             known = self._logs.setdefault((entry.index, entry.term), seen)
             assert known == seen, f"two logs differ at or before {entry}"
 
-    def decided(self, entry: Entry, term: int, state: bytes, leading: list[Raft]) -> None:
+    def check_committed(self, entry: Entry, term: int, state: bytes, leading: list[Raft]) -> None:
         """Check state machine safety, and that the leaders of later terms have the entry."""
         known = self.decisions.setdefault(entry.index, entry)
         self._terms[entry.index] = min(term, self._terms.get(entry.index, term))
-        assert known == entry, f"{known} and {entry} are both decided"
+        assert known == entry, f"{known} and {entry} are both committed"
         assert self.states.setdefault(entry.index, state) == state
         for raft in leading:
             if raft.term > term:
                 self._complete(raft, entry)
 
-    def restored(self, snapshot: Snapshot) -> None:
+    def check_restored(self, snapshot: Snapshot) -> None:
         assert self.states[snapshot.index] == snapshot.state
         assert self.decisions[snapshot.index].term == snapshot.term

@@ -29,7 +29,7 @@ from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry
 from capability.permissions import DELEGATE, REVOKE, WRITE
 from tests.capability.story import Log, Mesh, key
 
-__all__ = ["SPECIFICATION", "Twofold", "specification", "twofold"]
+__all__ = ["SPECIFICATION", "DualHistory", "dual_history", "specification"]
 
 SPECIFICATION: Final = (
     Path(__file__).parents[2] / "../shared/oracles/revocation_oracle.py"
@@ -55,7 +55,7 @@ def specification() -> Any:
 
 
 @define
-class Right:
+class GrantPair:
     """A grant's id in the mesh, and its two chains in the specification."""
 
     leaf: bytes
@@ -70,12 +70,12 @@ class Person:
 
     key: bytes
     is_honest: bool
-    rights: list[Right] = field(factory=list)
-    hands: list[Log] = field(factory=list)
+    rights: list[GrantPair] = field(factory=list)
+    writers: list[Log] = field(factory=list)
 
 
 @define
-class Twofold:
+class DualHistory:
     """One history, as entries of a mesh and as those of the specification."""
 
     mesh: Mesh
@@ -85,7 +85,7 @@ class Twofold:
     _first: dict[bytes, Any] = field(factory=dict)
     _last: dict[bytes, Any] = field(factory=dict)
 
-    def counting(self) -> set[bytes]:
+    def valid_ids(self) -> set[bytes]:
         """Return the ids of the entries that the specification considers valid."""
         limit = sys.getrecursionlimit()
         try:
@@ -95,11 +95,11 @@ class Twofold:
             sys.setrecursionlimit(limit)
         return {entry.id for entry in self.entries if self._first[entry.id].id in valid}
 
-    def say(self, entry: Entry, chain: tuple[str, ...], *what: tuple[str, object]) -> list[str]:
+    def record(self, entry: Entry, chain: tuple[str, ...], *what: tuple[str, object]) -> list[str]:
         """Record *entry* as the specification entries (kind, body), and return their ids."""
         header = entry.header
         before = self._last.get(header.prev)
-        made = []
+        created = []
         for at, (kind, body) in enumerate(what):
             seq, prev = (before.seq + 1, before.id) if before is not None else (1, None)
             writer = (header.author, header.lane)
@@ -107,11 +107,11 @@ class Twofold:
             # In both encodings, pins of equal rank are ordered by id.
             before.id = f"{entry.id.hex()} {at}"
             self._first.setdefault(entry.id, before)
-            made.append(before)
+            created.append(before)
         self._last[entry.id] = before
-        self.said += made
+        self.said += created
         self.entries.append(entry)
-        return [each.id for each in made]
+        return [each.id for each in created]
 
     def rows(self, tips: Iterable[Entry]) -> dict[Writer, tuple[int, str]]:
         """Return log heads in the format of the specification's revocations and pins."""
@@ -120,10 +120,10 @@ class Twofold:
 
 
 @define
-class _Teller:
+class _Generator:
     random: Random
     is_calm: bool
-    story: Twofold
+    story: DualHistory
     people: dict[bytes, Person]
     #: Grants, with the ids of their links in the specification.
     granted: list[tuple[Entry, list[str]]] = field(factory=list)
@@ -136,29 +136,29 @@ class _Teller:
         person = self.random.choice(known)
         if self.chance(20):
             person = known[0]
-        if not person.is_honest and len(person.hands) < 3 and self.chance(15):
+        if not person.is_honest and len(person.writers) < 3 and self.chance(15):
             self.twin(person)
-        hand = self.random.choice(person.hands)
+        writer = self.random.choice(person.writers)
         right = self.random.choice(person.rights)
         roll = self.random.randrange(100)
         if roll < 30 and len(right.chain) < _DEPTH_MAX:
-            self.grant(hand, right)
+            self.grant(writer, right)
         elif roll < 44 and self.granted:
-            self.cut(hand, right)
+            self.cut(writer, right)
         elif roll < 54 and right.perms & 4:
             tips = self.tips(right)
-            self.story.say(hand.pin(*tips, leaf=right.leaf), right.chain, self.pinned(tips))
+            self.story.record(writer.pin(*tips, leaf=right.leaf), right.chain, self.pinned(tips))
         elif person is not known[0]:
-            entry = hand.data(str(roll), leaf=right.leaf)
-            self.story.say(entry, right.data_chain, ("D", roll))
+            entry = writer.data(str(roll), leaf=right.leaf)
+            self.story.record(entry, right.data_chain, ("D", roll))
 
     def twin(self, person: Person) -> None:
         """Give a dishonest author two more writers that continue from its current position."""
-        if len(person.hands) == 1:
+        if len(person.writers) == 1:
             # All are created at once, so that the logs fork at a single position.
-            person.hands = [person.hands[0], person.hands[0].twin(), person.hands[0].twin()]
+            person.writers = [person.writers[0], person.writers[0].twin(), person.writers[0].twin()]
 
-    def grant(self, hand: Log, right: Right) -> None:
+    def grant(self, writer: Log, right: GrantPair) -> None:
         """Delegate part of a grant's permissions to a new or existing author."""
         if self.chance(40):
             to = self.random.choice(list(self.people.values()))
@@ -168,44 +168,46 @@ class _Teller:
             to = self.people[name] = Person(name, is_honest, [], [Log(self.story.mesh, name)])
         perms = self.random.choice([1, 3, 7, 5, right.perms]) & right.perms
         ours = sum(bit for theirs, bit in _PERMS.items() if perms & theirs)
-        entry = hand.grant(to.key, perms=ours, entry={"leaf": right.leaf})
+        entry = writer.grant(to.key, perms=ours, entry={"leaf": right.leaf})
         links = [("L", ((to.key, lane), perms)) for lane in (LANE_AUTHORITY, LANE_DATA)]
-        made = self.story.say(entry, right.chain, *links)
-        chains = ((*right.chain, link) for link in made)
-        to.rights.append(Right(entry.id, *chains, perms))
-        self.granted.append((entry, made))
+        created = self.story.record(entry, right.chain, *links)
+        chains = ((*right.chain, link) for link in created)
+        to.rights.append(GrantPair(entry.id, *chains, perms))
+        self.granted.append((entry, created))
 
-    def cut(self, hand: Log, right: Right) -> None:
+    def cut(self, writer: Log, right: GrantPair) -> None:
         """Revoke a random grant, preferring the author's own."""
-        own = [each for each in self.granted if each[0].header.author == hand.author]
+        own = [each for each in self.granted if each[0].header.author == writer.author]
         target, links = self.random.choice(own if own and self.chance(60) else self.granted)
         tips = self.tips(right)
-        entry = hand.cut(target, *tips, leaf=right.leaf)
+        entry = writer.cut(target, *tips, leaf=right.leaf)
         said = [("R", (link, self.story.rows(tips))) for link in links]
-        self.story.say(entry, right.chain, *said, self.pinned(tips))
+        self.story.record(entry, right.chain, *said, self.pinned(tips))
 
     def pinned(self, tips: Iterable[Entry]) -> tuple[str, object]:
         return "P", self.story.rows(tips)
 
-    def tips(self, right: Right) -> list[Entry]:
+    def tips(self, right: GrantPair) -> list[Entry]:
         """Choose log heads to name in a pin or revocation, from one writer of each author."""
         found = []
         for person in self.people.values():
             if not person.is_honest and not right.perms & 4:
                 continue
-            hand = self.random.choice(person.hands)
-            ends = [tip for tip in hand.tips.values() if tip not in {None, self.story.mesh.genesis}]
+            writer = self.random.choice(person.writers)
+            ends = [
+                tip for tip in writer.tips.values() if tip not in {None, self.story.mesh.genesis}
+            ]
             found += [tip for tip in ends if self.chance(95 if self.is_calm else 70)]
         return found
 
 
-def twofold(seed: int, *, steps: int, is_calm: bool) -> Twofold:
+def dual_history(seed: int, *, steps: int, is_calm: bool) -> DualHistory:
     """Generate the history for *seed*. With *is_calm*, most authors and entries are valid."""
     random = Random(seed)
     mesh = Mesh(f"mesh {seed}")
-    story = Twofold(mesh)
-    root = Person(mesh.root.author, True, [Right(b"", (), (), _ALL)], [mesh.root])
-    teller = _Teller(random, is_calm, story, {root.key: root})
+    story = DualHistory(mesh)
+    root = Person(mesh.root.author, True, [GrantPair(b"", (), (), _ALL)], [mesh.root])
+    teller = _Generator(random, is_calm, story, {root.key: root})
     for _ in range(steps):
         teller.step()
     return story

@@ -7,8 +7,8 @@ from random import Random
 
 import pytest
 
-from tests.mesh.consensus.claims import Act, Call, step
-from tests.mesh.consensus.linear import impossible, is_linear, told
+from tests.mesh.consensus.claims import Call, Command, step
+from tests.mesh.consensus.linearizability import describe, is_linearizable, violations
 
 POSSIBLE = {
     "one after the other": ("claim 1 from 0 to 1: 1", "claim 2 from 2 to 3: 1"),
@@ -44,13 +44,13 @@ IMPOSSIBLE = {
 
 @pytest.mark.parametrize("name", POSSIBLE)
 def test_linearizable_history_passes(name: str) -> None:
-    assert is_linear(told(*POSSIBLE[name]))
+    assert is_linearizable(describe(*POSSIBLE[name]))
 
 
 @pytest.mark.parametrize("name", IMPOSSIBLE)
 def test_non_linearizable_history_is_detected(name: str) -> None:
-    calls = told(*IMPOSSIBLE[name])
-    assert impossible(calls) == [calls]
+    calls = describe(*IMPOSSIBLE[name])
+    assert violations(calls) == [calls]
 
 
 def naive(calls: list[Call]) -> bool:
@@ -68,9 +68,9 @@ def explains(order: tuple[Call, ...]) -> bool:
     holder = 0
     for place, call in enumerate(order):
         ends = [later.answered for later in order[place:] if later.answered is not None]
-        if any(call.asked > end for end in ends):
+        if any(call.requested > end for end in ends):
             return False
-        holder, answer = step(holder, call.act)
+        holder, answer = step(holder, call.command)
         if call.answered is not None and answer != call.answer:
             return False
     return True
@@ -84,13 +84,13 @@ def test_the_search_agrees_with_the_definition() -> None:
         for number in range(1, random.randrange(2, 7)):
             kind = random.choice(("claim", "claim", "release", "read"))
             whose = random.randrange(1, 4) if kind == "release" else number
-            call = Call(Act(kind, 0, whose), random.randrange(10))
+            call = Call(Command(kind, 0, whose), random.randrange(10))
             if random.random() < 0.8:
-                call.answered = call.asked + random.randrange(1, 8)
+                call.answered = call.requested + random.randrange(1, 8)
                 yes_or_no = kind == "release"
                 call.answer = random.choice((True, False)) if yes_or_no else random.randrange(4)
             calls.append(call)
         is_possible = naive(calls)
         found[is_possible] += 1
-        assert is_linear(calls) == is_possible, calls
+        assert is_linearizable(calls) == is_possible, calls
     assert min(found.values()) > 100
