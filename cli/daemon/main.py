@@ -251,7 +251,7 @@ async def watch_home(lock: Path, task_status: Any) -> None:
         await trio.sleep(HOME_CHECK_S)
         if await trio.to_thread.run_sync(_file_at, lock) != inode:
             raise Precondition(
-                f"the home {lock.parent} was removed while its node was running",
+                f"the data directory {lock.parent} was removed while its node was running",
                 hint="put it back, or restore a backup, then: mesh up",
             )
 

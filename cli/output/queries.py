@@ -6,16 +6,17 @@ import shlex
 from typing import Any, Final
 
 from cli.output.budgets import usage_line
-from cli.output.render import one_line, or_dash, span, table
+from cli.output.render import one_line, or_dash, span, table, truncate
 from cli.output.worknodes import list_
 
 #: The length of the longest bar, in characters.
 _BAR: Final = 30
-_DUPLICATES_SHOWN: Final = 20
+#: Tasks named in each list of a report.
+_TASKS_SHOWN: Final = 20
 
 
 def report(data: dict[str, Any]) -> str:
-    """Render a bar for each stage, then the finished tasks by author."""
+    """Render a bar for each stage, the totals by author, and the finished and failed tasks."""
     percent = "" if data["percent"] is None else f", {data['percent']} % done"
     tasks = f"{data['tasks']} task{'' if data['tasks'] == 1 else 's'}"
     lines = [
@@ -31,9 +32,12 @@ def report(data: dict[str, Any]) -> str:
     for row in data["by"]:
         who = f"{one_line(row['who'])}{' (agent)' if row['is_agent'] else ''}"
         lines.append(f"  {row['finished']:>6}  {who:<30} {span(row['took_s'])}")
+    lines += _finished(data["last"], data["finished"])
+    # Older nodes do not send this key.
+    lines += _failed(data.get("failed", []), counts.get("failed", 0))
     if data.get("duplicates"):
         lines += ["", f"worked on more than once{when}: {data['duplicates']}"]
-        for row in data["duplicated"][:_DUPLICATES_SHOWN]:
+        for row in data["duplicated"][:_TASKS_SHOWN]:
             lines.append(f"  {row['short']}  {row['why']:<20}  {one_line(row['title'])}")
     if data.get("usage", {}).get("runs"):
         lines += ["", f"usage{when}: {usage_line(data['usage'])}"]
@@ -41,6 +45,29 @@ def report(data: dict[str, Any]) -> str:
         lines += ["", f"estimated {span(data['estimate_s'])}, took {span(data['took_s'])}"]
     lines += [f"{name}: {total:,.2f}" for name, total in data["sums"].items()]
     return "\n".join(lines)
+
+
+def _finished(tasks: list[dict[str, Any]], total: int) -> list[str]:
+    lines = ["", "latest finished:"] if tasks else []
+    for task in tasks[:_TASKS_SHOWN]:
+        took = "" if task["took_s"] is None else span(task["took_s"])
+        landed = f"  (landed on {one_line(task['landed_on'])})" if task.get("landed_on") else ""
+        lines.append(f"  {task['short']}  {took:>7}  {truncate(one_line(task['title']))}{landed}")
+    if total > _TASKS_SHOWN:
+        lines.append(f"  and {total - _TASKS_SHOWN} more: mesh list --stage done")
+    return lines
+
+
+def _failed(tasks: list[dict[str, Any]], total: int) -> list[str]:
+    if not tasks:
+        return []
+    lines = ["", f"failed: {total}; to try again: mesh redrive TASK"]
+    for task in tasks[:_TASKS_SHOWN]:
+        reason = f": {truncate(one_line(task['reason']))}" if task["reason"] else ""
+        lines.append(f"  {task['short']}  {truncate(one_line(task['title']))}{reason}")
+    if total > _TASKS_SHOWN:
+        lines.append(f"  and {total - _TASKS_SHOWN} more: mesh list --stage failed")
+    return lines
 
 
 def view_save(data: dict[str, Any]) -> str:

@@ -93,7 +93,8 @@ class EmbeddedEvents:
 
 def _refuse_to_stop() -> None:
     raise Precondition(
-        "this node is embedded in a program", hint="exit the `open_node` block to stop it"
+        "this node runs inside a Python program, so it cannot be stopped by a command",
+        hint="exit the `open_node` block to stop it",
     )
 
 

@@ -232,7 +232,7 @@ def next_step_hint(status: str, short: str) -> str:
         case "blocked" | "cancelled":
             return f"reopen it: mesh reopen {short}"
         case _:
-            return "mesh ready --explain"
+            return "see what it waits for: mesh ready --explain"
 
 
 def describe_obstacle(replica: Replica, obstacle: Waits) -> str:

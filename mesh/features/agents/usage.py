@@ -192,15 +192,12 @@ def is_counted(replica: Replica, task_id: WorknodeId, run: Run) -> bool:
 
 
 def took_s(replica: Replica, task: WorknodeId) -> int | None:
-    """Return the seconds from the claim to the winning result, or None if there is no result."""
-    course = replica.store.course(task)
-    if course.result is None:
+    """Return the running time of the attempt that completed a task, without review and landing."""
+    result = replica.store.course(task).result
+    if result is None:
         return None
-    author = replica.author_of(course.result.at)
-    claim = course.claims.get((author, course.result.attempt))
-    if claim is None:
-        return None
-    return (milliseconds(course.result.hlc) - milliseconds(claim.hlc) + 500) // 1_000
+    winners = (run for run in runs_of(replica, task) if run.result and run.result.at == result.at)
+    return next((round(run.duration_ms / 1_000) for run in winners), None)
 
 
 @define

@@ -60,7 +60,8 @@ async def set_(context: Context, args: EscalationSetArgs) -> Escalations:
     subtree = resolve(replica, args["on"]) if args["on"] else replica.store.root
     if not args["whom"] or not args["whom"][-1].startswith(PERSON):
         raise UsageError(
-            "the last recipient must be a person", hint="name one as @NAME, such as @anna"
+            "the last contact of an escalation must be a person",
+            hint="name one as @NAME, such as @anna",
         )
     every_s, steps = parse_duration(args["every"]), []
     for number, recipient in enumerate(args["whom"]):
@@ -111,10 +112,13 @@ async def escalate(context: Context, args: EscalateArgs) -> WorknodeSummary:
     replica = context.node.replica
     about = resolve(replica, args["node"])
     if not path_of(replica, about)[1]:
-        raise Precondition("no escalation path is set", hint="mesh escalation set WHOM… @PERSON")
+        raise Precondition(
+            "no contacts are set for escalations",
+            hint="set them: mesh escalation set WHOM… @PERSON",
+        )
     parent, nonce = replica.store.parent(about), os.urandom(NONCE_BYTES)
     if parent is None:
-        raise Precondition("the root cannot be escalated", hint="name a task")
+        raise Precondition("the root item cannot be escalated", hint="name the task that is stuck")
     alert = worknode_id(parent, CLASS_OWN, own_key(replica.author, nonce))
     title = checked_title(args["reason"] or f"Help is needed: {title_of(replica, about)}")
     writes: list[Write] = [
@@ -133,7 +137,8 @@ async def end(context: Context, args: EscalationEndArgs) -> WorknodeSummary:
     alert = resolve(replica, args["alert"])
     if kind_of(replica.store, alert) != KIND:
         raise Precondition(
-            f"{short_id(replica, alert)} is not an escalation", hint="mesh escalation show"
+            f"{short_id(replica, alert)} is not an escalation",
+            hint="list the open escalations: mesh escalation show",
         )
     writes: list[Write] = [SetRegister(alert, NS_WORK, "status", "over")]
     if args["note"]:

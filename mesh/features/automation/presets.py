@@ -17,6 +17,7 @@ _DEBUG_STEPS: Final = (
 
 #: Texts that earlier versions stored in triggers, and their current wording.
 _REWORDED: Final = {
+    "call people": "escalate",
     "Failed for good: {title}": "Failed permanently: {title}",
     (
         "1. `mesh show {id}` says what was tried and how it failed.\n"

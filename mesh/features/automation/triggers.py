@@ -14,7 +14,7 @@ from capability.ops import NS_PLAIN, NS_WORK
 from mesh.core.errors import BackPressure, Precondition, UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.automation.ownership import why_suspended
-from mesh.features.automation.presets import expand_template
+from mesh.features.automation.presets import expand_template, in_current_wording
 from mesh.features.memory.messages import address_of
 from mesh.features.processes.service import supervisor_of
 from mesh.features.query.listing import WorknodeRef, parse_context, reference
@@ -137,6 +137,7 @@ def _is_identical(
     if trigger.program and trigger.owner != replica.author:
         return False
     stored = context.view(node)["fields"] | {"span": trigger.span_s}
+    stored, fields = in_current_wording(stored), in_current_wording(fields)
     return all((stored.get(name) or None) == (value or None) for name, value in fields.items())
 
 
@@ -146,7 +147,7 @@ def _firing_fields(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
     if not kind or not text:
         raise UsageError(
             "the trigger needs a schedule or a condition",
-            hint="mesh trigger add cron '0 9 * * 1-5' --create 'Review the code'",
+            hint="for example: mesh trigger add cron '0 9 * * 1-5' --create 'Review the code'",
         )
     fields: dict[str, Json] = {"type": kind, "span": None, "condition": where}
     if kind == "cron":
@@ -160,7 +161,7 @@ def _firing_fields(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
         fields["span"] = parse_duration(text)
     if args["for"] is not None:
         if kind != "event":
-            raise UsageError(f"--for is for events, not for {kind}")
+            raise UsageError(f"--for applies only to event triggers, not to {kind} triggers")
         fields["span"] = parse_duration(args["for"])
     if fields["condition"]:
         if kind in {"cron", "idle"}:
@@ -168,7 +169,7 @@ def _firing_fields(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
         predicate = Predicate(str(fields["condition"]), parse_context(context))
         for name in set(predicate.unknown) - _DERIVED:
             raise UsageError(
-                f"no kind has a field {name!r:.60}",
+                f"no kind of item has a field {name!r:.60}",
                 hint=f"use a condition such as 'status = failed'; for a custom field: new:{name}",
             )
     return fields
@@ -180,7 +181,9 @@ async def _action(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
     if args["create"]:
         action["create"] = {"title": args["create"], "fields": dict(args["set"])}
     elif args["set"]:
-        raise UsageError("--set applies only to a created item", hint="add --create TITLE")
+        raise UsageError(
+            "--set applies only to the task that a trigger creates", hint="add --create TITLE"
+        )
     if args["notify"]:
         to = [
             recipient if recipient == ASSIGNEES else (await address_of(context, recipient))[0]
@@ -212,7 +215,7 @@ def _program(context: Context, args: TriggerAddArgs) -> dict[str, Json] | None:
 def _name(args: TriggerAddArgs) -> str:
     if args["create"] or args["text"] or args["spawn"]:
         return str(args["create"] or args["text"] or f"start {args['spawn']}")[:200]
-    return f"tell {', '.join(args['notify'])}"[:200] if args["notify"] else "call people"
+    return f"tell {', '.join(args['notify'])}"[:200] if args["notify"] else "escalate"
 
 
 def _dry_run(
@@ -278,7 +281,10 @@ def _resolve(context: Context, name: str) -> WorknodeId:
     replica = context.node.replica
     node = resolve(replica, name)
     if kind_of(replica.store, node) != KIND:
-        raise Precondition(f"{short_id(replica, node)} is not a trigger", hint="mesh trigger list")
+        raise Precondition(
+            f"{short_id(replica, node)} is not a trigger",
+            hint="list the triggers: mesh trigger list",
+        )
     return node
 
 

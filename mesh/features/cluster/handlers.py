@@ -160,7 +160,7 @@ async def forget(context: Context, args: ForgetArgs) -> ForgetResult:
     matches = matches or [peer for peer in known if peer["node_id"].startswith(name.lower())]
     if not matches:
         raise NotFound(
-            f"no peer {name!r:.80}",
+            f"no peer is named {name!r:.80}",
             hint="`mesh peers` lists them; to remove a note, use `mesh archive`",
         )
     if len(matches) > 1:
@@ -168,7 +168,10 @@ async def forget(context: Context, args: ForgetArgs) -> ForgetResult:
         raise Conflict(f"{len(matches)} peers are named {name!r:.80}", hint=f"use its id: {ids}")
     (peer,) = matches
     if peer["state"] == "connected":
-        raise Precondition(f"{name!r:.80} is still connected", hint="stop its node first")
+        raise Precondition(
+            f"{name!r:.80} is still connected",
+            hint="stop it first: run `mesh down` on that machine",
+        )
     key = NodeKey(bytes.fromhex(peer["node_id"]))
     if args["everywhere"]:
         await context.submit([forget_write(context.node.replica, key)])
@@ -233,7 +236,10 @@ async def invite(context: Context, args: InviteArgs) -> InviteResult:
     under = resolve(replica, args["under"]) if args["under"] else replica.store.root
     ttl_ms = parse_duration(args["ttl"]) * 1_000
     if ttl_ms == 0:
-        raise UsageError("ttl is 0, so the ticket would expire immediately")
+        raise UsageError(
+            "ttl is 0, so the ticket would expire immediately",
+            hint="use a longer time, such as --ttl 1h",
+        )
     exp_ms = node.now().wall_ms + ttl_ms
     role = role_of(replica.store, args["role"])
     addresses = () if args["no_address"] else _addresses(context)
@@ -298,13 +304,13 @@ async def _ticket(
 def _addresses(context: Context) -> tuple[tuple[str, int], ...]:
     if not context.is_running:
         raise Precondition(
-            "the node is not running, so it has no address to put in a ticket",
+            "the node is not running, so it has no address to put in an invitation ticket",
             hint="start it (`mesh up`), or issue a ticket without addresses: --no-address",
         )
     advertised = context.node.advertised
     if not advertised:
         raise Precondition(
-            "this node advertises no address to put in a ticket",
+            "this node advertises no address to put in an invitation ticket",
             hint="invite from another member, or use --no-address and have the new node join "
             "with --peer",
         )

@@ -161,8 +161,12 @@ class _Role:
         view = self.view()
         if not view["is_mine"]:
             raise Conflict(
-                f"{view['holder'] or 'no machine'} lands on {self.branch} (epoch {view['epoch']})",
-                hint=f"if that machine is gone: mesh land {self.branch} --via mesh --take-over",
+                f"{view['holder'] or 'no machine'} is in charge of merging into {self.branch} "
+                f"(epoch {view['epoch']}), not this node",
+                hint=(
+                    f"if that machine is gone, replace it: mesh land {self.branch} --via mesh "
+                    "--take-over"
+                ),
             )
         return view
 
@@ -240,7 +244,10 @@ async def reopen(context: Context, args: LandingReopenArgs) -> WorkView:
     attempt = mapping_at(replica, task_id, DELIVERED).get("attempt")
     if landing is None or target is None or not attempt or landing["commit"] != args["commit"]:
         short = short_id(replica, task_id)
-        raise Conflict(f"{short} has not landed as that commit", hint=f"mesh diff {short}")
+        raise Conflict(
+            f"task {short} was not merged as that commit",
+            hint=f"see its merge commit: mesh diff {short}",
+        )
     _Role(context, target["repository"] or "", landing["branch"]).require()
     await context.submit(
         [

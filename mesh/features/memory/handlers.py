@@ -176,7 +176,7 @@ def title_from(text: str) -> str:
     """Return the first non-blank line of *text*. Raises UsageError if there is none."""
     line = next((line.strip() for line in text.splitlines() if line.strip()), "")
     if not line:
-        raise UsageError("the text is empty", hint="pass the text to record")
+        raise UsageError("the note to record is empty", hint="pass the text to record")
     return line if len(line) <= _TITLE_CHARACTERS else line[: _TITLE_CHARACTERS - 1] + "…"
 
 

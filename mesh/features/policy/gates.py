@@ -120,7 +120,8 @@ async def add(context: Context, args: GateAddArgs) -> GateView:
     subtree, name = _subtree(context, args["on"]), args["name"].strip()
     if not name or len(name.encode()) > _NAME_BYTES_MAX:
         raise UsageError(
-            f"invalid gate name {name!r:.80}", hint=f"use 1 to {_NAME_BYTES_MAX} bytes"
+            f"{name!r:.80} is not a valid name for a gate (required check)",
+            hint=f"use 1 to {_NAME_BYTES_MAX} bytes",
         )
     gate = Gate(name, subtree, _rules(args))
     if not needs_of(gate):

@@ -86,8 +86,8 @@ def _check_task(
     if (NS_PLAIN, DELIVERED) in registers and not is_delivery and _is_reviewed(context, task_id):
         short = short_id(context.node.replica, task_id)
         raise Precondition(
-            f"the field {DELIVERED} of {short} is written by `mesh done`",
-            hint=f"deliver the work: mesh done {short}",
+            f"the field {DELIVERED} of task {short} can be written only by `mesh done`",
+            hint=f"submit the work instead: mesh done {short}",
         )
     if is_finished or registers.get(STATUS) == COMPLETED:
         _reject_new_gates(context, task_id, batch)
@@ -108,8 +108,9 @@ def _reject_new_gates(context: Context, task_id: WorknodeId, batch: Sequence[Wri
         if gate not in before and checked_task(replica.store, task_id) is None:
             short = short_id(replica, task_id)
             raise Precondition(
-                f"this change brings {short} under gate {gate.name}, so it cannot also complete it",
-                hint=f"make the change, then claim the task and deliver it: mesh done {short}",
+                f"this change makes the required check (gate) {gate.name} apply to task {short}, "
+                "so it cannot also complete the task",
+                hint=f"make the change alone, then claim the task and submit it: mesh done {short}",
             )
 
 
@@ -132,7 +133,10 @@ def _check_completion(
         delivery = current_delivery(replica, checked)
         is_due = delivery is not None and ATTESTED in delivery.missing
         if is_due and not store.course(checked).is_ended and checked not in ended:
-            raise Precondition(f"{short} was not checked", hint=f"mesh gate check {short}")
+            raise Precondition(
+                f"task {short} has not passed its required checks",
+                hint=f"run them: mesh gate check {short}",
+            )
         return
     if (NS_APPROVAL, OVERRIDE) not in written:
         _check_approved(context, task_id, written)
@@ -140,13 +144,15 @@ def _check_completion(
         return
     if next(plans_over(replica, task_id), None) is not None:
         raise Precondition(
-            f"{short} is under a plan, so its commits must be checked",
+            f"a plan restricts the files that task {short} may change, so its commits must be "
+            "checked",
             hint=f"run `mesh done {short}` in the repository",
         )
     is_holder = course.holder is not None and Caller.of(context).has_made(replica, course.holder)
     if store.worknodes[task_id].is_exclusive and not is_holder:
         raise Precondition(
-            f"{short} is exclusive, so only its holder can complete it", hint=f"mesh done {short}"
+            f"task {short} is exclusive, so only the agent that claimed it can complete it",
+            hint=f"claim and finish it: mesh done {short}",
         )
 
 
@@ -159,15 +165,21 @@ def _check_approved(context: Context, task_id: WorknodeId, written: set[_Registe
     if delivery is None:
         if _is_reviewed(context, task_id):
             raise Precondition(
-                f"{short} is completed only after its review or landing",
-                hint=f"claim it and deliver it with `mesh done {short}`{override}",
+                f"task {short} can be completed only after its work is reviewed or merged",
+                hint=f"claim it and submit the work with `mesh done {short}`{override}",
             )
     elif {
         (NS_APPROVAL, verdict) for verdict in missing_verdicts(context, task_id, delivery)
     } - written:
-        raise Precondition(f"{short} is in review", hint=f"see `mesh review {short}`{override}")
+        raise Precondition(
+            f"{short} is in review",
+            hint=f"approve or reject it with `mesh review {short}`{override}",
+        )
     elif delivery.target and (NS_PLAIN, LANDED) not in written:
-        raise Precondition(f"{short} has not landed yet", hint=f"run `mesh land`{override}")
+        raise Precondition(
+            f"the work of task {short} has not been merged yet",
+            hint=f"merge it with `mesh land`{override}",
+        )
 
 
 def _check_holder(context: Context, task_id: WorknodeId) -> None:
@@ -183,8 +195,11 @@ def _check_holder(context: Context, task_id: WorknodeId) -> None:
     )
     if is_restricted and not permission_filter(context, APPROVE)(task_id):
         raise Conflict(
-            f"{short_id(replica, task_id)} is held by {holder_name(context, holder)}",
-            hint="taking it from its holder needs the permission APPROVE",
+            f"{short_id(replica, task_id)} is claimed by {holder_name(context, holder)}",
+            hint=(
+                "wait for that agent, or ask a member with the permission APPROVE to release the "
+                "task"
+            ),
         )
 
 
@@ -256,7 +271,7 @@ def _exemption(context: Context, target: WorknodeId, escaped: Sequence[str]) -> 
     short, names = short_id(context.node.replica, target), ", ".join(escaped)
     if namespace is None or is_agent(context):
         raise Denied(
-            f"this change would take {short} out from under {names}",
+            f"this change would exempt task {short} from {names}",
             hint="ask a person with the permission APPROVE or PLAN to make it",
         )
     context.warn(f"{short} is no longer under {names}; the audit records this")

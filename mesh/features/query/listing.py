@@ -180,7 +180,7 @@ async def run_query(context: Context, query: Query) -> list[Listed]:
         _refuse_unknown(parsing.registry, query)
         for name in (name for condition in conditions for name in condition.unknown):
             raise UsageError(
-                f"nothing was found, and no kind has a field {name!r:.60}",
+                f"nothing was found, and no kind of item has a field {name!r:.60}",
                 hint=f"for a custom field, use {NEW}{name}",
             )
     if order is None:
@@ -317,7 +317,7 @@ def _conditions(query: Query, parsing: ParseContext) -> list[Predicate]:
     elif query.stage is not None:
         if query.stage not in set(Stage):
             raise UsageError(
-                f"no stage {query.stage!r:.60}", hint=f"use {', '.join([_OPEN, *Stage])}"
+                f"{query.stage!r:.60} is not a task stage", hint=f"use {', '.join([_OPEN, *Stage])}"
             )
         texts.append(f"stage = {query.stage}")
     if query.type is not None:
@@ -365,7 +365,7 @@ def _refuse_unknown(registry: KindRegistry, query: Query) -> None:
         registry.known(kind)
     known = registry.statuses(kind)
     if status is not None and known and not any(choice_of(status, (each,)) for each in known):
-        raise UsageError(f"no status {status!r:.60}", hint=alternatives(status, known))
+        raise UsageError(f"{status!r:.60} is not a known status", hint=alternatives(status, known))
 
 
 def _past(

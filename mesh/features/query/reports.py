@@ -9,9 +9,10 @@ from heapq import heappush, heappushpop
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
 from crdt.classes import define, field
 from mesh.core.errors import UsageError
-from mesh.features.agents.claim_views import actor_name
+from mesh.features.agents.claim_views import actor_name, last_failure
 from mesh.features.agents.usage import Usage, UsageSum
 from mesh.features.index.items import FINISHED_STAGES, Completion, State
 from mesh.features.index.service import Index, current_index
@@ -21,11 +22,14 @@ from mesh.operations.args import ReportArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.replica.replica import Replica
 from mesh.worknode.dates import WEEKDAYS, parse_instant
+from mesh.worknode.delivery import LANDED
 from mesh.worknode.duplicates import Duplication
+from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
-from mesh.worknode.text import iso, parse_duration
+from mesh.worknode.text import iso, parse_duration, to_json
 
 #: A report counts all finished tasks but lists only the latest, to stay readable.
 NAMED_MAX: Final = 1_000
@@ -49,6 +53,14 @@ class FinishedTask(WorknodeRef):
     is_agent: bool
     at: str
     took_s: int | None
+    #: The branch into which its work was merged, if it was.
+    landed_on: str | None
+
+
+class FailedTask(WorknodeRef):
+    """A task in the stage `failed` now, whatever the period, and why its last attempt failed."""
+
+    reason: str | None
 
 
 class DuplicatedTask(WorknodeRef):
@@ -85,6 +97,7 @@ class Report(TypedDict):
     sums: dict[str, float]
     usage: Usage
     last: list[FinishedTask]
+    failed: list[FailedTask]
 
 
 @define
@@ -102,6 +115,7 @@ class _Totals:
     duplicates: int = 0
     duplicated: list[DuplicatedTask] = field(factory=list)
     finished: int = 0
+    failed: list[FailedTask] = field(factory=list)
     #: A heap of the latest completions: the time, the negated count, the task and its completion.
     latest: list[tuple[int, int, WorknodeId, Completion]] = field(factory=list)
     by: dict[tuple[str, bool], Contribution] = field(factory=dict)
@@ -117,7 +131,11 @@ class _Totals:
             return
         node = self.context.node
         self.statuses[facts.status] += 1
-        self.stages[FINISHED_STAGES.get(state) or node.tasks.stage(item, node.now().wall_ms)] += 1
+        stage = FINISHED_STAGES.get(state) or node.tasks.stage(item, node.now().wall_ms)
+        self.stages[stage] += 1
+        if stage == Stage.FAILED and len(self.failed) < NAMED_MAX:
+            reason = last_failure(node.replica, item)
+            self.failed.append({**reference(node.replica, item), "reason": reason})
         for run in facts.runs:
             if run.is_counted and self.since_ms <= run.at_ms <= self.until_ms:
                 self.usage.add(run.used)
@@ -171,7 +189,14 @@ async def report(context: Context, args: ReportArgs) -> Report:
     for at_ms, _, task, done in sorted(totals.latest, reverse=True):
         name, item = totals.name(done), reference(node.replica, task)
         last.append(
-            {**item, "by": name, "is_agent": done.is_agent, "at": iso(at_ms), "took_s": done.took_s}
+            {
+                **item,
+                "by": name,
+                "is_agent": done.is_agent,
+                "at": iso(at_ms),
+                "took_s": done.took_s,
+                "landed_on": _landed_on(node.replica, task),
+            }
         )
         await turns.next()
     await node.settled()
@@ -193,7 +218,14 @@ async def report(context: Context, args: ReportArgs) -> Report:
         "sums": dict(totals.sums),
         "usage": totals.usage.total(),
         "last": last,
+        "failed": totals.failed,
     }
+
+
+def _landed_on(replica: Replica, task: WorknodeId) -> str | None:
+    landing = to_json(read_fields(replica, task).register(NS_PLAIN, LANDED))
+    branch = landing.get("branch") if isinstance(landing, dict) else None
+    return branch if isinstance(branch, str) else None
 
 
 def _weekday(word: str) -> int | None:

@@ -57,7 +57,8 @@ async def assign(context: Context, args: AssignArgs) -> WorknodeSummary:
         matches = [name for name in assignees if searchable(name) == searchable(assignee)]
         if not matches:
             raise Precondition(
-                f"it is not assigned to {assignee!r:.80}", hint="`mesh show` lists its assignees"
+                f"the task is not assigned to {assignee!r:.80}",
+                hint="`mesh show` lists its assignees",
             )
         await update_sets(context, task_id, remove=tuple(("assignees", name) for name in matches))
     else:
@@ -71,7 +72,10 @@ async def handoff(context: Context, args: HandoffArgs) -> WorkView:
     task_id = resolve(replica, args["node"])
     holder = replica.store.course(task_id).holder
     if holder is not None and not Caller.of(context).has_made(replica, holder):
-        raise Conflict(f"{short_id(replica, task_id)} is held by another agent", hint="mesh agents")
+        raise Conflict(
+            f"{short_id(replica, task_id)} is claimed by another agent",
+            hint="see who is working on what: mesh agents",
+        )
     short, note = short_id(replica, task_id), args["note"] or ""
     text = f"{short} is yours to take: {context.view(task_id)['title']}\nmesh claim {short}\n{note}"
     await tell(context, {"to": args["to"], "text": text.strip()})
@@ -102,7 +106,8 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
             requeued.append((task_id, has_expired, row.since_ms))
     if not requeued and (row := backlog.row(root)) and row.is_task:
         raise Precondition(
-            f"{short_id(replica, root)} has neither failed nor expired", hint="mesh ready --explain"
+            f"{short_id(replica, root)} has neither failed nor expired, so it cannot be requeued",
+            hint="see why tasks are not ready: mesh ready --explain",
         )
     for task_id, has_expired, since_ms in requeued:
         # The swarm's default counts from the creation, so the task needs a later time of its own.
@@ -120,7 +125,9 @@ async def wait(context: Context, args: WaitArgs) -> WaitResult:
     wanted = _parse_status(context, worknode_id, args["for"])
     reached = _has_reached(context, worknode_id, wanted)
     if not reached and not context.is_running:
-        raise Precondition("the node is not running, so the status cannot change", hint="mesh up")
+        raise Precondition(
+            "the node is not running, so the status cannot change", hint="start it: mesh up"
+        )
     with trio.move_on_after(args["seconds"]), closing(context.node.subscribe(None)) as events:
         while not reached:
             with trio.move_on_after(_POLL_S):
@@ -135,7 +142,7 @@ def _parse_status(context: Context, worknode_id: WorknodeId, word: str) -> str:
     statuses = KindRegistry.from_store(store).statuses(kind_of(store, worknode_id))
     status = choice_of(word, statuses) if statuses else word
     if status is None:
-        raise UsageError(f"no status {word!r:.60}", hint=alternatives(word, statuses))
+        raise UsageError(f"{word!r:.60} is not a known status", hint=alternatives(word, statuses))
     return status
 
 
@@ -157,6 +164,7 @@ def _has_reached(context: Context, worknode_id: WorknodeId, wanted: str) -> bool
         status = describe_obstacle(replica, waits).removeprefix("is ")
     if status in _ENDS:
         raise Precondition(
-            f"{short_id(replica, worknode_id)} is {status}", hint="`mesh show` has the details"
+            f"{short_id(replica, worknode_id)} has ended with the status {status}",
+            hint="`mesh show` has the details",
         )
     return False

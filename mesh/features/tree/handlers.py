@@ -43,6 +43,7 @@ from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
+from mesh.worknode.store import Store
 from mesh.worknode.text import id_text, node_of
 from mesh.worknode.text_versions import VERSION_CELLS
 from mesh.worknode.view import WorknodeSummary, kind_of
@@ -69,6 +70,8 @@ class TaskDetails(WorkView, Levels, Costs, TaskHistory):
     waits_for: list[str]
     needed_by: list[str]
     decided_by: list[str] | None
+    #: The children that listings show: neither results nor attached files.
+    subitems: int
     took_s: int | None
     expected_s: int | None
 
@@ -136,7 +139,7 @@ def reject_dependency_cycles(
         if path:
             names = " → ".join(short_id(replica, worknode_id) for worknode_id in path)
             raise Precondition(
-                f"it would wait for itself: {names} waits for it",
+                f"the task would wait for itself: {names} waits for it",
                 hint="remove one of these dependencies first: mesh dep remove",
             )
 
@@ -161,6 +164,7 @@ async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetail
         "waits_for": [] if waits is None else [id_text(other) for other in waits.on],
         "needed_by": [id_text(other) for other in context.node.tasks.needed_by(worknode_id)],
         "decided_by": voter_names(context, worknode_id),
+        "subitems": _count_subitems(replica.store, worknode_id),
         "took_s": took,
         "expected_s": expected_s(replica, worknode_id) if took is None else None,
         **levels,
@@ -168,6 +172,11 @@ async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetail
         **history,
     }
     return task
+
+
+def _count_subitems(store: Store, task: WorknodeId) -> int:
+    kinds = (kind_of(store, child) for child in store.tree.family(task) if store.exists(child))
+    return sum(kind not in {"artefact", "result"} for kind in kinds)
 
 
 async def update(context: Context, args: UpdateArgs | EditArgs) -> WorknodeSummary:
@@ -236,7 +245,7 @@ def _warn_if_ineffective(context: Context, task_id: WorknodeId, writes: Sequence
         for write in writes
     )
     if delays and (course.holder is not None or course.is_ended):
-        context.warn(f"{short} is already {course.status}, so this does not hold it back")
+        context.warn(f"{short} is already {course.status}, so this dependency does not delay it")
 
 
 async def update_sets(
@@ -275,8 +284,8 @@ def _move_writes(context: Context, worknode_id: WorknodeId, under: str) -> list[
     _reject_root(replica, worknode_id, "moved")
     if worknode_id == parent or worknode_id in above(replica.store, parent):
         raise Precondition(
-            f"{short_id(replica, parent)} is below {short_id(replica, worknode_id)}: "
-            "the move would make a circle",
+            f"{short_id(replica, parent)} is below {short_id(replica, worknode_id)}: the move "
+            "would create a cycle",
             hint="choose a parent outside the subtree that you move",
         )
     return [] if replica.store.parent(worknode_id) == parent else [Move(worknode_id, parent)]
@@ -293,4 +302,4 @@ async def archive(context: Context, args: ArchiveArgs | DeleteArgs) -> WorknodeS
 
 def _reject_root(replica: Replica, worknode_id: WorknodeId, action: str) -> None:
     if worknode_id == replica.store.root:
-        raise Precondition(f"the root cannot be {action}", hint="name a Worknode below it")
+        raise Precondition(f"the root item cannot be {action}", hint="name an item below the root")

@@ -36,8 +36,9 @@ async def redact(context: Context, args: RedactArgs) -> Redaction:
     secret = (args["secret"] or "").strip()
     if len(secret) < SECRET_CHARS_MIN:
         raise UsageError(
-            f"the secret has {len(secret)} characters; at least {SECRET_CHARS_MIN} are needed",
-            hint="include the text around it; pass it on standard input with --file -",
+            f"the secret to hide has only {len(secret)} characters; at least {SECRET_CHARS_MIN} "
+            "are needed",
+            hint="include some of the text around it, and pass it on standard input with --file -",
         )
     # A LOCAL write is in no entry until it is sealed.
     await context.node.seal()

@@ -18,7 +18,8 @@ _REPORT: Final = Operation(
     effect="read",
     help="Summarize the work in a subtree and who did it.",
     answer="`of, since, until, tasks, percent, by_status, finished, by, estimate_s, took_s, sums, "
-    "usage, last`; `by` is a list of `who, is_agent, finished, took_s`",
+    "usage, last, failed`; `by` is a list of `who, is_agent, finished, took_s`; the tasks in "
+    "`last` have `by, at, took_s, landed_on`, and those in `failed` a `reason`",
     errors=((3, "no such item"),),
     may="read",
 )

@@ -49,6 +49,9 @@ def test_a_task_is_done_only_when_it_has_landed(worker: Workers, origin: Path) -
     assert shown["landed"]["commit"] == sh(origin, "git rev-parse main")
     commits = worker_a.client.show(second)["fields"]["commits"]
     assert commits == [f"{shown['landed']['commit'][:12]} landed on main"]
+    assert [task["landed_on"] for task in worker_a.client.call("report", {})["last"]] == [
+        "main"
+    ] * 2
 
 
 def test_a_conflict_goes_back_to_an_agent(worker: Workers, origin: Path, nodes: Nodes) -> None:

@@ -95,6 +95,14 @@ async def test_every_template_is_usable(tmp_path: Path, name: str) -> None:
         assert len(created) == len(await mesh.do("trigger_list")) > 0
 
 
+async def test_a_template_with_its_earlier_wording_is_not_added_again(tmp_path: Path) -> None:
+    async with single_node(tmp_path) as mesh:
+        when, text = "kind in (task, subtask) and status = failed", "Failed for good: {title}"
+        await mesh.do("trigger_add", type="event", when=when, escalate=True, text=text)
+        added: Any = await mesh.do("trigger_add", template="stuck")
+        assert [trigger["existed"] for trigger in added] == [True, False, False]
+
+
 async def test_explicit_options_override_the_template(tmp_path: Path) -> None:
     async with single_node(tmp_path) as mesh:
         (created,) = await mesh.do("trigger_add", template="review", when="0 7 * * *", zone="UTC")

@@ -227,7 +227,7 @@ async def test_trigger_actions_can_be_previewed(tmp_path: Path, clock: Clock) ->
         ({"type": "cron", "when": "@daily", "create": "x", "set": [["due", "soonish"]]}, "due"),
         ({"type": "cron", "when": "@daily", "create": "x", "where": "due"}, "takes no condition"),
         ({"type": "event", "when": "sttus = failed", "create": "x"}, "no field"),
-        ({"type": "event", "when": "wobble > 3", "create": "x"}, "no kind has a field"),
+        ({"type": "event", "when": "wobble > 3", "create": "x"}, "no kind of item has a field"),
         ({"type": "idle", "when": "long", "create": "x"}, "not a duration"),
         ({"type": "idle", "when": "4h", "notify": ["nobody"]}, "no recipient is named"),
     ],

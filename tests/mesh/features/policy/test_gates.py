@@ -115,7 +115,7 @@ async def test_check_completes_only_when_something_was_checked(tmp_path: Path) -
         check = (await mesh.do("done", node=task))["checked_by"]["id"]
         await mesh.do("claim", "bob", node=check)
         assert "mesh gate check" in (await mesh.do("show", node=check))["fields"]["description"]
-        with pytest.raises(Precondition, match="was not checked"):
+        with pytest.raises(Precondition, match="has not passed"):
             await mesh.do("done", "bob", node=check)
         await mesh.do("gate_verdict", "bob", node=check, findings=["f"])
         assert (await mesh.do("done", "bob", node=check))["status"] == "completed"

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from cli.output import queries, worknodes
 from mesh.core.errors import Conflict, Unavailable, UsageError
 from mesh.features.query.reports import begin_of
 from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
@@ -42,6 +43,32 @@ async def test_list_filters_and_sorts(tmp_path: Path) -> None:
         assert set(result) == {"id", "short", "title", "priority"}
         with pytest.raises(UsageError, match="has a field 'lable'"):
             await titles(where="lable = x")
+
+
+async def test_a_report_names_finished_and_failed_tasks(tmp_path: Path) -> None:
+    async with single_node(tmp_path) as mesh:
+        broken, good = await mesh.new("broken", set={"max_retries": 0}), await mesh.new("good")
+        await mesh.do("claim", "bot", node=broken)
+        await mesh.do("fail", "bot", node=broken, reason="no ink\nat all")
+        await mesh.do("done", "bot", node=good)
+        lines = queries.report(await mesh.do("report")).splitlines()
+        assert lines[lines.index("latest finished:") + 1].split()[::2] == [good[:8], "good"]
+        assert f"  {broken[:8]}  broken: no ink at all" in lines
+
+
+async def test_show_and_report_give_the_running_time_of_a_reviewed_task(tmp_path: Path) -> None:
+    async with single_node(tmp_path) as mesh:
+        await mesh.do("gate_add", name="read", human=True)
+        task = await mesh.new("slow")
+        await mesh.do("claim", "bot", node=task)
+        await mesh.do("usage_record", "bot", node=task, seconds=90)
+        await mesh.do("done", "bot", node=task, result="First line\nSecond line")
+        await mesh.do("review", node=task, approve=True, person=True)
+        shown, report = await mesh.do("show", node=task), await mesh.do("report")
+        assert shown["took_s"] == shown["usage"]["seconds"] == report["last"][0]["took_s"] == 90
+        text = worknodes.show(shown)
+        assert shown["children"] == 1 and "  children  0" in text, "the result is not a subtask"
+        assert "  result    First line … (full text: mesh show " in text
 
 
 async def test_a_report_agrees_with_sql(tmp_path: Path) -> None:

@@ -102,7 +102,7 @@ async def test_a_coordinator_takes_a_task_from_its_holder(tmp_path: Path) -> Non
         with pytest.raises(Conflict):
             await mesh.do("release", node=task)
         assert (await mesh.do("release", node=task, force=True))["status"] == "pending"
-        with pytest.raises(Conflict, match="over"):
+        with pytest.raises(Conflict, match="has ended"):
             await mesh.do("renew", "b", node=task)
 
 
@@ -143,9 +143,9 @@ async def test_waiting_caller_gets_an_immediate_answer_or_reason(tmp_path: Path)
             nursery.start_soon(lambda: mesh.do("done", node=first))
             result = await mesh.do("wait", "b", node=second, seconds=20, **{"for": "ready"})
         assert result["reached"]
-        with pytest.raises(Precondition, match="is completed"):
+        with pytest.raises(Precondition, match="status completed"):
             await mesh.do("wait", node=first, **{"for": "cancelled"})
-        with pytest.raises(UsageError, match="no status"):
+        with pytest.raises(UsageError, match="not a known status"):
             await mesh.do("wait", node=first, **{"for": "compleatly"})
 
 
