@@ -211,7 +211,7 @@ def test_closed_by_us_and_cut_off_before_the_answer_was_truncated() -> None:
     left, right = open_pair()
     right.send(b"lost on the way")
     left.close("bye")
-    with pytest.raises(FrameError, match="truncated"):
+    with pytest.raises(FrameError, match="was cut off"):
         left.end_of_stream()
 
 
@@ -281,9 +281,9 @@ def test_ping_token_of_the_wrong_size_fails_an_assertion() -> None:
 
 def test_stream_that_ends_without_close_was_truncated() -> None:
     left, _ = open_pair()
-    with pytest.raises(FrameError, match="truncated"):
+    with pytest.raises(FrameError, match="was cut off"):
         left.end_of_stream()
-    with pytest.raises(HandshakeFailed, match="ended within"):
+    with pytest.raises(HandshakeFailed, match="closed during the handshake"):
         make_responder().end_of_stream()
 
 

@@ -77,17 +77,17 @@ def case(code: GoodbyeCode, text: str) -> Callable[[Case], Case]:
     return note
 
 
-@case(GoodbyeCode.VERSION, "you speak 2 to 3: upgrade the older one")
+@case(GoodbyeCode.VERSION, "yours supports 2 to 3: upgrade the older one")
 def a_later_version(world: World, caller: Caller, ticket: Ticket) -> Hello:
     return caller.hello(proto_min=2, proto_max=3)
 
 
-@case(GoodbyeCode.VERSION, "you speak 0 to 0")
+@case(GoodbyeCode.VERSION, "yours supports 0 to 0")
 def an_earlier_version(world: World, caller: Caller, ticket: Ticket) -> Hello:
     return caller.hello(proto_min=0, proto_max=0)
 
 
-@case(GoodbyeCode.NOT_A_MEMBER, "you show no grant")
+@case(GoodbyeCode.NOT_A_MEMBER, "you presented no grant")
 def no_chain(world: World, caller: Caller, ticket: Ticket) -> Hello:
     return caller.hello()
 
@@ -97,7 +97,7 @@ def a_chain_of_another_mesh(world: World, caller: Caller, ticket: Ticket) -> Hel
     return caller.hello(Join((new_mesh("other").genesis.encode(),), b""))
 
 
-@case(GoodbyeCode.NOT_A_MEMBER, "not for the key that you hold")
+@case(GoodbyeCode.NOT_A_MEMBER, "issued for another key")
 def the_genesis_alone(world: World, caller: Caller, ticket: Ticket) -> Hello:
     return caller.hello(Join(ticket.chain[:1], b""))
 
@@ -108,7 +108,7 @@ def a_chain_with_a_gap(world: World, caller: Caller, ticket: Ticket) -> Hello:
     return caller.hello(Join(chain, caller.proof(ticket.signer())))
 
 
-@case(GoodbyeCode.NOT_A_MEMBER, "not for the key that you hold")
+@case(GoodbyeCode.NOT_A_MEMBER, "issued for another key")
 def somebody_elses_chain(world: World, caller: Caller, ticket: Ticket) -> Hello:
     chain = world.hosts["bob"].engine.replica.own_chain()
     return caller.hello(Join(chain, caller.proof(ticket.signer())))
@@ -142,7 +142,7 @@ def a_use_that_is_stamped_too_late(world: World, caller: Caller, ticket: Ticket)
     return caller.hello(join_of(caller, ticket, made))
 
 
-@case(GoodbyeCode.NOT_A_MEMBER, "not allow to read")
+@case(GoodbyeCode.NOT_A_MEMBER, "does not allow reading")
 def a_grant_without_read(world: World, caller: Caller, ticket: Ticket) -> Hello:
     blind = grant_of(world, ticket, perms=permissions.WRITE)
     return caller.hello(join_of(caller, ticket, blind))
@@ -154,14 +154,14 @@ def a_grant_that_has_expired(world: World, caller: Caller, ticket: Ticket) -> He
     return caller.hello(join_of(caller, ticket, grant_of(world, ticket, exp_ms=past)))
 
 
-@case(GoodbyeCode.NOT_A_MEMBER, "not in order")
+@case(GoodbyeCode.NOT_A_MEMBER, "grant chain is malformed")
 def a_chain_with_a_flipped_bit(world: World, caller: Caller, ticket: Ticket) -> Hello:
     chain = list(join_of(caller, ticket, grant_of(world, ticket)).chain)
     chain[1] = chain[1][:-1] + bytes([chain[1][-1] ^ 1])
     return caller.hello(Join(tuple(chain), caller.proof(ticket.signer())))
 
 
-@case(GoodbyeCode.NOT_A_MEMBER, "not in order")
+@case(GoodbyeCode.NOT_A_MEMBER, "grant chain is malformed")
 def a_chain_of_noise(world: World, caller: Caller, ticket: Ticket) -> Hello:
     return caller.hello(Join((b"\x93\x01\x02\x03", b""), b""))
 
@@ -183,7 +183,7 @@ def a_proof_over_another_handshake(world: World, caller: Caller, ticket: Ticket)
     return caller.hello(Join(chain, caller.proof(ticket.signer(), handshake_hash=bytes(32))))
 
 
-@case(GoodbyeCode.PROTOCOL_VIOLATION, "is not its own")
+@case(GoodbyeCode.PROTOCOL_VIOLATION, "was not signed by this node")
 def a_head_that_this_node_did_not_sign(world: World, caller: Caller, ticket: Ticket) -> Hello:
     forged = world.mesh.genesis.signed_header
     forged = evolve(forged, signature=bytes(64))
