@@ -25,6 +25,7 @@ from capability.ids import TRASH, NodeKey, WorknodeId
 from crdt.cells import dot_entry
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
+from mesh.worknode.finished_tasks import BLOCKS, DEPENDS_ON
 from mesh.worknode.gates import checked_task
 from mesh.worknode.names import above
 from mesh.worknode.obstacles import (
@@ -385,8 +386,8 @@ class Backlog:
     def needed_by(self, node: WorknodeId) -> list[WorknodeId]:
         """Return the direct dependants of *node*."""
         self.refresh()
-        row = self._rows.get(node)
-        return sorted({*self._waiting.get(node, ()), *(row.blocks if row else ())})
+        row, evicted = self.row(node), self.store.worknodes.finished.naming(node, DEPENDS_ON)
+        return sorted({*self._waiting.get(node, ()), *evicted, *(row.blocks if row else ())})
 
     def way(self, node: WorknodeId, end: WorknodeId) -> tuple[WorknodeId, ...]:
         """
@@ -636,8 +637,8 @@ class Backlog:
     def needs(self, node: WorknodeId) -> frozenset[WorknodeId]:
         """Return all direct dependencies of *node*, including finished and waived ones."""
         self.refresh()
-        row = self._rows.get(node)
-        return (row.needs if row else frozenset()) | self._blockers.get(node, frozenset())
+        row, evicted = self.row(node), self.store.worknodes.finished.naming(node, BLOCKS)
+        return frozenset((*(row.needs if row else ()), *self._blockers.get(node, ()), *evicted))
 
     def _open_below(self, node: WorknodeId) -> tuple[WorknodeId, ...]:
         below = self._tasks_below.get(node)

@@ -1,13 +1,14 @@
 """
 Finished tasks whose records have been evicted from memory to the page store.
 
-What remains in memory is an index from id to page, at 20 bytes per task. A task that changes again
-is removed from the index and becomes an ordinary record; its old copy stays unused in the page.
+What remains in memory is an index from id to page, at 20 bytes per task, and the reverse edges of
+their dependencies. A task that changes again is removed from the index and becomes an ordinary
+record; its old copy stays unused in the page.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from operator import index
 from typing import Any, Final
 
@@ -26,6 +27,9 @@ _CACHED_PAGES_MAX: Final = 64
 #: An index row is a task's id followed by its page number.
 _NUMBER_BYTES: Final = 4
 _ROW_BYTES: Final = WORKNODE_BYTES + _NUMBER_BYTES
+#: The two fields by which a task can name another.
+DEPENDS_ON: Final = b"d"
+BLOCKS: Final = b"b"
 
 
 @define(eq=False)
@@ -39,6 +43,8 @@ class FinishedTasks:
     _buckets: dict[int, bytes] = field(factory=dict, repr=False)
     #: For each page, in the order of eviction: the timestamp of its most recently changed record.
     _latest: dict[int, int] = field(factory=dict, repr=False)
+    #: By field and target: index rows of the tasks that named the target when they were evicted.
+    _links: dict[bytes, bytes] = field(factory=dict, repr=False)
     _count: int = 0
     _cache: dict[int, Page] = field(factory=dict, repr=False)
 
@@ -104,6 +110,23 @@ class FinishedTasks:
             self.hash_sum += int.from_bytes(leaves[node], "big")
         self._count += len(rows)
 
+    def link(self, task: WorknodeId, by_field: bytes, targets: Iterable[WorknodeId]) -> None:
+        """Record that an evicted task names *targets* in `DEPENDS_ON` or `BLOCKS`."""
+        for target in targets:
+            key = by_field + target
+            self._links[key] = self._links.get(key, b"") + self._row(task)
+
+    def naming(self, target: WorknodeId, by_field: bytes) -> list[WorknodeId]:
+        """Return the evicted tasks that name *target* in `DEPENDS_ON` or `BLOCKS`."""
+        joined = self._links.get(by_field + target, b"")
+        rows = (joined[start : start + _ROW_BYTES] for start in range(0, len(joined), _ROW_BYTES))
+        # A task that has changed since is no longer in the same page.
+        return [task for row in rows if row == self._row(task := WorknodeId(row[:WORKNODE_BYTES]))]
+
+    def _row(self, task: WorknodeId) -> bytes:
+        number = self.page_number(task)
+        return b"" if number is None else task + number.to_bytes(_NUMBER_BYTES, "big")
+
     def discard(self, node: WorknodeId) -> None:
         """Remove a task from the index, if it is there."""
         leaf = self.leaf(node)
@@ -116,15 +139,18 @@ class FinishedTasks:
 
     def dump(self) -> Value:
         """Return the index, for a snapshot."""
-        return hex(self.hash_sum), tuple(self._buckets.items()), tuple(self._latest.items())
+        links = tuple(self._links), tuple(self._links.values())
+        return hex(self.hash_sum), tuple(self._buckets.items()), tuple(self._latest.items()), links
 
     def restore(self, dumped: Any) -> None:
         """Load the result of `dump`. Raises TypeError or ValueError if it is malformed."""
-        hash_sum, buckets, latest = dumped
+        hash_sum, buckets, latest, links = dumped
+        self._links = dict(zip(*links, strict=True))
         self.hash_sum = int(hash_sum, 16)
         self._buckets = {index(bucket): rows for bucket, rows in buckets}
         self._latest = {index(number): index(hlc) for number, hlc in latest}
-        if any(type(rows) is not bytes or len(rows) % _ROW_BYTES for _, rows in buckets):
+        joined = (*self._buckets.values(), *self._links.values())
+        if any(type(rows) is not bytes or len(rows) % _ROW_BYTES for rows in joined):
             raise ValueError("the index of finished tasks has a partial row")
         self._count = sum(map(len, self._buckets.values())) // _ROW_BYTES
 

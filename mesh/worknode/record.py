@@ -34,8 +34,8 @@ _CREATED: Final = 1
 _CLAIMED: Final = 4
 #: The task is finished and affects no other. A finished record does not always have this flag.
 _OVER: Final = 8
-
-
+#: Like `_OVER`, but the task has dependencies, which indexes must know until it is evicted.
+_OVER_LINKED: Final = 16
 #: The flags reported for a finished task that is on disk; it may not have been claimed.
 EVICTED_MARK: Final = _CREATED | _CLAIMED | _OVER
 
@@ -50,9 +50,10 @@ CLAIMABLE: Final = frozenset({"task", "subtask"})
 #: Statuses in which a task no longer blocks its dependants.
 CLOSED: Final = frozenset({COMPLETED, "cancelled"})
 _STATUS: Final[CellKey] = (NS_WORK, "status", REGISTER)
-#: Fields that affect other tasks: the limit of concurrent claims, and dependencies.
-_AFFECTS_OTHERS: Final[frozenset[CellKey]] = frozenset(
-    {(NS_PLAIN, "agents_max", REGISTER), (NS_PLAIN, "depends_on", SET), (NS_PLAIN, "blocks", SET)}
+#: The limit of concurrent claims below a task, which applies even after the task has finished.
+_AGENTS_MAX: Final[CellKey] = (NS_PLAIN, "agents_max", REGISTER)
+_LINKS: Final[frozenset[CellKey]] = frozenset(
+    {(NS_PLAIN, "depends_on", SET), (NS_PLAIN, "blocks", SET)}
 )
 
 
@@ -162,13 +163,20 @@ def pack_record(record: Worknode, order: EntryOrder | None = None) -> bytes:
 def _marks(record: Worknode, order: EntryOrder | None) -> int:
     has_claims = any(step.code == OP_CLAIM for step in record.steps)
     marks = _CREATED * bool(record.creates) | _CLAIMED * has_claims
-    return marks | _OVER if order is not None and is_finished(record, order) else marks
+    if order is None or not is_finished(record, order):
+        return marks
+    return marks | (_OVER_LINKED if has_links(record) else _OVER)
+
+
+def has_links(record: Worknode) -> bool:
+    """Return whether a record names dependencies or dependants, or once did."""
+    return not _LINKS.isdisjoint(record.cells)
 
 
 def is_finished(record: Worknode, order: EntryOrder) -> bool:
-    """Return whether a task is completed or cancelled, and affects no other task."""
+    """Return whether a task is completed or cancelled, and nothing else depends on its state."""
     # Most open tasks have no steps. An exclusive task's state can change without one.
-    if not record.steps or record.is_exclusive or not _AFFECTS_OTHERS.isdisjoint(record.cells):
+    if not record.steps or record.is_exclusive or _AGENTS_MAX in record.cells:
         return False
     if any(one.kind not in CLAIMABLE for one in record.creates.values()):
         return False
@@ -179,17 +187,14 @@ def is_finished(record: Worknode, order: EntryOrder) -> bool:
 
 def marked(packed: bytes, record: Worknode, order: EntryOrder) -> bytes:
     """Return a packed record, with its flag set if the task is finished."""
-    return packed if packed[0] & _OVER or not is_finished(record, order) else _as_over(packed)
-
-
-def _as_over(packed: bytes) -> bytes:
-    return bytes((packed[0] | _OVER,)) + packed[1:]
+    marks = _marks(record, order)
+    return packed if packed[0] == marks else bytes((marks,)) + packed[1:]
 
 
 def is_marked_rightly(packed: bytes, record: Worknode, order: EntryOrder) -> bool:
     """Return whether the flags of *packed* are true of the record."""
     marks = _marks(record, order)
-    return packed[0] in {marks, marks & ~_OVER}
+    return packed[0] in {marks, marks & ~(_OVER | _OVER_LINKED)}
 
 
 def _cell(cell: Cell) -> tuple[Value, ...]:
@@ -255,7 +260,7 @@ def is_over(mark: int) -> bool:
 
 def is_evictable(mark: int) -> bool:
     """Return whether a packed record may be evicted from memory."""
-    return is_created(mark) and is_over(mark)
+    return is_created(mark) and bool(mark & (_OVER | _OVER_LINKED))
 
 
 def is_claimed(mark: int) -> bool:

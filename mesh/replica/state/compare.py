@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 from copy import deepcopy
+from functools import cache
 from typing import Final
 
 from capability.frontier import row_of
 from capability.ids import WorknodeId
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.paged_index import Contents
+from mesh.worknode.finished_tasks import BLOCKS, DEPENDS_ON
 from mesh.worknode.record import (
     Worknode,
+    has_links,
     is_evictable,
     is_marked_rightly,
     pack_record,
     unpack_record,
 )
+from mesh.worknode.store import Store
+from mesh.worknode.task import row_of as row_of_task
 
 #: Columns of the entry table, and how to describe a difference in each.
 _COLUMNS: Final = {
@@ -61,7 +66,7 @@ def _other_state(one: EntryStore, other: EntryStore) -> str:
         held.claims.look()
     if one.hash.value(0) != other.hash.value(0) or _leaves(one) != _leaves(other):
         return "the state"
-    if len(set(one.store.worknodes)) != len(one.store.worknodes):
+    if len(set(one.store.worknodes)) != len(one.store.worknodes) or not _has_all_links(one.store):
         return "the index of finished tasks"
     # The snapshot also stores hashes, which may not match the records stored with them.
     for here, there in ((one, other), (other, one)):
@@ -76,6 +81,19 @@ def _other_state(one: EntryStore, other: EntryStore) -> str:
             if _normalized(record) != _normalized(there.store.worknodes.get(node) or Worknode()):
                 return f"the Worknode {node.hex()[:8]}"
     return "" if one.claims.open == other.claims.open else "the open claims"
+
+
+def _has_all_links(store: Store) -> bool:
+    """Return whether the dependencies of the evicted tasks are in their index."""
+    finished = store.worknodes.finished
+    indexed = cache(lambda target, by_field: set(finished.naming(target, by_field)))
+    return all(
+        node in indexed(target, by_field)
+        for node in finished
+        if has_links(store.worknodes[node]) and (row := row_of_task(store, node))
+        for by_field, targets in ((DEPENDS_ON, row.needs), (BLOCKS, row.blocks))
+        for target in targets
+    )
 
 
 def _leaves(held: EntryStore) -> dict[WorknodeId, bytes | None]:

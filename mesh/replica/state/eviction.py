@@ -1,8 +1,8 @@
 """
 Preparation of a snapshot: evicts finished tasks from memory, and packs the other changes.
 
-Only tasks that cannot affect others are evicted; see `mesh.worknode.record.is_finished`. The work
-is divided into short steps, and the store may change between any two of them.
+`mesh.worknode.record.is_finished` decides which tasks are evicted. The work is
+divided into short steps, and the store may change between any two of them.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from mesh.replica.state.entry_store import EntryStore
 from mesh.worknode import finished_tasks
 from mesh.worknode.approval import unmet_gates
 from mesh.worknode.pages import PAGE_RECORDS
-from mesh.worknode.record import is_evictable, is_finished
+from mesh.worknode.record import has_links, is_evictable, is_finished
+from mesh.worknode.task import row_of
 
 #: Worknodes that are examined or hashed in one step, at up to 50 µs each.
 _STEP_RECORDS: Final = 32
@@ -53,7 +54,7 @@ def _evict_finished(held: EntryStore) -> Iterator[None]:
 def _evict(held: EntryStore, candidates: Sequence[WorknodeId]) -> None:
     store, latest_hlc = held.store, 0
     held.hash.update(store, only=candidates)
-    tasks = []
+    tasks, linked = [], {}
     for node in candidates:
         record = store.worknodes.get(node)
         # It may have been reopened or evicted since it was selected.
@@ -61,7 +62,12 @@ def _evict(held: EntryStore, candidates: Sequence[WorknodeId]) -> None:
         if record and is_resident and record.creates and is_finished(record, store.order):
             tasks.append(node)
             latest_hlc = max(latest_hlc, record.updated[0])
+            if has_links(record) and (row := row_of(store, node)):
+                linked[node] = row
             if unmet_gates(store, node) is not None:
                 store.maybe_unapproved.add(node)
     if tasks:
         store.evict({node: held.hash.remove(node) for node in tasks}, latest_hlc)
+    for node, row in linked.items():
+        store.worknodes.finished.link(node, finished_tasks.DEPENDS_ON, sorted(row.needs))
+        store.worknodes.finished.link(node, finished_tasks.BLOCKS, sorted(row.blocks))

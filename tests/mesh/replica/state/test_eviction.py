@@ -11,7 +11,16 @@ from capability.ids import TRASH
 from capability.values import TAG_NODE
 from mesh.core.errors import DamagedRecord, LocalError
 from mesh.core.records import PutSnapshot
-from mesh.core.writes import AddToSet, Append, ClaimTask, Create, FinishTask, Move, SetRegister
+from mesh.core.writes import (
+    AddToSet,
+    Append,
+    ClaimTask,
+    Create,
+    FinishTask,
+    Move,
+    RemoveFromSet,
+    SetRegister,
+)
 from mesh.replica.state import entry_index, eviction, paged_index
 from mesh.replica.state.compare import difference
 from mesh.replica.state.eviction import prepare_snapshot
@@ -82,7 +91,9 @@ def change_at_random(desk, tasks, random):
         case 9:
             desk.node.write(Move(task, random.choice([desk.top, TRASH, other])))
         case 10:
-            desk.node.write(AddToSet(task, 0, "depends_on", (TAG_NODE, other)))
+            desk.node.write(
+                AddToSet(task, 0, random.choice(["depends_on", "blocks"]), (TAG_NODE, other))
+            )
         case _:
             desk.node.write(SetRegister(task, 0, "region", random.choice(["eu", None])))
 
@@ -145,6 +156,21 @@ def test_snapshot_frees_records_hashes_rows_and_entries():
     assert {backlog.row(task).status for task in tasks} == {"completed"}
 
 
+def test_dependencies_of_evicted_tasks_are_listed_until_they_are_removed():
+    desk, (task, prerequisite, dependant) = with_finished(3)
+    desk.node.write(AddToSet(task, 0, "depends_on", (TAG_NODE, prerequisite)))
+    desk.node.write(AddToSet(task, 0, "blocks", (TAG_NODE, dependant)))
+    save(desk)
+    desk.node.reload()
+    backlog = Backlog(desk.node.replica.store)
+    assert task in backlog.store.worknodes.finished
+    assert (backlog.needed_by(prerequisite), backlog.needs(task)) == ([task], {prerequisite})
+    assert (backlog.needed_by(task), backlog.needs(dependant)) == ([dependant], {task})
+    desk.node.write(RemoveFromSet(task, 0, "depends_on", (TAG_NODE, prerequisite)))
+    save(desk)
+    assert (backlog.needed_by(prerequisite), backlog.needs(dependant)) == ([], {task})
+
+
 def test_later_snapshots_do_not_write_finished_tasks_again():
     desk, _ = with_finished(20)
     save(desk)
@@ -181,7 +207,7 @@ def test_task_listed_twice_in_a_received_index_is_detected():
     desk, _ = with_finished(2)
     save(desk)
     received, correct = load(desk), load(desk)
-    hash_sum, buckets, latest = received.store.worknodes.finished.dump()
+    hash_sum, buckets, *rest = received.store.worknodes.finished.dump()
     doubled = [(bucket, rows * 2) for bucket, rows in buckets]
-    received.store.worknodes.finished.restore((hash_sum, doubled, latest))
+    received.store.worknodes.finished.restore((hash_sum, doubled, *rest))
     assert difference(received, correct) == "the index of finished tasks"
