@@ -155,12 +155,12 @@ class Forks(RuleBasedStateMachine):
         pool.sort(key=lambda entry: hash_of(entry, order))
         self.inject(1 << host, pool[:count])
 
-    @rule(host=st.integers(0, 2), one=numbers, two=numbers)
-    def prove(self, host: int, first: int, two: int) -> None:
+    @rule(host=st.integers(0, 2), pick=numbers, offset=numbers)
+    def prove(self, host: int, pick: int, offset: int) -> None:
         """Deliver a fork proof without its entries."""
         pairs = list(self.forks())
         if pairs:
-            first_half, second = pairs[(first + two) % len(pairs)]
+            first_half, second = pairs[(pick + offset) % len(pairs)]
             self.network.inject(HOSTS[host], [(first_half.signed_header, second.signed_header)])
 
     def forks(self) -> Iterator[tuple[Entry, Entry]]:

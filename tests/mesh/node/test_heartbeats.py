@@ -79,7 +79,7 @@ async def test_silence_closes_a_link_in_time(autojump_clock: object) -> None:
         await trio.sleep(SILENCE_MS_MAX / 1000 + 0.1)
         assert wire.a.all(LinkClosed)
         assert wire.b.all(LinkClosed)
-        assert "silent" in wire.a.all(LinkClosed)[0].reason
+        assert "no message for" in wire.a.all(LinkClosed)[0].reason
 
 
 async def test_an_engine_that_pauses_does_not_close_its_links(autojump_clock: object) -> None:
