@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.world import World
 
-#: Source: `mesh.features.automation.runner.LOOK_S` and `LIVE_S`.
+#: Source: `mesh.features.automation.runner.POLL_S` and `LIVE_S`.
 STEP_US: Final = 1_000_000
 LIVE_S: Final = 60.0
 #: A host that runs this long with a correct clock has had its turn to fire.

@@ -87,4 +87,4 @@ def _direct(
     from mesh.core.progress import reported_to  # noqa: PLC0415 - as above
 
     with reported_to(app.progress):
-        return perform(app.home.path, name, arguments, told=on_item, on_warning=app.warning)
+        return perform(app.home.path, name, arguments, on_item=on_item, on_warning=app.warning)

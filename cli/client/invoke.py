@@ -54,7 +54,7 @@ def arguments_of(operation: Operation, parsed: Mapping[str, Any]) -> dict[str, A
         if argument.type == "pairs":
             value = [_pair(argument, text) for text in value or ()]
             value += [] if file is None else [[argument.file, file]]
-        elif argument.is_several and value is not None:
+        elif argument.is_multiple and value is not None:
             # Send a single value as such, so that the result is not a list.
             value = value[0] if len(value) == 1 else list(value)
         elif argument.type == "texts":
@@ -124,7 +124,7 @@ def execute(
         app.done(None)
         return 0
     if any(
-        argument.is_several and isinstance(args.get(argument.name), list)
+        argument.is_multiple and isinstance(args.get(argument.name), list)
         for argument in operation.arguments
     ):
         return _show_each(app, operation, data)

@@ -70,7 +70,7 @@ def handwritten(name: str) -> Callable[[Run], click.Command]:
 
 def _parameters(argument: Argument) -> Iterator[click.Parameter]:
     if argument.place:
-        metavar = f"{argument.place}…" if argument.is_several else argument.place
+        metavar = f"{argument.place}…" if argument.is_multiple else argument.place
         yield click.Argument(
             [argument.name],
             type=_type_of(argument),

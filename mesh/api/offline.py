@@ -21,7 +21,7 @@ def perform(
     name: str,
     arguments: Mapping[str, Any],
     *,
-    told: Callable[[Any], None] | None = None,
+    on_item: Callable[[Any], None] | None = None,
     on_warning: Callable[[str], None] | None = None,
 ) -> Any:
     """
@@ -32,13 +32,13 @@ def perform(
     """
 
     async def emit(item: Any) -> None:
-        if told is not None:
-            told(item)
+        if on_item is not None:
+            on_item(item)
         await trio.lowlevel.checkpoint()
 
     async def work() -> Any:
         async with open_node(home, listen=(), mdns=False, is_offline=True) as node:
-            context = Context(node, is_running=False, emit=emit, has_listener=told is not None)
+            context = Context(node, is_running=False, emit=emit, has_listener=on_item is not None)
             index_of(node)  # Paths are resolved with it.
             operation = OPERATIONS[name]
             if operation.acts:

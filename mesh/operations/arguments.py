@@ -50,7 +50,7 @@ def check(arguments: Sequence[Argument], args: object) -> dict[str, Any]:
                     f"the argument {argument.name} is missing", hint="add it and try again"
                 )
             checked[argument.name] = argument.default
-        elif argument.is_several and isinstance(value, list):
+        elif argument.is_multiple and isinstance(value, list):
             checked[argument.name] = _texts(argument, value)
         else:
             checked[argument.name] = _CHECKS[argument.type](argument, value)

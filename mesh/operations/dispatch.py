@@ -45,8 +45,8 @@ async def perform(context: Context, operation: Operation, args: object) -> Any:
     Validate *args* and run the operation.
 
     Returns:
-        A JSON value. If an `is_several` argument has a list of values, a list with one result each.
-            A value that failed has its `error` there, and does not stop the others.
+        A JSON value. If an `is_multiple` argument has a list of values, a list with one result
+            each. A value that failed has its `error` there, and does not stop the others.
 
     Raises:
         MeshError: The operation failed. After a UsageError, nothing was done.
@@ -64,7 +64,7 @@ async def perform(context: Context, operation: Operation, args: object) -> Any:
         is_person=arguments.pop("person", False),
     )
     log_access(context, operation.name, arguments)
-    several = next((argument.name for argument in operation.arguments if argument.is_several), "")
+    several = next((argument.name for argument in operation.arguments if argument.is_multiple), "")
     if not isinstance(arguments.get(several), tuple):
         return await _perform_one(context, operation, arguments)
     results = []

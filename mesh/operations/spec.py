@@ -34,7 +34,7 @@ class Argument(NamedTuple):
         least: The minimum of a number; `most` is the maximum.
         bytes_max: The maximum size of a string.
         place: The metavar of a positional argument, such as `TASK`; empty for an option.
-        is_several: Whether several values are accepted. The operation then runs once for each and
+        is_multiple: Whether several values are accepted. The operation then runs once for each and
             returns the list of results.
         joins_words: Whether this positional argument joins all remaining words, so that it needs no
             quotes.
@@ -55,7 +55,7 @@ class Argument(NamedTuple):
     most: float | None = None
     bytes_max: int = TEXT_BYTES_MAX
     place: str = ""
-    is_several: bool = False
+    is_multiple: bool = False
     joins_words: bool = False
     option: str = ""
     value: str = ""
@@ -65,7 +65,7 @@ class Argument(NamedTuple):
     @property
     def takes_all(self) -> bool:
         """Whether it consumes all remaining command-line arguments."""
-        return self.is_several or self.joins_words or self.type == "texts"
+        return self.is_multiple or self.joins_words or self.type == "texts"
 
     @property
     def is_path(self) -> bool:

@@ -11,7 +11,7 @@ from crdt.classes import define, field
 from mesh.node.node import Node
 
 #: Items that the backlog reads between two checks of the clock.
-READ_AT_ONCE: Final = 16
+READ_BATCH: Final = 16
 #: The length of a slice. A call waits for about ten slices, one at each of its checkpoints.
 SLICE_S: Final = 0.002
 #: Background work waits once per slice for this much idle time; most calls finish within it.
@@ -24,18 +24,18 @@ class TimeSlices:
     The time slices of one long computation on *node*.
 
     Attributes:
-        is_patient: Whether it is background work, which gives way to calls and peers.
+        is_background: Whether it is background work, which gives way to calls and peers.
     """
 
     node: Node
-    is_patient: bool = False
+    is_background: bool = False
     _began_s: float = field(factory=perf_counter)
 
     async def next(self) -> None:
         """Yield to other tasks if the current slice is used up. Call this often."""
         if perf_counter() - self._began_s < SLICE_S:
             return
-        if self.is_patient:
+        if self.is_background:
             await trio.sleep(max(0.0, self.node.busy_s + QUIET_S - perf_counter()))
         await trio.lowlevel.checkpoint()
         self._began_s = perf_counter()
@@ -48,6 +48,6 @@ async def refresh_backlog(node: Node, slices: TimeSlices) -> None:
     After a start, that means reading every open task, which would stall the peer connections if one
     query did it all at once.
     """
-    while not node.tasks.refresh(READ_AT_ONCE):
+    while not node.tasks.refresh(READ_BATCH):
         await slices.next()
         await node.settled()

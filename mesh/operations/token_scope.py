@@ -134,11 +134,11 @@ def is_within(store: Store, worknode_id: WorknodeId, root: WorknodeId) -> bool:
 
 def parent_before_trash(store: Store, worknode_id: WorknodeId) -> WorknodeId | None:
     """Return the last parent of an archived Worknode."""
-    record, birth = store.worknodes.get(worknode_id), store.births.get(worknode_id)
+    record, origin = store.worknodes.get(worknode_id), store.births.get(worknode_id)
     moves = [move for move in record.moves.values() if move.parent != TRASH] if record else []
     if moves:
         return max(moves, key=lambda move: move.key).parent
-    return None if birth is None else birth.parent
+    return None if origin is None else origin.parent
 
 
 async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:

@@ -22,7 +22,7 @@ from starlette.routing import Route
 from mesh.core.effects import Log
 from mesh.features.monitoring.handlers import health
 from mesh.features.monitoring.metric_formats import prometheus
-from mesh.features.monitoring.stats import figures
+from mesh.features.monitoring.stats import collect_metrics
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.transport import tcp
@@ -35,7 +35,7 @@ async def serve_metrics(node: Node, address: tuple[str, int]) -> None:
     """Serve on *address* until cancelled. If it is in use, the node runs without metrics."""
 
     async def metrics(_: Request) -> Response:
-        stats = await figures(Context(node, is_running=True))
+        stats = await collect_metrics(Context(node, is_running=True))
         # Use a thread, because the first call imports a slow library.
         text = await trio.to_thread.run_sync(prometheus, stats)
         return Response(text, media_type=_TEXT)

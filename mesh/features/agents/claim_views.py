@@ -91,9 +91,9 @@ class Caller:
         author = replica.author_of(claim.at)
         return author == self.author and claim.session == self.session
 
-    def last_claim(self, replica: Replica, course: TaskState) -> Step | None:
+    def last_claim(self, replica: Replica, state: TaskState) -> Step | None:
         """Return the caller's latest claim on a task, valid or not."""
-        own = [claim for claim in course.claims.values() if self.has_made(replica, claim)]
+        own = [claim for claim in state.claims.values() if self.has_made(replica, claim)]
         return max(own, key=lambda claim: claim.attempt, default=None)
 
 
@@ -118,10 +118,10 @@ def current_delivery(replica: Replica, task_id: WorknodeId) -> Delivery | None:
 
 def claim_for_result(replica: Replica, task_id: WorknodeId, result: Step) -> Step:
     """Return the claim under which a result's work was done: the agent's, not the reviewer's."""
-    course = replica.store.course(task_id)
-    delivery = current_delivery(replica, task_id) if result is course.result else None
-    delivered = delivery and course.claims.get((replica.author_of(delivery.dot), delivery.attempt))
-    return delivered or course.claims[replica.author_of(result.at), result.attempt]
+    state = replica.store.course(task_id)
+    delivery = current_delivery(replica, task_id) if result is state.result else None
+    delivered = delivery and state.claims.get((replica.author_of(delivery.dot), delivery.attempt))
+    return delivered or state.claims[replica.author_of(result.at), result.attempt]
 
 
 def claim_view(context: Context, task_id: WorknodeId, caller: Caller) -> ClaimView | None:
@@ -132,13 +132,13 @@ def claim_view(context: Context, task_id: WorknodeId, caller: Caller) -> ClaimVi
     means that the holder's node is unresponsive. `told` is how a finished claim ended.
     """
     replica = context.node.replica
-    course = replica.store.course(task_id)
-    claim = course.holder or caller.last_claim(replica, course)
+    state = replica.store.course(task_id)
+    claim = state.holder or caller.last_claim(replica, state)
     if claim is None:
         return None
     author = replica.author_of(claim.at)
     agent = agent_of(replica, author, claim.session)
-    is_over = claim is not course.holder
+    is_over = claim is not state.holder
     return {
         "agent": agent_text(replica, agent),
         "name": holder_name(context, claim),
@@ -150,7 +150,7 @@ def claim_view(context: Context, task_id: WorknodeId, caller: Caller) -> ClaimVi
         "lease": "over" if is_over else "silent" if is_lease_expired(context, task_id) else "held",
         "away": not is_over and is_unresponsive(context, author),
         "won": not is_over and caller.has_made(replica, claim),
-        "told": None if not is_over else claim_outcome(course, claim),
+        "told": None if not is_over else claim_outcome(state, claim),
     }
 
 
@@ -165,16 +165,16 @@ def is_unresponsive(context: Context, author: NodeKey) -> bool:
     return beats.silent(author, lease_ms=LEASE_BEATS * beats.beat_ms)
 
 
-def claim_outcome(course: TaskState, claim: Step) -> str | None:
+def claim_outcome(state: TaskState, claim: Step) -> str | None:
     """Return how a claim has ended; None while it is valid."""
-    outcome = course.fates.get(claim.at, HOLDS)
+    outcome = state.fates.get(claim.at, HOLDS)
     return None if outcome == HOLDS else outcome
 
 
 def work_view(context: Context, task_id: WorknodeId) -> WorkView:
     """Return a task with its claim and results, as the caller sees them."""
     replica = context.node.replica
-    course = replica.store.course(task_id)
+    state = replica.store.course(task_id)
 
     def result_view(result: Step) -> ResultView:
         claim = claim_for_result(replica, task_id, result)
@@ -191,8 +191,8 @@ def work_view(context: Context, task_id: WorknodeId) -> WorkView:
     return {
         **context.response(task_id),
         "claim": claim_view(context, task_id, Caller.of(context)),
-        "result": result_view(course.result) if course.result is not None else None,
-        "alternates": [result_view(result) for result in course.alternates],
+        "result": result_view(state.result) if state.result is not None else None,
+        "alternates": [result_view(result) for result in state.alternates],
     }
 
 

@@ -264,5 +264,5 @@ def total_usage(runs: Iterable[Run]) -> Usage:
     return total.total()
 
 
-def _add(one: int | None, other: int | None) -> int | None:
-    return other if one is None else one + (other or 0)
+def _add(first: int | None, other: int | None) -> int | None:
+    return other if first is None else first + (other or 0)

@@ -43,7 +43,7 @@ async def watch_expiry(node: Node) -> None:
     while True:
         await trio.sleep(_INTERVAL_S)
         try:
-            await refresh_backlog(node, TimeSlices(node, is_patient=True))
+            await refresh_backlog(node, TimeSlices(node, is_background=True))
             await clean_up(node)
         except DamagedRecord as error:
             node.distrust(error)

@@ -19,7 +19,7 @@ from mesh.core.writes import AddToSet, Create, ReleaseTask, SetRegister, Write
 from mesh.features.agents.claim_views import Caller, current_delivery, holder_name
 from mesh.features.agents.questions import Question, dialogue_write, questions_of
 from mesh.features.memory.alerts import open_escalations
-from mesh.features.memory.handlers import title_from, who_says
+from mesh.features.memory.handlers import caller_name, title_from
 from mesh.features.memory.messages import PEOPLE
 from mesh.features.monitoring.monitor import notify_people
 from mesh.features.query.listing import WorknodeRef, reference
@@ -89,7 +89,7 @@ async def ask(context: Context, args: AskArgs) -> TaskQuestions:
     writes: list[Write] = [
         SetRegister(task_id, *STATUS, _BLOCKED),
         SetRegister(task_id, *_QUESTION, text),
-        dialogue_write(task_id, "question", text, author=who_says(context), attempt=attempt),
+        dialogue_write(task_id, "question", text, author=caller_name(context), attempt=attempt),
         *([ReleaseTask(task_id)] if is_holder else []),
     ]
     await context.submit(writes)
@@ -131,7 +131,7 @@ def _escalation(
         Create(alert, "message", nonce=nonce),
         SetRegister(message, NS_PLAIN, "title", title),
         SetRegister(message, NS_PLAIN, "body", body),
-        SetRegister(message, NS_PLAIN, "sender", who_says(context)),
+        SetRegister(message, NS_PLAIN, "sender", caller_name(context)),
         SetRegister(message, NS_PLAIN, "_called", PEOPLE),
         AddToSet(message, NS_PLAIN, "recipients", PEOPLE),
     ]
@@ -149,7 +149,7 @@ async def answer(context: Context, args: AnswerArgs) -> TaskQuestions:
             hint=f"to pass information to the next agent, add a comment: mesh comment {short} TEXT",
         )
     writes: list[Write] = [
-        dialogue_write(task_id, "answer", text, author=who_says(context)),
+        dialogue_write(task_id, "answer", text, author=caller_name(context)),
         SetRegister(task_id, *_QUESTION, None),
     ]
     if _is_parked(context, task_id):

@@ -25,7 +25,7 @@ from mesh.worknode.store import Store
 from mesh.worknode.text import id_text
 
 #: How often to check for due triggers; polling also notices changes to the clock.
-LOOK_S: Final = 1.0
+POLL_S: Final = 1.0
 #: A node that is unresponsive for this long is no longer chosen to act for the others.
 LIVE_S: Final = 60.0
 
@@ -42,7 +42,7 @@ async def control(node: Node) -> None:
         except Exception as error:  # noqa: BLE001 - no trigger is worth a node
             # Usually a disk error or a home that may not write. The next step retries.
             runner.log_failure(f"{type(error).__name__}: {error}")
-        await trio.sleep(0 if is_behind else LOOK_S)
+        await trio.sleep(0 if is_behind else POLL_S)
 
 
 @define(eq=False)

@@ -22,8 +22,13 @@ from mesh.features.agents.claim_views import (
     holder_name,
     last_failure,
 )
-from mesh.features.memory.handlers import RememberedView, held_by, remembered_view, who_says
-from mesh.features.memory.index import MemoryIndex, recollection
+from mesh.features.memory.handlers import (
+    RememberedView,
+    caller_name,
+    remembered_view,
+    tasks_claimed_by,
+)
+from mesh.features.memory.index import MemoryIndex, memory_index
 from mesh.features.memory.messages import MessageView, message_view, unread
 from mesh.features.policy.plans import may_plan, open_violations
 from mesh.features.query.listing import WorknodeRef, reference
@@ -91,10 +96,10 @@ class Briefing(TypedDict):
 async def prime(context: Context, args: PrimeArgs | ContinueArgs) -> Briefing:
     """Collect the briefing for the caller."""
     node = context.node
-    memory = await recollection(node)
+    memory = await memory_index(node)
     await node.settled()
     caller, store = Caller.of(context), node.replica.store
-    claimed = held_by(context, caller)
+    claimed = tasks_claimed_by(context, caller)
     ready = list(islice(offered(context, TaskFilter.of(args)), TASKS_MAX))
     work = claimed or ready[:1]
     nearby = frozenset([*work, *(ancestor for task in work for ancestor in above(store, task))]) - {
@@ -111,7 +116,7 @@ async def prime(context: Context, args: PrimeArgs | ContinueArgs) -> Briefing:
     return {
         "mesh": context.view(store.root)["title"],
         "node": node.name,
-        "agent": who_says(context),
+        "agent": caller_name(context),
         "session": session or None,
         "running": context.is_running,
         "claims": [_task(context, task) for task in claimed[:CLAIMS_MAX]],

@@ -57,7 +57,7 @@ class LogPublisher:
         if is_sweep:
             self._sweep_due_s = trio.current_time() + SWEEP_S
         elif tasks:
-            records = (await FileStorage.of(node).index(is_patient=True)).records
+            records = (await FileStorage.of(node).index(is_background=True)).records
             owners = {records[file_id].owner for file_id in changed & records.keys()}
             tasks &= changed | owners | self._running
         self._running = set()

@@ -76,7 +76,7 @@ class Replicator:
 
     async def review(self) -> None:
         """Act on the records that have changed, and on all of them if a sweep is due."""
-        index = await self.storage.index(is_patient=True)
+        index = await self.storage.index(is_background=True)
         if trio.current_time() >= self._sweep_due_s:
             self._sweep_due_s = trio.current_time() + SWEEP_S
             await self._sweep_disk()
@@ -86,7 +86,7 @@ class Replicator:
         ):
             self._reliable.clear()
             index.changed.update(record.digest for record in index.records.values())
-        slices = TimeSlices(self.node, is_patient=True)
+        slices = TimeSlices(self.node, is_background=True)
         while index.changed:
             await refresh_backlog(self.node, slices)  # Expiry depends on the state of tasks.
             try:

@@ -56,9 +56,9 @@ class FileStorage:
     def of(cls, node: Node) -> FileStorage:
         return node.services.get(cls, lambda: cls(node, BlobStore.of(node.home.path)))
 
-    async def index(self, *, is_patient: bool = False) -> FileIndex:
+    async def index(self, *, is_background: bool = False) -> FileIndex:
         """Return the complete index. The first call reads every open Worknode, in time slices."""
-        slices = TimeSlices(self.node, is_patient)
+        slices = TimeSlices(self.node, is_background)
         while True:
             await self.node.settled()
             store = self.node.replica.store

@@ -224,12 +224,12 @@ class ItemReader:
             for member in reader.members(NS_PLAIN, name, SET)
         )
         item.runs = [self._run(item, task, run) for run in runs_of(replica, task)]
-        course = store.course(task)
-        if row.is_duplicated and (why := duplication(store.worknodes[task], course)):
-            item.duplication = why, max(milliseconds(one.hlc) for one in course.claims.values())
-        if (result := course.result) is not None:
+        state = store.course(task)
+        if row.is_duplicated and (why := duplication(store.worknodes[task], state)):
+            item.duplication = why, max(milliseconds(one.hlc) for one in state.claims.values())
+        if (result := state.result) is not None:
             author, at_ms = replica.author_of(result.at), milliseconds(result.hlc)
-            claim = course.claims[author, result.attempt]
+            claim = state.claims[author, result.attempt]
             item.result = item.actor(author, claim.session), milliseconds(claim.hlc), at_ms
             claim = claim_for_result(replica, task, result)
             actor = item.actor(replica.author_of(claim.at), claim.session)

@@ -169,30 +169,30 @@ class Index:
         return last_seq
 
     async def refresh(
-        self, turns: TimeSlices, *, history: bool = True, if_short: bool = False, rounds: int
+        self, slices: TimeSlices, *, history: bool = True, if_short: bool = False, rounds: int
     ) -> bool:
         """
         Index what has changed, and return with the node settled.
 
         Args:
-            turns: The time slices of the caller.
+            slices: The time slices of the caller.
             history: Whether to wait for the finished tasks of a long rebuild.
             if_short: Whether to give up, and return False, if the queue is long.
             rounds: How often to look for changes.
         """
         for _ in range(rounds):
-            last_seq = await self._enqueue_changes(turns)
+            last_seq = await self._enqueue_changes(slices)
             is_short = self._queue_is_short()
             if if_short and not is_short:
                 with self._guarded():
                     self._commit()
                 return False
-            await self._drain(turns, _FIRST_SEQ if history or is_short else 0, last_seq)
+            await self._drain(slices, _FIRST_SEQ if history or is_short else 0, last_seq)
             if not self._changed and self._open_tables().last_seq == last_seq:
                 break
         return True
 
-    async def _enqueue_changes(self, turns: TimeSlices) -> int:
+    async def _enqueue_changes(self, slices: TimeSlices) -> int:
         while True:
             await self.node.settled()
             with self._guarded():
@@ -201,7 +201,7 @@ class Index:
                     return self._enqueue_volatile()
                 if next(self._opening, self) is self:
                     self._opening = None
-            await turns.next()
+            await slices.next()
 
     def _enqueue_volatile(self) -> int:
         """Queue the changed Worknodes, and those whose rows depend on more than their record."""
@@ -224,13 +224,13 @@ class Index:
         query = f"SELECT id FROM item WHERE {condition}"
         self._changed.update(node for (node,) in self.rows(query, *values))
 
-    async def _drain(self, turns: TimeSlices, after_seq: int, last_seq: int) -> None:
+    async def _drain(self, slices: TimeSlices, after_seq: int, last_seq: int) -> None:
         tables = self._tables
         query = "SELECT seq, id FROM due WHERE seq > ? AND seq <= ? ORDER BY seq LIMIT ?"
         # Changes come before history.
         for bounds in ((0, last_seq), (after_seq, 0)):
             while self.rows(query, *bounds, 1):
-                await turns.next()
+                await slices.next()
                 if self.frozen.locked():
                     async with self.frozen:
                         pass
@@ -453,7 +453,7 @@ async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
             if node.replica.held.is_behind:
                 index.purge()
             elif index.exists or not only_if_used:
-                await index.refresh(TimeSlices(node, is_patient=True), rounds=1)
+                await index.refresh(TimeSlices(node, is_background=True), rounds=1)
         except DamagedRecord as error:
             node.distrust(error)
         except MeshError:

@@ -73,7 +73,7 @@ async def scan(
     index: Index, root: WorknodeId, columns: str, where: Where, take: Callable[..., object]
 ) -> None:
     """Call *take* with the *columns* of each matching descendant of *root*, in any order."""
-    is_inside, turns = inside(index.node.replica.store, root), TimeSlices(index.node)
+    is_inside, slices = inside(index.node.replica.store, root), TimeSlices(index.node)
     query = (
         f"SELECT parent, {columns} FROM item NOT INDEXED "
         f"WHERE key BETWEEN ? AND ? AND ({where.sql})"
@@ -82,7 +82,7 @@ async def scan(
         for parent, *row in index.rows(query, *keys, *where.values):
             if is_inside(parent):
                 take(*row)
-        await turns.next()
+        await slices.next()
     await index.node.settled()
 
 
@@ -90,7 +90,7 @@ async def latest_ended(
     index: Index, root: WorknodeId, where: Where, limit: int
 ) -> tuple[int, list[tuple[int, WorknodeId]]]:
     """Count the matching descendants of *root*; return the last to end, as (time, id)."""
-    is_inside, turns = inside(index.node.replica.store, root), TimeSlices(index.node)
+    is_inside, slices = inside(index.node.replica.store, root), TimeSlices(index.node)
     source = f"FROM item NOT INDEXED WHERE key BETWEEN ? AND ? AND ({where.sql})"
     count, pages, latest = 0, [], list[tuple[int, WorknodeId]]()
     for keys in key_ranges(index):
@@ -98,13 +98,13 @@ async def latest_ended(
         if groups := [row for row in index.rows(query, *keys, *where.values) if is_inside(row[0])]:
             count += sum(row[1] for row in groups)
             pages.append((max(row[2] for row in groups), keys))
-        await turns.next()
+        await slices.next()
     for last_ms, keys in sorted(pages, reverse=True):
         if len(latest) == limit and (not latest or last_ms < latest[-1][0]):
             break
         rows = index.rows(f"SELECT parent, ended_ms, id {source}", *keys, *where.values)
         latest = nlargest(limit, [*latest, *(row[1:] for row in rows if is_inside(row[0]))])
-        await turns.next()
+        await slices.next()
     await index.node.settled()
     return count, latest
 
@@ -139,7 +139,7 @@ async def visit(
                 return
             place = page[-1][0]
 
-    turns, read, taken = TimeSlices(index.node), 0, 0
+    slices, read, taken = TimeSlices(index.node), 0, 0
     levels = [children(root)] if depth_max is None or depth_max > 0 else []
     async with index.frozen:
         while levels and taken != limit:
@@ -152,7 +152,7 @@ async def visit(
             if row[3] and len(levels) != depth_max:
                 levels.append(children(row[1]))
             if (read := read + 1) % 64 == 0:
-                await turns.next()
+                await slices.next()
     await index.node.settled()
 
 

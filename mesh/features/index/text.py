@@ -49,12 +49,12 @@ async def search(
         + " AND instr(text, ?)"
         * len(terms)
     )
-    turns, pages = TimeSlices(index.node), []
+    slices, pages = TimeSlices(index.node), []
     for keys in _candidates(index, terms):
         rows = index.rows(f"{query} AND {keys.sql}", phrase, *where.values, *terms, *keys.values)
         matches = (_sort_key(phrase, row) for row in rows if is_wanted(row[0], row[1]))
         pages.append(b"".join(sorted(matches)))
-        await turns.next()
+        await slices.next()
     await index.node.settled()
     return (match[-1] for match in merge(*map(_MATCH.iter_unpack, pages)))
 

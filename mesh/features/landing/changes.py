@@ -22,7 +22,7 @@ from mesh.features.landing.records import (
     target_of,
     text_in,
 )
-from mesh.features.memory.handlers import who_says
+from mesh.features.memory.handlers import caller_name
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.early_result import expect_commit, notes_writes
 from mesh.operations.args import ChangeBeginArgs, ChangeRecordArgs
@@ -140,7 +140,7 @@ async def record(context: Context, args: ChangeRecordArgs) -> Change:
         "repository": args["repository"],
         "base": require_commit(args["base"]),
         "commit": require_commit(args["commit"]),
-        "by": who_says(context),
+        "by": caller_name(context),
     }
     write = SetRegister(task_id, NS_PLAIN, CHANGE, from_json(change))
     await context.submit([write, *notes_writes(context, task_id, claim, args["notes"])])

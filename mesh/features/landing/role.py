@@ -224,9 +224,9 @@ async def audit(context: Context, args: LanderAuditArgs) -> list[EarlierLanding]
     replica, role = context.node.replica, _Role(context, args["repository"], args["branch"])
     if not role.view()["superseded"]:
         return []
-    term, turns, landings = role.term, TimeSlices(context.node), []
+    term, slices, landings = role.term, TimeSlices(context.node), []
     for _, task_id in await descendants(context.node, replica.store.root, TASKS):
-        await turns.next()
+        await slices.next()
         landing, target = landing_of(replica, task_id), target_of(replica, task_id)
         if landing is None or target is None or landing["term"] in {None, term}:
             continue

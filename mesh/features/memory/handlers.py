@@ -19,7 +19,7 @@ from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.writes import Append, SetRegister, Write
 from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.registry import agent_name, agent_of
-from mesh.features.memory.index import KINDS, recollection
+from mesh.features.memory.index import KINDS, memory_index
 from mesh.operations.args import DecideArgs, ErrorAddArgs, ErrorFindArgs, RecallArgs, RememberArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
@@ -36,7 +36,7 @@ from mesh.worknode.view import Authorship, WorknodeSummary
 #: The creation key of the memory folder under the root.
 FOLDER: Final = "memory"
 #: Errors to process between checkpoints.
-_TURN: Final = 200
+_CHECKPOINT_ITEMS: Final = 200
 _TITLE_CHARACTERS: Final = 120
 #: Longer error messages are truncated, keeping the end.
 _ERROR_CHARACTERS_MAX: Final = 8_000
@@ -87,7 +87,7 @@ def remembered_view(context: Context, node: WorknodeId) -> RememberedView:
 # -- writing ------------------------------------------------------------------------------------
 
 
-async def _keep(
+async def _store_record(
     context: Context,
     under: str | None,
     kind: str,
@@ -103,7 +103,7 @@ async def _keep(
     it.
     """
     replica = context.node.replica
-    held = held_by(context, Caller.of(context))
+    held = tasks_claimed_by(context, Caller.of(context))
     parsing = ParseContext(
         registry=KindRegistry.from_store(replica.store),
         now_ms=context.node.now().wall_ms,
@@ -113,9 +113,9 @@ async def _keep(
     args = {name: value for name, value in fields.items() if value not in (None, (), [])}
     args["related"] = [id_text(task) for task in held]
 
-    def composed(parent: WorknodeId) -> tuple[WorknodeId, list[Write]]:
+    def compose(parent: WorknodeId) -> tuple[WorknodeId, list[Write]]:
         nonce = None if key is not None else os.urandom(NONCE_BYTES)
-        made: Composed = create_writes(
+        created: Composed = create_writes(
             parsing,
             author=replica.author,
             parent=parent,
@@ -125,40 +125,40 @@ async def _keep(
             key=key,
             nonce=nonce,
         )
-        if not replica.store.exists(made.node):
-            return made.node, list(made.writes)
+        if not replica.store.exists(created.node):
+            return created.node, list(created.writes)
         new = {name: value for name, value in args.items() if name != "related"}
-        more = [("related", one) for one in args["related"]]
-        return made.node, list(update_writes(parsing, kind, made.node, set=new, add=more))
+        links = [("related", task_id) for task_id in args["related"]]
+        return created.node, list(update_writes(parsing, kind, created.node, set=new, add=links))
 
     if under:
-        node, writes = composed(resolve(replica, under))
+        node, writes = compose(resolve(replica, under))
         await context.submit(writes)
         return node
-    node, writes = composed(folder_named(replica.store, FOLDER))
+    node, writes = compose(folder_named(replica.store, FOLDER))
     try:
         await context.submit([*folder_writes(replica.store, FOLDER), *writes])
     except Denied:
         if not held:
             raise
         # A caller whose grant covers only one project stores the record there.
-        node, writes = composed(held[0])
+        node, writes = compose(held[0])
         await context.submit(writes)
     return node
 
 
-def held_by(context: Context, caller: Caller) -> list[WorknodeId]:
+def tasks_claimed_by(context: Context, caller: Caller) -> list[WorknodeId]:
     """Return the tasks that *caller* has claimed, most urgent first."""
     replica = context.node.replica
-    found = []
+    tasks = []
     for task in context.node.tasks.claimed([caller.author]):
         holder = replica.store.course(task).holder
         if holder is not None and caller.has_made(replica, holder) and context.can_see(task):
-            found.append(task)
-    return found
+            tasks.append(task)
+    return tasks
 
 
-def who_says(context: Context) -> str:
+def caller_name(context: Context) -> str:
     """Return the caller's display name."""
     caller, replica = Caller.of(context), context.node.replica
     known = agent_name(replica, agent_of(replica, caller.author, caller.session))
@@ -168,8 +168,8 @@ def who_says(context: Context) -> str:
 
 def comment_on(context: Context, node: WorknodeId, text: str) -> Append:
     """Build a comment on *node* that names the caller; the entry names only the machine."""
-    who = [("author", who_says(context))] if context.session else []
-    return Append(node, NS_COMMENT, "comments", (TAG_PAIRS, *who, ("text", text)))
+    author = [("author", caller_name(context))] if context.session else []
+    return Append(node, NS_COMMENT, "comments", (TAG_PAIRS, *author, ("text", text)))
 
 
 def title_from(text: str) -> str:
@@ -190,21 +190,23 @@ async def decide(context: Context, args: DecideArgs) -> RememberedView:
         "rationale": args["why"],
         "alternatives": list(args["rejected"]),
         "confidence": args["confidence"],
-        "made_by": who_says(context),
+        "made_by": caller_name(context),
         "supersedes": None if old is None else id_text(old),
         "status": "accepted",
     }
-    node = await _keep(context, args["under"], "decision", title_from(args["question"]), fields)
+    node = await _store_record(
+        context, args["under"], "decision", title_from(args["question"]), fields
+    )
     if old is not None:
-        word = SetRegister(old, NS_WORK, "status", "superseded")
-        await context.submit([word])
+        superseded = SetRegister(old, NS_WORK, "status", "superseded")
+        await context.submit([superseded])
     return remembered_view(context, node)
 
 
 async def remember(context: Context, args: RememberArgs) -> RememberedView:
     text = args["text"]
     fields = {"body": text if len(text) > _TITLE_CHARACTERS or "\n" in text.strip() else None}
-    node = await _keep(context, args["under"], "document", title_from(text), fields)
+    node = await _store_record(context, args["under"], "document", title_from(text), fields)
     return remembered_view(context, node)
 
 
@@ -225,7 +227,7 @@ async def error_add(context: Context, args: ErrorAddArgs) -> RecordedError:
     """
     text = _message(args["text"])
     words = words_of(text)
-    marks = " ".join(sorted(words)) if is_telling(words) else text.strip()
+    fingerprint = " ".join(sorted(words)) if is_telling(words) else text.strip()
     fields = {
         "error": text[-_ERROR_CHARACTERS_MAX:],
         "fix": args["fix"],
@@ -233,8 +235,10 @@ async def error_add(context: Context, args: ErrorAddArgs) -> RecordedError:
         "file": args["where"],
         "status": "resolved" if args["fix"] else None,
     }
-    key = b"error:" + hashlib.blake2b(marks.encode(), digest_size=16).digest()
-    node = await _keep(context, args["under"], "issue", title_from(headline(text)), fields, key=key)
+    key = b"error:" + hashlib.blake2b(fingerprint.encode(), digest_size=16).digest()
+    node = await _store_record(
+        context, args["under"], "issue", title_from(headline(text)), fields, key=key
+    )
     # A caller that supplied a fix does not need it repeated.
     known = await known_fixes(context, text, but=node if args["fix"] else b"")
     return {**remembered_view(context, node), "known": known}
@@ -245,14 +249,14 @@ async def error_add(context: Context, args: ErrorAddArgs) -> RecordedError:
 
 async def recall(context: Context, args: RecallArgs) -> list[RememberedView]:
     """Return the best matches for the search terms, or the newest records if there are none."""
-    memory = await recollection(context.node)
+    memory = await memory_index(context.node)
     kinds = KINDS if args["kind"] is None else {_KINDS[args["kind"]]}
     if args["text"]:
-        found = memory.search(args["text"], kinds, args["limit"], context.can_see)
+        matches = memory.search(args["text"], kinds, args["limit"], context.can_see)
     else:
-        found = memory.latest(kinds, args["limit"], context.can_see)
+        matches = memory.latest(kinds, args["limit"], context.can_see)
     await context.node.settled()
-    return [remembered_view(context, node) for node in found]
+    return [remembered_view(context, node) for node in matches]
 
 
 #: Worknode kinds by their user-facing names.
@@ -264,10 +268,12 @@ async def error_find(context: Context, args: ErrorFindArgs) -> list[SimilarError
     if args["matching"] is not None:
         return await _matching(context, args["matching"], args["limit"])
     text = _message(args["text"])
-    memory = await recollection(context.node)
+    memory = await memory_index(context.node)
     await context.node.settled()
-    found = memory.alike(context.node.replica, text, args["limit"], context.can_see)
-    return [{**remembered_view(context, node), "likeness": round(much, 2)} for much, node in found]
+    matches = memory.alike(context.node.replica, text, args["limit"], context.can_see)
+    return [
+        {**remembered_view(context, node), "likeness": round(score, 2)} for score, node in matches
+    ]
 
 
 async def _matching(context: Context, pattern: str, limit: int) -> list[SimilarError]:
@@ -285,28 +291,30 @@ async def _matching(context: Context, pattern: str, limit: int) -> list[SimilarE
     options = re2.Options()
     options.case_sensitive, options.log_errors = False, False
     try:
-        fitting = re2.compile(pattern, options)
+        regex = re2.compile(pattern, options)
     except re2.error as error:
         raise UsageError(
             f"{pattern!r:.80} is not a valid pattern: {error}", hint="use RE2 syntax"
         ) from None
-    memory = await recollection(context.node)
+    memory = await memory_index(context.node)
     await context.node.settled()
-    found: list[SimilarError] = []
+    matches: list[SimilarError] = []
     for number, node in enumerate(memory.latest(["issue"], sys.maxsize, context.can_see), 1):
         message = read_fields(context.node.replica, node).register(NS_PLAIN, "error")
-        if isinstance(message, str) and fitting.search(message):
-            found.append({**remembered_view(context, node), "likeness": None})
-            if len(found) == limit:
+        if isinstance(message, str) and regex.search(message):
+            matches.append({**remembered_view(context, node), "likeness": None})
+            if len(matches) == limit:
                 break
-        if number % _TURN == 0:
+        if number % _CHECKPOINT_ITEMS == 0:
             await trio.lowlevel.checkpoint()
-    return found
+    return matches
 
 
 async def known_fixes(context: Context, text: str, *, but: bytes = b"") -> list[RememberedView]:
     """Return the fixes that any machine has recorded for the same error."""
-    memory = await recollection(context.node)
-    found = memory.alike(context.node.replica, text, 3, context.can_see)
-    views = [remembered_view(context, node) for much, node in found if much >= SAME and node != but]
+    memory = await memory_index(context.node)
+    matches = memory.alike(context.node.replica, text, 3, context.can_see)
+    views = [
+        remembered_view(context, node) for score, node in matches if score >= SAME and node != but
+    ]
     return [view for view in views if view["fix"]]

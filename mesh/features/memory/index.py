@@ -70,8 +70,8 @@ class MemoryIndex:
         self, rows: Iterable[tuple[int, int, WorknodeId]], count: int, visible: Visible
     ) -> list[WorknodeId]:
         store = self.index.node.replica.store
-        found = (node for _, _, node in rows if visible(node) and not is_archived(store, node))
-        return list(islice(found, count))
+        nodes = (node for _, _, node in rows if visible(node) and not is_archived(store, node))
+        return list(islice(nodes, count))
 
     def search(
         self, text: str, kinds: Iterable[str], limit: int, visible: Visible
@@ -83,23 +83,25 @@ class MemoryIndex:
                 hint="use `mesh search`, or install a Python whose SQLite includes FTS5",
             )
         wanted = frozenset(kinds)
-        found = self._matching("{title text}", map(spaced, _WORD.findall(text)), prefix="*")
-        return [node for node, kind in found if kind in wanted and visible(node)][:limit]
+        matches = self._matching("{title text}", map(spaced, _WORD.findall(text)), prefix="*")
+        return [node for node, kind in matches if kind in wanted and visible(node)][:limit]
 
     def alike(
         self, replica: Replica, text: str, limit: int, visible: Visible
     ) -> list[tuple[float, WorknodeId]]:
         """Return errors similar to *text* with their scores, most similar first."""
-        marks = words_of(text)
+        words = words_of(text)
         if has_tokenizer("porter"):
-            candidates = [node for node, _ in self._matching("error", marks) if visible(node)]
+            candidates = [node for node, _ in self._matching("error", words) if visible(node)]
         else:
             candidates = self.latest(["issue"], CANDIDATES_MAX, visible)
-        found = []
+        scored = []
         for node in candidates:
             error = read_fields(replica, node).register(NS_PLAIN, "error")
-            found.append((likeness(marks, words_of(error)) if isinstance(error, str) else 0, node))
-        return nlargest(limit, (one for one in found if one[0] >= ALIKE), key=lambda one: one[0])
+            scored.append((likeness(words, words_of(error)) if isinstance(error, str) else 0, node))
+        return nlargest(
+            limit, (pair for pair in scored if pair[0] >= ALIKE), key=lambda pair: pair[0]
+        )
 
     def _matching(
         self, column: str, words: Iterable[str], *, prefix: str = ""
@@ -117,6 +119,6 @@ class MemoryIndex:
         return [row for row in rows if not is_archived(self.index.node.replica.store, row[0])]
 
 
-async def recollection(node: Node) -> MemoryIndex:
+async def memory_index(node: Node) -> MemoryIndex:
     """Return the up-to-date memory index of *node*."""
     return MemoryIndex(await current_index(node, history=False))

@@ -20,8 +20,8 @@ from mesh.features.agents.assignment import names_of
 from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.registry import agent_of, folder
 from mesh.features.memory.alerts import is_open_escalation
-from mesh.features.memory.handlers import held_by, title_from, who_says
-from mesh.features.memory.index import recollection
+from mesh.features.memory.handlers import caller_name, tasks_claimed_by, title_from
+from mesh.features.memory.index import memory_index
 from mesh.operations.args import InboxArgs, TellArgs
 from mesh.operations.context import Context
 from mesh.triggers.effects import PERSON
@@ -76,7 +76,7 @@ async def tell(context: Context, args: TellArgs) -> MessageView:
         Create(folder_id, "message", nonce=nonce),
         SetRegister(message, NS_PLAIN, "title", title_from(args["text"])),
         SetRegister(message, NS_PLAIN, "body", args["text"]),
-        SetRegister(message, NS_PLAIN, _FROM, who_says(context)),
+        SetRegister(message, NS_PLAIN, _FROM, caller_name(context)),
         SetRegister(message, NS_PLAIN, _REPLY_TO, sender),
         SetRegister(message, NS_PLAIN, _RECIPIENT_NAME, display_name),
         AddToSet(message, NS_PLAIN, _TO, address),
@@ -122,7 +122,7 @@ async def address_of(context: Context, text: str) -> tuple[str, str]:
 
 async def _senders(context: Context) -> dict[str, str]:
     """Return the display names of recent senders, by address."""
-    memory = await recollection(context.node)
+    memory = await memory_index(context.node)
     names: dict[str, str] = {}
     for message in memory.latest(["message"], RECENT_MAX, context.can_see):
         reader = read_fields(context.node.replica, message)
@@ -134,9 +134,9 @@ async def _senders(context: Context) -> dict[str, str]:
 
 async def inbox(context: Context, args: InboxArgs) -> list[MessageView]:
     """Return the caller's unread messages and mark them as read, or list its sent messages."""
-    own_name = who_says(context)
+    own_name = caller_name(context)
     if args["sent"]:
-        memory = await recollection(context.node)
+        memory = await memory_index(context.node)
         recent = memory.latest(["message"], RECENT_MAX, context.can_see)
         return [
             view
@@ -160,14 +160,14 @@ async def inbox(context: Context, args: InboxArgs) -> list[MessageView]:
 
 async def unread(context: Context, *, with_questions: bool = False) -> list[WorknodeId]:
     """Return the caller's unread messages, newest first."""
-    memory = await recollection(context.node)
+    memory = await memory_index(context.node)
     replica, caller = context.node.replica, Caller.of(context)
     addresses = {EVERYBODY, caller.author.hex()}
     addresses.add(id_text(agent_of(replica, caller.author, caller.session)))
-    addresses.update(map(id_text, held_by(context, caller)))
+    addresses.update(map(id_text, tasks_claimed_by(context, caller)))
     addresses.update(PERSON + name for name in names_of(context, caller))
     with_questions = with_questions or context.is_person or sessions.is_person(context.session)
-    own_name, messages = who_says(context), []
+    own_name, messages = caller_name(context), []
     for message in memory.latest(["message"], RECENT_MAX, context.can_see):
         reader = read_fields(replica, message)
         recipients = set(map(str, reader.members(NS_PLAIN, _TO, SET)))

@@ -25,7 +25,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 
 #: The window for agent metrics.
-WORK_S: Final = 3_600.0
+AGENT_WINDOW_S: Final = 3_600.0
 
 
 class NodeStats(TypedDict):
@@ -66,7 +66,7 @@ class TimingStats(TypedDict):
 
 
 class AgentStats(TypedDict):
-    """An agent's work in the last `WORK_S`; `busy` is a fraction of that time."""
+    """An agent's work in the last `AGENT_WINDOW_S`; `busy` is a fraction of that time."""
 
     name: str
     completed: int
@@ -94,14 +94,14 @@ async def stats(context: Context, args: StatsArgs) -> Stats:
         raise Precondition(
             "the node is not running, so it has no metrics", hint="start it: mesh up"
         )
-    found = await figures(context)
+    metrics = await collect_metrics(context)
     if args["format"] is not None:
-        write = prometheus if args["format"] == "prometheus" else influx
-        found["lines"] = write(found)
-    return found
+        render = prometheus if args["format"] == "prometheus" else influx
+        metrics["lines"] = render(metrics)
+    return metrics
 
 
-async def figures(context: Context) -> Stats:
+async def collect_metrics(context: Context) -> Stats:
     """Collect current gauges, and counters since startup. Cost: O(open and recent tasks)."""
     import resource  # noqa: PLC0415 - no command needs it
 
@@ -110,10 +110,12 @@ async def figures(context: Context) -> Stats:
     await refresh_backlog(node, TimeSlices(node))
     status, used = node_status(node), resource.getrusage(resource.RUSAGE_SELF)
     running = [
-        one for one in await ps(context, {"all": False}) if one["node_id"] == status["node_id"]
+        process
+        for process in await ps(context, {"all": False})
+        if process["node_id"] == status["node_id"]
     ]
     peers = status["peers"]
-    calls = {name: _shown(timing) for name, timing in sorted(node.calls.items())}
+    calls = {name: _timing_stats(timing) for name, timing in sorted(node.calls.items())}
     return {
         "node": {
             "id": status["node_id"],
@@ -137,7 +139,7 @@ async def figures(context: Context) -> Stats:
             "subscribers": status["subscribers"],
         },
         "disk": await disk(node),
-        "storage": _shown(node.commits),
+        "storage": _timing_stats(node.commits),
         "operations": calls,
         "tasks": count(context),
         "agents": await _agents(context, index),
@@ -145,7 +147,7 @@ async def figures(context: Context) -> Stats:
     }
 
 
-def _shown(timing: Timing) -> TimingStats:
+def _timing_stats(timing: Timing) -> TimingStats:
     return {
         "count": timing.count,
         "failures": timing.failures,
@@ -171,38 +173,38 @@ class _Work:
 
 async def _agents(context: Context, index: Index) -> list[AgentStats]:
     """Return metrics for the agents on any node that held a task in the last hour."""
-    node, turns = context.node, TimeSlices(context.node)
+    node, slices = context.node, TimeSlices(context.node)
     now_ms = node.now().wall_ms
-    since_ms = now_ms - round(1000 * WORK_S)
+    since_ms = now_ms - round(1000 * AGENT_WINDOW_S)
     by_actor: defaultdict[Actor, _Work] = defaultdict(_Work)
     for key, work in (await _completed(index, since_ms)).items():
         by_actor[index.actor(key)] = work
-        await turns.next()
+        await slices.next()
     await node.settled()
     for task_id in list(node.tasks.held.tasks(None)):
         if (row := node.tasks.row(task_id)) and (claim := row.holder):
             work = by_actor[Actor(node.replica.author_of(claim.at), claim.session)]
             work.busy_ms += max(0, now_ms - max(since_ms, milliseconds(claim.hlc)))
-        await turns.next()
-    found: defaultdict[str, _Work] = defaultdict(_Work)
+        await slices.next()
+    by_name: defaultdict[str, _Work] = defaultdict(_Work)
     for actor, work in by_actor.items():
-        found[actor_name(context, *actor)].add(work.completed, work.took_ms, work.busy_ms)
-        await turns.next()
+        by_name[actor_name(context, *actor)].add(work.completed, work.took_ms, work.busy_ms)
+        await slices.next()
     return [
         {
             "name": name,
             "completed": work.completed,
             "mean_s": round(work.took_ms / work.completed / 1000, 1) if work.completed else None,
-            "busy": round(min(1.0, work.busy_ms / (1000 * WORK_S)), 3),
+            "busy": round(min(1.0, work.busy_ms / (1000 * AGENT_WINDOW_S)), 3),
         }
-        for name, work in sorted(found.items())
+        for name, work in sorted(by_name.items())
     ]
 
 
 async def _completed(index: Index, since_ms: int) -> dict[int, _Work]:
     """Add up the results since *since_ms* by actor. SQLite does so, a page at a time."""
     totals: defaultdict[int, _Work] = defaultdict(_Work)
-    turns, first_ms = TimeSlices(index.node), since_ms
+    slices, first_ms = TimeSlices(index.node), since_ms
     tasks = f"FROM item WHERE {TASKS.sql} AND ended_ms >= ?1"
     page_end = f"SELECT ended_ms {tasks} ORDER BY ended_ms LIMIT 1 OFFSET {PAGE_ROWS}"
     sums = (
@@ -215,5 +217,5 @@ async def _completed(index: Index, since_ms: int) -> dict[int, _Work]:
         for actor, *amounts in index.rows(sums, first_ms, last_ms, since_ms):
             totals[actor].add(*amounts)
         first_ms = last_ms + 1
-        await turns.next()
+        await slices.next()
     return totals

@@ -1,9 +1,9 @@
 """
-Gates: defining them, and finding those that apply to a task.
+Gates (checks that a task must pass): defining them, and finding those that apply to a task.
 
-`mesh.features.tasks.review` runs a delivery through them, and `transitions` keeps other writes from
-bypassing them. Gates need PLAN and verdicts need APPROVE, so a member that may only work can
-neither change a gate nor approve a delivery.
+`mesh.features.tasks.review` runs a submitted result (delivery) through them, and `transitions`
+keeps other writes from bypassing them. Gates need PLAN and verdicts need APPROVE, so a member that
+may only work can neither change a gate nor approve a result.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from mesh.worknode.view import kind_of
 GATES_MAX: Final = 32
 _NAME_BYTES_MAX: Final = 64
 #: Worknodes that a listing reads before it yields to other calls.
-_TURN: Final = 200
+_CHECKPOINT_ITEMS: Final = 200
 #: Worknodes that define a gate, and completed tasks if the mesh has any gate.
 _GATED: Final = Where("gates IS NOT NULL") | (
     Where(f"state IN ({State.UNAPPROVED}, {State.DONE})")
@@ -67,7 +67,7 @@ class GateList(TypedDict):
 
 
 def gates_of(context: Context, task_id: WorknodeId) -> list[Gate]:
-    """Return the gates that a task must pass. A check has none."""
+    """Return the gates that a task must pass. A validator's check task has none."""
     store = context.node.replica.store
     gates = [] if checked_task(store, task_id) else gates_over(store, task_id)
     if not any(gate.rules.get("where") for gate in gates):
@@ -85,23 +85,23 @@ def matching(context: Context, gates: Iterable[Gate], view: Mapping[str, Json]) 
     ]
 
 
-def needs(gates: Iterable[Gate]) -> set[Verdict]:
+def required_verdicts(gates: Iterable[Gate]) -> set[Verdict]:
     """Return the verdicts that these gates require."""
     return {name for gate in gates for name in needs_of(gate)}
 
 
 def missing_verdicts(context: Context, task_id: WorknodeId, delivery: Delivery) -> set[Verdict]:
-    """Return the verdicts that a delivery still needs."""
+    """Return the approvals (by a validator or a person) that a submitted result still needs."""
     record = context.node.replica.store.worknodes[task_id]
     if "needs" in delivery.document or verdict_on(record, OVERRIDE, delivery.document):
         return set(delivery.missing)
     # Version 0.1.0 delivers without knowing of human gates.
-    required = needs(gates_of(context, task_id))
+    required = required_verdicts(gates_of(context, task_id))
     return {name for name in required if not verdict_on(record, name, delivery.document)}
 
 
 def is_own_delivery(context: Context, task_id: WorknodeId) -> bool:
-    """Return whether the caller's session made the task's current delivery."""
+    """Return whether the caller submitted the task's result that is now under review."""
     replica, caller = context.node.replica, Caller.of(context)
     delivery = current_delivery(replica, task_id)
     if delivery is None or replica.author_of(delivery.dot) != caller.author:
@@ -136,7 +136,7 @@ async def add(context: Context, args: GateAddArgs) -> GateView:
         )
     if args["where"]:
         Predicate(args["where"], parse_context(context))
-    names = {one.name for one in gates_at(context.node.replica.store, subtree)}
+    names = {other.name for other in gates_at(context.node.replica.store, subtree)}
     if len(names | {name}) > GATES_MAX:
         raise UsageError(
             f"the limit of {GATES_MAX} gates (required checks) is reached",
@@ -162,7 +162,10 @@ def _rules(args: GateAddArgs) -> GateRules:
 
 async def remove(context: Context, args: GateRemoveArgs) -> GateView:
     subtree, name = _subtree(context, args["on"]), args["name"]
-    gate = next((g for g in gates_at(context.node.replica.store, subtree) if g.name == name), None)
+    gate = next(
+        (other for other in gates_at(context.node.replica.store, subtree) if other.name == name),
+        None,
+    )
     if gate is None:
         raise NotFound(
             f"that item has no gate (required check) named {name!r:.60}",
@@ -177,7 +180,7 @@ async def list_(context: Context, args: GateListArgs) -> GateList:
     replica, subtree = context.node.replica, _subtree(context, args["on"])
     gates, unattested = gates_over(replica.store, subtree), []
     for number, (_, task_id) in enumerate(await descendants(context.node, subtree, _GATED), 1):
-        if number % _TURN == 0:
+        if number % _CHECKPOINT_ITEMS == 0:
             await trio.lowlevel.checkpoint()
         gates += gates_at(replica.store, task_id)
         if kind_of(replica.store, task_id) in CLAIMABLE and _is_unattested(context, task_id):
@@ -194,7 +197,7 @@ def _is_unattested(context: Context, task_id: WorknodeId) -> bool:
     if row is not None and row.parked is not None:
         return True
     record, document = replica.store.worknodes[task_id], delivery and delivery.document
-    required = needs(gates_of(context, task_id))
+    required = required_verdicts(gates_of(context, task_id))
     return not all(document and verdict_on(record, name, document) for name in required)
 
 

@@ -31,7 +31,7 @@ from mesh.core.errors import MeshError, NotFound, PlanViolation, UsageError
 from mesh.core.writes import Create, SetRegister, Write
 from mesh.features.agents.assignment import names_of
 from mesh.features.agents.claim_views import Caller
-from mesh.features.memory.handlers import held_by, who_says
+from mesh.features.memory.handlers import caller_name, tasks_claimed_by
 from mesh.features.policy.file_scopes import (
     committed_files,
     in_repository,
@@ -232,7 +232,7 @@ async def check_paths(
     """
     replica = context.node.replica
     caller = Caller.of(context)
-    tasks = [task] if task else held_by(context, caller) or [replica.store.root]
+    tasks = [task] if task else tasks_claimed_by(context, caller) or [replica.store.root]
     plans_by_task = [list(plans_over(replica, task_id)) for task_id in tasks]
     if not all(plans_by_task):
         return
@@ -279,7 +279,7 @@ def _violations(
 
 async def _raise_alert(context: Context, plan: Plan, path: str, why: str) -> None:
     """Raise an alert for planners, once per agent, file and phase."""
-    replica, agent = context.node.replica, who_says(context)
+    replica, agent = context.node.replica, caller_name(context)
     folder = folder_named(replica.store, ALERTS)
     cause = b"\0".join([plan.id, plan.phase.encode(), agent.encode(), path.encode()])
     nonce = digest(_NONCE, cause, NONCE_BYTES)

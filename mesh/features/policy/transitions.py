@@ -27,7 +27,7 @@ from mesh.core.writes import (
 )
 from mesh.features.agents.authority import is_agent, permission_filter
 from mesh.features.agents.claim_views import Caller, current_delivery, holder_name
-from mesh.features.memory.handlers import who_says
+from mesh.features.memory.handlers import caller_name
 from mesh.features.policy.gates import gates_of, matching, missing_verdicts
 from mesh.features.policy.plans import plan_at, plans_over
 from mesh.operations.context import Context
@@ -125,9 +125,9 @@ def _check_completion(
     """Check a result or a status `completed` that is written together with these registers."""
     replica = context.node.replica
     store, short = replica.store, short_id(replica, task_id)
-    course = store.course(task_id)
+    state = store.course(task_id)
     # A late result is kept as an alternate, and changes nothing.
-    if course.status == COMPLETED:
+    if state.status == COMPLETED:
         return
     if (checked := checked_task(store, task_id)) is not None:
         delivery = current_delivery(replica, checked)
@@ -148,7 +148,7 @@ def _check_completion(
             "checked",
             hint=f"run `mesh done {short}` in the repository",
         )
-    is_holder = course.holder is not None and Caller.of(context).has_made(replica, course.holder)
+    is_holder = state.holder is not None and Caller.of(context).has_made(replica, state.holder)
     if store.worknodes[task_id].is_exclusive and not is_holder:
         raise Precondition(
             f"task {short} is exclusive, so only the agent that claimed it can complete it",
@@ -276,5 +276,5 @@ def _exemption(context: Context, target: WorknodeId, escaped: Sequence[str]) -> 
         )
     context.warn(f"{short} is no longer under {names}; the audit records this")
     return SetRegister(
-        target, namespace, EXEMPTED, from_json({"by": who_says(context), "from": names})
+        target, namespace, EXEMPTED, from_json({"by": caller_name(context), "from": names})
     )

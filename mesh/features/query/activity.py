@@ -12,7 +12,7 @@ from capability.ids import TRASH, WorknodeId
 from crdt.hlc import milliseconds
 from mesh.features.agents.registry import session_label
 from mesh.features.query.listing import WorknodeRef, reference
-from mesh.features.query.reports import begin_of
+from mesh.features.query.reports import parse_period_start
 from mesh.operations.args import LogArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
@@ -43,7 +43,9 @@ async def log(context: Context, args: LogArgs) -> list[Activity]:
     node, limit = context.node, args["limit"]
     replica, slices = node.replica, TimeSlices(node)
     root = resolve(replica, args["node"]) if args["node"] else None
-    since_ms = begin_of(args["since"], node.now().wall_ms, LocalZone()) if args["since"] else 0
+    since_ms = (
+        parse_period_start(args["since"], node.now().wall_ms, LocalZone()) if args["since"] else 0
+    )
     last = len(replica.table.hlcs) - 1
     numbers = range(last, max(last - ENTRIES_MAX, 0), -1)
     # Entries are numbered by arrival, which differs from their order in time after a partition.

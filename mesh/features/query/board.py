@@ -40,15 +40,15 @@ from mesh.worknode.text import Json, id_text, iso, to_json
 from mesh.worknode.view import WorknodeSummary
 
 #: Prerequisites that a card names.
-_NAMED_MAX: Final = 3
+_BLOCKERS_MAX: Final = 3
 #: Cards that are built before other calls get a turn.
-_TURN_CARDS: Final = 50
+_CHECKPOINT_CARDS: Final = 50
 _TITLE_CONTAINS: Final = """
     SELECT instr(coalesce(title, substr(text, 1, instr(text || char(10), char(10)) - 1)), ?)
     FROM text WHERE text.key = item.key
 """
 #: A task with its sort key.
-_Placed = tuple[int, WorknodeId]
+_SortableTask = tuple[int, WorknodeId]
 
 
 class Blocker(TypedDict):
@@ -106,7 +106,7 @@ class Board(TypedDict):
 
 async def board(context: Context, args: BoardArgs) -> Board:
     """Count every column, and return the first cards of all of them or of the requested one."""
-    under, turns = subtree_root(context, args["under"]), TimeSlices(context.node)
+    under, slices = subtree_root(context, args["under"]), TimeSlices(context.node)
     index = await current_index(context.node)
     ended_count, ended = await _finished(index, under, args)
     rows = await open_tasks_under(context, under)
@@ -114,31 +114,33 @@ async def board(context: Context, args: BoardArgs) -> Board:
         for task_id, row in list(rows.items()):
             if not matches(task_id, row):
                 del rows[task_id]
-            await turns.next()
+            await slices.next()
     await context.node.settled()
     has_review = args["review"] or args["state"] == "review"
     columns = _columns(context.node.tasks, context.node.now().wall_ms, rows, has_review=has_review)
-    counts = {name: len(placed) for name, placed in columns.items()} | {"ended": ended_count}
+    counts = {name: len(tasks) for name, tasks in columns.items()} | {"ended": ended_count}
     columns["ended"] = ended
-    found: dict[str, Column] = {}
+    result: dict[str, Column] = {}
     cards = 0
-    for name, placed in columns.items():
-        shown = []
+    for name, tasks in columns.items():
+        column_cards = []
         if args["state"] in {None, name}:
-            first = nsmallest if name in {"ready", "waiting"} else nlargest
-            for _, task_id in first(args["limit"], placed):
-                shown.append(_card(context, task_id, under))
+            select = nsmallest if name in {"ready", "waiting"} else nlargest
+            for _, task_id in select(args["limit"], tasks):
+                column_cards.append(_card(context, task_id, under))
                 cards += 1
-                if cards % _TURN_CARDS == 0:
+                if cards % _CHECKPOINT_CARDS == 0:
                     await trio.lowlevel.checkpoint()
                     await context.node.settled()
-        found[name] = {"count": counts[name], "tasks": shown}
+        result[name] = {"count": counts[name], "tasks": column_cards}
     own = context.node.tasks.row(under)
     is_paused = own is not None and own.is_paused
-    return {"under": context.response(under), "paused": is_paused, "columns": found}
+    return {"under": context.response(under), "paused": is_paused, "columns": result}
 
 
-async def _finished(index: Index, under: WorknodeId, args: BoardArgs) -> tuple[int, list[_Placed]]:
+async def _finished(
+    index: Index, under: WorknodeId, args: BoardArgs
+) -> tuple[int, list[_SortableTask]]:
     """Count the finished tasks that pass the filters, and return the latest of them."""
     where = FINISHED
     if args["priority"] is not None:
@@ -175,10 +177,10 @@ def _filters(context: Context, args: BoardArgs) -> Iterator[Callable[[WorknodeId
 
 def _columns(
     backlog: Backlog, now_ms: int, rows: Mapping[WorknodeId, Row], *, has_review: bool
-) -> dict[str, list[_Placed]]:
+) -> dict[str, list[_SortableTask]]:
     """Place each open task in the column in which `backlog` counts it. Cost: a few µs per task."""
     names = ("stuck", "waiting", "ready", "claimed", *(["review"] if has_review else []))
-    columns: dict[str, list[_Placed]] = {name: [] for name in names}
+    columns: dict[str, list[_SortableTask]] = {name: [] for name in names}
     ready = set(backlog.ready(now_ms))
     for task_id, row in rows.items():
         if task_id in ready:
@@ -190,24 +192,24 @@ def _columns(
         elif row.status in FREE and not backlog.has_expired(task_id, now_ms):
             columns["waiting"].append((backlog.urgency(task_id), task_id))
         else:
-            waits = backlog.waits(task_id, now_ms)
-            name = "stuck" if column_of(waits) == "stuck" else "waiting"
+            obstacle = backlog.waits(task_id, now_ms)
+            name = "stuck" if column_of(obstacle) == "stuck" else "waiting"
             # A task marked as started by hand is being worked on, and needs no attention.
-            name = "claimed" if waits is not None and waits.is_marked else name
+            name = "claimed" if obstacle is not None and obstacle.is_marked else name
             columns[name].append((row.ended_ms, task_id))
     return columns
 
 
 def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
     replica, backlog = context.node.replica, context.node.tasks
-    row, course = backlog.row(task_id), replica.store.course(task_id)
+    row, state = backlog.row(task_id), replica.store.course(task_id)
     assert row is not None, "a task is never removed"
-    holder, result = course.holder, course.result
+    holder, result = state.holder, state.result
     claim = holder
     if result is not None:
         claim = claim_for_result(replica, task_id, result)
     reader = read_fields(replica, task_id)
-    waits = (
+    obstacle = (
         None if holder or not row.is_open else backlog.waits(task_id, context.node.now().wall_ms)
     )
     return {
@@ -223,25 +225,26 @@ def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
         "who": None if claim is None else holder_name(context, claim),
         "is_silent": holder is not None and is_lease_expired(context, task_id),
         "due": to_json(reader.register(NS_PLAIN, "due")),
-        "assignees": [to_json(one) for one in reader.members(NS_PLAIN, "assignees", SET)],
+        "assignees": [to_json(assignee) for assignee in reader.members(NS_PLAIN, "assignees", SET)],
         "labels": sorted(map(str, reader.members(NS_PLAIN, "labels", SET))),
         "question": to_json(reader.register(NS_PLAIN, QUESTION)),
         "result": None if result is None else result_summary(replica, result),
-        **_reason(context, task_id, waits),
+        **_wait_details(context, task_id, obstacle),
     }
 
 
-def _reason(context: Context, task_id: WorknodeId, waits: Waits | None) -> WaitDetails:
+def _wait_details(context: Context, task_id: WorknodeId, obstacle: Waits | None) -> WaitDetails:
     """Return why a task cannot start, its last error, and its first open prerequisites."""
     replica = context.node.replica
-    on = () if waits is None else waits.on
-    named: list[Blocker] = [
-        {"id": id_text(one), "title": title_of(replica, one)} for one in on[:_NAMED_MAX]
+    prerequisites = () if obstacle is None else obstacle.on
+    blockers: list[Blocker] = [
+        {"id": id_text(blocker), "title": title_of(replica, blocker)}
+        for blocker in prerequisites[:_BLOCKERS_MAX]
     ]
     return {
-        "why": None if waits is None else describe_obstacle(replica, waits),
-        "waits_for": named,
-        "waits_count": len(on),
+        "why": None if obstacle is None else describe_obstacle(replica, obstacle),
+        "waits_for": blockers,
+        "waits_count": len(prerequisites),
         "failures": replica.store.course(task_id).failures,
         "error": last_failure(replica, task_id),
     }

@@ -46,25 +46,27 @@ class Graph(TypedDict):
 
 async def dependency_graph(context: Context, args: DependencyGraphArgs) -> Graph:
     """Return the tasks that have dependencies, and their prerequisites wherever those are."""
-    root, turns = subtree_root(context, args["under"]), TimeSlices(context.node)
+    root, slices = subtree_root(context, args["under"]), TimeSlices(context.node)
     needs: dict[WorknodeId, frozenset[WorknodeId]] = {}
-    waits: dict[WorknodeId, frozenset[WorknodeId]] = {}
+    open_needs: dict[WorknodeId, frozenset[WorknodeId]] = {}
     tasks = list(await open_tasks_under(context, root))
     if args["finished"]:
         tasks += await _finished_dependants(context, root)
     for task in tasks:
         row = context.node.tasks.row(task)
-        if row is not None and (found := _prerequisites(context, task, row)):
-            needs[task] = frozenset(found)
-            if row.is_open and len(waits) < COUNTED_MAX:
-                waits[task] = frozenset(other for other in found if found[other].is_open)
-        await turns.next()
+        if row is not None and (prerequisites := _prerequisites(context, task, row)):
+            needs[task] = frozenset(prerequisites)
+            if row.is_open and len(open_needs) < COUNTED_MAX:
+                open_needs[task] = frozenset(
+                    other for other in prerequisites if prerequisites[other].is_open
+                )
+        await slices.next()
     await context.node.settled()
-    blocked = count_blocked(waits)
-    blockers = sorted((t for t in blocked if not waits.get(t)), key=lambda t: (-blocked[t], t))
+    blocked = count_blocked(open_needs)
+    blockers = sorted((t for t in blocked if not open_needs.get(t)), key=lambda t: (-blocked[t], t))
     ordered = _nearest_first([*blockers, *needs], needs)
-    shown = dict.fromkeys([*blockers[:BLOCKERS_MAX], *ordered])
-    shown = dict.fromkeys(islice(shown, args["limit"]))
+    included = dict.fromkeys([*blockers[:BLOCKERS_MAX], *ordered])
+    included = dict.fromkeys(islice(included, args["limit"]))
     replica, now_ms = context.node.replica, context.node.now().wall_ms
     return {
         "under": reference(replica, root),
@@ -73,41 +75,43 @@ async def dependency_graph(context: Context, args: DependencyGraphArgs) -> Graph
             {
                 **reference(replica, task),
                 "stage": context.node.tasks.stage(task, now_ms),
-                "needs": sorted(id_text(other) for other in needs.get(task, ()) if other in shown),
+                "needs": sorted(
+                    id_text(other) for other in needs.get(task, ()) if other in included
+                ),
                 "blocks": blocked.get(task, 0),
             }
-            for task in sorted(shown)
+            for task in sorted(included)
         ],
-        "blockers": [id_text(task) for task in blockers[:BLOCKERS_MAX] if task in shown],
+        "blockers": [id_text(task) for task in blockers[:BLOCKERS_MAX] if task in included],
     }
 
 
 async def _finished_dependants(context: Context, root: WorknodeId) -> list[WorknodeId]:
     """Return the finished tasks below *root* that have a dependency, whichever side declares it."""
-    node, turns = context.node, TimeSlices(context.node)
-    index, found = await current_index(node), set[WorknodeId]()
+    node, slices = context.node, TimeSlices(context.node)
+    index, candidates = await current_index(node), set[WorknodeId]()
     query = "SELECT id FROM item WHERE key BETWEEN ? AND ? AND has_dependencies"
     for keys in key_ranges(index):
         for (item,) in index.rows(query, *keys):
             if (row := node.tasks.row(item)) is not None:
-                found.update((item, *row.blocks))
-            await turns.next()
-        await turns.next()
+                candidates.update((item, *row.blocks))
+            await slices.next()
+        await slices.next()
     is_inside, dependants = inside(node.replica.store, root), []
-    for item in sorted(found):
+    for item in sorted(candidates):
         row = node.tasks.row(item)
         if row is not None and row.is_task and not row.is_open and is_inside(row.parent):
             dependants.append(item)
-        await turns.next()
+        await slices.next()
     return dependants
 
 
 def _prerequisites(context: Context, task: WorknodeId, row: Row) -> dict[WorknodeId, Row]:
     backlog, store = context.node.tasks, context.node.replica.store
     return {
-        other: found
+        other: other_row
         for other in backlog.needs(task) - row.waived
-        if (found := backlog.row(other)) is not None and not is_archived(store, other)
+        if (other_row := backlog.row(other)) is not None and not is_archived(store, other)
     }
 
 
@@ -119,25 +123,25 @@ def _reversed(edges: _Edges) -> defaultdict[WorknodeId, list[WorknodeId]]:
     return dependants
 
 
-def count_blocked(waits: _Edges) -> dict[WorknodeId, int]:
+def count_blocked(open_needs: _Edges) -> dict[WorknodeId, int]:
     """
     Count the tasks that wait for each prerequisite, directly or not.
 
     The counts of tasks in or before a cycle are lower bounds.
     """
-    dependants = _reversed(waits)
+    dependants = _reversed(open_needs)
     remaining = {task: len(others) for task, others in dependants.items()}
-    bits = {task: number for number, task in enumerate(waits)}
+    bits = {task: number for number, task in enumerate(open_needs)}
     behind: dict[WorknodeId, int] = dict.fromkeys(dependants, 0)
     # A task is handled after all that wait for it, or else at the end, as part of a cycle.
-    order = [task for task in waits if task not in remaining]
+    order = [task for task in open_needs if task not in remaining]
     for task in order:
-        for other in waits.get(task, ()):
+        for other in open_needs.get(task, ()):
             remaining[other] -= 1
             if not remaining[other]:
                 order.append(other)
-    for task in (*order, *(task for task in waits if remaining.get(task))):
-        for other in waits.get(task, ()):
+    for task in (*order, *(task for task in open_needs if remaining.get(task))):
+        for other in open_needs.get(task, ()):
             behind[other] |= behind.get(task, 0) | 1 << bits[task]
     own = {task: 1 << bits[task] for task in behind if remaining[task] and task in bits}
     return {task: (mask & ~own.get(task, 0)).bit_count() for task, mask in behind.items()}

@@ -37,10 +37,10 @@ from mesh.worknode.text import Json, id_bytes, id_text
 from mesh.worknode.view import LazyView, Views, WorknodeSummary, WorknodeView
 
 #: Views, or lines, to build between checkpoints.
-_TURN_VIEWS: Final = 50
-_TURN_LINES: Final = 500
+_CHECKPOINT_VIEWS: Final = 50
+_CHECKPOINT_LINES: Final = 500
 #: How many rows beyond the limit to collect before sorting and truncating.
-_SORTED_AT_ONCE: Final = 1_000
+_SORT_SLACK_ROWS: Final = 1_000
 
 _View = TypeVar("_View")
 
@@ -130,16 +130,16 @@ async def list_(context: Context, args: ListArgs | SearchArgs) -> list[Listed] |
     if not query.brief:
         return await run_query(context, query)
     query = evolve(query, limit=WORKNODES_MAX, fields=None)
-    found = await run_query(evolve(context, is_short=True), query)
+    rows = await run_query(evolve(context, is_short=True), query)
     if query.kind is None and query.text is None:
-        found = [one for one in found if one["kind"] not in _AUXILIARY]
-    return brief(context, [id_bytes(one["id"]) for one in found], args["limit"])
+        rows = [row for row in rows if row["kind"] not in _AUXILIARY]
+    return brief(context, [id_bytes(row["id"]) for row in rows], args["limit"])
 
 
-def brief(context: Context, found: Sequence[WorknodeId | None], limit: int) -> Brief:
-    """Return the first of *found* as brief rows. The default limit means `BRIEF_ROWS` here."""
-    shown = found[: BRIEF_ROWS if limit == WORKNODES_MAX else limit]
-    views = [LazyView(context.views(), one) for one in shown if one is not None]
+def brief(context: Context, ids: Sequence[WorknodeId | None], limit: int) -> Brief:
+    """Return the first of *ids* as brief rows. The default limit means `BRIEF_ROWS` here."""
+    shown = ids[: BRIEF_ROWS if limit == WORKNODES_MAX else limit]
+    views = [LazyView(context.views(), item) for item in shown if item is not None]
     items: list[BriefRow] = [
         {
             "short": view["short"],
@@ -149,44 +149,44 @@ def brief(context: Context, found: Sequence[WorknodeId | None], limit: int) -> B
         }
         for view in views
     ]
-    return {"items": items, "more": len(found) - len(shown)}
+    return {"items": items, "more": len(ids) - len(shown)}
 
 
 async def run_query(context: Context, query: Query) -> list[Listed]:
     """Return the Worknodes that *query* selects, in its order."""
     parsing, limit = parse_context(context), query.limit
-    keeps, conditions = _filter(context, query, parsing), _conditions(query, parsing)
+    item_filter, conditions = _filter(context, query, parsing), _conditions(query, parsing)
     columns = columns_of(query.fields, parsing)
     order = None if query.sort is None else Order.of(query.sort, parsing)
-    is_prefix = order is None and not conditions and keeps is None
-    every = await _walk(context, query, parsing.registry, limit if is_prefix else None)
+    is_prefix = order is None and not conditions and item_filter is None
+    candidates = await _walk(context, query, parsing.registry, limit if is_prefix else None)
     if is_prefix:
-        every = islice(every, limit)
+        candidates = islice(candidates, limit)
     is_brief = context.is_short and not (conditions or columns or order)
-    make: Make[WorknodeLine | LazyView] = short_line if is_brief else LazyView
-    found: list[Listed] = []
-    async with aclosing(each_view(context, every, keeps, make=make)) as views:
+    make: ViewBuilder[WorknodeLine | LazyView] = short_line if is_brief else LazyView
+    rows: list[Listed] = []
+    async with aclosing(each_view(context, candidates, item_filter, make=make)) as views:
         async for _, view in views:
-            if order is None and len(found) >= limit:
+            if order is None and len(rows) >= limit:
                 break
             if not isinstance(view, LazyView):
-                found.append(view)
+                rows.append(view)
             elif all(condition(view) for condition in conditions):
-                cut = columns if order is None else []
-                found.append(_cut(view, cut) if cut else view.whole())
-            if order is not None and len(found) >= 2 * limit + _SORTED_AT_ONCE:
-                found = order.first(found, limit)
-    if not found:
-        _refuse_unknown(parsing.registry, query)
+                selected = columns if order is None else []
+                rows.append(_select_fields(view, selected) if selected else view.whole())
+            if order is not None and len(rows) >= 2 * limit + _SORT_SLACK_ROWS:
+                rows = order.first(rows, limit)
+    if not rows:
+        _reject_unknown_names(parsing.registry, query)
         for name in (name for condition in conditions for name in condition.unknown):
             raise UsageError(
                 f"nothing was found, and no kind of item has a field {name!r:.60}",
                 hint=f"for a custom field, use {NEW}{name}",
             )
     if order is None:
-        return found
-    found = order.first(found, limit)
-    return [_cut(view, columns) for view in found] if columns else found
+        return rows
+    rows = order.first(rows, limit)
+    return [_select_fields(view, columns) for view in rows] if columns else rows
 
 
 async def _walk(
@@ -197,7 +197,7 @@ async def _walk(
     past = resolve(node.replica, query.past) if query.past else None
     if past is not None:
         hint, limit = hint | Where("id = ?", (past,)), None
-    every: Iterator[tuple[int, WorknodeId]]
+    candidates: Iterator[tuple[int, WorknodeId]]
     if query.text:
         hint = hint if query.kind else hint & NOT_INTERNAL
         matches = await search(
@@ -208,17 +208,19 @@ async def _walk(
             archived=query.archived,
             astray=query.astray,
         )
-        every = ((0, match) for match in matches)
+        candidates = ((0, match) for match in matches)
     elif query.astray:
         store, orphans = node.replica.store, node.astray.find()
-        every = iter([(0, one) for one in orphans if query.kind or not is_internal(store, one)])
+        candidates = iter(
+            [(0, orphan) for orphan in orphans if query.kind or not is_internal(store, orphan)]
+        )
     else:
         top = TRASH if query.archived else node.replica.store.root
         top = resolve(node.replica, query.under) if query.under else top
-        every = iter(
+        candidates = iter(
             await descendants(node, top, hint, limit=limit, internal_files=bool(query.kind))
         )
-    return every if past is None else _past(every, past, query.past or "")
+    return candidates if past is None else _after(candidates, past, query.past or "")
 
 
 def _hint(query: Query, kinds: KindRegistry) -> Where:
@@ -272,10 +274,10 @@ def parse_context(context: Context) -> ParseContext:
     )
 
 
-Keeps = Callable[[WorknodeId], bool]
+ItemFilter = Callable[[WorknodeId], bool]
 
 
-def _filter(context: Context, query: Query, parsing: ParseContext) -> Keeps | None:
+def _filter(context: Context, query: Query, parsing: ParseContext) -> ItemFilter | None:
     """Return the filter to apply before building a Worknode's view, or None if all match."""
     kinds, status = parsing.registry, query.status
     kind = query.kind and kinds.meant(query.kind)
@@ -284,21 +286,21 @@ def _filter(context: Context, query: Query, parsing: ParseContext) -> Keeps | No
         return None
 
     @cache
-    def meant(status: str, name: str) -> str:
+    def resolve_status(status: str, name: str) -> str:
         """Translate *status* to this kind's vocabulary; for a task, `done` means `completed`."""
         return as_choice(choice_of(status, kinds.statuses(name)) or status)
 
-    def keeps(worknode_id: WorknodeId) -> bool:
+    def matches(worknode_id: WorknodeId) -> bool:
         line = line_of(context.node.replica, worknode_id, kinds)
         if kind is not None and line.kind != kind:
             return False
         if status is not None and (
-            line.status is None or as_choice(str(line.status)) != meant(status, line.kind)
+            line.status is None or as_choice(str(line.status)) != resolve_status(status, line.kind)
         ):
             return False
         return is_mine is None or is_mine(worknode_id)
 
-    return keeps
+    return matches
 
 
 def _conditions(query: Query, parsing: ParseContext) -> list[Predicate]:
@@ -340,10 +342,10 @@ class Order:
 
     def first(self, views: list[Listed], limit: int) -> list[Listed]:
         """Return the first *limit* of *views* after a stable sort."""
-        have = [view for view in views if self.by.get(view) not in (None, "", [])]
-        have.sort(key=lambda view: _key(self.by.get(view)), reverse=self.is_reverse)
+        with_value = [view for view in views if self.by.get(view) not in (None, "", [])]
+        with_value.sort(key=lambda view: _key(self.by.get(view)), reverse=self.is_reverse)
         rest = [view for view in views if self.by.get(view) in (None, "", [])]
-        return [*have, *rest][:limit]
+        return [*with_value, *rest][:limit]
 
 
 def _key(value: Json) -> tuple[int, float, str]:
@@ -353,29 +355,29 @@ def _key(value: Json) -> tuple[int, float, str]:
     return (1, 0, searchable(str(value)))
 
 
-def _cut(view: Mapping[str, Json], columns: list[Named]) -> ChosenFields:
+def _select_fields(view: Mapping[str, Json], columns: list[Named]) -> ChosenFields:
     chosen = {column.name: column.get(view) for column in columns}
     return ChosenFields({"id": view["id"], "short": view["short"], **chosen})
 
 
-def _refuse_unknown(registry: KindRegistry, query: Query) -> None:
+def _reject_unknown_names(registry: KindRegistry, query: Query) -> None:
     """After an empty result, raise UsageError if the query names something that does not exist."""
     kind, status = query.kind, query.status
     if kind is not None:
         registry.known(kind)
     known = registry.statuses(kind)
-    if status is not None and known and not any(choice_of(status, (each,)) for each in known):
+    if status is not None and known and not any(choice_of(status, (choice,)) for choice in known):
         raise UsageError(f"{status!r:.60} is not a known status", hint=alternatives(status, known))
 
 
-def _past(
-    every: Iterator[tuple[int, WorknodeId]], worknode_id: WorknodeId, named: str
+def _after(
+    candidates: Iterator[tuple[int, WorknodeId]], worknode_id: WorknodeId, name: str
 ) -> Iterator[tuple[int, WorknodeId]]:
     """Return the Worknodes that come after *worknode_id*."""
-    rest = dropwhile(lambda item: item[1] != worknode_id, every)
+    rest = dropwhile(lambda item: item[1] != worknode_id, candidates)
     if next(rest, None) is None:
         raise Precondition(
-            f"cannot continue after {named!r:.200}: it is not in the results",
+            f"cannot continue after {name!r:.200}: it is not in the results",
             hint="start again without --past",
         )
     return rest
@@ -387,20 +389,22 @@ async def tree(context: Context, args: TreeArgs) -> list[TreeRow]:
     below = await descendants(
         context.node, under, depth_max=args["depth"], limit=args["limit"], internal_files=False
     )
-    every = islice(chain([(0, under)], below), args["limit"])
-    make: Make[WorknodeSummary] = short_line if context.is_short else Views.view
-    return [{**view, "depth": depth} async for depth, view in each_view(context, every, make=make)]
+    candidates = islice(chain([(0, under)], below), args["limit"])
+    make: ViewBuilder[WorknodeSummary] = short_line if context.is_short else Views.view
+    return [
+        {**view, "depth": depth} async for depth, view in each_view(context, candidates, make=make)
+    ]
 
 
-Make = Callable[[Views, WorknodeId], _View]
+ViewBuilder = Callable[[Views, WorknodeId], _View]
 
 
 async def each_view(
     context: Context,
     worknodes: Iterable[tuple[int, WorknodeId]],
-    keeps: Keeps | None = None,
+    item_filter: ItemFilter | None = None,
     *,
-    make: Make[_View],
+    make: ViewBuilder[_View],
 ) -> AsyncGenerator[tuple[int, _View], None]:
     """
     Yield (depth, view) for the matching *worknodes*, with checkpoints in between.
@@ -409,11 +413,11 @@ async def each_view(
     the state when it is built.
     """
     views = context.views()
-    turn = _TURN_VIEWS if make in {Views.view, LazyView} else _TURN_LINES
+    checkpoint_interval = _CHECKPOINT_VIEWS if make in {Views.view, LazyView} else _CHECKPOINT_LINES
     for number, (depth, worknode_id) in enumerate(worknodes, 1):
-        if context.can_see(worknode_id) and (keeps is None or keeps(worknode_id)):
+        if context.can_see(worknode_id) and (item_filter is None or item_filter(worknode_id)):
             yield depth, make(views, worknode_id)
-        if number % turn == 0:
+        if number % checkpoint_interval == 0:
             await trio.lowlevel.checkpoint()
             await context.node.settled()
             # Fetch them again: after a failed commit the old replica shows data that is not on

@@ -17,7 +17,7 @@ from mesh.features.index.items import FINISHED_STAGES, RunFacts
 from mesh.features.index.service import Index, current_index
 from mesh.features.index.subtrees import TASKS, UNFINISHED, Where, scan
 from mesh.features.query.listing import WorknodeRef, reference
-from mesh.features.query.reports import begin_of
+from mesh.features.query.reports import parse_period_start
 from mesh.features.query.subtree_tasks import subtree_root
 from mesh.operations.args import PeriodSummaryArgs
 from mesh.operations.context import Context
@@ -180,7 +180,9 @@ class _Summary:
 async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSummary:
     """Cost: O(tasks); only the rows of those that were open during the period are decoded."""
     root, now_ms = subtree_root(context, args["under"]), context.node.now().wall_ms
-    period = _Period(begin_of(args["since"] or "1d", now_ms, LocalZone()), now_ms, args["steps"])
+    period = _Period(
+        parse_period_start(args["since"] or "1d", now_ms, LocalZone()), now_ms, args["steps"]
+    )
     index = await current_index(context.node)
     await refresh_backlog(context.node, TimeSlices(context.node))
     summary = _Summary(context, index, period)
@@ -194,8 +196,8 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
         "failed": _outcome(context, summary.ended[Stage.FAILED]),
         "duplicated": _outcome(context, summary.duplicated),
         "usage": summary.usage.total(),
-        "workers": [one for one in totals if one["worker"]],
-        "machines": [one for one in totals if not one["worker"]],
+        "workers": [group for group in totals if group["worker"]],
+        "machines": [group for group in totals if not group["worker"]],
         "series": {
             "step_s": period.length_ms / period.steps / 1_000,
             "done": summary.series("done"),

@@ -35,7 +35,7 @@ from mesh.worknode.text import iso, parse_duration, to_json
 NAMED_MAX: Final = 1_000
 _WEEKDAY_CHARACTERS_MIN: Final = 3
 _SPAN: Final = re.compile(r"(?:last\s+)?(\d.*)")
-_BEGINS: Final = {
+_PERIOD_STARTS: Final = {
     "today": lambda day: day,
     "yesterday": lambda day: day - timedelta(days=1),
     "this week": lambda day: day - timedelta(days=day.weekday()),
@@ -177,10 +177,10 @@ async def report(context: Context, args: ReportArgs) -> Report:
     """Build the report in one pass over the index. Cost: O(Worknodes in the subtree)."""
     node, now_ms = context.node, context.node.now().wall_ms
     root = resolve(node.replica, args["node"]) if args["node"] else node.replica.store.root
-    since = begin_of(args["since"], now_ms, LocalZone()) if args["since"] else 0
+    since = parse_period_start(args["since"], now_ms, LocalZone()) if args["since"] else 0
     until = parse_instant(args["until"], now_ms, LocalZone()) if args["until"] else now_ms
-    index, turns = await current_index(node), TimeSlices(node)
-    await refresh_backlog(node, turns)
+    index, slices = await current_index(node), TimeSlices(node)
+    await refresh_backlog(node, slices)
     totals = _Totals(context, index, since, until)
     for row in index.rows("SELECT id, state, facts FROM item WHERE id = ?", root):
         totals.add(*row)
@@ -198,21 +198,23 @@ async def report(context: Context, args: ReportArgs) -> Report:
                 "landed_on": _landed_on(node.replica, task),
             }
         )
-        await turns.next()
+        await slices.next()
     await node.settled()
-    wanted = totals.statuses.total() - totals.statuses["cancelled"]
+    not_cancelled = totals.statuses.total() - totals.statuses["cancelled"]
     return {
         "of": reference(node.replica, root),
         "since": iso(since) if since else None,
         "until": iso(until),
         "tasks": totals.statuses.total(),
-        "percent": round(100 * totals.stages[Stage.DONE] / wanted) if wanted else None,
+        "percent": round(100 * totals.stages[Stage.DONE] / not_cancelled)
+        if not_cancelled
+        else None,
         "by_status": dict(totals.statuses.most_common()),
         "by_stage": {stage: totals.stages[stage] for stage in Stage if totals.stages[stage]},
         "duplicates": totals.duplicates,
         "duplicated": totals.duplicated,
         "finished": totals.finished,
-        "by": sorted(totals.by.values(), key=lambda one: -one["finished"]),
+        "by": sorted(totals.by.values(), key=lambda contribution: -contribution["finished"]),
         "estimate_s": totals.estimate_s,
         "took_s": totals.took_s,
         "sums": dict(totals.sums),
@@ -234,7 +236,7 @@ def _weekday(word: str) -> int | None:
     return next((i for i, day in enumerate(WEEKDAYS) if is_named and day.startswith(word)), None)
 
 
-def begin_of(text: str, now_ms: int, zone: tzinfo = UTC) -> int:
+def parse_period_start(text: str, now_ms: int, zone: tzinfo = UTC) -> int:
     """
     Parse the start of a period: `this week`, `7d`, or a day, which starts at its midnight.
 
@@ -244,8 +246,8 @@ def begin_of(text: str, now_ms: int, zone: tzinfo = UTC) -> int:
     words = " ".join(text.lower().split())
     now = datetime.fromtimestamp(now_ms / 1_000, zone)
     today = now.replace(hour=0, minute=0, second=0, microsecond=0)
-    if words in _BEGINS:
-        return int(_BEGINS[words](today).timestamp()) * 1_000
+    if words in _PERIOD_STARTS:
+        return int(_PERIOD_STARTS[words](today).timestamp()) * 1_000
     if (number := _weekday(words.removeprefix("last "))) is not None:
         back = (today.weekday() - number - 1) % 7 + 1
         return int((today - timedelta(days=back)).timestamp()) * 1_000
@@ -253,15 +255,15 @@ def begin_of(text: str, now_ms: int, zone: tzinfo = UTC) -> int:
     if span is not None and not re.match(r"\d{1,4}[-/.]", words):
         return now_ms - 1_000 * parse_duration(span[1])
     try:
-        found = parse_instant(text, now_ms, zone)
+        start_ms = parse_instant(text, now_ms, zone)
     except UsageError as error:
-        named = ", ".join(_BEGINS)
-        raise UsageError(error.message, hint=f"use a day, 7d, or {named}") from None
-    day = datetime.fromtimestamp(found / 1_000, zone)
+        names = ", ".join(_PERIOD_STARTS)
+        raise UsageError(error.message, hint=f"use a day, 7d, or {names}") from None
+    day = datetime.fromtimestamp(start_ms / 1_000, zone)
     if (day.hour, day.minute, day.second) == (23, 59, 59):
-        found = int(day.replace(hour=0, minute=0, second=0, microsecond=0).timestamp()) * 1_000
-    if found > now_ms:
+        start_ms = int(day.replace(hour=0, minute=0, second=0, microsecond=0).timestamp()) * 1_000
+    if start_ms > now_ms:
         raise UsageError(
             f"{text!r:.60} is in the future", hint="use a past day, or a duration such as 7d"
         )
-    return found
+    return start_ms

@@ -37,7 +37,7 @@ QUERY_S_MAX: Final = 10.0
 MEMORY_BYTES_MAX: Final = 256 * 1024 * 1024
 #: Queries that run at once; further ones wait.
 QUERIES_MAX: Final = 2
-_AT_ONCE: Final = 500
+_INSERT_BATCH: Final = 500
 _USE_SAVE: Final = "narrow the query, or query a copy with your own tools: mesh sql --save FILE"
 
 _TABLES: Final = """
@@ -106,10 +106,10 @@ async def _save(context: Context, path: Path) -> SavedDatabase:
         ) from None
     except OSError as error:
         raise StorageError(f"{path}: {error.strerror}", hint="choose another path") from error
-    with ExitStack() as half_done:
-        half_done.callback(path.unlink)
+    with ExitStack() as cleanup:
+        cleanup.callback(path.unlink)
         count = await _copy(context, path)
-        half_done.pop_all()
+        cleanup.pop_all()
     return {"columns": [], "rows": [], "file": str(path), "worknodes": count}
 
 
@@ -117,44 +117,44 @@ async def _copy(context: Context, path: Path) -> int:
     """Copy all Worknodes of the tree into a new database, and return their number."""
     root = context.node.replica.store.root
     below = await descendants(context.node, root)
-    every = chain([(0, root)], ((depth + 1, item) for depth, item in below))
+    worknodes = chain([(0, root)], ((depth + 1, item) for depth, item in below))
     with closing(sqlite3.connect(path, isolation_level=None, check_same_thread=False)) as database:
         database.executescript(
             f"PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; {_TABLES} BEGIN"
         )
-        waiting: list[tuple[int, WorknodeView]] = []
-        async for found in each_view(context, every, make=Views.view):
-            waiting.append(found)
-            if len(waiting) >= _AT_ONCE:
-                await trio.to_thread.run_sync(_put, database, waiting)
-                waiting = []
-        await trio.to_thread.run_sync(_put, database, waiting)
+        batch: list[tuple[int, WorknodeView]] = []
+        async for row in each_view(context, worknodes, make=Views.view):
+            batch.append(row)
+            if len(batch) >= _INSERT_BATCH:
+                await trio.to_thread.run_sync(_insert, database, batch)
+                batch = []
+        await trio.to_thread.run_sync(_insert, database, batch)
         # `executescript` first commits the open transaction.
         await trio.to_thread.run_sync(database.executescript, _INDEXES)
     return len(below) + 1
 
 
-def _put(database: sqlite3.Connection, views: list[tuple[int, WorknodeView]]) -> None:
+def _insert(database: sqlite3.Connection, views: list[tuple[int, WorknodeView]]) -> None:
     database.executemany(
         f"INSERT INTO worknodes VALUES ({', '.join('?' * 16)})",  # noqa: S608 - question marks
         [_row(depth, view) for depth, view in views],
     )
     values = [(view["id"], *pair) for _, view in views for pair in _values(view["fields"])]
     database.executemany("INSERT INTO fields VALUES (?, ?, ?)", values)
-    said = [
-        (view["id"], one.get("at"), one.get("author"), one.get("text"))
+    comments = [
+        (view["id"], comment.get("at"), comment.get("author"), comment.get("text"))
         for _, view in views
-        for one in view["fields"].get("comments") or ()
+        for comment in view["fields"].get("comments") or ()
     ]
-    database.executemany("INSERT INTO comments VALUES (?, ?, ?, ?)", said)
+    database.executemany("INSERT INTO comments VALUES (?, ?, ?, ?)", comments)
 
 
 def _row(depth: int, view: WorknodeView) -> tuple[Cell, ...]:
     plain = ("id", "short", "kind", "title", "status", "priority", "parent", "path")
     fields, created, updated = view["fields"], view["created"], view["updated"]
     return (
-        *map(_plain, map(view.get, plain)),
-        *(depth, view["children"], _plain(fields.get("due")), _plain(fields.get("estimate"))),
+        *map(_to_cell, map(view.get, plain)),
+        *(depth, view["children"], _to_cell(fields.get("due")), _to_cell(fields.get("estimate"))),
         *(created["at"], created["by"], updated["at"], updated["by"]),
     )
 
@@ -163,11 +163,11 @@ def _values(fields: Mapping[str, Json]) -> Iterator[tuple[str, Cell]]:
     """Yield (field, value) pairs, with one pair for each member of a set."""
     for name, value in fields.items():
         if name != "comments":
-            for one in value if isinstance(value, list) else (value,):
-                yield name, _plain(one)
+            for member in value if isinstance(value, list) else (value,):
+                yield name, _to_cell(member)
 
 
-def _plain(value: Json) -> Json:
+def _to_cell(value: Json) -> Json:
     if isinstance(value, dict | list):
         return json.dumps(value, ensure_ascii=False)
     # SQLite's integers have 64 bits.

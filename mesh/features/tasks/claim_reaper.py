@@ -45,7 +45,7 @@ from mesh.worknode.task_state import Step
 from mesh.worknode.text import id_text
 
 #: The reaper's period. A killed worker's task is offered again within twice this time.
-LOOK_S: Final = 1.0
+REAP_S: Final = 1.0
 #: How long an agent stays listed after its process has ended: a week. A guess.
 ENDED_S: Final = 604_800
 #: How often ended agents are archived and old attempt logs are deleted.
@@ -57,16 +57,16 @@ TIDY_MAX: Final = 200
 async def keep(node: Node) -> None:
     """Run the reaper, and the node's other periodic upkeep, until cancelled."""
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_repeat, node, _reap, LOOK_S)
-        nursery.start_soon(_repeat, node, _tidy_all, TIDY_S)
+        nursery.start_soon(_repeat, node, _reap, REAP_S)
+        nursery.start_soon(_repeat, node, _clean_up, TIDY_S)
 
 
 async def _repeat(node: Node, step: Callable[[Node], Awaitable[None]], period_s: float) -> None:
     while True:
-        pause_s = LOOK_S
+        pause_s = REAP_S
         try:
             await node.settled()
-            await refresh_backlog(node, TimeSlices(node, is_patient=True))
+            await refresh_backlog(node, TimeSlices(node, is_background=True))
             await step(node)
             pause_s = period_s
         except DamagedRecord as error:
@@ -83,9 +83,9 @@ async def _reap(node: Node) -> None:
     await node.idle(node.waiting.count(node.now().mono_ms))
 
 
-async def _tidy_all(node: Node) -> None:
-    await trio.to_thread.run_sync(_tidy_files, node.home.path, node.now().wall_ms / 1_000)
-    await tidy(node)
+async def _clean_up(node: Node) -> None:
+    await trio.to_thread.run_sync(_clean_up_files, node.home.path, node.now().wall_ms / 1_000)
+    await archive_ended_agents(node)
 
 
 def _log_not_released(node: Node, error: MeshError) -> None:
@@ -98,7 +98,7 @@ async def _forget_departed_peers(node: Node) -> None:
             await node.forget(peer)
 
 
-async def tidy(node: Node) -> None:
+async def archive_ended_agents(node: Node) -> None:
     """
     Archive this node's agents whose process ended long ago.
 
@@ -106,23 +106,23 @@ async def tidy(node: Node) -> None:
     their names.
     """
     replica, before_ms = node.replica, node.now().wall_ms - 1_000 * ENDED_S
-    gone: list[Write] = []
+    moves: list[Write] = []
     for agent in replica.store.siblings(folder(replica)):
-        birth, creation = replica.store.births.get(agent), replica.store.creation(agent)
-        is_own = birth is not None and birth.key[:32] == node.node_key
+        origin, creation = replica.store.births.get(agent), replica.store.creation(agent)
+        is_own = origin is not None and origin.key[:32] == node.node_key
         if not is_own or creation is None or milliseconds(creation[1].hlc) > before_ms:
             continue
         process = process_of(replica, agent)
         if process is not None and not lives(process):
-            gone.append(Move(agent, TRASH))
-        if len(gone) == TIDY_MAX:
+            moves.append(Move(agent, TRASH))
+        if len(moves) == TIDY_MAX:
             break
-    if gone:
+    if moves:
         with suppress(Denied):  # Not every member may archive.
-            await node.submit(gone)
+            await node.submit(moves)
 
 
-def _tidy_files(home: Path, now_s: float) -> None:
+def _clean_up_files(home: Path, now_s: float) -> None:
     attempt_logs.prune(home, now_s)
     for registration in worker_registry.registrations(home):
         if not lives(registration.process):

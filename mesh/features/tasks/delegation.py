@@ -148,7 +148,7 @@ async def serve(node: Node) -> None:
         await node.settled()
         if node.replica.held.is_behind or node.replica.writer.blocked or not node.beats.heard:
             continue
-        await refresh_backlog(node, TimeSlices(node, is_patient=True))
+        await refresh_backlog(node, TimeSlices(node, is_background=True))
         for action in _controller(node).decide(node.replica.held.ledger, node.beats, node.now()):
             await _perform(node, action)
 

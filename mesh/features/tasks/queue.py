@@ -156,12 +156,12 @@ def _has_reached(context: Context, worknode_id: WorknodeId, wanted: str) -> bool
     if status == wanted:
         return True
     if wanted == _READY:
-        waits = backlog.waits(worknode_id, now_ms)
-        if waits is None:
+        obstacle = backlog.waits(worknode_id, now_ms)
+        if obstacle is None:
             return True
         if status not in _ENDS:
             return False
-        status = describe_obstacle(replica, waits).removeprefix("is ")
+        status = describe_obstacle(replica, obstacle).removeprefix("is ")
     if status in _ENDS:
         raise Precondition(
             f"{short_id(replica, worknode_id)} has ended with the status {status}",

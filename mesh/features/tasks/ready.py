@@ -78,15 +78,17 @@ async def explain(context: Context, task_filter: TaskFilter, limit: int) -> list
     )
     explained: list[ExplainedTask] = []
     for task_id in [*free, *rest][:limit]:
-        waits = None if len(explained) < len(free) else eligibility.obstacle(task_id)
+        obstacle = None if len(explained) < len(free) else eligibility.obstacle(task_id)
         explained.append(
             {
                 **context.response(task_id),
                 "claim": claim_view(context, task_id, Caller.of(context)),
-                "ready": waits is None,
-                "why": None if waits is None else describe_obstacle(context.node.replica, waits),
-                "reason": None if waits is None else waits.reason.name.lower(),
-                "waits_for": [] if waits is None else [id_text(other) for other in waits.on],
+                "ready": obstacle is None,
+                "why": None
+                if obstacle is None
+                else describe_obstacle(context.node.replica, obstacle),
+                "reason": None if obstacle is None else obstacle.reason.name.lower(),
+                "waits_for": [] if obstacle is None else [id_text(other) for other in obstacle.on],
             }
         )
         if len(explained) % _CHECKPOINT_VIEWS == 0:

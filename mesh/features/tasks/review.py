@@ -37,13 +37,13 @@ from mesh.features.agents.claim_views import (
     is_lease_expired,
     work_view,
 )
-from mesh.features.memory.handlers import who_says
+from mesh.features.memory.handlers import caller_name
 from mesh.features.policy.gates import (
     NamedGate,
     gates_of,
     is_own_delivery,
     missing_verdicts,
-    needs,
+    required_verdicts,
 )
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.claims import already_claimed_error, lease_ms, submit_claim
@@ -132,10 +132,10 @@ async def deliver(
     files: Sequence[str],
 ) -> WorknodeId | None:
     """Submit a result for review or merging; return the id of its check task, if it needs one."""
-    replica, required = context.node.replica, needs(gates_of(context, task_id))
+    replica, required = context.node.replica, required_verdicts(gates_of(context, task_id))
     document = {
         "attempt": claim.attempt,
-        "by": who_says(context),
+        "by": caller_name(context),
         "commit": commit,
         "files": list(files) if len(files) <= FILES_MAX else [],
         "needs": sorted(required),
@@ -256,13 +256,18 @@ def _verdict(
     context: Context, task_id: WorknodeId, name: Verdict, findings: Sequence[str], **more: str
 ) -> Write:
     delivered = to_json(read_fields(context.node.replica, task_id).register(NS_PLAIN, DELIVERED))
-    verdict = {"by": who_says(context), "findings": list(findings), "delivered": delivered, **more}
+    verdict = {
+        "by": caller_name(context),
+        "findings": list(findings),
+        "delivered": delivered,
+        **more,
+    }
     return SetRegister(task_id, NS_APPROVAL, name, from_json(verdict))
 
 
 def _rejection(context: Context, findings: Sequence[str]) -> str:
     return "\n".join(
-        [f"Rejected by {who_says(context)}:", *(f"- {finding}" for finding in findings)]
+        [f"Rejected by {caller_name(context)}:", *(f"- {finding}" for finding in findings)]
     )
 
 
@@ -272,14 +277,14 @@ def _comment(task_id: WorknodeId, text: str) -> Write:
 
 def _shortened(findings: Sequence[str]) -> list[str]:
     """Return as many findings as fit, and a count of the rest."""
-    kept: list[str] = []
+    lines: list[str] = []
     for finding in findings:
-        if sum(map(len, kept)) > FINDINGS_CHARACTERS_MAX - _FINDING_CHARACTERS:
-            return [*kept, f"and {len(findings) - len(kept)} more"]
-        kept.append(
+        if sum(map(len, lines)) > FINDINGS_CHARACTERS_MAX - _FINDING_CHARACTERS:
+            return [*lines, f"and {len(findings) - len(lines)} more"]
+        lines.append(
             finding if len(finding) <= _FINDING_CHARACTERS else finding[:_FINDING_CHARACTERS] + "…"
         )
-    return kept
+    return lines
 
 
 def override_write(context: Context, task_id: WorknodeId, reason: str) -> Write:

@@ -156,12 +156,12 @@ async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetail
         details: WorknodeDetails = {**view, **levels, **costs}
         return details
     history = await history_of(context, worknode_id)
-    waits = context.node.tasks.waits(worknode_id, context.node.now().wall_ms)
+    obstacle = context.node.tasks.waits(worknode_id, context.node.now().wall_ms)
     took = took_s(replica, worknode_id)
     task: TaskDetails = {
         **work_view(context, worknode_id),
-        "why": None if waits is None else describe_obstacle(replica, waits),
-        "waits_for": [] if waits is None else [id_text(other) for other in waits.on],
+        "why": None if obstacle is None else describe_obstacle(replica, obstacle),
+        "waits_for": [] if obstacle is None else [id_text(other) for other in obstacle.on],
         "needed_by": [id_text(other) for other in context.node.tasks.needed_by(worknode_id)],
         "decided_by": voter_names(context, worknode_id),
         "subitems": _count_subitems(replica.store, worknode_id),
@@ -229,23 +229,23 @@ def _warn_if_hidden(context: Context, worknode_id: WorknodeId) -> None:
     elif context.operation == "create" and backlog.stage(
         worknode_id, now := context.node.now().wall_ms
     ):
-        waits = backlog.held_back(worknode_id, now)
-        if waits is not None and waits.reason is not WaitReason.DEFERRED:
-            context.warn(f"{short} is not offered yet: it {describe_obstacle(replica, waits)}")
+        obstacle = backlog.held_back(worknode_id, now)
+        if obstacle is not None and obstacle.reason is not WaitReason.DEFERRED:
+            context.warn(f"{short} is not offered yet: it {describe_obstacle(replica, obstacle)}")
 
 
 def _warn_if_ineffective(context: Context, task_id: WorknodeId, writes: Sequence[Write]) -> None:
     _warn_if_hidden(context, task_id)
     replica = context.node.replica
-    course, short = replica.store.course(task_id), short_id(replica, task_id)
+    state, short = replica.store.course(task_id), short_id(replica, task_id)
     delays = any(
         isinstance(write, AddToSet | SetRegister)
         and write.name in {"depends_on", "not_before"}
         and write.value is not None
         for write in writes
     )
-    if delays and (course.holder is not None or course.is_ended):
-        context.warn(f"{short} is already {course.status}, so this dependency does not delay it")
+    if delays and (state.holder is not None or state.is_ended):
+        context.warn(f"{short} is already {state.status}, so this dependency does not delay it")
 
 
 async def update_sets(

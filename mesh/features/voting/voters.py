@@ -17,7 +17,7 @@ from mesh.core.inputs import Decide
 from mesh.core.writes import AddToSet, ClaimTask, Create, SetRegister, Write
 from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.principals import nodes_of
-from mesh.features.memory.index import ENDED_MAX, recollection
+from mesh.features.memory.index import ENDED_MAX, memory_index
 from mesh.features.voting.handover import hand_over, publish
 from mesh.features.voting.stuck import StuckTask, abstaining, can_decide, reachable, stuck_tasks
 from mesh.operations.args import VotersAddArgs, VotersListArgs, VotersRemoveArgs
@@ -212,7 +212,7 @@ async def why_exclusive(
 async def _auto_reason(context: Context, parent: WorknodeId) -> str | None:
     """Return a reason if agents often start the same task and a majority could prevent it."""
     replica = context.node.replica
-    last = (await recollection(context.node)).ended(ENDED_MAX)
+    last = (await memory_index(context.node)).ended(ENDED_MAX)
     states = [replica.store.course(task) for task in last]
     conflicts = sum(bool(state.alternates) or LOST in state.fates.values() for state in states)
     if not should_use_voters(context, named(replica.store, parent)[1], conflicts, len(last)):

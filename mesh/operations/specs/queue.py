@@ -16,10 +16,10 @@ _TASK: Final = Argument(
     "node", required=True, place="TASK", help="The task's id, id prefix or path."
 )
 _ON: Final = Argument(
-    "on", required=True, place="ON", help="A task that it depends on.", is_several=True
+    "on", required=True, place="ON", help="A task that it depends on.", is_multiple=True
 )
 _WHO: Final = Argument(
-    "who", required=True, place="WHO", help="An agent, a machine or a person.", is_several=True
+    "who", required=True, place="WHO", help="An agent, a machine or a person.", is_multiple=True
 )
 
 _DEP_ADD: Final = Operation(

@@ -14,7 +14,7 @@ ACTIVITY_MAX: Final = 1_000
 _MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")
 _ITEMS: Final = Argument(
-    "node", required=True, place="ITEM", help="The item's id, id prefix or path.", is_several=True
+    "node", required=True, place="ITEM", help="The item's id, id prefix or path.", is_multiple=True
 )
 _REASON: Final = Argument(
     "reason",

@@ -14,7 +14,7 @@ _NOT_READY: Final = (5, "it has ended, or has open dependencies")
 _DENIED: Final = (6, "permission denied")
 
 _NODES: Final = Argument(
-    "node", required=True, place="TASK", help="The task's id, id prefix or path.", is_several=True
+    "node", required=True, place="TASK", help="The task's id, id prefix or path.", is_multiple=True
 )
 _OFFLINE: Final = Argument(
     "offline",
@@ -171,7 +171,7 @@ _PROGRESS: Final = Operation(
     "progress",
     "mesh.features.tasks.progress:progress",
     (
-        _NODES._replace(is_several=False),
+        _NODES._replace(is_multiple=False),
         Argument(
             "percent",
             "int",

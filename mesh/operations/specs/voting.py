@@ -80,7 +80,7 @@ FAMILY: Final = Family(
                     "node",
                     required=True,
                     place="TASK",
-                    is_several=True,
+                    is_multiple=True,
                     help="The exclusive task that is stuck, as in `mesh voters list`.",
                 ),
             ),

@@ -18,7 +18,7 @@ _DENIED: Final = (6, "permission denied")
 _NODE: Final = Argument(
     "node", required=True, place="ITEM", help="The item's id, id prefix or path."
 )
-_NODES: Final = _NODE._replace(is_several=True)
+_NODES: Final = _NODE._replace(is_multiple=True)
 _BELOW: Final = Argument(
     "under", option="--under/--parent", value="ITEM", help="Include only this item's subtree."
 )

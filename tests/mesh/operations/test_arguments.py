@@ -44,7 +44,7 @@ def test_defaults_replace_absent_or_null_values() -> None:
 
 
 def test_valid_values_are_accepted() -> None:
-    given = {
+    args = {
         "node": "x",
         "kind": "folder",
         "limit": 10,
@@ -54,13 +54,13 @@ def test_valid_values_are_accepted() -> None:
         "set": [["f", nested_list(VALUE_DEPTH_MAX)], ["g", None]],
         "session": "agent",
     }
-    checked = check(ARGUMENTS, given)
+    checked = check(ARGUMENTS, args)
     assert checked["after"] == ("a", "b") and checked["set"][1] == ("g", None)
     assert checked["session"] == "agent"
 
 
 @pytest.mark.parametrize(
-    ("given", "message"),
+    ("args", "message"),
     [
         ([], "JSON object"),
         ({}, "node is missing"),
@@ -84,9 +84,9 @@ def test_valid_values_are_accepted() -> None:
         ({"node": "x", "set": [["f", nested_list(VALUE_DEPTH_MAX + 1)]]}, "deeper"),
     ],
 )
-def test_invalid_value_is_named(given: object, message: str) -> None:
+def test_invalid_value_is_named(args: object, message: str) -> None:
     with pytest.raises(UsageError) as caught:
-        check(ARGUMENTS, given)
+        check(ARGUMENTS, args)
     assert message in f"{caught.value.message} {caught.value.hint}"
     assert caught.value.hint
 
@@ -99,7 +99,9 @@ def test_pairs_may_be_written_as_an_object() -> None:
 
 
 def test_reason_is_limited_to_what_an_entry_can_hold() -> None:
-    (reason,) = (one for one in OPERATIONS["revoke"].arguments if one.name == "reason")
+    (reason,) = (
+        argument for argument in OPERATIONS["revoke"].arguments if argument.name == "reason"
+    )
     assert reason.bytes_max == REASON_BYTES_MAX
 
 

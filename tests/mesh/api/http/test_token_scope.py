@@ -16,18 +16,18 @@ from tests.mesh.api.http.test_listener import Site, open_site
 async def scoped_setup(at: Site) -> tuple[str, str, Site]:
     """Create two projects, and a client whose token is confined to the first."""
     mine, other = [(await at.do("create", title=title))["id"] for title in ("mine", "other")]
-    made = await at.do("token_create", name="builder", under=mine)
-    assert made["under"] == mine
-    return mine, other, at._replace(token=made["token"])
+    created = await at.do("token_create", name="builder", under=mine)
+    assert created["under"] == mine
+    return mine, other, at._replace(token=created["token"])
 
 
 async def test_token_works_inside_its_subtree(tmp_path: Path) -> None:
     async with open_site(tmp_path, name="boss") as at:
         _, _, agent = await scoped_setup(at)
-        made = (await agent.ask("POST", "/v1/op/create", {"title": "task"})).data
+        created = (await agent.ask("POST", "/v1/op/create", {"title": "task"})).data
         held = (await agent.ask("POST", "/v1/op/ready", {"claim": True})).data
-        assert held["id"] == made["id"] and held["claim"]["won"]
-        done = (await agent.ask("POST", "/v1/op/done", {"node": made["id"]})).data
+        assert held["id"] == created["id"] and held["claim"]["won"]
+        done = (await agent.ask("POST", "/v1/op/done", {"node": created["id"]})).data
         assert done["status"] == "completed"
         rows = (await agent.ask("POST", "/v1/op/list", {})).data
         assert {row["title"] for row in rows} == {"task"}
@@ -35,7 +35,7 @@ async def test_token_works_inside_its_subtree(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "given"),
+    ("name", "args"),
     [
         ("show", {"node": "OTHER"}),
         ("history", {"node": "OTHER"}),
@@ -57,11 +57,11 @@ async def test_token_works_inside_its_subtree(tmp_path: Path) -> None:
     ],
 )
 async def test_no_interface_escapes_the_subtree(
-    tmp_path: Path, name: str, given: dict[str, Any]
+    tmp_path: Path, name: str, args: dict[str, Any]
 ) -> None:
     async with open_site(tmp_path, name="boss") as at:
         mine, other, agent = await scoped_setup(at)
-        body = json.dumps(given).replace("OTHER", other).replace("MINE", mine)
+        body = json.dumps(args).replace("OTHER", other).replace("MINE", mine)
         response = await agent.ask("POST", f"/v1/op/{name}", json.loads(body))
         assert response.status == 403, response
         events = await agent.ask("GET", f"/v1/events?under={other}")

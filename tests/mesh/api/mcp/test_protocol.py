@@ -146,8 +146,8 @@ async def test_every_tool_does_its_job(tmp_path: Path) -> None:
         assert "waits for" in await call(mesh, "show", id=other)
         assert await call(mesh, "show", id=other, detail="short") == f"{other} other [pending]"
         await call(mesh, "update", id=other, fields={"priority": 3}, note="n")
-        shown = await call(mesh, "show", id=other)
-        assert "P3" in shown and ": n" in shown
+        view = await call(mesh, "show", id=other)
+        assert "P3" in view and ": n" in view
         for outcome, status in (("released", "pending"), ("postponed", "pending")):
             await call(mesh, "ready", id=first)
             text = await call(mesh, "finish", id=first, outcome=outcome, text="later")

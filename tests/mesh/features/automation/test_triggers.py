@@ -47,7 +47,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[Clock]:
 
 
 async def titles(mesh: SingleNode, kind: str = "task") -> list[str]:
-    return sorted(one["title"] for one in await mesh.do("list", kind=kind))
+    return sorted(task["title"] for task in await mesh.do("list", kind=kind))
 
 
 async def look(runner: Runner) -> None:
@@ -133,15 +133,15 @@ async def test_an_event_fires_once_for_each_worknode_and_again_when_it_was_redri
         await look(runner)
         await look(Runner(mesh.context.node))
         assert await titles(mesh) == ["Mend flaky", "Mend flaky", "flaky", "old"]
-        await fail(mesh, next(one["id"] for one in await mesh.do("ready")), 2)
+        await fail(mesh, next(task["id"] for task in await mesh.do("ready")), 2)
         await look(runner)
         assert len(await titles(mesh)) == 4, "its own tasks do not fire it"
 
 
 async def test_event_trigger_can_require_a_duration(tmp_path: Path, clock: Clock) -> None:
     async with single_node(tmp_path) as mesh:
-        asked: dict[str, Any] = {"type": "event", "when": "status = blocked", "for": "4h"}
-        await mesh.do("trigger_add", **asked, notify=["@Anna"], text="{title} is stuck")
+        args: dict[str, Any] = {"type": "event", "when": "status = blocked", "for": "4h"}
+        await mesh.do("trigger_add", **args, notify=["@Anna"], text="{title} is stuck")
         runner = Runner(mesh.context.node)
         for title in ("short", "long"):
             task = await mesh.new(title)
@@ -151,7 +151,7 @@ async def test_event_trigger_can_require_a_duration(tmp_path: Path, clock: Clock
         clock.ahead_s = 4 * HOUR_S
         await look(runner)
         assert await titles(mesh, "message") == ["long is stuck"]
-        assert [one["text"] for one in await mesh.do("inbox", "anna")] == ["long is stuck"]
+        assert [message["text"] for message in await mesh.do("inbox", "anna")] == ["long is stuck"]
         assert await mesh.do("inbox", "bob") == []
 
 
@@ -193,8 +193,8 @@ async def test_stalled_work_is_reported_once(tmp_path: Path, clock: Clock) -> No
 async def test_two_triggers_do_not_loop_forever(tmp_path: Path, clock: Clock) -> None:
     async with single_node(tmp_path) as mesh:
         for name in "ab":
-            asked = {"type": "event", "when": "status = pending", "create": f"{name} of {{title}}"}
-            await mesh.do("trigger_add", **asked)
+            args = {"type": "event", "when": "status = pending", "create": f"{name} of {{title}}"}
+            await mesh.do("trigger_add", **args)
         clock.ahead_s = 1
         await mesh.new("x")
         runner = Runner(mesh.context.node)
@@ -217,7 +217,7 @@ async def test_trigger_actions_can_be_previewed(tmp_path: Path, clock: Clock) ->
 
 
 @pytest.mark.parametrize(
-    ("asked", "message"),
+    ("args", "message"),
     [
         ({}, "needs a schedule"),
         ({"type": "cron", "when": "9 o'clock", "create": "x"}, "is not a valid schedule"),
@@ -233,11 +233,11 @@ async def test_trigger_actions_can_be_previewed(tmp_path: Path, clock: Clock) ->
     ],
 )
 async def test_invalid_trigger_is_refused_when_added(
-    tmp_path: Path, asked: dict[str, Any], message: str
+    tmp_path: Path, args: dict[str, Any], message: str
 ) -> None:
     async with single_node(tmp_path) as mesh:
         with pytest.raises(MeshError, match=message) as error:
-            await mesh.do("trigger_add", **asked)
+            await mesh.do("trigger_add", **args)
         assert isinstance(error.value, LocalError) and error.value.hint
         assert await mesh.do("trigger_list") == []
 
@@ -322,7 +322,7 @@ async def test_dry_run_lists_next_firings_and_catch_up_after_a_pause(
         )
         firings = (await mesh.do("trigger_test", node=added["id"]))["firings"]
         assert len(firings) == 5
-        assert all(one["makes"] == [f"At {one['at'][:10]} 09:00"] for one in firings)
+        assert all(firing["makes"] == [f"At {firing['at'][:10]} 09:00"] for firing in firings)
         idle = await mesh.do("trigger_add", type="idle", when="4h", notify=["all"], text="asleep?")
         (firing,) = (await mesh.do("trigger_test", node=idle["id"]))["firings"]
         assert firing["makes"] == ["asleep?"]
@@ -341,7 +341,7 @@ async def test_internal_error_does_not_stop_the_node(
             raise ZeroDivisionError("a mistake")
 
         monkeypatch.setattr(controlling, "controllers_of", fail)
-        monkeypatch.setattr(controlling, "LOOK_S", 0.0)
+        monkeypatch.setattr(controlling, "POLL_S", 0.0)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(controlling.control, mesh.context.node)
             await until(lambda: len(calls) > 2)

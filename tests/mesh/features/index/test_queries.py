@@ -49,7 +49,7 @@ def scanned(member: Member, views: dict[WorknodeId, Any], query: str) -> list[st
 
 
 async def ids(member: Member, operation: str, **arguments: Any) -> list[str]:
-    return [one["id"] for one in await member.do(operation, **arguments)]
+    return [argument["id"] for argument in await member.do(operation, **arguments)]
 
 
 async def check_lists(member: Member, random: Random, root: WorknodeId) -> None:
@@ -73,7 +73,7 @@ async def check_lists(member: Member, random: Random, root: WorknodeId) -> None:
         assert await member.do("list", under=under, past=every[0]["id"]) == every[1:]
     tree = await member.do("tree", node=under, depth=2)
     expected_tree = walk(member.node.replica.store, root, depth_max=2)
-    assert [(one["depth"], id_bytes(one["id"])) for one in tree[1:]] == list(expected_tree)
+    assert [(task["depth"], id_bytes(task["id"])) for task in tree[1:]] == list(expected_tree)
 
 
 async def check_sums(member: Member, root: WorknodeId) -> None:
@@ -89,7 +89,7 @@ async def check_sums(member: Member, root: WorknodeId) -> None:
     assert sum(report["sums"].values()) == sum(amounts)
     done = {view["id"] for view in tasks.values() if view["stage"] == "done"}
     assert {one["id"] for one in report["last"]} == done
-    assert sum(one["finished"] for one in report["by"]) == len(done)
+    assert sum(group["finished"] for group in report["by"]) == len(done)
 
     tasks.pop(root, None)
     summary = await member.do("period_summary", under=under)
@@ -123,7 +123,7 @@ async def check_mesh(member: Member, budgets: list[WorknodeId]) -> None:
         cost = round((usage["cost_usd"] or 0) * 1_000_000)
         assert used == (usage["runs"], usage["tokens"] or 0, cost, usage["unpriced_runs"])
     results = sum(store.course(node).result is not None for node in store.worknodes)
-    assert sum(one["completed"] for one in (await member.do("stats"))["agents"]) == results
+    assert sum(agent["completed"] for agent in (await member.do("stats"))["agents"]) == results
 
 
 def resolved(member: Member, path: str) -> object:

@@ -34,7 +34,7 @@ def reads(monkeypatch: pytest.MonkeyPatch) -> list[WorknodeId]:
 
 
 async def titles(member: Member, query: str) -> set[str]:
-    return {one["title"] for one in await member.do("search", text=query)}
+    return {task["title"] for task in await member.do("search", text=query)}
 
 
 def contents(home: Path) -> bytes:
@@ -112,8 +112,8 @@ async def test_index_of_another_log_is_rebuilt(tmp_path: Path) -> None:
             await titles(member, "task")
             await mesh.close(name)
         shutil.copy(tmp_path / "anna" / NAME, tmp_path / "restored" / NAME)
-        found = await titles(await mesh.open("restored"), "task")
-        assert found == {"task 0 of restored", "task 1 of restored"}
+        result = await titles(await mesh.open("restored"), "task")
+        assert result == {"task 0 of restored", "task 1 of restored"}
 
 
 async def test_interrupted_rebuild_continues(

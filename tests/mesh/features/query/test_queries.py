@@ -10,7 +10,7 @@ import pytest
 
 from cli.output import queries, worknodes
 from mesh.core.errors import Conflict, Unavailable, UsageError
-from mesh.features.query.reports import begin_of
+from mesh.features.query.reports import parse_period_start
 from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 
 NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)"
@@ -64,10 +64,10 @@ async def test_show_and_report_give_the_running_time_of_a_reviewed_task(tmp_path
         await mesh.do("usage_record", "bot", node=task, seconds=90)
         await mesh.do("done", "bot", node=task, result="First line\nSecond line")
         await mesh.do("review", node=task, approve=True, person=True)
-        shown, report = await mesh.do("show", node=task), await mesh.do("report")
-        assert shown["took_s"] == shown["usage"]["seconds"] == report["last"][0]["took_s"] == 90
-        text = worknodes.show(shown)
-        assert shown["children"] == 1 and "  children  0" in text, "the result is not a subtask"
+        view, report = await mesh.do("show", node=task), await mesh.do("report")
+        assert view["took_s"] == view["usage"]["seconds"] == report["last"][0]["took_s"] == 90
+        text = worknodes.show(view)
+        assert view["children"] == 1 and "  children  0" in text, "the result is not a subtask"
         assert "  result    First line … (full text: mesh show " in text
 
 
@@ -147,4 +147,4 @@ async def test_tables_are_saved_for_other_tools(tmp_path: Path) -> None:
     ],
 )
 def test_time_spans_start_at_the_expected_boundary(text: str, expected_s: int) -> None:
-    assert begin_of(text, 1_800_000_000_000) == expected_s * 1_000
+    assert parse_period_start(text, 1_800_000_000_000) == expected_s * 1_000

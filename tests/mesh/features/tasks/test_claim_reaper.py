@@ -31,10 +31,10 @@ async def test_agents_whose_process_ended_long_ago_leave_the_tree(
         assert here is not None
         for name, process in (("gone", "1:1"), ("here", here.process.text()), ("own", "")):
             await mesh.do("done", name, node=await mesh.new(name), process=process)
-        await claim_reaper.tidy(node)
+        await claim_reaper.archive_ended_agents(node)
         assert len(await mesh.do("list", kind="agent")) == 3, "they worked a moment ago"
         monkeypatch.setattr(claim_reaper, "ENDED_S", -1)
-        await claim_reaper.tidy(node)
+        await claim_reaper.archive_ended_agents(node)
         names = [agent["title"].partition(" ")[0] for agent in await mesh.do("list", kind="agent")]
         assert names == ["here", "own"]
         assert (await mesh.do("show", node="/gone"))["result"]["by"].startswith("gone at ")
