@@ -345,7 +345,7 @@ DRILLS: Final[dict[str, Drill]] = {
     ),
     "words cite nothing": Drill(
         "a manual status does not cite the steps that it overrides (`mesh.replica.write.task_ops`)",
-        plant("mesh.replica.write.task_ops:TaskOpPlanner", "word", bugs.cites_nothing),
+        plant("mesh.replica.write.task_ops:TaskOpPlanner", "status_write", bugs.cites_nothing),
         _WITH_AGENTS,
         ("read your writes",),
     ),

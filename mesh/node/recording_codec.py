@@ -42,24 +42,24 @@ def _classes(*modules: ModuleType) -> dict[str, type]:
 KNOWN: Final[Mapping[str, type]] = _classes(inputs, writes)
 
 
-def structure(thing: object) -> Value:
-    """Convert *thing* to a value that the codec can encode."""
-    if thing is None or isinstance(thing, bool | int | str | bytes):
-        return thing
-    if isinstance(thing, float):
-        return ("f", thing.hex())
-    if isinstance(thing, tuple | list):
-        return ("t", *map(structure, thing))
-    kind = type(thing)
+def structure(source: object) -> Value:
+    """Convert *source* to a value that the codec can encode."""
+    if source is None or isinstance(source, bool | int | str | bytes):
+        return source
+    if isinstance(source, float):
+        return ("f", source.hex())
+    if isinstance(source, tuple | list):
+        return ("t", *map(structure, source))
+    kind = type(source)
     if attrs.has(kind):
-        values = (getattr(thing, a.name) for a in attrs.fields(kind))
+        values = (getattr(source, a.name) for a in attrs.fields(kind))
         return ("@", kind.__name__, *map(structure, values))
-    if isinstance(thing, BaseException):
-        return ("!", type(thing).__name__, str(thing))
-    if isinstance(thing, Mapping):
-        pairs = sorted((str(key), structure(value)) for key, value in thing.items())
+    if isinstance(source, BaseException):
+        return ("!", type(source).__name__, str(source))
+    if isinstance(source, Mapping):
+        pairs = sorted((str(key), structure(value)) for key, value in source.items())
         return ("m", *(item for pair in pairs for item in pair))
-    return ("?", type(thing).__name__)
+    return ("?", type(source).__name__)
 
 
 def restore(value: Value, known: Mapping[str, type] = KNOWN) -> Any:

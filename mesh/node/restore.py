@@ -85,30 +85,30 @@ def restore_home(
         # Check that the backup exists before creating anything.
         source.open("rb").close()
         home = Home.prepare(home_path)
-        stage = home.path / "restoring"
-        is_begun = (stage / KEY).exists()
+        staging = home.path / "restoring"
+        is_begun = (staging / KEY).exists()
         if home.exists or (home.database_path.exists() and not is_begun):
             raise HomeExists(
                 f"{home.path} already has a node", hint="use a new folder: mesh --home DIR restore"
             )
         with home.lock():
-            shutil.rmtree(stage, ignore_errors=True)
-            stage.mkdir(mode=0o700)
+            shutil.rmtree(staging, ignore_errors=True)
+            staging.mkdir(mode=0o700)
             try:
-                with _open_archive(source, stage, passphrase_file) as file:
-                    manifest = _unpack(file, source, stage)
-                done = _prepare_home(Home(stage), manifest, wall_ms)
-                _put_in_place(Home(stage), home)
+                with _open_archive(source, staging, passphrase_file) as file:
+                    manifest = _unpack(file, source, staging)
+                done = _prepare_home(Home(staging), manifest, wall_ms)
+                _put_in_place(Home(staging), home)
             finally:
                 if not home.database_path.exists() or home.exists:
-                    shutil.rmtree(stage, ignore_errors=True)
+                    shutil.rmtree(staging, ignore_errors=True)
     except (OSError, sqlite3.Error) as error:
         raise storage_error(source, "restore the backup", error) from error
     return RestoreResult(home.path, *done)
 
 
 @contextmanager
-def _open_archive(source: Path, stage: Path, passphrase_file: Path | None) -> Iterator[BinaryIO]:
+def _open_archive(source: Path, staging: Path, passphrase_file: Path | None) -> Iterator[BinaryIO]:
     """Return the archive: the file itself, or its decrypted contents."""
     with source.open("rb") as file:
         is_sealed = file.read(len(SEALED)) == SEALED
@@ -123,9 +123,9 @@ def _open_archive(source: Path, stage: Path, passphrase_file: Path | None) -> It
             )
         passphrase = read_passphrase(passphrase_file)
         flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-        with os.fdopen(os.open(stage / "archive", flags, 0o600), "w+b") as archive:
+        with os.fdopen(os.open(staging / "archive", flags, 0o600), "w+b") as archive:
             # The open file stays readable, and its space is freed when it is closed.
-            (stage / "archive").unlink()
+            (staging / "archive").unlink()
             try:
                 archive.writelines(opened(file, passphrase))
             except WrongPassphrase as error:
@@ -136,7 +136,7 @@ def _open_archive(source: Path, stage: Path, passphrase_file: Path | None) -> It
             yield archive
 
 
-def _unpack(file: Any, source: Path, stage: Path) -> dict[str, Any]:
+def _unpack(file: Any, source: Path, staging: Path) -> dict[str, Any]:
     """Extract and verify every file, and return the manifest."""
     try:
         with zipfile.ZipFile(file) as archive:
@@ -152,13 +152,13 @@ def _unpack(file: Any, source: Path, stage: Path) -> dict[str, Any]:
                 flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
                 with (
                     archive.open(name) as packed,
-                    os.fdopen(os.open(stage / name, flags, 0o600), "wb") as sink,
+                    os.fdopen(os.open(staging / name, flags, 0o600), "wb") as sink,
                 ):
                     if copy_with_checksum(packed, sink) != sums[name]:
                         raise _invalid_backup(source, f"{name} does not match its checksum")
                     sink.flush()
                     full_fsync(sink.fileno())
-            _unpack_blobs(archive, source, BlobStore.of(stage))
+            _unpack_blobs(archive, source, BlobStore.of(staging))
             return manifest
     except (zipfile.BadZipFile, zlib.error, EOFError, NotImplementedError) as error:
         raise _invalid_backup(source, str(error)) from error
@@ -182,12 +182,12 @@ def _invalid_backup(source: Path, reason: str) -> Precondition:
 
 
 def _prepare_home(
-    stage: Home, manifest: dict[str, Any], wall_ms: int
+    staging: Home, manifest: dict[str, Any], wall_ms: int
 ) -> tuple[NodeKey, int, int, bool]:
-    """Prepare the home in *stage* to run; return (key, entries, backup time, must wait)."""
-    key = SeedSigner(stage.seed()).public
+    """Prepare the home in *staging* to run; return (key, entries, backup time, must wait)."""
+    key = SeedSigner(staging.seed()).public
     backup_ms = int(manifest["made_ms"])
-    with SqliteStore(stage.database_path) as store:
+    with SqliteStore(staging.database_path) as store:
         # If the node never contacted a peer, nobody else can have more of its log.
         had_peers = bool(store.peers()) or store.meta("sent") is not None
         if had_peers:
@@ -195,28 +195,28 @@ def _prepare_home(
             restored = PutMeta(META_RESTORED, str(wall_ms).encode())
             store.commit([PutMeta(META_BLOCKED, reason.encode()), restored])
     try:
-        must_wait = repair_home(stage).waits
+        must_wait = repair_home(staging).waits
     except MeshError as error:
         error.hint = error.hint or _DAMAGED_HINT
         raise
-    with SqliteStore(stage.database_path) as store:
+    with SqliteStore(staging.database_path) as store:
         return key, store.last_n(), backup_ms, must_wait
 
 
-def _put_in_place(stage: Home, home: Home) -> None:
-    if wal_of(stage.database_path).exists():
+def _put_in_place(staging: Home, home: Home) -> None:
+    if wal_of(staging.database_path).exists():
         raise StorageError(
-            f"{stage.database_path}: cannot be written completely",
+            f"{staging.database_path}: cannot be written completely",
             hint="free space on the disk, then restore again",
         )
     remove(home.database_path)
     for name in (DATABASE, *SETTINGS):
-        if (stage.path / name).exists():
-            (stage.path / name).replace(home.path / name)
-    staged, store = BlobStore.of(stage.path), BlobStore.of(home.path)
+        if (staging.path / name).exists():
+            (staging.path / name).replace(home.path / name)
+    staged, store = BlobStore.of(staging.path), BlobStore.of(home.path)
     for digest in staged.scan():
         store.partial_folder()
         store.install(staged.path(digest), digest)
     sync_folder(home.path)
-    stage.key_path.replace(home.key_path)
+    staging.key_path.replace(home.key_path)
     sync_folder(home.path)

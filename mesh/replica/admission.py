@@ -33,8 +33,8 @@ from mesh.core.limits import (
     WAITING_ENTRIES_MAX,
 )
 from mesh.core.records import PutEntry, Record
+from mesh.replica.entry_buffer import EntryBuffer, LaneKey
 from mesh.replica.state.entry_store import EntryStore
-from mesh.replica.waiting_rooms import EntryBuffer, LaneKey
 
 _REFUSED: Final = {
     Place.STALE: "stamp not after the one before it",
@@ -118,7 +118,7 @@ class Admission:
                 batch are stored (see the error's `outcome`); later ones are ignored.
         """
         # A proof or a local write may have introduced an author since the last batch.
-        outcome = self.admit_newcomers(wall_ms=wall_ms)
+        outcome = self.admit_new_authors(wall_ms=wall_ms)
         for data in batch:
             try:
                 entry = self.notary.read(data)
@@ -175,7 +175,7 @@ class Admission:
             or entry.id in self.waiting.entries
         )
 
-    def admit_newcomers(self, *, wall_ms: int) -> Outcome:
+    def admit_new_authors(self, *, wall_ms: int) -> Outcome:
         """Retry the buffered entries of authors introduced since the last admission."""
         outcome = Outcome()
         self._admit(self._take_new_authors(), outcome, wall_ms)

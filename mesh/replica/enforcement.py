@@ -75,13 +75,13 @@ class Enforcement:
         return applies is not False
 
     def _matches(self, gate: Gate, task_id: WorknodeId, hlc: int) -> bool:
-        where, replica = gate.rules.get("where"), self.replica
-        if not where:
+        condition, replica = gate.rules.get("where"), self.replica
+        if not condition:
             return True
         registry = KindRegistry.from_store(replica.store)
         try:
             parsing = ParseContext(registry, milliseconds(hlc), find=partial(resolve, replica))
-            predicate = Predicate(str(where), parsing)
+            predicate = Predicate(str(condition), parsing)
         except LocalError:
             return False
         return (
@@ -91,10 +91,14 @@ class Enforcement:
         )
 
     def _written_after(self, task_id: WorknodeId, hlc: int) -> set[str]:
-        """Return the fields written after *hlc*. Cells keep no trace of a removal from a set."""
-        held, names = self.replica.held, set[str]()
-        for n in held.touching(task_id):
-            data = held.data_at(n) if held.table.hlcs[n] > hlc and held.table.counts(n) else None
+        """Return the fields written after *hlc*, from the log, since sets forget removals."""
+        entry_store, names = self.replica.held, set[str]()
+        for n in entry_store.touching(task_id):
+            data = (
+                entry_store.data_at(n)
+                if entry_store.table.hlcs[n] > hlc and entry_store.table.counts(n)
+                else None
+            )
             for index in range(len(data.ops)) if data else ():
                 op = data and parse_op(data, index)
                 if op and op.node == task_id:

@@ -30,7 +30,7 @@ from mesh.core.inputs import IssueGrant, Now, Submit
 from mesh.core.ports import LogReader
 from mesh.core.records import PutEvents, PutMeta, PutProof, Record
 from mesh.replica.admission import Admission, BadEntry, Outcome
-from mesh.replica.repair.recovery import META_BLOCKED, PARTED, Recovery, called
+from mesh.replica.repair.recovery import META_BLOCKED, PARTED, Recovery, member_name
 from mesh.replica.repair.reissue import Reissue
 from mesh.replica.repair.startup_rows import FoundRows, load_rows
 from mesh.replica.serving import Serving
@@ -82,7 +82,7 @@ class Replica:
     next_cursor: int
     snapshot_n: int = 0
     #: The wall clock minus the monotonic clock, when they were last read.
-    wall_less_mono_ms: int = 0
+    clock_offset_ms: int = 0
 
     @classmethod
     def load(
@@ -100,7 +100,7 @@ class Replica:
                 "this node does not belong to a mesh yet",
                 hint="create one with `mesh init`, or join one with `mesh join`",
             )
-        held = load_held(
+        entry_store = load_held(
             reader,
             mesh_id=mesh_id,
             author=signer.public,
@@ -110,34 +110,34 @@ class Replica:
         )
         pending = load_rows(reader)
         for row in pending.rows.values():
-            held.clock.observe(row.hlc)
-        serving = Serving(held, mesh_id, notary)
-        held.moved.update(held.ledger.lanes())
+            entry_store.clock.observe(row.hlc)
+        serving = Serving(entry_store, mesh_id, notary)
+        entry_store.moved.update(entry_store.ledger.lanes())
         serving.refresh()
-        writer = Writer(held, signer, mesh_id, pending)
+        writer = Writer(entry_store, signer, mesh_id, pending)
         writer.blocked = (reader.meta(META_BLOCKED) or b"").decode(errors="replace")
-        recovery = Recovery.load(reader, held, signer.public)
+        recovery = Recovery.load(reader, entry_store, signer.public)
         if recovery.is_active and writer.blocked != PARTED:
-            writer.blocked = recovery.sentence(())
+            writer.blocked = recovery.explain(())
         return cls(
             mesh_id=mesh_id,
             signer=signer,
-            held=held,
-            admission=Admission(held, mesh_id, signer.public, notary),
+            held=entry_store,
+            admission=Admission(entry_store, mesh_id, signer.public, notary),
             writer=writer,
             port=serving,
             recovery=recovery,
-            found=FoundRows.load(reader, held, signer.public, pending, now),
-            reissue=Reissue.load(reader, held, writer),
+            found=FoundRows.load(reader, entry_store, signer.public, pending, now),
+            reissue=Reissue.load(reader, entry_store, writer),
             next_cursor=reader.last_cursor() + 1,
-            snapshot_n=held.saved_n,
-            wall_less_mono_ms=now.wall_ms - now.mono_ms,
+            snapshot_n=entry_store.saved_n,
+            clock_offset_ms=now.wall_ms - now.mono_ms,
         )
 
     # -- reading --------------------------------------------------------------------------------
 
     def author_of(self, dot: Dot) -> NodeKey:
-        """Return the key of the node that wrote the operation at *dot*."""
+        """Return the key of the node that wrote the operation with the local id *dot*."""
         return self.table.authors[dot_entry(dot)]
 
     @property
@@ -163,29 +163,29 @@ class Replica:
         return self.writer.pending
 
     def state_hash(self) -> bytes:
-        """Return the hash of the state from sealed entries. Cost: O(changes since last call)."""
+        """Return the hash of the state from signed entries. Cost: O(changes since last call)."""
         self.held.hash.update(self.store)
         return self.held.hash.value(RULES_VERSION)
 
     def frontier_hash(self) -> bytes:
-        """Return a single hash of both frontier roots."""
+        """Return one hash that summarizes how much of every author's logs this node has."""
         return self.port.frontier.auth_root[:16] + self.port.frontier.data_root[:16]
 
     def counts(self) -> dict[str, int]:
         """Return the numbers of stored and waiting items, by reason."""
-        held = self.held
+        entry_store = self.held
         return {
-            "entries": held.table.last,
+            "entries": entry_store.table.last,
             "worknodes": self.store.count(),
             "deferred": len(self.admission.deferred),
             "waiting": len(self.admission.waiting),
-            "parked": len(held.table.parked),
-            "undecided": held.fold.undecided,
+            "parked": len(entry_store.table.parked),
+            "undecided": entry_store.fold.undecided,
             "pending": len(self.pending),
         }
 
     def forked(self) -> list[LaneKey]:
-        """Return the lanes that are proven to have forked."""
+        """Return the logs, as (author, lane), that are proven to have forked."""
         ledger = self.held.ledger
         lanes = ((key, ledger.lane(*key)) for key in ledger.lanes())
         return [key for key, lane in lanes if lane is not None and lane.fork_seq is not None]
@@ -217,26 +217,28 @@ class Replica:
             outcome = self.admission.receive(batch, wall_ms=now.wall_ms)
         except BadEntry as error:
             outcome, offence = error.outcome, error.message
-        return outcome, self._after(outcome, now), offence
+        return outcome, self._after_admission(outcome, now), offence
 
     def receive_proof(
         self, first: SignedHeader, second: SignedHeader, now: Now
     ) -> tuple[Outcome, list[Effect], str]:
-        """Admit a peer's fork proof."""
+        """Admit a peer's fork proof: two signed headers for the same position of one log."""
         try:
             outcome = self.admission.receive_proof(first, second)
         except BadEntry as error:
             return error.outcome, [], error.message
-        return outcome, self._after(outcome, now), ""
+        return outcome, self._after_admission(outcome, now), ""
 
-    def _after(self, outcome: Outcome, now: Now) -> list[Effect]:
+    def _after_admission(self, outcome: Outcome, now: Now) -> list[Effect]:
         effects: list[Effect] = []
         if outcome.own_branch and not self.writer.blocked:
             self._stop_writing(RESTORED)
             effects.append(Log("error", "home.restored", ()))
         outcome.records += self._proofs(outcome)
-        goes_on = self.author in outcome.introduced or (self.author, LANE_DATA) in outcome.ended
-        if goes_on and self.pending.rows:
+        can_write_again = (
+            self.author in outcome.introduced or (self.author, LANE_DATA) in outcome.ended
+        )
+        if can_write_again and self.pending.rows:
             self.pending.due_ms = now.mono_ms  # The rows can be sealed again.
         if outcome.records:
             effects.append(Persist(tuple(outcome.records)))
@@ -244,8 +246,8 @@ class Replica:
             fields = (("author", r.author.hex()), ("lane", r.lane), ("seq", r.seq))
             effects.append(Log("warning", "entry.refused", (*fields, ("reason", r.reason))))
         for author, lane in sorted(set(outcome.forked)):
-            where = (("author", author.hex()), ("lane", lane))
-            effects.append(Log("error", "log.forked", where))
+            log_fields = (("author", author.hex()), ("lane", lane))
+            effects.append(Log("error", "log.forked", log_fields))
         if any(entry.header.lane == LANE_AUTHORITY for entry in outcome.held):
             effects += self._pin_joins(now)
         return effects + self.finish()
@@ -254,8 +256,8 @@ class Replica:
         """Return records for the new fork proofs whose two entries are not both in the log."""
         records: list[Record] = []
         for author, lane in sorted(outcome.settled):
-            held = self.held.ledger.lane(author, lane)
-            if held is None or not any(held.witness(half) for half in held.proof):
+            author_log = self.held.ledger.lane(author, lane)
+            if author_log is None or not any(author_log.witness(half) for half in author_log.proof):
                 continue
             proof = self.port.fork_proof(author, lane)
             assert proof is not None, "a lane with a proof has forked"
@@ -264,23 +266,23 @@ class Replica:
         return records
 
     def submit(self, request: Submit, now: Now) -> list[Effect]:
-        """Apply a local session's writes. The reply follows when the group is sealed."""
+        """Apply a local session's writes. The reply follows when their batch is signed."""
         return self.writer.submit(request, now)
 
     def issue_grant(self, request: IssueGrant, now: Now) -> tuple[list[Effect], bytes]:
         """Issue a grant. Return the effects and its id."""
         effects, grant_id = self.writer.issue_grant(request, now)
-        outcome = self.admission.admit_newcomers(wall_ms=now.wall_ms)
+        outcome = self.admission.admit_new_authors(wall_ms=now.wall_ms)
         self.writer.fresh += outcome.held
-        return effects + self._after(outcome, now), grant_id
+        return effects + self._after_admission(outcome, now), grant_id
 
     def seal(self) -> list[Effect]:
-        """Seal the open group, if any."""
+        """Sign the open batch of local writes, if any, and append it to the log."""
         # Finish even without an open group: the writer may have issued a grant or sealed a group.
         return self.writer.seal() + self.finish()
 
     def seal_pending(self, now: Now, only: set[WorknodeId] | None = None) -> list[Effect]:
-        """Seal all LOCAL rows, or those of the Worknodes *only*."""
+        """Append all pending LOCAL writes to the log, or those of the Worknodes *only*."""
         self.held.tell_displaced()  # This is the last call before a node stops.
         return self.writer.seal_pending(now, only=only) + self.writer.seal() + self.finish()
 
@@ -291,19 +293,19 @@ class Replica:
         self.held.fold.fold_due(self.held.clock.last)
         return effects + self.events()
 
-    def look_at_clocks(self, now: Now) -> None:
-        """Track clock adjustments, which move the monotonic deadline of parked entries."""
-        self.wall_less_mono_ms = now.wall_ms - now.mono_ms
+    def track_clocks(self, now: Now) -> None:
+        """Track clock adjustments, which move the deadline of entries with future timestamps."""
+        self.clock_offset_ms = now.wall_ms - now.mono_ms
         self.held.look_at_places(now.mono_ms)
 
     def wake(self, now: Now) -> list[Effect]:
-        """Apply parked entries that are due, and report displaced Worknodes."""
-        self.look_at_clocks(now)
+        """Apply future-dated entries that are due, and report items displaced by moves."""
+        self.track_clocks(now)
         self.held.wake(now)
         return self.events()
 
     def _pin_joins(self, now: Now) -> list[Effect]:
-        """As the inviter, pin a join key's log on first sight, so that theft is detected."""
+        """As the inviter, confirm (pin) a ticket key's log on first sight, to detect theft."""
         keys = self.held.ledger.join_keys
         by_leaf: dict[bytes, list[PinRow]] = {}
         for row in keys.pins_wanted(self.author):
@@ -314,7 +316,7 @@ class Replica:
         return effects
 
     def events(self) -> list[Effect]:
-        """Assign cursors to the fold's events, and persist them before they are emitted."""
+        """Assign cursors to the events of applied entries, and persist them before emitting."""
         drafts, parked = self.held.fold.drafts, self.held.note_parked()
         if not drafts:
             return [Persist(tuple(parked))] if parked else []
@@ -326,10 +328,10 @@ class Replica:
 
     @property
     def wake_mono_ms(self) -> int | None:
-        """When a parked entry or a reissue step is due, in monotonic ms."""
+        """When a future-dated entry or a reissue step is due, in monotonic ms."""
         wake, dues = self.held.next_wake_ms(), [self.reissue.due_ms, self.held.places_due_ms]
         if wake is not None:
-            dues.append(wake - self.wall_less_mono_ms)
+            dues.append(wake - self.clock_offset_ms)
         return min([due for due in dues if due is not None], default=None)
 
     def own_chain(self) -> tuple[bytes, ...]:
@@ -345,8 +347,8 @@ class Replica:
         return self.port.chain_of(grant_id) + self.port.pin_of(grant_id) if grant_id else ()
 
     def lowest_deferred(self, author: NodeKey, lane: int) -> int:
-        """Return the lowest seq deferred behind a gap in this lane."""
-        return self.admission.deferred.least(author, lane)
+        """Return the lowest sequence number that is buffered behind a gap in this log."""
+        return self.admission.deferred.lowest_seq(author, lane)
 
     def take_fresh(self) -> list[Entry]:
         """Return this node's entries since the last call, for broadcast."""
@@ -379,20 +381,22 @@ class Replica:
             return effects
         if not recovery.is_over():
             absent = recovery.absent()
-            self.writer.blocked = recovery.sentence([called(a, self.label(a)) for a in absent])
+            self.writer.blocked = recovery.explain([member_name(a, self.label(a)) for a in absent])
             return effects
-        self.found.came_back()
-        more, fresh = recovery.finish(self.signer, self.mesh_id, self.found.without_sealed)
+        self.found.note_log_recovered()
+        finish_effects, fresh = recovery.finish(
+            self.signer, self.mesh_id, self.found.without_sealed
+        )
         self.writer.blocked = ""
         self.writer.fresh += fresh
         self.port.refresh()
         dropped = self.found.recovered()
         self.pending.due_ms = 0 if self.pending.rows else None
-        return effects + more + ([Persist(tuple(dropped))] if dropped else [])
+        return effects + finish_effects + ([Persist(tuple(dropped))] if dropped else [])
 
     def say_again(self, equal: Callable[[], Iterable[NodeKey]], now: Now) -> list[Effect]:
-        """Release lost claims. With enough *equal* peers, also release held rows and reissue."""
-        if self.found.waits and not self.writer.blocked and any(equal()):
+        """Release lost claims; with enough *equal* peers, also resume held and stranded writes."""
+        if self.found.is_waiting and not self.writer.blocked and any(equal()):
             self.found.release()
         if not self.reissue.is_active or not self.reissue.is_due(equal(), now):
             return release_dead_claims(self.writer, now)
@@ -402,7 +406,7 @@ class Replica:
         self, heads: Sequence[SignedHeader | None], peer: NodeKey = _UNKNOWN_PEER
     ) -> str:
         """
-        Check a peer's heads of this node's lanes. Return an empty string if they are known.
+        Check the heads of this node's logs that a peer has. Return "" if they are known.
 
         If the peer has more than this node has written, the home was restored from an old copy or
         is running twice. Writing is then blocked, because it would fork the log.
@@ -417,8 +421,8 @@ class Replica:
                 self.admission.notary.check(head, self.mesh_id)
             except CapabilityError:
                 return "not my header"
-            held = self.held.ledger.lane(self.author, lane)
-            is_behind = held is None or not held.holds(header.seq, head.id)
+            own_log = self.held.ledger.lane(self.author, lane)
+            is_behind = own_log is None or not own_log.holds(header.seq, head.id)
             if is_behind and not self.recovery.is_active:
                 self._stop_writing(RESTORED)
                 return RESTORED
@@ -426,7 +430,7 @@ class Replica:
             self._stop_writing(PARTED)
             return RESTORED
         if not self.recovery.is_active and not self.writer.blocked:
-            self.found.heard(heads)
+            self.found.note_peer_heads(heads)
         # A peer that has less would fetch the conflicting entries, and so spread the fork.
         return RESTORED if self.writer.blocked == RESTORED else ""
 
@@ -439,14 +443,14 @@ def release_dead_claims(writer: Writer, now: Now) -> list[Effect]:
     start-up, through a user's write or a peer's entries, because a copied home must not write on
     its own.
     """
-    held = writer.held
-    held.claims.look()
-    if not held.claims.over or held.table.last == held.found_n:
+    entry_store = writer.held
+    entry_store.claims.look()
+    if not entry_store.claims.over or entry_store.table.last == entry_store.found_n:
         return []
     if writer.bar() or writer.standing.has_forked(LANE_DATA):
         return []
     effects = writer.seal()
-    for node, claim in held.claims.take_over():
+    for node, claim in entry_store.claims.take_over():
         effects += _release(writer, node, claim, now)
     return effects
 

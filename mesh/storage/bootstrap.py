@@ -25,7 +25,7 @@ from mesh.core.chunks import (
     head_of,
     piece,
 )
-from mesh.storage.bundles import BUNDLE_ENTRIES, fitting, pack_entries, unpack_entries
+from mesh.storage.bundles import BUNDLE_ENTRIES, count_fitting, pack_entries, unpack_entries
 from mesh.storage.log import Log, entry_row, is_bundle
 from mesh.storage.rules import bundle_checksum
 from mesh.storage.transaction import put_snapshot
@@ -78,7 +78,7 @@ def lend_state(log: Log, saved: tuple[int, bytes] | None, until: int) -> Iterato
     numbers = sorted({1, *range(kept, until + 1)})
     while kept and numbers:
         found = [entry for n in numbers[:BUNDLE_ENTRIES] if (entry := log.entry(n)) is not None]
-        found = found[: fitting(found)]
+        found = found[: count_fitting(found)]
         yield piece(SOME, *numbers[: len(found)], data=pack_entries(found))
         numbers = numbers[len(found) :]
     if kept:
@@ -96,7 +96,7 @@ def lend_log(log: Log, after: int, until: int) -> Iterator[bytes]:
         else:
             most = min(BUNDLE_ENTRIES, until - after)
             found = [stored.entry for stored in islice(log.entries(after), most)]
-            some = found[: fitting(found)]
+            some = found[: count_fitting(found)]
             yield piece(ENTRIES, after + 1, after + len(some), data=pack_entries(some))
             after += len(some)
     at = 0, 0

@@ -178,7 +178,7 @@ def unpack_entries(data: bytes, count: int) -> list[Entry]:
     return Bundle(data, count).entries()
 
 
-def fitting(entries: Sequence[Entry]) -> int:
+def count_fitting(entries: Sequence[Entry]) -> int:
     """Return how many of these consecutive entries fit one row; at least one."""
     size = 0
     for count, entry in enumerate(entries):

@@ -53,12 +53,12 @@ def encrypt(home: Home, passphrase: bytes) -> None:
         raise Precondition(
             f"{home.path} contains no node, and is not empty", hint="choose another --home"
         )
-    stage = leftover(home)
+    staging = leftover(home)
     with home.lock():
-        if was_begun := stage.exists():
-            shutil.rmtree(stage)
+        if was_begun := staging.exists():
+            shutil.rmtree(staging)
         if fscrypt.state(home.path) == fscrypt.OFF:
-            _replace(home, stage, passphrase)
+            _replace(home, staging, passphrase)
         elif was_begun:
             _key(home, passphrase)
         else:
@@ -68,33 +68,33 @@ def encrypt(home: Home, passphrase: bytes) -> None:
             )
 
 
-def _replace(home: Home, stage: Path, passphrase: bytes) -> None:
+def _replace(home: Home, staging: Path, passphrase: bytes) -> None:
     key = os.urandom(fscrypt.KEY_BYTES)
-    stage.mkdir(mode=0o700)
+    staging.mkdir(mode=0o700)
     try:
-        _begin(stage, key)
+        _begin(staging, key)
         # Keep nodes from starting in the new folder while the old one is deleted.
-        with Home(stage).lock():
+        with Home(staging).lock():
             shutil.copytree(
-                home.path, stage, symlinks=True, copy_function=_copy, dirs_exist_ok=True
+                home.path, staging, symlinks=True, copy_function=_copy, dirs_exist_ok=True
             )
-            for folder, _, _ in os.walk(stage):
+            for folder, _, _ in os.walk(staging):
                 sync_folder(Path(folder))
-            _store_key(stage, key, passphrase)
-            _exchange(home.path, stage)
-            shutil.rmtree(stage)
+            _store_key(staging, key, passphrase)
+            _exchange(home.path, staging)
+            shutil.rmtree(staging)
     finally:
-        shutil.rmtree(stage, ignore_errors=True)
+        shutil.rmtree(staging, ignore_errors=True)
 
 
-def _begin(stage: Path, key: bytes) -> None:
+def _begin(staging: Path, key: bytes) -> None:
     try:
-        fscrypt.encrypt(stage, key)
+        fscrypt.encrypt(staging, key)
     except OSError as error:
         if error.errno not in {errno.ENOTTY, errno.EOPNOTSUPP}:
             raise
         raise Precondition(
-            f"the file system of {stage.parent} does not encrypt folders",
+            f"the file system of {staging.parent} does not encrypt folders",
             hint="on ext4, run `sudo tune2fs -O encrypt DEVICE` (`df` names the device); "
             "on other file systems, put the home on an encrypted disk",
         ) from error

@@ -24,7 +24,7 @@ from mesh.core.records import (
     PutTouches,
     Record,
 )
-from mesh.storage.bundles import BUNDLE_ENTRIES, fitting
+from mesh.storage.bundles import BUNDLE_ENTRIES, count_fitting
 from mesh.storage.log import bundle_row, entry_row, read_entry
 from mesh.storage.packing import EVENTS_PER_ROW, pack_events, pack_numbers, unpack_events
 from mesh.storage.rules import bundle_checksum, events_kept_from, snapshot_checksum
@@ -106,7 +106,7 @@ class Transaction:
             rows = execute(_OLDEST, (first, BUNDLE_ENTRIES)).fetchall()
             try:
                 entries = [read_entry(row) for row in rows]
-                batch = entries[: fitting(entries)]
+                batch = entries[: count_fitting(entries)]
                 row = bundle_row(first, batch)
             except ValueError:
                 # Damaged; a reader will report it. Later entries stay unbundled too.

@@ -39,22 +39,24 @@ def unmet_gates(store: Store, task_id: WorknodeId) -> UnmetGates | None:
     record = store.worknodes.get(task_id)
     if record is None:
         return None
-    course = record.course(store.order)
-    delivery = delivery_of(record, course)
+    task_state = record.course(store.order)
+    delivery = delivery_of(record, task_state)
     document = delivery.document if delivery and delivery.is_current else None
-    work = (delivery.hlc, delivery.dot) if delivery and document else _completion(record, course)
-    if work is None:
+    completion = (
+        (delivery.hlc, delivery.dot) if delivery and document else _completion(record, task_state)
+    )
+    if completion is None:
         return None
     gates = [
         gate
-        for gate in gates_over(store, task_id, at_hlc=work[0])
+        for gate in gates_over(store, task_id, at_hlc=completion[0])
         if gate.rules.get("enforced")
-        and gate.hlc < work[0]
+        and gate.hlc < completion[0]
         and not all(document and verdict_on(record, name, document) for name in needs_of(gate))
     ]
-    if not gates or _is_overridden(record, course) or checked_task(store, task_id) is not None:
+    if not gates or _is_overridden(record, task_state) or checked_task(store, task_id) is not None:
         return None
-    return UnmetGates(gates, *work)
+    return UnmetGates(gates, *completion)
 
 
 def needs_of(gate: Gate) -> list[Verdict]:
@@ -63,10 +65,10 @@ def needs_of(gate: Gate) -> list[Verdict]:
     return [name for name, is_needed in needs.items() if is_needed]
 
 
-def _completion(record: Worknode, course: TaskState) -> tuple[int, Dot] | None:
+def _completion(record: Worknode, task_state: TaskState) -> tuple[int, Dot] | None:
     """Return the write that completed the task; None if it was created completed, as by imports."""
-    if course.result is not None:
-        return course.result.hlc, course.result.at
+    if task_state.result is not None:
+        return task_state.result.hlc, task_state.result.at
     cell = record.cells.get((*STATUS, REGISTER))
     if not isinstance(cell, RegisterCell):
         return None
@@ -74,6 +76,8 @@ def _completion(record: Worknode, course: TaskState) -> tuple[int, Dot] | None:
     return None if is_history else (cell.hlc, cell.dot)
 
 
-def _is_overridden(record: Worknode, course: TaskState) -> bool:
+def _is_overridden(record: Worknode, task_state: TaskState) -> bool:
     cell = record.cells.get((NS_APPROVAL, OVERRIDE, REGISTER))
-    return isinstance(cell, RegisterCell) and bool(cell.value) and cell.hlc > reopened_hlc(course)
+    return (
+        isinstance(cell, RegisterCell) and bool(cell.value) and cell.hlc > reopened_hlc(task_state)
+    )

@@ -85,7 +85,11 @@ def gates_at(store: Store, worknode_id: WorknodeId) -> list[Gate]:
 
 def gates_over(store: Store, worknode_id: WorknodeId, *, at_hlc: int | None = None) -> list[Gate]:
     """Return the gates along the Worknode's `lineage`, nearest first, ignoring their `where`."""
-    return [gate for one in lineage(store, worknode_id, at_hlc) for gate in gates_at(store, one)]
+    return [
+        gate
+        for ancestor in lineage(store, worknode_id, at_hlc)
+        for gate in gates_at(store, ancestor)
+    ]
 
 
 def lineage(store: Store, worknode_id: WorknodeId, at_hlc: int | None = None) -> list[WorknodeId]:
@@ -95,11 +99,13 @@ def lineage(store: Store, worknode_id: WorknodeId, at_hlc: int | None = None) ->
     Archiving is ignored, so that a trip through the trash sheds no gates.
     """
     path: dict[WorknodeId, None] = {}
-    here: WorknodeId | None = worknode_id
-    while here is not None and here not in path:
-        path[here] = None
-        parent = store.parent(here)
-        here = parent if at_hlc is None and parent != TRASH else _parent_at(store, here, at_hlc)
+    current: WorknodeId | None = worknode_id
+    while current is not None and current not in path:
+        path[current] = None
+        parent = store.parent(current)
+        current = (
+            parent if at_hlc is None and parent != TRASH else _parent_at(store, current, at_hlc)
+        )
     # Concurrent moves that the tree skipped can close a cycle before the root is reached.
     return list({**path, store.root: None})
 

@@ -127,10 +127,14 @@ def test_equivocation_at_one_log_position(mesh: Mesh) -> None:
     (carl,) = admit_members(mesh, "carl")
     first = carl.data("1")
     twin = carl.twin()
-    one, second = carl.data("to Anna"), twin.data("to Ben")
-    assert [judged(mesh, entry) for entry in (one, second)] == [void(Reason.FORKED)] * 2
-    mesh.root.pin(one)
-    assert [judged(mesh, e) for e in (first, one, second)] == [COUNTS, COUNTS, void(Reason.FORKED)]
+    to_anna, second = carl.data("to Anna"), twin.data("to Ben")
+    assert [judged(mesh, entry) for entry in (to_anna, second)] == [void(Reason.FORKED)] * 2
+    mesh.root.pin(to_anna)
+    assert [judged(mesh, e) for e in (first, to_anna, second)] == [
+        COUNTS,
+        COUNTS,
+        void(Reason.FORKED),
+    ]
 
 
 def test_a_key_that_forks_itself_to_erase_what_it_wrote(mesh: Mesh) -> None:
@@ -145,12 +149,12 @@ def test_a_key_that_forks_itself_to_erase_what_it_wrote(mesh: Mesh) -> None:
 
 def test_an_entry_replayed_in_another_mesh() -> None:
     """A member of two meshes wrote the entry in one of them, and the signature names that mesh."""
-    stage = Stage()
-    entry = stage.bob.twin().data(put(stage.task, "f", "meant for others"), mesh_id=bytes(32))
-    stage.assert_violation(entry.encode())
-    before = stage.node.replica.state_hash()
-    stage.node.receive([stage.bob.data(put(stage.task, "f", "meant for these"))])
-    assert stage.node.replica.state_hash() != before
+    scenario = Stage()
+    entry = scenario.bob.twin().data(put(scenario.task, "f", "meant for others"), mesh_id=bytes(32))
+    scenario.assert_violation(entry.encode())
+    before = scenario.node.replica.state_hash()
+    scenario.node.receive([scenario.bob.data(put(scenario.task, "f", "meant for these"))])
+    assert scenario.node.replica.state_hash() != before
 
 
 def test_an_entry_replayed_in_its_own_mesh(mesh: Mesh) -> None:
@@ -166,15 +170,15 @@ def test_an_entry_replayed_in_its_own_mesh(mesh: Mesh) -> None:
 
 def test_confused_deputy() -> None:
     """An entry cites one grant; permissions from its author's other grants do not apply."""
-    stage = Stage()
-    carol = hand(stage.mesh, "carol")
-    may_read = stage.root.grant(carol, perms=permissions.READ)
-    may_write = stage.root.grant(carol, perms=permissions.READ | permissions.WRITE)
-    stage.node.receive([may_read, may_write])
-    stage.assert_no_effect(carol.data(put(stage.task, "f", "for Eve"), leaf=may_read.id))
-    before = stage.node.replica.state_hash()
-    stage.node.receive([carol.data(put(stage.task, "f", "for herself"), leaf=may_write.id)])
-    assert stage.node.replica.state_hash() != before
+    scenario = Stage()
+    carol = hand(scenario.mesh, "carol")
+    may_read = scenario.root.grant(carol, perms=permissions.READ)
+    may_write = scenario.root.grant(carol, perms=permissions.READ | permissions.WRITE)
+    scenario.node.receive([may_read, may_write])
+    scenario.assert_no_effect(carol.data(put(scenario.task, "f", "for Eve"), leaf=may_read.id))
+    before = scenario.node.replica.state_hash()
+    scenario.node.receive([carol.data(put(scenario.task, "f", "for herself"), leaf=may_write.id)])
+    assert scenario.node.replica.state_hash() != before
 
 
 def test_honest_writes_that_arrive_after_the_revocation(mesh: Mesh) -> None:
@@ -261,21 +265,21 @@ def test_expired_grant_does_not_restore_access(mesh: Mesh) -> None:
 
 @pytest.mark.parametrize("depth", [1, 3, 7])
 def test_each_entry_costs_one_signature_check_regardless_of_chain_length(depth: int) -> None:
-    stage, checked = Stage(), []
+    scenario, checked = Stage(), []
 
     def verify(public: bytes, data: bytes, signature: bytes) -> bool:
         checked.append(public)
         return ED25519.verify(public, data, signature)
 
-    stage.node.replica.admission.notary = Notary(verify=verify)
-    links, last = [], stage.root
+    scenario.node.replica.admission.notary = Notary(verify=verify)
+    links, last = [], scenario.root
     for at in range(depth):
-        member = hand(stage.mesh, f"member {at}")
+        member = hand(scenario.mesh, f"member {at}")
         links.append(last.grant(member, perms=permissions.ALL))
         last = member
-    stage.node.receive(links)
+    scenario.node.receive(links)
     assert len(checked) == depth
-    written = [last.data(put(stage.task, "f", number)) for number in range(40)]
-    stage.node.receive(written)
+    written = [last.data(put(scenario.task, "f", number)) for number in range(40)]
+    scenario.node.receive(written)
     assert len(checked) == depth + len(written)
-    assert stage.node.replica.table.counts(stage.node.replica.table.number[written[-1].id])
+    assert scenario.node.replica.table.counts(scenario.node.replica.table.number[written[-1].id])

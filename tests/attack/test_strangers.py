@@ -52,8 +52,8 @@ def test_idle_unauthenticated_peers_do_not_block_outbound_dials() -> None:
     assert members.deadline is not None
     again = members.handle(Tick(), Now(members.deadline, TODAY_MS))
     assert again == [Connect(("10.0.0.1", 7001), target.node)]
-    met = LinkOpened(1_000, target.node, True, ("10.0.0.1", 7001), b"h" * 32)
-    assert Disconnect(1, "too many links") in members.handle(met, later)
+    link_opened = LinkOpened(1_000, target.node, True, ("10.0.0.1", 7001), b"h" * 32)
+    assert Disconnect(1, "too many links") in members.handle(link_opened, later)
     assert members.holds(1_000)
 
 

@@ -248,22 +248,22 @@ def test_pins_on_own_fork_do_not_each_trigger_branch_selection(
     other = twin.pin(mesh.genesis)
     ledger = mesh.ledger()
     selections.clear()
-    deliver(ledger, [standing := ann.pin(last)])
+    deliver(ledger, [winning_pin := ann.pin(last)])
     assert ledger.judge(last.header, last.id)[0] is Verdict.COUNTS
     assert len(selections) <= 4
     # The same when the other branch wins: of equal pins, the one with the lesser id counts.
-    stands = ledger.pinned(mal.author, 0)
-    assert stands is not None and stands.id == last.id
+    winner = ledger.pinned(mal.author, 0)
+    assert winner is not None and winner.id == last.id
     while True:
         before = dict(ann.tips)
         pin = ann.pin(other)
-        if pin.id < standing.id:
+        if pin.id < winning_pin.id:
             break
         ann.tips.update(before)
     selections.clear()
     deliver(ledger, [pin])
-    stands = ledger.pinned(mal.author, 0)
-    assert stands is not None and stands.id == other.id
+    winner = ledger.pinned(mal.author, 0)
+    assert winner is not None and winner.id == other.id
     assert len(selections) <= 4
 
 
@@ -273,14 +273,14 @@ def test_claimed_or_pinned_tip_does_not_scan_all_grants(
     mal, ledger, _ = _forked_member(mesh)
     other = mesh.log("other")
     deliver(ledger, [mesh.root.grant(other, perms=MEMBER)])
-    far = mal.pin(mesh.genesis)
+    distant_pin = mal.pin(mesh.genesis)
     grant_checks.clear()
-    assert not ledger.awaits(mal.author, 0, far.header.seq, far.id)
-    deliver(ledger, [other.pin(far)])
-    assert not ledger.awaits(mal.author, 0, far.header.seq, far.id)
+    assert not ledger.awaits(mal.author, 0, distant_pin.header.seq, distant_pin.id)
+    deliver(ledger, [other.pin(distant_pin)])
+    assert not ledger.awaits(mal.author, 0, distant_pin.header.seq, distant_pin.id)
     assert grant_checks == []
-    deliver(ledger, [mesh.root.pin(far)])
-    assert ledger.awaits(mal.author, 0, far.header.seq, far.id)
+    deliver(ledger, [mesh.root.pin(distant_pin)])
+    assert ledger.awaits(mal.author, 0, distant_pin.header.seq, distant_pin.id)
 
 
 def test_grants_cited_before_arrival_do_not_scan_the_whole_log(

@@ -150,13 +150,13 @@ def _existence(transcript: Transcript, replica: Replica) -> Iterator[str]:
 
 def _allowed(steps: Iterable[tuple[bool, Step]]) -> dict[Cell, tuple[object, list[object]]]:
     """Return per cell the last acknowledged value or None, and all values from that one on."""
-    found: dict[Cell, tuple[object, list[object]]] = {}
+    by_cell: dict[Cell, tuple[object, list[object]]] = {}
     for is_acknowledged, step in steps:
         cell = (step[1], "place") if step[0] == "move" else (step[1], step[2])
         value = step[-1]
-        last, allowed = found.get(cell, (None, [None]))
-        found[cell] = (value, [value]) if is_acknowledged else (last, [*allowed, value])
-    return found
+        last, allowed = by_cell.get(cell, (None, [None]))
+        by_cell[cell] = (value, [value]) if is_acknowledged else (last, [*allowed, value])
+    return by_cell
 
 
 def _parents(transcript: Transcript, replica: Replica) -> Iterator[str]:

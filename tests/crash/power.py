@@ -110,16 +110,16 @@ class File:
 
     def after_power_loss(self, chance: float, source: random.Random) -> bytes:
         """Return the bytes after a power loss; an unsynced sector survives with *chance*."""
-        found = bytearray(self.synced)
+        content = bytearray(self.synced)
         for at, data in self.unsynced:
             if data is None:
                 if source.random() < chance:
-                    _apply(found, at, None)
+                    _apply(content, at, None)
                 continue
             for start, piece in _sectors(at, data):
                 if source.random() < chance:
-                    _apply(found, start, piece)
-        return bytes(found)
+                    _apply(content, start, piece)
+        return bytes(content)
 
 
 def _sectors(at: int, data: bytes) -> Iterator[tuple[int, bytes]]:
@@ -129,13 +129,13 @@ def _sectors(at: int, data: bytes) -> Iterator[tuple[int, bytes]]:
         yield at + start, data[start:end]
 
 
-def _apply(found: bytearray, at: int, data: bytes | None) -> None:
+def _apply(content: bytearray, at: int, data: bytes | None) -> None:
     if data is None:
-        del found[at:]
-        found.extend(bytes(at - len(found)))
+        del content[at:]
+        content.extend(bytes(at - len(content)))
     else:
-        found.extend(bytes(max(0, at - len(found))))
-        found[at : at + len(data)] = data
+        content.extend(bytes(max(0, at - len(content))))
+        content[at : at + len(data)] = data
 
 
 #: Besides a file, a name can refer to a folder or to nothing.
@@ -210,7 +210,7 @@ class Disk:
 
     def _sync_folder(self, name: str) -> None:
         def is_here(change: dict[str, object]) -> bool:
-            return any(str(Path(each).parent) == name for each in change)
+            return any(str(Path(changed).parent) == name for changed in change)
 
         for change in filter(is_here, self.unsynced):
             _rename(self.durable, change)
@@ -223,21 +223,21 @@ class Disk:
             if source.random() < chance:
                 _rename(names, change)
         to.mkdir(mode=0o700)
-        for name, what in sorted(names.items()):
+        for name, target in sorted(names.items()):
             destination = to / Path(name).relative_to(self.root)
             if name.endswith(_IGNORED):
                 continue
-            if what is _FOLDER:
+            if target is _FOLDER:
                 destination.mkdir(mode=0o700, exist_ok=True)
-            elif isinstance(what, File) and destination.parent.exists():
+            elif isinstance(target, File) and destination.parent.exists():
                 handle = os.open(destination, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
                 with os.fdopen(handle, "wb") as out:
-                    out.write(what.after_power_loss(chance, source))
+                    out.write(target.after_power_loss(chance, source))
 
 
 def _rename(names: dict[str, object], change: dict[str, object]) -> None:
-    for name, what in change.items():
-        if what is _GONE:
+    for name, target in change.items():
+        if target is _GONE:
             names.pop(name, None)
         else:
-            names[name] = what
+            names[name] = target

@@ -178,7 +178,7 @@ BREAKS: Final = (
     Break(
         "P4",
         "a pending buffer grows",
-        "mesh/replica/waiting_rooms.py",
+        "mesh/replica/entry_buffer.py",
         "while len(self.entries) > self.entries_max or self.size > self.bytes_max:",
         "while False:",
         ("tests/mesh/replica/test_hostile.py",),

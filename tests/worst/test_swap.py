@@ -36,8 +36,10 @@ def rekey_with_full_disk(home: Path, trace: Path, ticket: str, full: tuple[int, 
 
 def stored_or_set_aside(home: Path) -> set[bytes]:
     with SqliteStore(Home(home).database_path) as store:
-        held = {stored.entry.id for stored in store.entries()}
-        return held | {e.id for e in decode_kept(store.meta("stranded") or encode_set_aside(()))}
+        stored_ids = {stored.entry.id for stored in store.entries()}
+        return stored_ids | {
+            e.id for e in decode_kept(store.meta("stranded") or encode_set_aside(()))
+        }
 
 
 async def test_full_disk_during_rekey_leaves_a_usable_home(tmp_path: Path) -> None:

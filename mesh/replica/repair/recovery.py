@@ -81,7 +81,7 @@ ORIGINAL_RUNNING: Final = (
 )
 
 
-def called(author: NodeKey, label: str) -> str:
+def member_name(author: NodeKey, label: str) -> str:
     """Name a member in a message. Copies of a home share a name, so the key is included."""
     key = author.hex()[:8]
     return f"{label} ({key})" if label else key
@@ -94,8 +94,8 @@ class Recovery:
     held: EntryStore
     author: NodeKey
     mode: bytes = b""
-    kept: tuple[Entry, ...] = ()
-    former: frozenset[NodeKey] = frozenset()
+    set_aside: tuple[Entry, ...] = ()
+    former_keys: frozenset[NodeKey] = frozenset()
     #: Whether the home has no record of any peer, or of sending anything.
     has_no_peers: bool = False
     #: Own entries after this time come from another node running with the same key; wall-clock ms.
@@ -145,7 +145,7 @@ class Recovery:
 
     def absent(self) -> list[NodeKey]:
         """Return the members that have not yet reported their heads of this node's log."""
-        own = {self.author, *self.former}
+        own = {self.author, *self.former_keys}
         members = self.held.ledger.members()
         return [
             member for member in members if member not in own and member not in self.reported_heads
@@ -169,7 +169,7 @@ class Recovery:
         heads = (head for stated in self.reported_heads.values() for head in stated if head)
         return all(map(self._holds, heads))
 
-    def sentence(self, names: Sequence[str]) -> str:
+    def explain(self, names: Sequence[str]) -> str:
         """Explain why writes are blocked. *names* are the members that have not reported."""
         if self.is_original_running():
             return ORIGINAL_RUNNING
@@ -194,14 +194,14 @@ class Recovery:
         records: list[Record] = []
         fresh: list[Entry] = []
         resigner = _Resigner(self.held, signer, mesh_id, body_of)
-        for original in sorted(self.kept, key=lambda e: (e.header.lane, e.header.seq)):
+        for original in sorted(self.set_aside, key=lambda e: (e.header.lane, e.header.seq)):
             entry = resigner.place(original)
             if entry is not None:
                 n, touched, _ = self.held.hold(entry, wall_ms=0)
                 records.append(PutEntry(n, entry, touched, own=True))
                 fresh.append(entry)
         records += [PutMeta(key, b"") for key in _RECOVERY_META_KEYS]
-        self.mode, self.kept = b"", ()
+        self.mode, self.set_aside = b"", ()
         fields = (("entries", len(fresh)), ("signed_anew", resigner.resigned_count))
         return [Persist(tuple(records)), Log("info", "node.recovered", fields)], fresh
 

@@ -71,7 +71,7 @@ class Reissue:
     mode: bytes = b""
     #: Entries of one or more old keys, each log in order.
     entries: tuple[Entry, ...] = ()
-    former: frozenset[NodeKey] = frozenset()
+    former_keys: frozenset[NodeKey] = frozenset()
     #: When the next step is due, in monotonic ms; None before the first.
     due_ms: int | None = None
     #: How many entries are done, and the reissued runs as (position, new seq, count).
@@ -114,7 +114,11 @@ class Reissue:
     def absent(self) -> list[NodeKey]:
         """Return the members that this node has not synced with yet."""
         # Include keys that were replaced before they wrote anything or met any peer.
-        own = {self.writer.author, *self.former, *(entry.header.author for entry in self.entries)}
+        own = {
+            self.writer.author,
+            *self.former_keys,
+            *(entry.header.author for entry in self.entries),
+        }
         members = self.held.ledger.members()
         return [member for member in members if member not in own and member not in self.synced]
 

@@ -129,7 +129,7 @@ class FoundRows:
             startup_rows.unsaved.append(PutMeta(META_FOUND, encode(last)))
         return startup_rows
 
-    def heard(self, heads: Sequence[SignedHeader | None]) -> None:
+    def note_peer_heads(self, heads: Sequence[SignedHeader | None]) -> None:
         """Note that a peer reported heads of this node's logs, all of which are stored locally."""
         lane = self.held.ledger.lane(self.author, LANE_DATA)
         # A peer that has none of a non-empty log proves nothing.
@@ -137,22 +137,22 @@ class FoundRows:
             self.release()
 
     @property
-    def waits(self) -> bool:
+    def is_waiting(self) -> bool:
         """Whether any rows or entries still wait for a peer's report."""
         return bool(self.pending.found_until or self.pending.early)
 
     def release(self) -> None:
         """Let the writes pending at start-up be appended as ordinary entries."""
-        if self.waits:
+        if self.is_waiting:
             self.pending.found_until = self.old_until = 0
             self.pending.early.clear()
             self.unsaved += [PutMeta(META_FOUND, b""), PutMeta(META_EARLY, b"")]
             self.pending.due_ms = 0 if self.pending.rows else None
 
-    def came_back(self) -> None:
+    def note_log_recovered(self) -> None:
         """Note that the log is fully recovered, so its contents were sealed earlier."""
         self._sealed = SealedWrites()
-        if not self.waits and not self.pending.rows:
+        if not self.is_waiting and not self.pending.rows:
             return
         # A row's entry is newer than the row. For early entries that bound is not known here.
         rows = () if self.pending.early else self.pending.rows.values()

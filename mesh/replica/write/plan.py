@@ -229,7 +229,7 @@ class Planner:
             case SetRegister(node=node, ns=ns, name=name, value=value, at_ms=at_ms):
                 age = 0 if at_ms is None else max(0, hlc - (max(0, at_ms) << COUNTER_BITS))
                 if (ns, name) == STATUS:
-                    return self.task_ops.word(write, cite, age)
+                    return self.task_ops.status_write(write, cite, age)
                 return Op(ops.OP_REGISTER, age, node, (), ops.Register(ns, name, value))
             case SetMulti(node=node, ns=ns, name=name, value=value):
                 kills = cite([at for at, _ in self._live(node, (ns, name, MULTI))])

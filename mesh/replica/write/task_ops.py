@@ -147,7 +147,7 @@ class TaskOpPlanner:
         status = self.store.course(node).status
         return Op(ops.OP_REGISTER, 0, node, ((0, index),), ops.Register(*STATUS, status))
 
-    def word(self, write: SetRegister, cite: Citer, age: int) -> Op:
+    def status_write(self, write: SetRegister, cite: Citer, age: int) -> Op:
         """
         Return a manual status write, citing the current result or claim that it undoes.
 

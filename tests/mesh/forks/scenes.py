@@ -9,7 +9,7 @@ from attrs import define
 from capability import permissions
 from capability.entry import KIND_DATA, LANE_AUTHORITY, LANE_DATA, Entry
 from capability.ids import root_worknode
-from tests.mesh.forks.town import Piece, founded, members
+from tests.mesh.forks.network import Piece, founded, members
 from tests.mesh.replica.hand import Hand, create, hand, put, root_hand
 from tests.mesh.replica.world import Mesh
 

@@ -16,8 +16,8 @@ from mesh.core.limits import EXPECTED_MAX
 from mesh.gossip.bisect import Fruitless
 from mesh.gossip.branch import BranchFetch
 from mesh.gossip.limits import HEADERS_MAX
+from tests.mesh.forks.network import HOSTS, ForkNetwork, required
 from tests.mesh.forks.scenes import one_forker
-from tests.mesh.forks.town import HOSTS, ForkNetwork, required
 from tests.mesh.gossip.replicas import MESH, chain, name
 from tests.mesh.replica.hand import hand, put
 

@@ -24,7 +24,7 @@ from hypothesis.stateful import (
 from capability import permissions
 from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry
 from capability.ids import root_worknode
-from tests.mesh.forks.town import (
+from tests.mesh.forks.network import (
     HOSTS,
     ForkNetwork,
     by_seed,

@@ -12,8 +12,8 @@ from itertools import permutations, product
 
 import pytest
 
+from tests.mesh.forks.network import HOSTS, ForkNetwork, by_seed, first, last, small_buffers
 from tests.mesh.forks.scenes import SCENES, Scene
-from tests.mesh.forks.town import HOSTS, ForkNetwork, by_seed, first, last, small_buffers
 
 #: Cases per scenario, evenly sampled, in a short run and in a long one.
 FEW, MANY = 25, 20_000
@@ -52,7 +52,10 @@ def run(make: Callable[[], Scene], cases_max: int) -> int:
         for name, order in zip(HOSTS, orders, strict=False):
             for at in order:
                 network.inject(name, scene.pieces[at])
-        situation = stored_and_buffered(network), tuple(tuple(sorted(each)) for each in orders)
+        situation = (
+            stored_and_buffered(network),
+            tuple(tuple(sorted(piece_order)) for piece_order in orders),
+        )
         if situation in seen:
             continue
         seen.add(situation)

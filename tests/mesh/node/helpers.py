@@ -1,4 +1,4 @@
-"""A small engine, a small store and pairs of links: what the tests of the node are made of."""
+"""Fakes for the node's tests: a minimal engine, an in-memory store and connected link tables."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def event(cursor: int) -> Event:
 
 @define(eq=False)
 class FakeStore:
-    """Commits to memory; `broken` makes the disk refuse."""
+    """Commits to memory; setting `broken` makes commits fail."""
 
     metas: dict[str, bytes] = field(factory=dict)
     kept: list[Event] = field(factory=list)
@@ -72,7 +72,7 @@ class EchoEngine:
     """
     Answers each request with its number, and each message with itself.
 
-    What `Submit` writes is the count of all submits so far, so that a lost or doubled one shows.
+    `Submit` stores the count of all submits so far, so that a lost or duplicated one is detected.
     """
 
     store: FakeStore
@@ -132,7 +132,7 @@ class EchoEngine:
 
 @define(eq=False)
 class FakeLinks:
-    """Writes down what the driver asks of the links."""
+    """Records the driver's calls to the links."""
 
     is_paused: bool = False
     next_number: int = 1
@@ -158,7 +158,7 @@ class FakeLinks:
 
 @define(eq=False)
 class Bench:
-    """A driver over the small engine."""
+    """A driver over `EchoEngine`."""
 
     driver: Driver[EchoEngine]
     store: FakeStore
@@ -193,16 +193,16 @@ def bench(*, in_thread: bool = False) -> Bench:
 
 @asynccontextmanager
 async def running(*, in_thread: bool = False) -> AsyncIterator[Bench]:
-    made = bench(in_thread=in_thread)
+    harness = bench(in_thread=in_thread)
     async with trio.open_nursery() as nursery:
-        await nursery.start(made.driver.run)
-        yield made
+        await nursery.start(harness.driver.run)
+        yield harness
         nursery.cancel_scope.cancel()
 
 
 @define(eq=False)
-class End:
-    """One node's links, with all inputs that they made."""
+class Endpoint:
+    """One node's link table, with all the inputs that it has produced."""
 
     links: Links
     inputs: list[Input] = field(factory=list)
@@ -210,7 +210,7 @@ class End:
     gate: trio.Event = field(factory=trio.Event)
 
     @classmethod
-    def of(cls, number: int, mesh_id: bytes = MESH) -> End:
+    def of(cls, number: int, mesh_id: bytes = MESH) -> Endpoint:
         end = cls.__new__(cls)
         end.__init__(Links(keys(number, mesh_id), end.put, end.note))
         end.gate.set()
@@ -224,7 +224,7 @@ class End:
         self.lines.append(line)
 
     def say(self, link: int, data: bytes) -> bool:
-        """As a batch with one message."""
+        """Send one message and flush, as a batch does."""
         is_taken = self.links.send(link, data)
         self.links.flush()
         return is_taken

@@ -10,7 +10,7 @@ from mesh.node.clock import wall_ms
 from mesh.node.node import open_node
 from mesh.node.setup import prepare_join
 from tests.mesh.node.helpers import signer
-from tests.mesh.node.test_links import two
+from tests.mesh.node.test_links import two_endpoints
 from tests.mesh.node.test_node import LOOPBACK, converge, create, founded, ticket_from
 
 
@@ -29,7 +29,7 @@ async def test_machine_with_more_addresses_than_the_limit_is_admitted(tmp_path: 
 
 async def test_self_connection_is_distinguished_from_a_copied_home() -> None:
     """Two machines with Docker share an address, which is normal; sharing a key is a fault."""
-    async with two(numbers=(1, 1)) as (a, b, address):
+    async with two_endpoints(numbers=(1, 1)) as (a, b, address):
         b.links.connect(address, signer(3).public)
         a.links.connect(address, None)
         own, copy = await b.first(DialFailed), await a.first(DialFailed)

@@ -10,12 +10,12 @@ from mesh.core.events import Event
 from mesh.core.inputs import DialFailed, Input, LinkClosed, LinkOpened, Received
 from mesh.node import links as links_module
 from mesh.node.handshake import shake_hands
-from tests.mesh.node.helpers import End, event, running, signer
+from tests.mesh.node.helpers import Endpoint, event, running, signer
 
 ADDRESS = ("10.0.0.1", 1)
 
 
-class FaultyEndpoint(End):
+class FaultyEndpoint(Endpoint):
     """An endpoint that raises an internal error on a trigger message."""
 
     async def put(self, item: Input) -> None:
@@ -24,14 +24,14 @@ class FaultyEndpoint(End):
         await super().put(item)
 
 
-async def dial(end: End, stream: trio.abc.Stream) -> None:
+async def dial(end: Endpoint, stream: trio.abc.Stream) -> None:
     channel = end.links.keys.channel(outbound=True)
     ready = await shake_hands(stream, channel, end.links.keys, expected=None)
     await end.links._serve(stream, channel, ready, outbound=True, address=ADDRESS)
 
 
 async def test_internal_error_closes_only_its_link(autojump_clock: object) -> None:
-    host, callers = FaultyEndpoint.of(9), [End.of(1), End.of(2)]
+    host, callers = FaultyEndpoint.of(9), [Endpoint.of(1), Endpoint.of(2)]
     async with trio.open_nursery() as nursery:
         for caller in callers:
             local, remote = trio.testing.memory_stream_pair()
@@ -54,7 +54,7 @@ async def test_internal_error_closes_only_its_link(autojump_clock: object) -> No
 async def test_error_in_a_handshake_closes_only_its_connection(
     autojump_clock: object,
 ) -> None:
-    host = End.of(9)
+    host = Endpoint.of(9)
     local, remote = trio.testing.memory_stream_pair()
 
     async def fail(_most: int) -> bytes:
@@ -78,7 +78,7 @@ async def test_error_in_a_dial_is_a_failed_dial(
         raise RuntimeError("a mistake")
 
     monkeypatch.setattr(links_module, "dial", fail)
-    host = End.of(9)
+    host = Endpoint.of(9)
     async with trio.open_nursery() as nursery:
         await nursery.start(host.links.run, [])
         for number in (1, 2):

@@ -23,15 +23,15 @@ from mesh.node.handshake import HANDSHAKE_MESSAGE_S_MAX, HANDSHAKE_S_MAX, shake_
 from mesh.node.link import CLOSE_S_MAX, FIRST_MESSAGE_S_MAX, STALL_S_MAX
 from mesh.transport import tcp
 from mesh.transport.rate_limit import HandshakePace
-from tests.mesh.node.helpers import MESH, End, keys, signer
+from tests.mesh.node.helpers import MESH, Endpoint, keys, signer
 
 
 @asynccontextmanager
-async def two(
+async def two_endpoints(
     *, numbers: tuple[int, int] = (1, 2), meshes: tuple[bytes, bytes] = (MESH, MESH)
-) -> AsyncIterator[tuple[End, End, tcp.Address]]:
-    """A dials B over loopback."""
-    a, b = (End.of(n, m) for n, m in zip(numbers, meshes, strict=True))
+) -> AsyncIterator[tuple[Endpoint, Endpoint, tcp.Address]]:
+    """Start two endpoints on loopback, for A to dial B."""
+    a, b = (Endpoint.of(n, m) for n, m in zip(numbers, meshes, strict=True))
     listeners = await tcp.bind([("127.0.0.1", 0)])
     (address,) = tcp.bound_addresses(listeners)
     async with trio.open_nursery() as nursery:
@@ -42,7 +42,7 @@ async def two(
 
 
 async def test_messages_arrive_whole_and_in_order() -> None:
-    async with two() as (a, b, address):
+    async with two_endpoints() as (a, b, address):
         a.links.connect(address, signer(2).public)
         opened = await a.first(LinkOpened)
         accepted = await b.first(LinkOpened)
@@ -64,7 +64,7 @@ async def test_messages_arrive_whole_and_in_order() -> None:
 
 
 async def test_close_reason_reaches_both_sides() -> None:
-    async with two() as (a, b, address):
+    async with two_endpoints() as (a, b, address):
         a.links.connect(address, None)
         opened = await a.first(LinkOpened)
         await b.first(LinkOpened)
@@ -78,8 +78,8 @@ async def test_close_reason_reaches_both_sides() -> None:
 
 
 async def test_messages_sent_before_close_reach_the_engine() -> None:
-    """Its goodbye says why; that this side has something to say at the moment changes nothing."""
-    async with two() as (a, b, address):
+    """The peer's last message explains the close, and arrives even while this side is sending."""
+    async with two_endpoints() as (a, b, address):
         a.links.connect(address, None)
         opened = await a.first(LinkOpened)
         accepted = await b.first(LinkOpened)
@@ -106,7 +106,7 @@ async def test_messages_sent_before_close_reach_the_engine() -> None:
 async def test_a_wrong_peer_is_a_failed_dial(
     numbers: tuple[int, int], meshes: tuple[bytes, bytes], expected: bytes | None
 ) -> None:
-    async with two(numbers=numbers, meshes=meshes) as (a, b, address):
+    async with two_endpoints(numbers=numbers, meshes=meshes) as (a, b, address):
         a.links.connect(address, expected)
         failed = await a.first(DialFailed)
         assert (failed.address, failed.is_other) == (address, expected is not None)
@@ -120,7 +120,7 @@ async def test_no_listener_is_a_failed_dial() -> None:
     listeners = await tcp.bind([("127.0.0.1", 0)])
     (address,) = tcp.bound_addresses(listeners)
     await listeners[0].aclose()
-    end = End.of(1)
+    end = Endpoint.of(1)
     async with trio.open_nursery() as nursery:
         await nursery.start(end.links.run, [])
         end.links.connect(address, None)
@@ -129,7 +129,7 @@ async def test_no_listener_is_a_failed_dial() -> None:
 
 
 async def test_garbage_ends_only_its_own_connection() -> None:
-    async with two() as (a, b, address):
+    async with two_endpoints() as (a, b, address):
         a.links.connect(address, None)
         opened = await a.first(LinkOpened)
         for garbage in (b"GET / HTTP/1.1\r\n\r\n", b"\x00\x20" + bytes(32), b"\xff" * 5000):
@@ -148,8 +148,8 @@ async def test_garbage_ends_only_its_own_connection() -> None:
 
 
 async def test_rate_limited_caller_is_dropped_and_admitted_on_redial() -> None:
-    """What it sees is a dial that failed: its back-off does the rest."""
-    async with two() as (a, b, address):
+    """The caller sees a failed dial, and retries with backoff."""
+    async with two_endpoints() as (a, b, address):
         now_s = 0.0
         b.links.pace = HandshakePace(lambda: now_s)
         while b.links.pace.admits("127.0.0.1"):
@@ -158,7 +158,7 @@ async def test_rate_limited_caller_is_dropped_and_admitted_on_redial() -> None:
         a.links.connect(address, signer(2).public)
         failed = await a.first(DialFailed)
         assert (failed.address, b.links.pace.refused) == (address, refused + 1)
-        # Or, where its own first message crossed with the close, that the connection was reset.
+        # Or a connection reset, if its first message crossed with the close.
         assert "closed during" in failed.reason or "reset" in failed.reason.lower()
         assert [line.event for line in b.lines] == ["link.refused"]
         assert dict(b.lines[0].fields)["reason"] == "too many connection attempts in a short time"
@@ -169,17 +169,17 @@ async def test_rate_limited_caller_is_dropped_and_admitted_on_redial() -> None:
 
 
 async def test_a_refused_flood_computes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    end = End.of(2)
+    end = Endpoint.of(2)
     end.links.pace = HandshakePace(lambda: 0.0)
     while end.links.pace.admits("10.0.0.1"):
         pass
     monkeypatch.setattr(links_module, "shake_hands", None)
     for _ in range(100):
-        near, far = trio.testing.memory_stream_pair()
-        await near.send_all(bytes(64))
-        await end.links.serve_stream(far, ("10.0.0.1", 1))
+        local, remote = trio.testing.memory_stream_pair()
+        await local.send_all(bytes(64))
+        await end.links.serve_stream(remote, ("10.0.0.1", 1))
         with pytest.raises(trio.BrokenResourceError):
-            await near.send_all(b"x")
+            await local.send_all(b"x")
     assert len(end.links.gate) == 0
     assert not end.inputs
 
@@ -188,10 +188,10 @@ async def test_a_refused_flood_computes_nothing(monkeypatch: pytest.MonkeyPatch)
 
 
 class Wire:
-    """Two ends over memory streams; `cut` loses all that is sent later, silently."""
+    """Two endpoints over memory streams; `cut` silently drops all later data."""
 
     def __init__(self) -> None:
-        self.a, self.b = End.of(1), End.of(2)
+        self.a, self.b = Endpoint.of(1), Endpoint.of(2)
         self.near, self.far = trio.testing.memory_stream_pair()
 
     def cut(self) -> None:
@@ -206,7 +206,7 @@ class Wire:
         for end in (self.a, self.b):
             end.say(end.all(LinkOpened)[0].link, b"hello")
 
-    async def serve(self, end: End, stream: trio.abc.Stream, *, outbound: bool) -> None:
+    async def serve(self, end: Endpoint, stream: trio.abc.Stream, *, outbound: bool) -> None:
         if not outbound:
             await end.links.serve_stream(stream, ("10.0.0.1", 1))
             return
@@ -286,12 +286,12 @@ async def test_engine_is_notified_when_a_full_outbox_drains(autojump_clock: obje
 
 
 async def test_caller_that_sends_nothing_is_dropped(autojump_clock: object) -> None:
-    end = End.of(1)
-    near, far = trio.testing.memory_stream_pair()
+    end = Endpoint.of(1)
+    local, remote = trio.testing.memory_stream_pair()
     started = trio.current_time()
-    await end.links.serve_stream(far, ("10.0.0.9", 9))
+    await end.links.serve_stream(remote, ("10.0.0.9", 9))
     assert trio.current_time() - started == pytest.approx(HANDSHAKE_MESSAGE_S_MAX)
-    assert await near.receive_some() == b""
+    assert await local.receive_some() == b""
     assert len(end.links.gate) == 0
 
 
@@ -301,46 +301,46 @@ async def test_caller_that_sends_nothing_is_dropped(autojump_clock: object) -> N
 async def test_each_message_of_a_caller_has_a_timeout(
     autojump_clock: object, pause_s: float
 ) -> None:
-    """Within it both messages may be as late as they like, one beyond is the end."""
-    end, other = End.of(1), keys(2).channel(outbound=True)
-    near, far = trio.testing.memory_stream_pair()
+    """Each message may use the whole timeout; exceeding it closes the connection."""
+    end, second = Endpoint.of(1), keys(2).channel(outbound=True)
+    local, remote = trio.testing.memory_stream_pair()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(end.links.serve_stream, far, ("10.0.0.9", 9))
+        nursery.start_soon(end.links.serve_stream, remote, ("10.0.0.9", 9))
         await trio.sleep(HANDSHAKE_MESSAGE_S_MAX - 0.01)
-        await near.send_all(other.take_output())
-        other.receive(bytes(await near.receive_some()))
+        await local.send_all(second.take_output())
+        second.receive(bytes(await local.receive_some()))
         await trio.sleep(pause_s)
         with suppress(trio.BrokenResourceError):
-            await near.send_all(other.take_output())
+            await local.send_all(second.take_output())
         await trio.sleep(0.1)
         assert bool(end.all(LinkOpened)) == (pause_s < HANDSHAKE_MESSAGE_S_MAX)
         nursery.cancel_scope.cancel()
 
 
 async def test_trickled_message_does_not_extend_the_timeout(autojump_clock: object) -> None:
-    end = End.of(1)
-    near, far = trio.testing.memory_stream_pair()
+    end = Endpoint.of(1)
+    local, remote = trio.testing.memory_stream_pair()
     started = trio.current_time()
 
     async def drip() -> None:
         with suppress(trio.BrokenResourceError):
-            await near.send_all((32).to_bytes(2, "big"))
+            await local.send_all((32).to_bytes(2, "big"))
             while True:
-                await near.send_all(b"x")
+                await local.send_all(b"x")
                 await trio.sleep(HANDSHAKE_MESSAGE_S_MAX / 4)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(drip)
-        await end.links.serve_stream(far, ("10.0.0.9", 9))
+        await end.links.serve_stream(remote, ("10.0.0.9", 9))
         assert trio.current_time() - started == pytest.approx(HANDSHAKE_MESSAGE_S_MAX)
 
 
 async def test_dialled_peer_gets_the_full_handshake_timeout(autojump_clock: object) -> None:
-    """Its engine may be busy: the dialler waits longer than it would be waited for."""
-    near, _far = trio.testing.memory_stream_pair()
+    """The dialled engine may be busy, so the dialler waits longer than an acceptor would."""
+    local, _remote = trio.testing.memory_stream_pair()
     started = trio.current_time()
     with pytest.raises(HandshakeFailed, match="no handshake within 5 s"):
-        await shake_hands(near, keys(1).channel(outbound=True), keys(1), expected=None)
+        await shake_hands(local, keys(1).channel(outbound=True), keys(1), expected=None)
     assert trio.current_time() - started == pytest.approx(HANDSHAKE_S_MAX)
 
 
@@ -354,15 +354,15 @@ async def test_closing_all_is_bounded_even_if_nobody_answers(autojump_clock: obj
 
 
 async def test_no_links_are_made_while_paused(autojump_clock: object) -> None:
-    end = End.of(1)
+    end = Endpoint.of(1)
     end.links.is_paused = True
-    near, far = trio.testing.memory_stream_pair()
-    await end.links.serve_stream(far, ("10.0.0.9", 9))
-    assert await near.receive_some() == b""
+    local, remote = trio.testing.memory_stream_pair()
+    await end.links.serve_stream(remote, ("10.0.0.9", 9))
+    assert await local.receive_some() == b""
     assert end.inputs == []
 
 
 def test_static_keys_are_fresh_and_not_shown() -> None:
-    one, other = keys(1), keys(1)
-    assert one.payload != other.payload
-    assert "static_key" not in repr(one)
+    first, second = keys(1), keys(1)
+    assert first.payload != second.payload
+    assert "static_key" not in repr(first)

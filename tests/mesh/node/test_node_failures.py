@@ -59,7 +59,7 @@ class Refusals:
         monkeypatch.setattr(SqliteStore, "commit", maybe)
 
 
-async def same_again(first: Node, second: Node) -> None:
+async def wait_for_equal_state(first: Node, second: Node) -> None:
     with trio.fail_after(20):
         while True:
             if first.replica.counts()["worknodes"] == second.replica.counts()["worknodes"]:
@@ -96,7 +96,7 @@ async def test_a_full_disk_refuses_writes_and_loses_nothing(
                 while alpha.status()["writing"] != "ok":  # noqa: ASYNC110
                     await trio.sleep(0.05)
             await create(alpha, "two")
-            await same_again(alpha, beta)
+            await wait_for_equal_state(alpha, beta)
             assert beta.replica.counts()["worknodes"] == 3
     with SqliteStore(Home(home).database_path) as store:
         assert store.check() == []
@@ -131,11 +131,11 @@ async def test_a_killed_node_has_what_it_acknowledged(
 async def test_a_stranger_with_a_key_of_its_own_gets_nothing(tmp_path: Path) -> None:
     """Anyone can make a key and finish the handshake, but a non-member is then disconnected."""
     from mesh.core.inputs import LinkClosed, LinkOpened, Received
-    from tests.mesh.node.helpers import End
+    from tests.mesh.node.helpers import Endpoint
 
     home = founded(tmp_path / "a")
     async with open_node(home, listen=LOOPBACK, mdns=False) as alpha:
-        stranger = End.of(9, alpha.mesh_id)
+        stranger = Endpoint.of(9, alpha.mesh_id)
         async with trio.open_nursery() as nursery:
             await nursery.start(stranger.links.run, [])
             stranger.links.connect(alpha.listen_addresses[0], None)

@@ -175,11 +175,11 @@ class Oracle:
         match op.payload:
             case ops.Create(parent=parent, key_class=key_class, key=key):
                 own = key_class == 0 and key[:32] == author
-                return has("CREATE" if own else "WRITE") and self.under(parent, scopes)
+                return has("CREATE" if own else "WRITE") and self.is_in_scope(parent, scopes)
             case ops.Move(parent=parent) if parent == TRASH:
-                return op.node != self.root and has("ARCHIVE") and self.under(op.node, scopes)
+                return op.node != self.root and has("ARCHIVE") and self.is_in_scope(op.node, scopes)
             case ops.Move(parent=parent):
-                both = [self.under(op.node, scopes), self.under(parent, scopes)]
+                both = [self.is_in_scope(op.node, scopes), self.is_in_scope(parent, scopes)]
                 return op.node != self.root and has("WRITE") and all(both)
             case payload:
                 ns: int = payload.ns  # type: ignore[union-attr]
@@ -187,9 +187,9 @@ class Oracle:
         own = origin is not None and origin.key_class == 0 and origin.key[:32] == author
         by_owning = ns in (0, 1, 2, 5) and own and has("OWN")
         by_right = ns != 5 and has(NS_BITS[ns])
-        return (by_owning or by_right) and self.under(op.node, scopes)
+        return (by_owning or by_right) and self.is_in_scope(op.node, scopes)
 
-    def under(self, node: bytes, scopes: set[bytes]) -> bool:
+    def is_in_scope(self, node: bytes, scopes: set[bytes]) -> bool:
         while node not in scopes:
             if node not in self.origins:
                 return False
@@ -200,7 +200,7 @@ class Oracle:
 
     def state(self) -> dict[bytes, Shape]:
         """Return each non-empty Worknode, in the order and form of the state hash."""
-        found = {}
+        shapes = {}
         for node_id, node in self.nodes.items():
             cells = []
             for cell, adds in sorted(node.cells.items()):
@@ -216,8 +216,8 @@ class Oracle:
                     cells.append((*cell, tuple(rows)))
             shape = (tuple(sorted(node.creates)), node.place, tuple(cells))
             if any(shape):
-                found[node_id] = shape
-        return found
+                shapes[node_id] = shape
+        return shapes
 
     def state_hash(self) -> bytes:
         domain = b"worknode-mesh/v1/state\0"
@@ -253,7 +253,7 @@ def _dot(entry_id: bytes, index: int) -> bytes:
 def state_of(replica: Replica) -> dict[bytes, Shape]:
     """Return a replica's state in the oracle's form."""
     store = replica.store
-    found = {}
+    shapes = {}
     for node, record in store.worknodes.items():
         creates = sorted(
             (store.dot_id(at), c.kind, c.schema, c.mode, c.position, c.hlc)
@@ -273,5 +273,5 @@ def state_of(replica: Replica) -> dict[bytes, Shape]:
         place = None if position is None else (store.parent(node), position)
         shape: Shape = (tuple(creates), place, tuple(cells))
         if any(shape):
-            found[node] = shape
-    return found
+            shapes[node] = shape
+    return shapes

@@ -10,8 +10,8 @@ from capability.keys import SeedSigner
 from mesh.core.limits import REFUSALS_KEPT_MAX
 from mesh.core.records import PutEntry
 from mesh.replica.admission import Admission, BadEntry, Outcome, Refusal
-from tests.mesh.replica.desk import Desk
 from tests.mesh.replica.hand import Hand, hand, put
+from tests.mesh.replica.member import Desk
 from tests.mesh.replica.stage import Stage
 from tests.mesh.replica.world import new_mesh, node_of, seed
 

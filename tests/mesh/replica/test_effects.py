@@ -26,8 +26,8 @@ from mesh.replica.replica import RULES_VERSION, Replica
 from mesh.replica.state import snapshot
 from mesh.replica.state.entry_store import PLACES_MS
 from tests.mesh.replica.checks import observer
-from tests.mesh.replica.desk import Desk, entries_of
 from tests.mesh.replica.hand import Hand, create, hand, move, put
+from tests.mesh.replica.member import Desk, entries_of
 from tests.mesh.replica.stage import Stage
 from tests.mesh.replica.world import Node, seed
 
@@ -40,7 +40,7 @@ def listen(node: Node, entries: Sequence[Entry]) -> list[Event]:
     """Return the events that subscribers receive for *entries*, until nothing more is due."""
     replica = node.replica
     _, effects, _ = replica.receive([entry.encode() for entry in entries], node.now)
-    replica.look_at_clocks(node.now)
+    replica.track_clocks(node.now)
     node.tick(PLACES_MS)
     effects += replica.wake(node.now)
     node.run(effects)

@@ -8,8 +8,8 @@ from capability.entry import KIND_PIN
 from capability.limits import NEVER_MS, PIN_ROWS_MAX
 from capability.verdict import Verdict
 from mesh.core.inputs import IssueGrant
-from tests.mesh.replica.desk import Desk, entries_of
 from tests.mesh.replica.hand import hand
+from tests.mesh.replica.member import Desk, entries_of
 
 
 def test_a_grant_of_another_member_to_a_join_key_does_not_void_its_inviters_pin() -> None:

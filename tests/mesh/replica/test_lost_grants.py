@@ -14,8 +14,8 @@ from crdt.codec import encode
 from mesh.core.records import PutEntry, PutMeta
 from mesh.replica.repair.rebuild import Rebuilt, Remains, rebuild
 from mesh.replica.repair.recovery import META_KEPT, WAIT_FOR_ONE, Recovery, encode_set_aside
-from tests.mesh.replica.desk import Desk, field_of
 from tests.mesh.replica.hand import Hand, create, hand, put
+from tests.mesh.replica.member import Desk, field_of
 from tests.mesh.replica.stage import Stage
 
 LOST = b"\7" * 32

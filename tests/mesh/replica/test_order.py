@@ -53,24 +53,24 @@ def test_a_restart_at_any_time_changes_nothing(number: int) -> None:
 
 
 def test_equal_stamps_are_settled_by_author_seq_and_index_and_not_by_arrival() -> None:
-    stage = Stage()
-    carol = hand(stage.mesh, "carol")
-    stamp = stage.first.header.hlc + 10
-    high, low = sorted((stage.bob, carol), key=lambda by: by.author, reverse=True)
-    grant = stage.root.grant(carol)
+    scenario = Stage()
+    carol = hand(scenario.mesh, "carol")
+    stamp = scenario.first.header.hlc + 10
+    high, low = sorted((scenario.bob, carol), key=lambda by: by.author, reverse=True)
+    grant = scenario.root.grant(carol)
     writes = [
-        low.data(put(stage.task, "f", "low"), put(stage.task, "g", "low"), hlc=stamp),
-        high.data(put(stage.task, "f", "high"), hlc=stamp),
-        low.data(put(stage.task, "g", "3", age=1), hlc=stamp + 1),
-        low.data(put(stage.task, "g", "4", age=2), put(stage.task, "g", "5", age=2)),
+        low.data(put(scenario.task, "f", "low"), put(scenario.task, "g", "low"), hlc=stamp),
+        high.data(put(scenario.task, "f", "high"), hlc=stamp),
+        low.data(put(scenario.task, "g", "3", age=1), hlc=stamp + 1),
+        low.data(put(scenario.task, "g", "4", age=2), put(scenario.task, "g", "5", age=2)),
     ]
     hashes = set()
     for order in permutations(range(len(writes))):
-        node = observer(stage.mesh)
-        node.receive([*stage.node.log()[1:], grant])
+        node = observer(scenario.mesh)
+        node.receive([*scenario.node.log()[1:], grant])
         for at in [*order, *order]:
             node.receive([writes[at]])
-        state = state_of(node.replica)[stage.task]
+        state = state_of(node.replica)[scenario.task]
         values = {name: value for _, name, _, (_, _, value) in state[2][:2]}
         assert values == {"f": "high", "g": "5"}
         hashes.add(node.replica.state_hash())

@@ -31,8 +31,8 @@ from mesh.replica.repair.reissue import META_REISSUE, META_REISSUED, META_STRAND
 from mesh.replica.repair.startup_rows import META_FOUND
 from mesh.replica.replica import RESTORED, SNAPSHOT_ENTRIES
 from mesh.replica.write.pending import META_EARLY
-from tests.mesh.replica.desk import Desk, entries_of, field_of
 from tests.mesh.replica.hand import Hand, create, hand, inc, put
+from tests.mesh.replica.member import Desk, entries_of, field_of
 from tests.mesh.replica.stage import Stage
 from tests.mesh.replica.world import Node, node_of, seed
 
@@ -195,15 +195,15 @@ def test_startup_rows_are_released_when_a_peer_is_in_sync_and_the_writer_runs() 
     harness = Desk()
     with_row(harness)
     replica, now = harness.node.replica, harness.node.now
-    assert replica.found.waits
+    assert replica.found.is_waiting
     assert replica.say_again(list, now) == []
-    assert replica.found.waits
+    assert replica.found.is_waiting
     replica.writer.blocked = "because"
     replica.say_again(lambda: [b"p" * 32], now)
-    assert replica.found.waits
+    assert replica.found.is_waiting
     replica.writer.blocked = ""
     assert replica.say_again(lambda: [b"p" * 32], now) == []
-    assert not replica.found.waits
+    assert not replica.found.is_waiting
     assert replica.pending.due_ms == 0
     harness.node.run(replica.seal_pending(now))
     assert replica.counts()["pending"] == 0
@@ -251,7 +251,7 @@ def test_replica_wakes_for_parked_entries_and_reissues() -> None:
     assert replica.wake_mono_ms == 30
     replica.reissue.due_ms = None
     later = Now(scenario.node.now.mono_ms + 7, scenario.node.now.wall_ms + 20)
-    replica.look_at_clocks(later)
+    replica.track_clocks(later)
     assert replica.wake_mono_ms == later.mono_ms + 30
     assert replica.wake(later) == []
     due = Now(later.mono_ms + 30, later.wall_ms + 30)

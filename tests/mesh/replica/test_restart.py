@@ -14,8 +14,8 @@ from mesh.core.records import PutMeta, PutSnapshot
 from mesh.replica.repair.recovery import META_BLOCKED, META_RECOVER, PARTED, WAIT_FOR_ONE
 from mesh.replica.state import snapshot
 from tests.mesh.replica.checks import situation
-from tests.mesh.replica.desk import Desk
 from tests.mesh.replica.hand import Hand, hand, inc, put
+from tests.mesh.replica.member import Desk
 from tests.mesh.replica.stage import Stage
 
 

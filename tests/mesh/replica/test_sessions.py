@@ -18,8 +18,8 @@ from mesh.core.writes import (
     Create,
     SetRegister,
 )
-from tests.mesh.replica.desk import Desk, entries_of, field_of
 from tests.mesh.replica.hand import hand, put
+from tests.mesh.replica.member import Desk, entries_of, field_of
 from tests.mesh.replica.world import node_of
 
 

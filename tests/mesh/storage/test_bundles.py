@@ -13,7 +13,7 @@ from mesh.core.chunks import META_BEHIND
 from mesh.core.errors import StorageError
 from mesh.core.records import PutEntry, PutLent, PutMeta
 from mesh.storage import SqliteStore, transaction
-from mesh.storage.bundles import BUNDLE_ENTRIES, Bundle, fitting, pack_entries, unpack_entries
+from mesh.storage.bundles import BUNDLE_ENTRIES, Bundle, count_fitting, pack_entries, unpack_entries
 from mesh.storage.salvage import salvage
 from tests.mesh.replica.histories import history
 from tests.mesh.storage.conformance import StoreContract, an_entry
@@ -61,8 +61,8 @@ def test_entries_of_all_kinds_round_trip(number: int) -> None:
 
 def test_bundle_size_is_limited() -> None:
     large = [an_entry(seq, b"x" * 250_000) for seq in range(1, 41)]
-    assert fitting(large) == 16
-    assert fitting(large[:3]) == 3
+    assert count_fitting(large) == 16
+    assert count_fitting(large[:3]) == 3
     for data in (b"", b"x" * 70, pack_entries(large[:2])[:-9]):
         with pytest.raises(ValueError, match=": "):
             unpack_entries(data, 2)

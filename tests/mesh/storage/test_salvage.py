@@ -192,7 +192,7 @@ def test_lost_first_page_is_substituted(path: Path) -> None:
     assert salvaged.entries == ENTRIES
     assert salvaged.pending == [(3, b"row")]
     assert salvaged.unreadable == 0
-    assert sorted(each.name for each in path.parent.iterdir()) == ["mesh.db"]
+    assert sorted(child.name for child in path.parent.iterdir()) == ["mesh.db"]
 
 
 @pytest.mark.parametrize(

@@ -49,8 +49,8 @@ def library(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return built
 
 
-def after_failed_sync_and_kill(library: Path, path: Path, how: str) -> bytes | None:
-    command = [sys.executable, "-c", CHILD, str(library), str(path), how]
+def after_failed_sync_and_kill(library: Path, path: Path, mode: str) -> bytes | None:
+    command = [sys.executable, "-c", CHILD, str(library), str(path), mode]
     environment = {**os.environ, "LD_PRELOAD": str(library)}
     child = subprocess.run(
         command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False

@@ -15,40 +15,42 @@ from mesh.worknode.backlog import Backlog, Holders
 from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.task_state import Step
 from tests.mesh.replica.checks import observer
-from tests.mesh.replica.desk import Desk
+from tests.mesh.replica.member import Desk
 
 NOW_MS = 2_000_000_000_000
 ANNA, BEN = b"anna", b"ben"
 
 
-def worked(random: Random) -> Desk:
-    """Tasks below and after each other, most of them done, after a restart."""
-    desk = Desk()
-    tasks = [desk.task]
+def with_history(random: Random) -> Desk:
+    """Return a restarted node with nested and dependent tasks, most of them finished."""
+    harness = Desk()
+    tasks = [harness.task]
     for at in range(24):
-        above = random.choice([desk.top, *tasks[-3:]])
-        reply = desk.node.write(Create(above, "task", shared_key=b"%d" % at))
+        above = random.choice([harness.top, *tasks[-3:]])
+        reply = harness.node.write(Create(above, "task", shared_key=b"%d" % at))
         assert isinstance(reply, Submitted)
         task, other = reply.created[0], random.choice(tasks)
         if random.random() < 0.4:
             name = random.choice(["depends_on", "blocks", "waived"])
-            desk.node.write(AddToSet(task, 0, name, (TAG_NODE, other)))
+            harness.node.write(AddToSet(task, 0, name, (TAG_NODE, other)))
         if random.random() < 0.3:
-            desk.node.write(SetRegister(task, 0, random.choice(["region", "priority"]), "eu"))
+            harness.node.write(SetRegister(task, 0, random.choice(["region", "priority"]), "eu"))
         tasks.append(task)
     for task in random.sample(tasks, k=18):
         if random.random() < 0.3:
-            desk.node.write(SetRegister(task, 1, "status", random.choice(["cancelled", "blocked"])))
+            harness.node.write(
+                SetRegister(task, 1, "status", random.choice(["cancelled", "blocked"]))
+            )
             continue
-        desk.node.write(ClaimTask(task, 60_000))
+        harness.node.write(ClaimTask(task, 60_000))
         if random.random() < 0.8:
-            desk.node.write(FinishTask(task, ok=random.random() < 0.8, account=""))
-    desk.node.run(desk.node.replica.snapshot(least=0))
-    desk.node.reload()
-    return desk
+            harness.node.write(FinishTask(task, ok=random.random() < 0.8, account=""))
+    harness.node.run(harness.node.replica.snapshot(least=0))
+    harness.node.reload()
+    return harness
 
 
-def answers(backlog: Backlog) -> tuple[object, ...]:
+def query_results(backlog: Backlog) -> tuple[object, ...]:
     nodes = sorted(backlog.store.worknodes)
     return (
         list(backlog.ready(NOW_MS)),
@@ -63,34 +65,34 @@ def answers(backlog: Backlog) -> tuple[object, ...]:
 
 @pytest.mark.parametrize("seed", range(8))
 def test_finished_tasks_are_loaded_on_demand(seed: int) -> None:
-    desk = worked(Random(seed))
-    lazy, reference = Backlog(desk.node.replica.store), observer(desk.mesh)
-    reference.receive(desk.node.log())
-    assert answers(lazy) == answers(Backlog(reference.replica.store))
+    harness = with_history(Random(seed))
+    lazy, reference = Backlog(harness.node.replica.store), observer(harness.mesh)
+    reference.receive(harness.node.log())
+    assert query_results(lazy) == query_results(Backlog(reference.replica.store))
     assert len(lazy.store.worknodes.finished) > 2
     assert lazy._rows.keys().isdisjoint(lazy.store.worknodes.finished)
 
 
 @pytest.mark.timeout(20)
 def test_subtrees_that_swap_positions_can_be_read_one_by_one() -> None:
-    """Between two reads each may seem to stand below the other, and a task below both."""
-    desk = Desk()
-    backlog = Backlog(desk.node.replica.store)
+    """Between two reads each may appear to be below the other, with a task below both."""
+    harness = Desk()
+    backlog = Backlog(harness.node.replica.store)
 
-    def made(above: bytes, kind: str) -> bytes:
+    def create(above: bytes, kind: str) -> bytes:
         key = b"%d" % len(backlog.store.worknodes)
-        reply = desk.node.write(Create(above, kind, shared_key=key))
+        reply = harness.node.write(Create(above, kind, shared_key=key))
         assert isinstance(reply, Submitted)
         return reply.created[0]
 
-    tasks = [desk.task]
+    tasks = [harness.task]
     for _ in range(8):
-        upper = made(desk.top, "swarm")
-        lower = made(upper, "swarm")
-        tasks += [made(upper, "task"), made(lower, "task")]
+        upper = create(harness.top, "swarm")
+        lower = create(upper, "swarm")
+        tasks += [create(upper, "task"), create(lower, "task")]
         backlog.refresh()
-        desk.node.write(Move(lower, desk.top))
-        desk.node.write(Move(upper, lower))
+        harness.node.write(Move(lower, harness.top))
+        harness.node.write(Move(upper, lower))
         while not backlog.refresh(1):
             pass
     assert list(backlog.ready(NOW_MS)) == sorted(tasks, key=backlog._rank)
@@ -105,20 +107,20 @@ def test_subtrees_that_swap_positions_can_be_read_one_by_one() -> None:
     ],
 )
 def test_wait_reason_follows_status(status, reason):
-    desk = Desk()
-    desk.node.write(SetRegister(desk.task, 1, "status", status))
-    assert Backlog(desk.node.replica.store).waits(desk.task, NOW_MS).reason is reason
+    harness = Desk()
+    harness.node.write(SetRegister(harness.task, 1, "status", status))
+    assert Backlog(harness.node.replica.store).waits(harness.task, NOW_MS).reason is reason
 
 
 def test_wait_reason_distinguishes_subtasks_dependencies_and_cycles():
-    desk = Desk()
-    backlog = Backlog(desk.node.replica.store)
-    (child,) = desk.node.write(Create(desk.task, "task", shared_key=b"child")).created
-    assert backlog.waits(desk.task, NOW_MS).reason is WaitReason.SUBTASKS
-    desk.node.write(AddToSet(desk.task, 0, "depends_on", (TAG_NODE, child)))
-    assert backlog.waits(desk.task, NOW_MS).reason is WaitReason.DEPENDENCIES
-    desk.node.write(AddToSet(child, 0, "depends_on", (TAG_NODE, desk.task)))
-    assert backlog.waits(desk.task, NOW_MS).reason is WaitReason.CYCLE
+    harness = Desk()
+    backlog = Backlog(harness.node.replica.store)
+    (child,) = harness.node.write(Create(harness.task, "task", shared_key=b"child")).created
+    assert backlog.waits(harness.task, NOW_MS).reason is WaitReason.SUBTASKS
+    harness.node.write(AddToSet(harness.task, 0, "depends_on", (TAG_NODE, child)))
+    assert backlog.waits(harness.task, NOW_MS).reason is WaitReason.DEPENDENCIES
+    harness.node.write(AddToSet(child, 0, "depends_on", (TAG_NODE, harness.task)))
+    assert backlog.waits(harness.task, NOW_MS).reason is WaitReason.CYCLE
 
 
 def order(n: int) -> tuple[bytes, int, bytes]:
@@ -146,10 +148,10 @@ def test_session_is_working_since_its_last_valid_claim() -> None:
 
 def test_a_takeover_changes_who_holds_a_task() -> None:
     holders = Holders(order)
-    mine, theirs = claim(2, b"one"), claim(3, b"two")
-    holders.change(b"a", None, mine)
-    holders.change(b"a", mine, theirs)
+    first_claim, second_claim = claim(2, b"one"), claim(3, b"two")
+    holders.change(b"a", None, first_claim)
+    holders.change(b"a", first_claim, second_claim)
     assert holders.authors() == {BEN}
     assert list(holders.tasks((ANNA,))) == []
     assert list(holders.tasks(None)) == [b"a"]
-    assert list(holders.lately) == [mine, theirs]
+    assert list(holders.lately) == [first_claim, second_claim]

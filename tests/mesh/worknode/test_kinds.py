@@ -85,10 +85,10 @@ def test_a_registered_kind_joins_the_shipped_ones() -> None:
     store = node.replica.store
     assert "recipe" not in KindRegistry.from_store(store).kinds
     node.write(SetRegister(store.root, NS_CONFIG, "kind:recipe", recipe.to_value()))
-    found = KindRegistry.from_store(store).known("recipe")
-    assert found.version == 2
-    assert found.field("portions") == recipe.fields[0]
-    assert found.field("labels") is not None
+    registered = KindRegistry.from_store(store).known("recipe")
+    assert registered.version == 2
+    assert registered.field("portions") == recipe.fields[0]
+    assert registered.field("labels") is not None
     assert worknode_view(node.replica, store.root)["fields"] == {}
 
 

@@ -335,7 +335,7 @@ ACTIONS = st.builds(
     operation=st.sampled_from(["claim", "claim", "release", "done", "fail", "status", "status"]),
     attempt=st.sampled_from([1, 2, 3, 4, 1_500]),
     status=st.sampled_from(["", "pending", "in_progress", "blocked", "completed", "cancelled"]),
-    cites=st.sets(st.integers(0, 11), max_size=3).map(lambda found: tuple(sorted(found))),
+    cites=st.sets(st.integers(0, 11), max_size=3).map(lambda cited: tuple(sorted(cited))),
     approves=st.booleans(),
 )
 HISTORIES = st.lists(ACTIONS, max_size=12).map(

@@ -29,10 +29,10 @@ def encoded(request: BorrowPart) -> bytes:
 
 def new_backfill(after: int = 0) -> Following:
     """Return the backfill of a member whose snapshot covers 500 entries, and that has *after*."""
-    stage = Stage()
-    stage.node.store.commit([behind(SOURCE.key, after)])
-    stage.node.replica.held.lent_n, stage.node.replica.held.is_behind = UNTIL, True
-    return Following.load(stage.node.replica, stage.node.store, encoded, lambda *_: [])
+    scenario = Stage()
+    scenario.node.store.commit([behind(SOURCE.key, after)])
+    scenario.node.replica.held.lent_n, scenario.node.replica.held.is_behind = UNTIL, True
+    return Following.load(scenario.node.replica, scenario.node.store, encoded, lambda *_: [])
 
 
 def request_after(after: int) -> Send:

@@ -39,8 +39,8 @@ from mesh.replica.repair.recovery import (
     read_set_aside,
 )
 from mesh.storage.memory import MemoryStore
-from tests.mesh.replica.desk import Desk
 from tests.mesh.replica.hand import Hand, add, create, hand, inc, move, multi, put, rem
+from tests.mesh.replica.member import Desk
 
 
 def body(entry: Entry) -> bytes:
@@ -60,7 +60,7 @@ class RecoveringHome:
         self.own_writer.tips[LANE_DATA] = (self.own.header.seq, self.own.id, self.own.header.hlc)
 
     def finish(self, *set_aside: Entry) -> tuple[Persist, list[Entry], dict[str, object]]:
-        self.recovery.kept = set_aside
+        self.recovery.set_aside = set_aside
         effects, fresh = self.recovery.finish(self.harness.bob.signer, self.harness.mesh.id, body)
         persist, log = effects
         assert isinstance(persist, Persist) and isinstance(log, Log)
@@ -91,7 +91,7 @@ def test_every_other_member_must_report() -> None:
 
 def test_own_former_key_is_not_awaited() -> None:
     home = RecoveringHome()
-    home.recovery.former = frozenset({home.harness.root.author})
+    home.recovery.former_keys = frozenset({home.harness.root.author})
     assert home.recovery.absent() == []
     # At least one peer must still report.
     assert not home.recovery.is_over()
@@ -109,7 +109,7 @@ def test_home_without_known_peers_does_not_wait() -> None:
     home = RecoveringHome(WAIT_FOR_ONE)
     home.recovery.has_no_peers = True
     assert not home.recovery.is_over(), "there is another member"
-    home.recovery.former = frozenset({home.harness.root.author})
+    home.recovery.former_keys = frozenset({home.harness.root.author})
     assert home.recovery.is_over()
 
 
@@ -146,11 +146,11 @@ def test_two_entries_at_one_position_are_a_fork() -> None:
 def test_message_names_three_peers_and_counts_the_rest() -> None:
     recovery = RecoveringHome().recovery
     prefix = "this home is being repaired: before it writes again it waits for "
-    assert recovery.sentence(()) == f"{prefix}its own entries to come back from its peers"
+    assert recovery.explain(()) == f"{prefix}its own entries to come back from its peers"
     suffix = " to report how much of its log they have"
-    assert recovery.sentence(["ann"]) == f"{prefix}ann{suffix}"
-    assert recovery.sentence(["ann", "ben", "cec"]) == f"{prefix}ann, ben, cec{suffix}"
-    assert recovery.sentence(["ann", "ben", "cec", "dan", "eve"]) == (
+    assert recovery.explain(["ann"]) == f"{prefix}ann{suffix}"
+    assert recovery.explain(["ann", "ben", "cec"]) == f"{prefix}ann, ben, cec{suffix}"
+    assert recovery.explain(["ann", "ben", "cec", "dan", "eve"]) == (
         f"{prefix}ann, ben, cec and 2 more{suffix}"
     )
 
@@ -165,7 +165,7 @@ def test_log_is_unchanged_when_nothing_is_set_aside() -> None:
     )
     assert (fresh, fields) == ([], {"entries": 0, "signed_anew": 0})
     assert not home.recovery.is_active
-    assert home.recovery.kept == ()
+    assert home.recovery.set_aside == ()
 
 
 def test_entry_that_extends_the_log_is_appended_unchanged() -> None:
@@ -322,7 +322,7 @@ def test_only_outstanding_writes_are_reissued() -> None:
     home = RecoveringHome()
     first, second = (home.own_writer.data(put(home.harness.task, "f", at)) for at in range(2))
     remainder = home.own_writer.twin().data(put(home.harness.task, "f", 9)).body
-    home.recovery.kept = (first, second)
+    home.recovery.set_aside = (first, second)
     _, fresh = home.recovery.finish(
         home.harness.bob.signer, home.harness.mesh.id, lambda e: remainder if e is first else e.body
     )
@@ -363,7 +363,7 @@ def test_recovery_state_is_loaded_after_a_restart() -> None:
     home = RecoveringHome()
     store, set_aside = home.harness.node.store, home.own_writer.data(put(home.harness.task, "f", 1))
     fresh = Recovery.load(store, home.held, home.author)
-    assert (fresh.is_active, fresh.kept, fresh.former) == (False, (), frozenset())
+    assert (fresh.is_active, fresh.set_aside, fresh.former_keys) == (False, (), frozenset())
     store.commit(
         [
             PutMeta(META_RECOVER, WAIT_FOR_ONE),
@@ -372,8 +372,12 @@ def test_recovery_state_is_loaded_after_a_restart() -> None:
         ]
     )
     loaded = Recovery.load(store, home.held, home.author)
-    assert (loaded.mode, loaded.kept, loaded.author) == (WAIT_FOR_ONE, (set_aside,), home.author)
-    assert loaded.former == {b"a" * 32, b"b" * 32}
+    assert (loaded.mode, loaded.set_aside, loaded.author) == (
+        WAIT_FOR_ONE,
+        (set_aside,),
+        home.author,
+    )
+    assert loaded.former_keys == {b"a" * 32, b"b" * 32}
 
 
 def test_home_with_a_peer_or_sent_entries_is_not_alone() -> None:

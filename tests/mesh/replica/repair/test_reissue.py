@@ -32,8 +32,8 @@ from mesh.replica.repair.reissue import (
     reissue_order,
 )
 from mesh.replica.repair.rekeyed_rows import META_STRANDED_ROWS, SealedRowFilter
-from tests.mesh.replica.desk import Desk, entries_of
 from tests.mesh.replica.hand import Hand, add, append, create, hand, inc, put, rem
+from tests.mesh.replica.member import Desk, entries_of
 
 DONE = tuple(PutMeta(key, b"") for key in (META_STRANDED, META_REISSUE, META_REISSUED))
 
@@ -82,7 +82,7 @@ def test_all_members_except_former_keys_are_awaited(rekeyed: RekeyedNode) -> Non
     reissue = rekeyed.reissue_of(entry)
     assert reissue.is_active
     assert reissue.absent() == [rekeyed.harness.root.author]
-    reissue.former = frozenset()
+    reissue.former_keys = frozenset()
     assert reissue.absent() == [rekeyed.harness.root.author], "its entries tell"
     assert not rekeyed.reissue_of().is_active
 
@@ -103,7 +103,7 @@ def test_reissue_is_due_once_every_peer_has_been_in_sync(rekeyed: RekeyedNode) -
 
 def test_at_least_one_peer_must_be_met(rekeyed: RekeyedNode) -> None:
     reissue = rekeyed.reissue_of(rekeyed.old.data(put(rekeyed.task, "f", 1)))
-    reissue.former = frozenset({rekeyed.harness.root.author})
+    reissue.former_keys = frozenset({rekeyed.harness.root.author})
     assert reissue.absent() == []
     assert not reissue.is_due([], rekeyed.harness.node.now)
 
@@ -333,7 +333,7 @@ def test_steps_record_progress_and_resume_after_a_restart(
     for step in range(3):
         reissue = Reissue.load(node.store, rekeyed.replica.held, rekeyed.replica.writer)
         assert reissue.entries == (counted, *adds, broken, last)
-        assert (reissue.mode, reissue.former) == (WAIT_FOR_ONE, {rekeyed.old.author})
+        assert (reissue.mode, reissue.former_keys) == (WAIT_FOR_ONE, {rekeyed.old.author})
         _, effects = rekeyed.run(reissue, Now(step, node.now.wall_ms))
         states.append(node.store.meta(META_REISSUED))
         if step < 2:

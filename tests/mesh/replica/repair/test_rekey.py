@@ -113,11 +113,11 @@ def test_log_is_ended_before_its_first_future_entry(home: OldHome) -> None:
     assert other.header.kind == KIND_DATA
     assert (other.header.leaf, other.header.body_len) == (future.header.leaf, 0)
     assert other.header.hlc == future.header.hlc + 1
-    held = Lane(home.scenario.mesh.id)
+    old_log = Lane(home.scenario.mesh.id)
     for entry in (home.scenario.first, good):
-        held.add(entry.header, entry.id)
-    assert held.add_proof(first, second)
-    assert held.fork_seq == future.header.seq
+        old_log.add(entry.header, entry.id)
+    assert old_log.add_proof(first, second)
+    assert old_log.fork_seq == future.header.seq
 
 
 def test_maximum_allowed_skew_is_not_in_the_future(home: OldHome) -> None:

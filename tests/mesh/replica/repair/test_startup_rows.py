@@ -17,8 +17,8 @@ from mesh.replica.repair.recovery import META_BLOCKED, META_RECOVER
 from mesh.replica.repair.startup_rows import META_FOUND, FoundRows, SealedWrites, load_rows
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.pending import META_EARLY, LocalWrite, PendingRows, Row
-from tests.mesh.replica.desk import Desk, field_of
 from tests.mesh.replica.hand import put
+from tests.mesh.replica.member import Desk, field_of
 from tests.mesh.replica.world import node_of
 
 SENT = (PutMeta(META_FOUND, b""), PutMeta(META_EARLY, b""))
@@ -51,7 +51,7 @@ def test_startup_rows_wait_and_are_marked() -> None:
     startup_rows = load(harness)
     assert startup_rows.pending.found_until == 2
     assert startup_rows.pending.due_ms is None
-    assert startup_rows.waits
+    assert startup_rows.is_waiting
     last = startup_rows.pending.last_hlc()
     assert startup_rows.old_until == last > 0
     assert startup_rows.unsaved == [PutMeta(META_FOUND, encode(last))]
@@ -110,7 +110,7 @@ def _founder(harness: Desk) -> EntryStore:
 def test_start_without_rows_writes_no_mark() -> None:
     harness = Desk()
     startup_rows = load(harness)
-    assert (startup_rows.waits, startup_rows.unsaved, startup_rows.pending.due_ms) == (
+    assert (startup_rows.is_waiting, startup_rows.unsaved, startup_rows.pending.due_ms) == (
         False,
         [],
         None,
@@ -130,7 +130,7 @@ def test_entries_of_startup_rows_are_known_after_a_restart() -> None:
     ids = (b"a" * 32, b"b" * 32)
     startup_rows = load(harness, rows_early=encode(ids))
     assert startup_rows.pending.early == list(ids)
-    assert startup_rows.waits
+    assert startup_rows.is_waiting
     assert startup_rows.unsaved == []
 
 
@@ -163,10 +163,10 @@ def test_peer_reporting_the_own_data_head_releases_rows() -> None:
     startup_rows = load(harness)
     before = (PutMeta(META_FOUND, encode(startup_rows.pending.last_hlc())),)
     head = harness.node.log()[-1].signed_header
-    startup_rows.heard((head, None))
-    assert startup_rows.waits, "the other lane tells nothing of data"
-    startup_rows.heard((None, head))
-    assert not startup_rows.waits
+    startup_rows.note_peer_heads((head, None))
+    assert startup_rows.is_waiting, "the other lane tells nothing of data"
+    startup_rows.note_peer_heads((None, head))
+    assert not startup_rows.is_waiting
     assert (startup_rows.pending.found_until, startup_rows.pending.due_ms) == (0, 0)
     assert startup_rows.unsaved == [*before, *SENT]
     startup_rows.release()
@@ -180,13 +180,13 @@ def test_head_is_ignored_while_stopped_or_recovering() -> None:
     replica, head = harness.node.replica, harness.node.log()[-1].signed_header
     replica.writer.blocked = "because"
     assert replica.check_heads([None, head]) == ""
-    assert replica.found.waits
+    assert replica.found.is_waiting
     replica.writer.blocked, replica.recovery.mode = "", b"all"
     assert replica.check_heads([None, head]) == ""
-    assert replica.found.waits
+    assert replica.found.is_waiting
     replica.recovery.mode = b""
     assert replica.check_heads([None, head]) == ""
-    assert not replica.found.waits
+    assert not replica.found.is_waiting
 
 
 def test_any_peer_releases_rows_when_the_data_log_is_empty() -> None:
@@ -194,15 +194,15 @@ def test_any_peer_releases_rows_when_the_data_log_is_empty() -> None:
     write_local(harness, inc(harness))
     startup_rows = load(harness)
     startup_rows.author = b"?" * 32
-    startup_rows.heard((None, None))
-    assert not startup_rows.waits
+    startup_rows.note_peer_heads((None, None))
+    assert not startup_rows.is_waiting
 
 
 def test_released_rows_are_due() -> None:
     startup_rows = load(Desk(), rows_early=encode((b"a" * 32,)))
     startup_rows.release()
     assert startup_rows.pending.due_ms is None
-    assert (startup_rows.pending.early, startup_rows.waits) == ([], False)
+    assert (startup_rows.pending.early, startup_rows.is_waiting) == ([], False)
 
 
 # Writes that the log already has.
@@ -218,7 +218,7 @@ def recovering(harness: Desk, *rows: tuple[int, Row], found_until: int) -> Found
     pending.load([(slot, row.encode()) for slot, row in rows])
     pending.found_until = found_until
     startup_rows = FoundRows(harness.node.replica.held, harness.bob.author, pending, found_until)
-    startup_rows.came_back()
+    startup_rows.note_log_recovered()
     return startup_rows
 
 
@@ -271,7 +271,7 @@ def test_log_is_read_only_as_far_as_a_row_may_be_sealed(
     assert dropped(startup_rows.recovered()) == (stamps[3],)
     numbers.clear()
     pending = PendingRows(early=[b"a" * 32])
-    FoundRows(harness.node.replica.held, harness.bob.author, pending).came_back()
+    FoundRows(harness.node.replica.held, harness.bob.author, pending).note_log_recovered()
     assert len(numbers) == len(stamps) + 1
 
 
@@ -314,7 +314,7 @@ def test_whole_log_is_read_with_its_write_times() -> None:
     startup_rows = FoundRows(
         harness.node.replica.held, harness.root.author, PendingRows(found_until=1)
     )
-    startup_rows.came_back()
+    startup_rows.note_log_recovered()
     assert startup_rows._sealed == SealedWrites(
         {key: last.header.hlc - 1},
         {

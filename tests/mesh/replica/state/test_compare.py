@@ -74,10 +74,10 @@ def _restart_both_ways(number: int) -> None:
 @pytest.mark.parametrize(
     ("change", "expected"),
     [
-        (lambda held: held.table.hlcs.fresh.append(1), "the hlcs of entries"),
-        (lambda held: held.table.parked.add(1), "what is parked"),
-        (lambda held: held.store.births.clear(), "the births"),
-        (lambda held: held.claims.open.add(b"n"), "the open claims"),
+        (lambda state: state.table.hlcs.fresh.append(1), "the hlcs of entries"),
+        (lambda state: state.table.parked.add(1), "what is parked"),
+        (lambda state: state.store.births.clear(), "the births"),
+        (lambda state: state.claims.open.add(b"n"), "the open claims"),
     ],
 )
 def test_difference_is_reported(change: object, expected: str) -> None:

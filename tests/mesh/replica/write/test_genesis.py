@@ -113,8 +113,8 @@ def test_each_ticket_scope_is_delegated() -> None:
     )
     scopes = tuple(evolve(scope, id=_reached(root, scope)) for scope in expected)
     ticket, facts = ticket_of(scopes=scopes)
-    found = decode_grant(admit_self(ticket, facts).body).scopes
-    assert found == (Scope(0, (), scopes[0].id), Scope(1, (), scopes[1].id))
+    delegated = decode_grant(admit_self(ticket, facts).body).scopes
+    assert delegated == (Scope(0, (), scopes[0].id), Scope(1, (), scopes[1].id))
 
 
 def _reached(root: bytes, scope: Scope) -> bytes:

@@ -20,7 +20,7 @@ from mesh.replica.write.grants import (
     session_of,
 )
 from mesh.replica.write.writer import Submitted
-from tests.mesh.replica.desk import Desk
+from tests.mesh.replica.member import Desk
 
 MESH = b"m" * 32
 KEY = b"k" * 32

@@ -15,8 +15,8 @@ from mesh.core.writes import AddToSet, Append, Create, Increment, SetRegister
 from mesh.replica.write.pending import META_EARLY, PendingRows, Row, decode_row
 from mesh.replica.write.writer import Submitted
 from tests.mesh.replica.checks import observer
-from tests.mesh.replica.desk import Desk, entries_of, field_of
 from tests.mesh.replica.hand import hand, put
+from tests.mesh.replica.member import Desk, entries_of, field_of
 from tests.mesh.replica.world import node_of
 
 NODE = b"n" * 16

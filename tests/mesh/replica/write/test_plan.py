@@ -27,7 +27,7 @@ from mesh.core.writes import (
 )
 from mesh.replica.write.plan import Planner, check_text
 from mesh.worknode.store import Birth
-from tests.mesh.replica.desk import Desk
+from tests.mesh.replica.member import Desk
 
 
 @pytest.fixture

@@ -26,8 +26,8 @@ from mesh.core.records import PutMeta
 from mesh.engine.hello import read_chain
 from mesh.replica.write.grants import session_grant
 from mesh.replica.write.session_grants import SessionGrants
-from tests.mesh.replica.desk import Desk, field_of
 from tests.mesh.replica.hand import hand, put
+from tests.mesh.replica.member import Desk, field_of
 from tests.mesh.replica.world import TODAY_MS, node_of, seed
 
 

@@ -27,8 +27,8 @@ from mesh.core.writes import (
     Write,
 )
 from mesh.replica.write.writer import Submitted
-from tests.mesh.replica.desk import Desk, entries_of, field_of
 from tests.mesh.replica.hand import create, hand, put
+from tests.mesh.replica.member import Desk, entries_of, field_of
 from tests.mesh.replica.oracle import state_of
 from tests.mesh.replica.world import TODAY_MS, new_mesh, node_of
 

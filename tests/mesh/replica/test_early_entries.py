@@ -11,7 +11,7 @@ from crdt.cells import COUNTER
 from mesh.core.writes import Append, Increment, Write
 from mesh.replica.repair.startup_rows import FoundRows, SealedWrites
 from mesh.replica.write.pending import PendingRows, Row
-from tests.mesh.replica.desk import Desk, field_of
+from tests.mesh.replica.member import Desk, field_of
 
 
 def inc(harness: Desk, amount: int = 1, name: str = "n") -> Increment:
@@ -37,7 +37,7 @@ def test_early_entry_is_reissued_without_already_sealed_writes() -> None:
     entry_store = harness.node.replica.held
     startup_rows = FoundRows(entry_store, harness.bob.author, PendingRows(early=[entry.id]))
     assert startup_rows.without_sealed(entry) == entry.body, "the log has not come back"
-    startup_rows.came_back()
+    startup_rows.note_log_recovered()
     data = decode_data(startup_rows.without_sealed(entry))
     assert data.ops == ()
     assert startup_rows._sealed is not None
@@ -59,7 +59,7 @@ def test_startup_rows_of_an_early_entry_may_have_grown(later: int) -> None:
     stamp = entry.header.hlc
     rows = PendingRows(early=[entry.id])
     startup_rows = FoundRows(harness.node.replica.held, harness.bob.author, rows, stamp - later)
-    startup_rows.came_back()
+    startup_rows.note_log_recovered()
     key = (session_id(""), harness.task, (0, "n", COUNTER))
     startup_rows._sealed = SealedWrites({key: stamp + 5})
     assert len(decode_data(startup_rows.without_sealed(entry)).ops) == later
@@ -70,7 +70,7 @@ def test_entry_of_other_writes_is_reissued_whole() -> None:
     entry = early(harness, inc(harness))
     entry_store = harness.node.replica.held
     startup_rows = FoundRows(entry_store, harness.bob.author, PendingRows(early=[b"?" * 32]))
-    startup_rows.came_back()
+    startup_rows.note_log_recovered()
     assert startup_rows.without_sealed(entry) == entry.body
     startup_rows.pending.early.append(entry.id)
     startup_rows._sealed = SealedWrites()
@@ -81,10 +81,10 @@ def test_log_is_not_read_when_nothing_waits_for_it() -> None:
     harness = Desk()
     stamp(harness, inc(harness))
     startup_rows = FoundRows(harness.node.replica.held, harness.bob.author, PendingRows())
-    startup_rows.came_back()
+    startup_rows.note_log_recovered()
     assert startup_rows._sealed == SealedWrites()
     lost = FoundRows(harness.node.replica.held, b"?" * 32, PendingRows(found_until=1))
-    lost.came_back()
+    lost.note_log_recovered()
     assert lost._sealed == SealedWrites()
 
 
@@ -94,6 +94,6 @@ def test_early_entries_read_the_whole_log_however_recent_the_rows() -> None:
     pending = PendingRows(early=[entry.id])
     pending.load([(1, Row("", 1 << 62, inc(harness)).encode())])
     startup_rows = FoundRows(harness.node.replica.held, harness.bob.author, pending)
-    startup_rows.came_back()
+    startup_rows.note_log_recovered()
     assert startup_rows._sealed is not None
     assert startup_rows._sealed.latest == {(b"", harness.task, (0, "n", COUNTER)): entry.header.hlc}

@@ -9,7 +9,7 @@ import pytest
 from capability.entry import Entry
 from capability.keys import SeedSigner
 from capability.ops import Op
-from mesh.replica.waiting_rooms import EntryBuffer
+from mesh.replica.entry_buffer import EntryBuffer
 from tests.mesh.replica.hand import Hand, hand, put
 from tests.mesh.replica.world import new_mesh, seed
 
@@ -74,14 +74,14 @@ def test_pending_entries_are_listed_by_log_and_position() -> None:
         buffer.put(entry)
     lanes = [(by.author, 0), (by.author, 1), (other.header.author, 1)]
     assert buffer.lanes() == sorted(lanes)
-    assert buffer.least(by.author, 1) == 1
-    assert (buffer.least(by.author, 2), buffer.least(b"?" * 32, 1)) == (0, 0)
+    assert buffer.lowest_seq(by.author, 1) == 1
+    assert (buffer.lowest_seq(by.author, 2), buffer.lowest_seq(b"?" * 32, 1)) == (0, 0)
     assert buffer.at((by.author, 1), 1) == [first.id, rival.id]
     assert buffer.at((by.author, 1), 3) == buffer.at((b"?" * 32, 1), 1) == []
     assert buffer.of_author(by.author) == [grant.id, first.id, rival.id, second.id]
     for entry in (first, rival):
         assert buffer.take(entry.id) is entry
-    assert (buffer.least(by.author, 1), len(buffer)) == (2, 3)
+    assert (buffer.lowest_seq(by.author, 1), len(buffer)) == (2, 3)
 
 
 @pytest.mark.parametrize("number", range(5))

@@ -92,7 +92,7 @@ class EntryBuffer:
         """Return the ids buffered at this position."""
         return list(self._lanes.get(key, {}).get(seq, ()))
 
-    def least(self, author: NodeKey, lane: int) -> int:
+    def lowest_seq(self, author: NodeKey, lane: int) -> int:
         """Return the lowest buffered sequence number in one of an author's logs, or 0."""
         return min(self._lanes.get((author, lane), ()), default=0)
 
