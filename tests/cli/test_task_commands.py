@@ -36,7 +36,7 @@ def test_long_result_is_summarized_and_its_location_shown(founded: Machine) -> N
     founded.ok("done", task, "--file", "-", stdin=text)
     document = founded.ok("show", task)["result"]["document"]
     assert founded.ok("show", document)["title"] == "The second draft"
-    assert f"result    mesh show {document[:8]}" in founded.run("show", task).stdout
+    assert f"(full text: mesh show {document[:8]})" in founded.run("show", task).stdout
 
 
 def test_field_name_from_another_tool_gets_a_warning(founded: Machine) -> None:
