@@ -23,7 +23,7 @@ from mesh.worknode.reading import read_fields
 from mesh.worknode.task_state import ENDED
 from mesh.worknode.text import id_bytes, id_text
 from mesh.worknode.view import walk
-from tests.mesh.features.index.workload import LABELS, WORDS, phrase, work
+from tests.mesh.features.index.workload import LABELS, WORDS, evict, phrase, work
 from tests.mesh.features.members import Member, mesh_of
 
 pytestmark = pytest.mark.integration
@@ -140,6 +140,7 @@ async def test_queries_match_a_scan_of_the_store(
     for module in (subtrees, text):
         monkeypatch.setattr(module, "PAGE_ROWS", 7)
     monkeypatch.setattr("mesh.features.monitoring.stats.ps", AsyncMock(return_value=[]))
+    monkeypatch.setattr("mesh.worknode.finished_tasks.PAGE_TASKS", 1)
     # Otherwise the stage of a failed task would change with time.
     monkeypatch.setattr("mesh.worknode.task.RETRY_MS_MAX", 0)
     random = Random(seed)
@@ -151,6 +152,7 @@ async def test_queries_match_a_scan_of_the_store(
             await anna.do("budget_set", node=id_text(root), runs=10_000, per="1d")
         for _ in range(3):
             await work(anna, random, items, 50)
+            await evict(anna)
             await check_mesh(anna, roots)
             await work(anna, random, items, 5)
             paths = [view["path"] for view in views_below(anna, roots[0]).values()]

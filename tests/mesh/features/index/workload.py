@@ -7,6 +7,7 @@ from random import Random
 from typing import Any
 
 from mesh.core.errors import LocalError
+from mesh.replica.state.eviction import prepare_snapshot
 from tests.mesh.features.members import Member
 
 WORDS = (
@@ -41,6 +42,15 @@ async def work(member: Member, random: Random, items: list[str], steps: int) -> 
                 await _attempt(member, random, random.choice(items))
             else:
                 await _edit(member, random, *random.sample(items, 2))
+
+
+async def evict(member: Member) -> None:
+    """Move the finished tasks out of memory."""
+    await member.node.seal()
+    await member.node.settled()
+    for _ in prepare_snapshot(member.node.replica.held):
+        pass
+    assert member.node.replica.store.worknodes.finished
 
 
 async def _create(member: Member, random: Random, items: list[str]) -> None:
