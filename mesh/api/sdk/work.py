@@ -52,8 +52,8 @@ class ClaimedTask(Worknode):
 
     __slots__ = ("is_ended", "is_lost", "reported_s", "result", "session")
 
-    def __init__(self, document: dict[str, Any], session: Session) -> None:
-        super().__init__(document)
+    def __init__(self, found: dict[str, Any], session: Session) -> None:
+        super().__init__(found)
         self.session = session
         #: A string, or any JSON-serializable value.
         self.result: Any = None
