@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from capability.entry import LANE_AUTHORITY
 from capability.errors import TicketError
 from capability.ids import NodeKey
@@ -16,6 +18,10 @@ from mesh.operations.context import Context
 from mesh.replica.authority.rotate import signed, takeover_of
 from mesh.replica.replica import Replica
 from mesh.worknode.text import iso
+
+_STEWARD_HINT: Final = (
+    "a member with the role `steward` can still invite and revoke members; see `mesh roles`"
+)
 
 
 class RecoverResult(Impact):
@@ -36,10 +42,7 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
     if not any(genesis.recovery):
         raise Precondition(
             "this mesh was founded without a recovery code",
-            hint=(
-                "a member with the role `steward` can still invite and revoke members; see `mesh "
-                "roles`"
-            ),
+            hint=_STEWARD_HINT,
         )
     try:
         signer = recovery_key(args["code"] or "")
@@ -61,10 +64,7 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
     if (signer.public, LANE_AUTHORITY) in replica.forked():
         raise Precondition(
             "the recovery code is no longer valid: two machines used it concurrently",
-            hint=(
-                "a member with the role `steward` can still invite and revoke members; see `mesh "
-                "roles`"
-            ),
+            hint=_STEWARD_HINT,
         )
     if not args["alone"] and not _is_connected_to_others(context):
         raise Precondition(
