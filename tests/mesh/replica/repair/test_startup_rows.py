@@ -212,12 +212,12 @@ def row(harness: Desk, write: LocalWrite, hlc: int, session: str = "") -> tuple[
     return hlc, Row(session, hlc, write)
 
 
-def recovering(harness: Desk, *rows: tuple[int, Row], found_until: int) -> FoundRows:
+def recovering(harness: Desk, *rows: tuple[int, Row], until: int) -> FoundRows:
     """Return the start-up rows of a recovered home; each row's slot is its timestamp."""
     pending = PendingRows()
     pending.load([(slot, row.encode()) for slot, row in rows])
-    pending.found_until = found_until
-    startup_rows = FoundRows(harness.node.replica.held, harness.bob.author, pending, found_until)
+    pending.found_until = until
+    startup_rows = FoundRows(harness.node.replica.held, harness.bob.author, pending, until)
     startup_rows.note_log_recovered()
     return startup_rows
 
@@ -246,7 +246,7 @@ def test_startup_rows_sealed_since_are_dropped() -> None:
         row(harness, SetRegister(harness.task, 0, "f", 9), at - 9),
         row(harness, inc(harness, 1), at - 10, "another session"),
     ]
-    startup_rows = recovering(harness, *sorted(rows), found_until=at + 1)
+    startup_rows = recovering(harness, *sorted(rows), until=at + 1)
     assert dropped(startup_rows.recovered()) == (at - 9, at - 5, at)
     assert sorted(startup_rows.pending.rows) == [at - 10, at - 8, at - 7, at - 6, at + 1]
 
@@ -265,7 +265,7 @@ def test_log_is_read_only_as_far_as_a_row_may_be_sealed(
         return real(self, n)
 
     monkeypatch.setattr(EntryStore, "read", read)
-    startup_rows = recovering(harness, row(harness, inc(harness), stamps[3]), found_until=stamps[3])
+    startup_rows = recovering(harness, row(harness, inc(harness), stamps[3]), until=stamps[3])
     hlcs = harness.node.replica.table.hlcs
     assert sorted(hlcs[n] for n in numbers) == stamps[3:]
     assert dropped(startup_rows.recovered()) == (stamps[3],)
@@ -279,14 +279,14 @@ def test_newer_rows_are_dropped_only_if_they_are_in_the_log() -> None:
     harness = Desk()
     at = stamp(harness, inc(harness, 3))
     same, smaller = row(harness, inc(harness, 3), at), row(harness, inc(harness, 2), at - 1)
-    startup_rows = recovering(harness, smaller, same, found_until=0)
+    startup_rows = recovering(harness, smaller, same, until=0)
     assert dropped(startup_rows.recovered()) == (at,)
     assert list(startup_rows.pending.rows) == [at - 1]
 
 
 def test_nothing_is_recorded_when_nothing_is_dropped() -> None:
     harness = Desk()
-    startup_rows = recovering(harness, row(harness, inc(harness), 1 << 62), found_until=1 << 62)
+    startup_rows = recovering(harness, row(harness, inc(harness), 1 << 62), until=1 << 62)
     startup_rows.unsaved = []
     assert startup_rows.recovered() == list(SENT)
     assert startup_rows.unsaved == []
@@ -296,7 +296,7 @@ def test_nothing_is_recorded_when_nothing_is_dropped() -> None:
 def test_nothing_is_dropped_until_the_log_is_recovered() -> None:
     harness = Desk()
     at = stamp(harness, inc(harness))
-    startup_rows = recovering(harness, row(harness, inc(harness), at), found_until=at)
+    startup_rows = recovering(harness, row(harness, inc(harness), at), until=at)
     startup_rows.recovered()
     startup_rows.pending.load([(at, row(harness, inc(harness), at)[1].encode())])
     assert dropped([*startup_rows.recovered(), PutMeta("", b"")]) == ()
