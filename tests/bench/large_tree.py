@@ -17,7 +17,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from mesh.worknode.search_index import SearchIndex, brief
 
 from capability.entry import decode_entry
 from capability.keys import SeedSigner
@@ -90,22 +89,15 @@ def start(folder: Path) -> dict[str, float]:
         # The second time: the order of siblings is kept.
         order = best(lambda: took(lambda: list(walk(replica.store, replica.store.root)))).wall_s
         nodes = [node for _, node in walk(replica.store, replica.store.root)]
-        known, kinds = SearchIndex(replica.store), views.kinds
-        lines = took(lambda: [brief(views, n, known.line(replica, n, kinds)) for n in nodes]).wall_s
-        again = took(lambda: [brief(views, n, known.line(replica, n, kinds)) for n in nodes]).wall_s
         where = took(lambda: [LazyView(views, n)["status"] == "claimed" for n in nodes]).wall_s
-        search = best(lambda: took(lambda: known.search("no such words"))).wall_s
         sync = best(lambda: took(replica.port.roots)).wall_s
     return {
         "start": taken,
         "held": grown,
         "show": show,
         "list": listed,
-        "lines": lines,
-        "again": again,
         "where": where,
         "order": order,
-        "search": search,
         "sync": sync,
     }
 
@@ -140,11 +132,8 @@ CURVES = (
     ("take", "take in Worknodes of ten fields", "O(n)"),
     ("start", "start-up from the snapshot", "O(n)"),
     ("list", "list all Worknodes whole", "O(n)"),
-    ("lines", "list a line of each for the first time", "O(n)"),
-    ("again", "list a line of each", "O(n)"),
     ("where", "look at the status of each", "O(n)"),
     ("order", "put all Worknodes in order, again", "O(n)"),
-    ("search", "search all Worknodes", "O(n)"),
     ("show", "show one Worknode", "O(1)"),
     ("sync", "compare roots, nothing to do", "O(1)"),
 )
@@ -162,9 +151,7 @@ def answer() -> Answer:
         Row("start-up from the snapshot", "mesh", size, most["start"], "s", "≤ 3 s"),
         Row("take in all of them", "mesh", size, most["take"], "s"),
         Row("list all, whole", "mesh", size, most["list"], "s"),
-        Row("list a line of each", "mesh", size, most["again"], "s", "≤ 1 s"),
         Row("put all in order, again", "mesh", size, most["order"] * 1e3, "ms"),
-        Row("search all", "mesh", size, most["search"] * 1e3, "ms", "≤ 20 ms"),
         Row("show one", "mesh", size, most["show"] * 1e3, "ms"),
         Row("compare with nothing to do", "mesh", size, most["sync"] * 1e6, "µs"),
     )

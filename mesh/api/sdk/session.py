@@ -311,7 +311,7 @@ class SessionState:
     async def _verify_claim(self, task: ClaimedTask) -> None:
         """Check whether this session still holds *task*."""
         try:
-            await self.session.ask("renew", node=task.id)
+            await self.session.ask("renew", node=task.id, answer="short")
         except (Conflict, NotFound):
             if not task.is_ended and self.running.get(task.id) is task:
                 task.lose()

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, nullcontext
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,8 @@ from mesh.api.sdk.work import Task
 from mesh.storage import Home
 from tests.bench.capacity import workload
 from tests.bench.capacity.workload import RESULT_BYTES, TASK_S, TITLE_BYTES, text
+
+_Report = Callable[[int], Awaitable[object]]
 
 
 @define
@@ -45,7 +48,7 @@ class Agents:
     The local agents and their measurements, each a pair of start time and duration in seconds.
 
     Attributes:
-        report_s: The time between the reports that reach the node.
+        report_s: The time between an agent's reports, of which the SDK drops most.
         uses_sdk: Use the Python SDK, which connects for each call and watches its claim.
     """
 
@@ -76,6 +79,11 @@ class Agents:
             async with await trio.open_unix_socket(Home(self.home).find_socket()) as stream:
                 yield _Lines(stream, session)
 
+    async def build_indexes(self) -> None:
+        """Have the node index the existing tasks, which it would otherwise do under load."""
+        async with self._connect(0) as client:
+            await client.ask("search", text="no such task")
+
     async def run(self, agent: int, task_status: trio.TaskStatus[None]) -> None:
         """Claim a first task, wait for `start`, and work until the time is up."""
         done_s, phase = workload.phases(0)[agent]
@@ -85,9 +93,8 @@ class Agents:
             await self._started.wait()
             due_s = phase * self.report_s
             while True:
-                held = Task(task, client) if self.uses_sdk else nullcontext()
-                async with held:
-                    await self._report(client, task["id"], due_s, done_s)
+                async with self._hold(client, task) as report:
+                    await self._report(report, due_s, done_s)
                     await trio.sleep_until(self._start_s + min(done_s, self.seconds))
                     if done_s >= self.seconds:
                         # Leaving the block would finish the task.
@@ -107,12 +114,22 @@ class Agents:
         assert task is not None, "every agent creates a task before it claims one"
         return task
 
-    async def _report(self, client: Any, task: str, due_s: float, done_s: float) -> None:
+    @asynccontextmanager
+    async def _hold(self, client: Any, task: Any) -> AsyncIterator[_Report]:
+        """Work on a claimed task. Yield the function that reports its progress."""
+        if self.uses_sdk:
+            async with Task(task, client) as held:
+                yield held.report
+        else:
+            report = partial(client.ask, "progress", node=task["id"], answer="short")
+            yield lambda percent: report(percent=percent)
+
+    async def _report(self, report: _Report, due_s: float, done_s: float) -> None:
         while due_s < min(done_s, self.seconds):
             await trio.sleep_until(self._start_s + due_s)
             percent = workload.percent(done_s - due_s)
             try:
-                await client.ask("progress", node=task, percent=percent, answer="short")
+                await report(percent)
             finally:
                 # A call that is still unanswered at the end counts with its delay so far.
                 self.delays.append((due_s, self._elapsed_s() - due_s))

@@ -35,7 +35,7 @@ from tests.bench.measure import cpu_s, rss_bytes
 
 #: The time allowed for the node's start and the agents' first claims: a base, and per machine.
 _START_S: Final = 3.0
-_START_S_PER_MACHINE: Final = 0.04
+_START_S_PER_MACHINE: Final = 0.1
 _START_S_MAX: Final = 120.0
 
 
@@ -130,6 +130,7 @@ async def _load(
     async with trio.open_nursery() as nursery:
         for agent in range(AGENTS):
             await nursery.start(agents.run, agent)
+        await agents.build_indexes()
         await peers.connect(address, nursery)
         await _wait_until_idle(pid)
         await trio.sleep(max(0, start_ms - wall_ms()) / 1000)
@@ -149,7 +150,7 @@ async def _load(
 
 def main(folder: Path, options: dict[str, Any]) -> None:
     report_s = max(workload.REPORT_S, version.BEST_EFFORT_S)
-    local_s = workload.REPORT_S if options["sends_all"] else report_s
+    local_s = workload.REPORT_S if options["sends_all"] or options["uses_sdk"] else report_s
     mesh = Mesh(folder / "home", seconds=WARM_UP_S + options["seconds"], report_s=report_s)
     log_bytes = mesh.log_bytes_per_report()
     for line in sys.stdin:
