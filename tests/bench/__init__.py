@@ -1,1 +1,1 @@
-"""What the promises about speed and size rest on: `python -m tests.bench`."""
+"""Benchmarks of speed and size: `python -m tests.bench`."""

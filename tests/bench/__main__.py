@@ -1,4 +1,4 @@
-"""`python -m tests.bench [question …] [--write]`: run benchmarks; --write saves to reports/."""
+"""`python -m tests.bench [NAME …] [--write]`: run benchmarks; --write saves to reports/."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.bench.commands import REPOSITORY
 from tests.bench.measure import Answer, Curve, Row, machine, table, version_of
 from tests.bench.plot import svg
 
-QUESTIONS = (
+BENCHMARKS = (
     "apply",
     "crdt_libraries",
     "writes",
@@ -37,16 +37,16 @@ QUESTIONS = (
     "landing",
     "imports",
 )
-#: Questions with a picture of their own, and what their sizes count.
-PICTURES = {"backends": "agents"}
+#: Benchmarks that have their own plot, and the label of its horizontal axis.
+PLOTS = {"backends": "agents"}
 REPORTS = REPOSITORY / "reports"
 
 
-def _ask(question: str) -> Answer:
-    """In a process of its own, so that no question is answered in another one's memory."""
+def _run_isolated(name: str) -> Answer:
+    """Run a benchmark in its own process, so that it inherits no other benchmark's memory."""
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         path = Path(folder) / "answer.json"
-        command = [sys.executable, "-m", "tests.bench", "--answer", question, str(path)]
+        command = [sys.executable, "-m", "tests.bench", "--answer", name, str(path)]
         subprocess.run(command, cwd=REPOSITORY, check=True)
         rows, curves = json.loads(path.read_text())
     return Answer(
@@ -55,18 +55,18 @@ def _ask(question: str) -> Answer:
     )
 
 
-def _answer(question: str, path: Path) -> None:
-    found: Answer = import_module(f"tests.bench.{question}").answer()
-    rows = [{name: getattr(row, name) for name in Row.__match_args__} for row in found.rows]
+def _run_and_save(name: str, path: Path) -> None:
+    found: Answer = import_module(f"tests.bench.{name}").answer()
+    rows = [{key: getattr(row, key) for key in Row.__match_args__} for row in found.rows]
     curves = [(curve.what, curve.points, curve.bound) for curve in found.curves]
     path.write_text(json.dumps((rows, curves)))
 
 
 def _document(rows: list[Row], curves: list[Curve]) -> str:
     versions = ", ".join(
-        f"{name} {found}"
-        for name in ("trio", "pynacl", "msgpack", "pycrdt", "loro")
-        if (found := version_of(name))
+        f"{package} {found}"
+        for package in ("trio", "pynacl", "msgpack", "pycrdt", "loro")
+        if (found := version_of(package))
     )
     load = ", ".join(f"{part:.1f}" for part in os.getloadavg())
     lines = [f"Machine: {machine()}. Load: {load}. Versions: {versions}.", "", table(rows)]
@@ -80,24 +80,24 @@ def _document(rows: list[Row], curves: list[Curve]) -> str:
 
 
 def main(arguments: list[str]) -> None:
-    """Ask what is named, or everything."""
+    """Run the named benchmarks, or all of them."""
     if arguments[:1] == ["--answer"]:
-        _answer(arguments[1], Path(arguments[2]))
+        _run_and_save(arguments[1], Path(arguments[2]))
         return
     write = "--write" in arguments
     if write:
         REPORTS.mkdir(exist_ok=True)
     rows: list[Row] = []
     curves: list[Curve] = []
-    for question in [name for name in arguments if name in QUESTIONS] or QUESTIONS:
-        print(f"measuring {question} …", file=sys.stderr, flush=True)
-        found = _ask(question)
+    for name in [name for name in arguments if name in BENCHMARKS] or BENCHMARKS:
+        print(f"measuring {name} …", file=sys.stderr, flush=True)
+        found = _run_isolated(name)
         rows += found.rows
-        if question not in PICTURES:
+        if name not in PLOTS:
             curves += found.curves
         elif write:
-            picture = REPORTS / f"{question}.svg"
-            picture.write_text(svg(found.curves, PICTURES[question]))
+            plot = REPORTS / f"{name}.svg"
+            plot.write_text(svg(found.curves, PLOTS[name]))
         print(table(found.rows), flush=True)
     text = _document(rows, curves)
     print(text)

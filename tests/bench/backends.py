@@ -1,10 +1,10 @@
 """
-Agents that work through `mesh.connect`: on one SQLite file, on one node, and on three nodes.
+The wait for a task through `mesh.connect`: on one SQLite file, one node and three nodes.
 
-Each agent takes the best task, works on it, and finishes it, again and again. What is timed is how
-long it waits for its task. Agents are threads of a few processes, each with a connection of its
-own; everything runs on one machine. Expected: a file is asked by one at a time, so its waits grow
-with the agents; a node answers many at once, and three of them each hear of everything.
+Each agent repeatedly claims the best task, works on it and finishes it. Agents are threads in a few
+processes on one machine, each with its own connection. Expected: a file serves one agent at a time,
+so its waits grow with the number of agents; a node serves many at once, but every node applies
+every write.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ from mesh.core.errors import MeshError
 from tests.bench.commands import REPOSITORY, run_python
 from tests.bench.measure import SEED, Answer, Curve, Row, percentile, rss_bytes
 
-#: So many agents, and every how many seconds each takes a task. Many take one seldom, as agents do;
-#: few take more, so that there is something to count.
+#: The number of agents, and the seconds between each agent's claims. Small groups claim more often,
+#: to get enough samples.
 AGENTS: Final = {1: 0.5, 10: 2.0, 100: 10.0, 1_000: 40.0}
 SECONDS: Final = 20.0
 TASKS: Final = 2_000
@@ -40,18 +40,20 @@ Ask = Callable[[str, dict[str, Any]], Any]
 
 
 @frozen
-class Place:
-    """Where agents work: what each process is told, and the nodes that run beside them."""
+class Backend:
+    """A backend: the targets that agents connect to, and the process ids of its nodes."""
 
-    doors: Sequence[str]
+    targets: Sequence[str]
     nodes: Sequence[int] = ()
 
     def sent_bytes(self) -> int:
-        """What the nodes have sent to one another."""
+        """Return the bytes that the nodes have sent to each other."""
         if len(self.nodes) < 2:
             return 0
-        told = subprocess.run(["ss", "-tniOHp"], capture_output=True, text=True, check=True).stdout
-        own = [line for line in told.splitlines() if any(f"pid={n}," in line for n in self.nodes)]
+        output = subprocess.run(
+            ["ss", "-tniOHp"], capture_output=True, text=True, check=True
+        ).stdout
+        own = [line for line in output.splitlines() if any(f"pid={n}," in line for n in self.nodes)]
         return sum(int(found[1]) for line in own if (found := re.search(r"bytes_sent:(\d+)", line)))
 
 
@@ -60,8 +62,8 @@ def _titles() -> Iterator[tuple[str, int]]:
 
 
 @contextmanager
-def on_a_file(folder: Path) -> Iterator[Place]:
-    """One SQLite file."""
+def on_a_file(folder: Path) -> Iterator[Backend]:
+    """Create a SQLite task file."""
     from mesh.api.sdk.sqlite.schema import TaskFile
     from mesh.api.sdk.sqlite.views import Desk
     from mesh.api.sdk.sqlite.worknodes import create
@@ -73,15 +75,15 @@ def on_a_file(folder: Path) -> Iterator[Place]:
     with file.writing() as database:
         for title, priority in _titles():
             wanted = {"title": title, "priority": str(priority)}
-            given = check(OPERATIONS["create"].arguments, wanted)
-            create(Desk.of(database, given, "bench"), given)
+            args = check(OPERATIONS["create"].arguments, wanted)
+            create(Desk.of(database, args, "bench"), args)
     file.close()
-    yield Place([f"sqlite:{path}"])
+    yield Backend([f"sqlite:{path}"])
 
 
 @contextmanager
-def on_nodes(folder: Path, count: int) -> Iterator[Place]:
-    """So many nodes of one mesh, each of which has its part of the agents."""
+def on_nodes(folder: Path, count: int) -> Iterator[Backend]:
+    """Start *count* linked nodes, among which the agents are divided."""
     homes = [folder / f"home {number}" for number in range(count)]
     up = ("--listen", "127.0.0.1:0", "--no-mdns")
     tracker, ticket = folder / "tasks.jsonl", folder / "ticket"
@@ -92,11 +94,11 @@ def on_nodes(folder: Path, count: int) -> Iterator[Place]:
     run_python(homes[0], ("-m", "cli", "up", *up))
     try:
         for home in homes[1:]:
-            words = [sys.executable, "-m", "cli", "--home", str(homes[0]), "invite"]
-            ticket.write_text(subprocess.check_output(words, text=True, cwd=REPOSITORY))
+            command = [sys.executable, "-m", "cli", "--home", str(homes[0]), "invite"]
+            ticket.write_text(subprocess.check_output(command, text=True, cwd=REPOSITORY))
             run_python(home, ("-m", "cli", "join", "--ticket-file", str(ticket), *up))
         pids = [int((home / "node.lock").read_text()) for home in homes]
-        yield Place([str(home) for home in homes], pids)
+        yield Backend([str(home) for home in homes], pids)
     finally:
         for home in homes:
             if (home / "run").exists():
@@ -106,41 +108,41 @@ def on_nodes(folder: Path, count: int) -> Iterator[Place]:
 # -- a process of agents ------------------------------------------------------------------------
 
 
-def _door(place: str, session: str) -> Ask:
-    """What one agent asks by; the same as `mesh.connect` does, without an event loop."""
-    if place.startswith("sqlite:"):
+def _client(backend: str, session: str) -> Ask:
+    """Return one agent's client, which calls what `mesh.connect` does, without an event loop."""
+    if backend.startswith("sqlite:"):
         from mesh.api.sdk.sqlite.schema import TaskFile
         from mesh.api.sdk.sqlite.session import HANDLERS
         from mesh.api.sdk.sqlite.views import Desk
         from mesh.operations.arguments import check
         from mesh.operations.specs import OPERATIONS
 
-        file = TaskFile(Path(place.removeprefix("sqlite:")))
+        file = TaskFile(Path(backend.removeprefix("sqlite:")))
 
         def ask_file(name: str, arguments: dict[str, Any]) -> Any:
-            given = check(OPERATIONS[name].arguments, {"session": session, **arguments})
+            args = check(OPERATIONS[name].arguments, {"session": session, **arguments})
             with file.writing() as database:
-                return HANDLERS[name](Desk.of(database, given, "bench"), given)
+                return HANDLERS[name](Desk.of(database, args, "bench"), args)
 
         return ask_file
     from cli.client import socket as client
     from mesh.storage.home import Home
 
-    path = Home(Path(place)).find_socket()
+    path = Home(Path(backend)).find_socket()
     assert path is not None, "its node runs"
 
     def ask_node(name: str, arguments: dict[str, Any]) -> Any:
-        given = {"session": session, **arguments}
-        return client.call(path, name, given, timeout_s=120, warn=print)
+        args = {"session": session, **arguments}
+        return client.call(path, name, args, timeout_s=120, warn=print)
 
     return ask_node
 
 
-def drive(place: str, first: int, agents: int, pace_s: float) -> None:
-    """Let agents work; print how long each waited for its tasks, and how many were another's."""
+def drive(backend: str, first: int, agents: int, pace_s: float) -> None:
+    """Run agents. Print their waits, and the number of claims lost to other agents."""
     taken: list[float] = []
     lost: list[str] = []
-    doors = [_door(place, f"agent {first + number}") for number in range(agents)]
+    clients = [_client(backend, f"agent {first + number}") for number in range(agents)]
     starts = [random.Random(SEED + first + n).uniform(0, pace_s) for n in range(agents)]
     end_s = time.monotonic() + SECONDS
 
@@ -158,7 +160,9 @@ def drive(place: str, first: int, agents: int, pace_s: float) -> None:
                 lost.append(error.message)
             time.sleep(max(0.0, pace_s / 2 - taken[-1]))
 
-    threads = [threading.Thread(target=work, args=args) for args in zip(doors, starts, strict=True)]
+    threads = [
+        threading.Thread(target=work, args=args) for args in zip(clients, starts, strict=True)
+    ]
     for thread in threads:
         thread.start()
     for thread in threads:
@@ -166,26 +170,26 @@ def drive(place: str, first: int, agents: int, pace_s: float) -> None:
     print(json.dumps([taken, len(lost)]))
 
 
-def _measure(place: Place, agents: int, pace_s: float) -> tuple[list[float], int]:
+def _measure(backend: Backend, agents: int, pace_s: float) -> tuple[list[float], int]:
     count = min(agents, PROCESSES)
-    words = [sys.executable, "-m", "tests.bench.backends"]
+    command = [sys.executable, "-m", "tests.bench.backends"]
     running = []
     for number in range(count):
         share = agents // count + (number < agents % count)
-        door = place.doors[number % len(place.doors)]
-        given = [door, str(number * agents), str(share), str(pace_s)]
+        target = backend.targets[number % len(backend.targets)]
+        args = [target, str(number * agents), str(share), str(pace_s)]
         running.append(
-            subprocess.Popen([*words, *given], stdout=subprocess.PIPE, cwd=REPOSITORY, text=True)
+            subprocess.Popen([*command, *args], stdout=subprocess.PIPE, cwd=REPOSITORY, text=True)
         )
-    told = [process.communicate()[0] for process in running]
+    output = [process.communicate()[0] for process in running]
     assert not any(process.returncode for process in running), "an agent has failed"
-    found = [json.loads(text) for text in told]
+    found = [json.loads(text) for text in output]
     return [seconds for taken, _ in found for seconds in taken], sum(lost for _, lost in found)
 
 
 def answer() -> Answer:
-    """How long agents wait for a task, and what the rest costs."""
-    places = {
+    """Measure the waits, memory and traffic of each backend."""
+    backends = {
         "one SQLite file": on_a_file,
         "one node": lambda folder: on_nodes(folder, 1),
         "three nodes": lambda folder: on_nodes(folder, 3),
@@ -193,23 +197,23 @@ def answer() -> Answer:
     rows = []
     points: dict[tuple[str, str], list[tuple[int, float]]] = {}
     for agents, pace_s in AGENTS.items():
-        # One place right after the other: what else the machine does changes with the hour.
-        for name, place_at in places.items():
+        # Measure the backends back to back, because the machine's load changes over time.
+        for name, open_backend in backends.items():
             with ExitStack() as stack:
                 folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="bench-"))
-                place = stack.enter_context(place_at(Path(folder)))
-                sent = place.sent_bytes()
-                taken, lost = _measure(place, agents, pace_s)
-                sent, memory = place.sent_bytes() - sent, sum(map(rss_bytes, place.nodes))
+                backend = stack.enter_context(open_backend(Path(folder)))
+                sent = backend.sent_bytes()
+                taken, lost = _measure(backend, agents, pace_s)
+                sent, memory = backend.sent_bytes() - sent, sum(map(rss_bytes, backend.nodes))
             size = f"{agents:,} agents, {agents / pace_s:g} tasks a second"
             for part in ("p50", "p99"):
                 wait_s = percentile(taken, int(part[1:]) / 100)
                 points.setdefault((name, part), []).append((agents, wait_s))
                 rows.append(Row(f"wait for a task, {part}", name, size, wait_s * 1e3, "ms"))
             rows += [
-                Row("taken by two", name, size, lost, "tasks"),
-                Row("memory beside the agents", name, size, memory / 2**20, "MiB"),
-                Row("sent, of a task", name, size, sent / len(taken), "B"),
+                Row("claimed twice", name, size, lost, "tasks"),
+                Row("memory of the nodes", name, size, memory / 2**20, "MiB"),
+                Row("traffic per task", name, size, sent / len(taken), "B"),
             ]
             print(*rows[-5:], os.getloadavg(), sep="\n", file=sys.stderr, flush=True)
     curves = (Curve(name, tuple(found), part) for (name, part), found in points.items())

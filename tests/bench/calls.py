@@ -1,9 +1,9 @@
 """
-How many calls a node's socket answers in a second, for 16 clients: by HTTP, and by lines of JSON.
+Calls per second at a node's socket from 16 clients, over HTTP and over JSON Lines.
 
-Each client is a process with one connection that it keeps, and asks again as soon as it has its
-answer. Both ways are asked in turn on one node, whose operations cost the same; what differs is the
-way. The client reads no more of an answer than where it ends, so it is the node that is measured.
+Each client is a process with one persistent connection that sends its next request as soon as it
+has a response. Both protocols call the same operations on the same node. The client does not parse
+responses, so the node is the bottleneck.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from tests.bench.measure import Answer, Row
 CLIENTS = 16
 SECONDS = 3.0
 ROUNDS = 3
-#: What is asked: the operation, its arguments, and whether a short answer is enough.
-QUESTIONS: dict[str, tuple[str, dict[str, Any]]] = {
+#: The measured calls: an operation and its arguments.
+CALLS: dict[str, tuple[str, dict[str, Any]]] = {
     "reads (show)": ("show", {"node": "/bench/first"}),
     "LOCAL updates": (
         "update",
@@ -70,13 +70,13 @@ def by_http(path: str, name: str, arguments: dict[str, Any]) -> Callable[[], Non
     return ask
 
 
-WAYS = {"HTTP": by_http, "lines": by_lines}
+PROTOCOLS = {"HTTP": by_http, "lines": by_lines}
 
 
-def client(path: str, way: str, question: str, is_short: str) -> None:
-    """One process: how many answers it gets within `SECONDS`."""
-    name, arguments = QUESTIONS[question]
-    ask = WAYS[way](path, name, {**arguments, **(SHORT if is_short else {})})
+def client(path: str, protocol: str, call: str, is_short: str) -> None:
+    """Run one client, and print the number of responses that it gets within `SECONDS`."""
+    name, arguments = CALLS[call]
+    ask = PROTOCOLS[protocol](path, name, {**arguments, **(SHORT if is_short else {})})
     ask()
     print("ready", flush=True)
     sys.stdin.readline()
@@ -87,11 +87,11 @@ def client(path: str, way: str, question: str, is_short: str) -> None:
     print(count, flush=True)
 
 
-def rate(path: Path, way: str, question: str, is_short: str) -> float:
-    """Answers in a second for all clients together."""
-    words = (sys.executable, "-m", "tests.bench.calls", str(path), way, question, is_short)
+def rate(path: Path, protocol: str, call: str, is_short: str) -> float:
+    """Return the responses per second of all clients together."""
+    command = (sys.executable, "-m", "tests.bench.calls", str(path), protocol, call, is_short)
     clients = [
-        subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         for _ in range(CLIENTS)
     ]
     for each in clients:
@@ -105,7 +105,7 @@ def rate(path: Path, way: str, question: str, is_short: str) -> float:
 
 
 def cpu_s(process: int) -> float:
-    """The processor time that *process* has had, 0 where the system does not say."""
+    """Return the CPU time of *process*, or 0 if the system does not report it."""
     try:
         fields = Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()
     except OSError:
@@ -113,29 +113,29 @@ def cpu_s(process: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def ask_all(path: Path, node: int, question: str) -> Iterator[Row]:
-    """The ways take turns; of each the best round counts."""
-    ways = [("HTTP", ""), ("lines", "")]
-    ways += [("lines", "short")] if not question.startswith("reads") else []
-    most, least = dict.fromkeys(ways, 0.0), dict.fromkeys(ways, math.inf)
+def compare_protocols(path: Path, node: int, call: str) -> Iterator[Row]:
+    """Measure the protocols alternately, and report the best round of each."""
+    variants = [("HTTP", ""), ("lines", "")]
+    variants += [("lines", "short")] if not call.startswith("reads") else []
+    most, least = dict.fromkeys(variants, 0.0), dict.fromkeys(variants, math.inf)
     for _ in range(ROUNDS):
-        for key in ways:
+        for key in variants:
             before = cpu_s(node)
-            found = rate(path, key[0], question, key[1])
+            found = rate(path, key[0], call, key[1])
             most[key] = max(most[key], found)
             least[key] = min(least[key], (cpu_s(node) - before) / (found * SECONDS))
-    for key in ways:
-        what = f"{question} by {key[0]}" + (", short answer" if key[1] else "")
+    for key in variants:
+        what = f"{call} by {key[0]}" + (", short answer" if key[1] else "")
         for name, figure, unit, times in (
             ("calls at the socket", most[key], "/s", most[key] / most["HTTP", ""]),
-            ("… processor time of the node", least[key] * 1e3, "ms", 0.0),
+            ("… CPU time of the node", least[key] * 1e3, "ms", 0.0),
         ):
             beside = f"{times:.1f} × HTTP" if times and key[0] != "HTTP" else ""
             yield Row(name, what, f"{CLIENTS} clients", figure, unit, beside)
 
 
 def answer() -> Answer:
-    """Calls in a second, and what each costs the node."""
+    """Measure the calls per second, and the node's CPU time per call."""
     mesh = ("-m", "cli")
     rows: list[Row] = []
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
@@ -146,8 +146,8 @@ def answer() -> Answer:
         path = home / "run" / "node.sock"
         try:
             node = int((home / "node.lock").read_text())
-            for question in QUESTIONS:
-                rows += ask_all(path, node, question)
+            for call in CALLS:
+                rows += compare_protocols(path, node, call)
         finally:
             run_python(home, (*mesh, "down"))
     return Answer(tuple(rows))

@@ -1,10 +1,10 @@
 """
-Agents that take tasks one after the other: from a node, from SQLite, and from Redis.
+Claim latency and throughput of a node, SQLite and Redis.
 
-Every agent is a thread with a connection of its own, and what it is told is durable: the node's
-log, SQLite in WAL mode with `synchronous=FULL`, Redis with `appendfsync always`. A claim takes the
-best free task and says which. Without think time agents ask again at once; with it, once a second.
-Expected: O(log tasks) for each.
+Every agent is a thread with its own connection, and every claim is durable: the node's log, SQLite
+in WAL mode with `synchronous=FULL`, and Redis with `appendfsync always`. A claim takes the best
+free task and returns it. Agents claim either once a second or without pauses. Expected: O(log
+tasks) per claim.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _LUA = (
 
 @contextmanager
 def mesh(folder: Path, tasks: int = TASKS) -> Iterator[Connect]:
-    """A node with a backlog."""
+    """Start a node with a backlog."""
     home = folder / "home"
     command = ("-m", "cli")
     tracker = folder / "tasks.jsonl"
@@ -61,8 +61,8 @@ def mesh(folder: Path, tasks: int = TASKS) -> Iterator[Connect]:
         def connect(number: int) -> Claim:
             connection = socket.socket(socket.AF_UNIX)
             connection.connect(str(home / "run" / "node.sock"))
-            given = {"claim": True, "session": f"@agent={number}", "answer": "short"}
-            request = json.dumps({"op": "ready", "arguments": given}).encode() + b"\n"
+            arguments = {"claim": True, "session": f"@agent={number}", "answer": "short"}
+            request = json.dumps({"op": "ready", "arguments": arguments}).encode() + b"\n"
 
             def claim() -> object:
                 connection.sendall(request)
@@ -75,7 +75,7 @@ def mesh(folder: Path, tasks: int = TASKS) -> Iterator[Connect]:
 
             return claim
 
-        connect(0)()  # The first question reads the whole backlog.
+        connect(0)()  # The first claim reads the whole backlog.
         yield connect
     finally:
         run_python(home, (*command, "down"))
@@ -83,7 +83,7 @@ def mesh(folder: Path, tasks: int = TASKS) -> Iterator[Connect]:
 
 @contextmanager
 def sqlite(folder: Path, tasks: int = TASKS) -> Iterator[Connect]:
-    """One file that all agents open."""
+    """Create one file that all agents open."""
     path = folder / "tasks.db"
     with sqlite3.connect(path) as database:
         database.execute("PRAGMA journal_mode = WAL")
@@ -106,14 +106,14 @@ def sqlite(folder: Path, tasks: int = TASKS) -> Iterator[Connect]:
     yield connect
 
 
-def _words(*words: object) -> bytes:
+def _redis_command(*words: object) -> bytes:
     parts = [str(word).encode() for word in words]
     return b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%s\r\n" % (len(p), p) for p in parts)
 
 
 @contextmanager
 def redis(folder: Path, tasks: int = TASKS) -> Iterator[Connect]:
-    """A server on a Unix socket, and a script that takes the best."""
+    """Start a server on a Unix socket. A Lua script claims the best task."""
     path = folder / "redis.sock"
     options = ("--port", "0", "--unixsocket", str(path), "--dir", str(folder), "--save", "")
     server = subprocess.Popen(
@@ -131,7 +131,7 @@ def redis(folder: Path, tasks: int = TASKS) -> Iterator[Connect]:
         def connect(number: int) -> Claim:
             connection = socket.socket(socket.AF_UNIX)
             connection.connect(str(path))
-            request = _words("EVAL", _LUA, 2, "free", "held", f"agent {number}")
+            request = _redis_command("EVAL", _LUA, 2, "free", "held", f"agent {number}")
 
             def claim() -> object:
                 data = ask(connection, request)
@@ -150,7 +150,7 @@ def redis(folder: Path, tasks: int = TASKS) -> Iterator[Connect]:
         filling.connect(str(path))
         for start in range(0, _REDIS_FACTOR * tasks, 1_000):
             pairs = [part for n in range(start, start + 1_000) for part in (n % 5, f"t-{n}")]
-            ask(filling, _words("ZADD", "free", *pairs))
+            ask(filling, _redis_command("ZADD", "free", *pairs))
         yield connect
     finally:
         server.terminate()
@@ -160,7 +160,7 @@ def redis(folder: Path, tasks: int = TASKS) -> Iterator[Connect]:
 def race(
     connect: Connect, agents: int, think_s: float, seconds: float = SECONDS
 ) -> list[list[float]]:
-    """For each agent how long each of its claims took."""
+    """Run the agents concurrently, and return the latencies of each agent's claims."""
     taken: list[list[float]] = [[] for _ in range(agents)]
     start = threading.Barrier(agents)
 
@@ -186,7 +186,7 @@ def race(
 
 
 def answer() -> Answer:
-    """Median, 99th percentile, and the least and the most that one agent got."""
+    """Measure latency, throughput, and how evenly the agents are served."""
     rows = []
     stores = {"mesh": mesh, "SQLite, UPDATE … WHERE": sqlite}
     if shutil.which("redis-server"):
@@ -200,7 +200,7 @@ def answer() -> Answer:
                     taken = race(connect, agents, think_s)
                     every = [each for one in taken for each in one]
                     counts = sorted(map(len, taken))
-                    pace = "one a second each" if think_s else "at once again"
+                    pace = "one a second each" if think_s else "without pauses"
                     size = f"{agents} agents, {pace}"
                     rows += [
                         Row("claim, p50", name, size, percentile(every, 0.5) * 1e3, "ms"),
@@ -210,6 +210,6 @@ def answer() -> Answer:
                         share = counts[0] / counts[-1]
                         rows += [
                             Row("claims", name, size, len(every) / SECONDS, "/s"),
-                            Row("least ÷ most of one agent", name, size, share, "", "≥ 0.5"),
+                            Row("least ÷ most served agent", name, size, share, "", "≥ 0.5"),
                         ]
     return Answer(tuple(rows))

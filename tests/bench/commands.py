@@ -1,10 +1,9 @@
 """
-What a command takes, from its start as a process to its end: bare, with a node, without one.
+The time of a command from process start to exit, with and without a running node.
 
-Bare is `mesh --help`; with a node a command asks its socket; without one it opens the replica, and
-for that loads trio and the log. Python's own start is given beside it, and the processor time of
-each command, on which other work has little influence. Expected: O(1) in the mesh's size with a
-node, O(log) without.
+With a node, a command calls its socket. Without one, it imports trio and opens the replica itself.
+`mesh --help` and Python's own start are the baselines. CPU time is reported too, because other load
+affects it less. Expected: O(1) in the size of the mesh with a node, O(log size) without.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ MESH = ("-c", "from worknode_mesh import main; main()")
 
 def run_python(home: Path, arguments: Sequence[str]) -> float:
     env = {**os.environ, "MESH_HOME": str(home), "PYTHONPATH": str(REPOSITORY)}
-    # An installed command is compiled.
+    # An installed command has cached bytecode.
     env.pop("PYTHONDONTWRITEBYTECODE", None)
     start = time.perf_counter()
     subprocess.run(
@@ -42,27 +41,27 @@ def run_python(home: Path, arguments: Sequence[str]) -> float:
     return time.perf_counter() - start
 
 
-def _rows(home: Path, what: str, arguments: Sequence[str], aim: str = "") -> list[Row]:
-    taken, worked = [], []
+def _rows(home: Path, what: str, arguments: Sequence[str], target: str = "") -> list[Row]:
+    taken, cpu_times = [], []
     for _ in range(RUNS):
-        before_s = _worked_s()
+        before_s = _children_cpu_s()
         taken.append(run_python(home, arguments))
-        worked.append(_worked_s() - before_s)
+        cpu_times.append(_children_cpu_s() - before_s)
     size = f"least of {RUNS}"
     return [
-        Row("a command, start to end", what, size, min(taken) * 1e3, "ms", aim),
-        Row("… its processor time", what, size, min(worked) * 1e3, "ms"),
+        Row("a command, start to end", what, size, min(taken) * 1e3, "ms", target),
+        Row("… its CPU time", what, size, min(cpu_times) * 1e3, "ms"),
     ]
 
 
-def _worked_s() -> float:
-    """What all processes have worked that this one has started and that have ended."""
+def _children_cpu_s() -> float:
+    """Return the CPU time of all child processes that have ended."""
     used = resource.getrusage(resource.RUSAGE_CHILDREN)
     return used.ru_utime + used.ru_stime
 
 
 def answer() -> Answer:
-    """Milliseconds of the commands that are used most."""
+    """Measure the most common commands."""
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         home = Path(folder) / "home"
         rows = _rows(home, "python -c pass", ("-c", "pass"))

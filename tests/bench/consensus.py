@@ -1,13 +1,12 @@
 """
-What a decision of three voters takes, each a process of its own on this machine, and all at rest.
+The latency of a decision by three idle voters, each a process on this machine.
 
-Asked are the leader and another voter, in an idle moment each time. Beside it stand three members
-of etcd on the same disk, if it is installed, and the least that it can take: one process writes
-200 bytes, syncs them, and is answered by another one that has done the same. Then the leader is
-killed, and at last all but one. Expected: O(1) in what was decided before.
+Decisions are requested at the leader and at a follower. The baselines are three etcd members on the
+same disk, if etcd is installed, and a lower bound: two threads that each write and sync 200 bytes,
+with one round trip. Then the leader is killed, and finally all voters but one. Expected: O(1) in
+the number of earlier decisions.
 
-On a busy machine other work counts more than all of this: `chrt -r 1` before the command keeps it
-away from the voters, and from etcd as well.
+On a busy machine, run it under `chrt -r 1`, so that other work delays neither the voters nor etcd.
 """
 
 from __future__ import annotations
@@ -30,32 +29,32 @@ from tests.bench.voter import PAUSE_S, Voter
 
 DECISIONS = 200
 CLAIMS = 60
-#: Decisions before the first that counts: then the nodes' files have their size, as after some
-#: minutes of work. Those of etcd have it from the start.
-BEFORE = 600
+#: Unmeasured decisions, which grow the nodes' files to their working size. etcd preallocates its
+#: files.
+WARM_UP_DECISIONS = 600
 KILLS = 5
 READY_S = 60.0
-#: What a decision takes on disk, about.
+#: About as many bytes as a decision writes.
 WRITTEN = bytes(200)
 
 
-def _until(is_so: Callable[[], bool]) -> None:
+def _wait_until(condition: Callable[[], bool]) -> None:
     until_s = time.monotonic() + READY_S
-    while not is_so():
-        assert time.monotonic() < until_s, "they do not come together"
+    while not condition():
+        assert time.monotonic() < until_s, "the voters did not converge"
         time.sleep(0.05)
 
 
-def _rows(what: str, whom: str, taken: list[float], aim: str = "") -> list[Row]:
+def _rows(what: str, system: str, taken: list[float], target: str = "") -> list[Row]:
     size = f"{len(taken)}, one by one"
     return [
-        Row(f"{what}, p50", whom, size, percentile(taken, 0.5), "ms", aim),
-        Row(f"{what}, p99", whom, size, percentile(taken, 0.99), "ms"),
+        Row(f"{what}, p50", system, size, percentile(taken, 0.5), "ms", target),
+        Row(f"{what}, p99", system, size, percentile(taken, 0.99), "ms"),
     ]
 
 
 def _voters(folder: Path) -> list[Voter]:
-    """Three nodes that vote, linked with each other."""
+    """Start three linked voters."""
     init_mesh(folder / "a", "bench", wall_ms(), node_name="a")
     first = Voter.start(folder / "a")
     tickets = [first.do("invite")["ticket"] for _ in range(2)]
@@ -63,17 +62,17 @@ def _voters(folder: Path) -> list[Voter]:
         first,
         *(Voter.start(folder / name, t) for name, t in zip("bc", tickets, strict=True)),
     ]
-    _until(lambda: all(voter.ask("linked") == 2 for voter in found))
+    _wait_until(lambda: all(voter.ask("linked") == 2 for voter in found))
     for name in "abc":
         first.do("voters_add", who=name)
     return found
 
 
-def _new(voters: list[Voter], count: int, *, is_exclusive: bool = True) -> list[str]:
-    """So many tasks, which all voters know of."""
-    given = {"exclusive": is_exclusive}
-    tasks = [voters[0].do("create", title=f"task {n}", **given)["id"] for n in range(count)]
-    _until(lambda: all(voter.ask("has", tasks[-1]) for voter in voters))
+def _new_tasks(voters: list[Voter], count: int, *, is_exclusive: bool = True) -> list[str]:
+    """Create *count* tasks, and wait until all voters have them."""
+    arguments = {"exclusive": is_exclusive}
+    tasks = [voters[0].do("create", title=f"task {n}", **arguments)["id"] for n in range(count)]
+    _wait_until(lambda: all(voter.ask("has", tasks[-1]) for voter in voters))
     return tasks
 
 
@@ -83,35 +82,35 @@ def _leader(voters: list[Voter], task: str) -> Voter:
 
 
 def _decisions(voters: list[Voter]) -> Iterator[Row]:
-    task = _new(voters, 1)[0]
+    task = _new_tasks(voters, 1)[0]
     leader = _leader(voters, task)
     other = next(voter for voter in voters if voter is not leader)
-    leader.ask("decide", task, BEFORE)
+    leader.ask("decide", task, WARM_UP_DECISIONS)
     for who, name in ((leader, "mesh, asked at the leader"), (other, "mesh, at another voter")):
-        (task,) = _new(voters, 1)
+        (task,) = _new_tasks(voters, 1)
         yield from _rows("a decision", name, who.ask("decide", task, DECISIONS), "≤ 5 ms")
     for who, name in ((leader, "mesh, asked at the leader"), (other, "mesh, at another voter")):
-        yield from _rows("an exclusive claim", name, who.ask("claim", _new(voters, CLAIMS)))
-    plain = _new(voters, CLAIMS, is_exclusive=False)
+        yield from _rows("an exclusive claim", name, who.ask("claim", _new_tasks(voters, CLAIMS)))
+    plain = _new_tasks(voters, CLAIMS, is_exclusive=False)
     yield from _rows("a plain claim", "mesh", leader.ask("claim", plain))
 
 
-def _back(gone: Voter, left: list[Voter]) -> list[Voter]:
-    """Start the one that is gone again."""
+def _restart(gone: Voter, left: list[Voter]) -> list[Voter]:
+    """Restart a stopped voter."""
     voters = [Voter.start(gone.home), *left]
-    _until(lambda: all(voter.ask("linked") == 2 for voter in voters))
+    _wait_until(lambda: all(voter.ask("linked") == 2 for voter in voters))
     return voters
 
 
 def _failures(voters: list[Voter]) -> Iterator[Row]:
-    (task,) = _new(voters, 1)
+    (task,) = _new_tasks(voters, 1)
     leader = _leader(voters, task)
     leader.stop()
     left = [voter for voter in voters if voter is not leader]
     stopped_s = time.monotonic()
     took_ms = (left[0].ask("decided", task) - stopped_s) * 1e3
     yield Row("the first decision", "mesh", "the leader was stopped", took_ms, "ms")
-    voters = _back(leader, left)
+    voters = _restart(leader, left)
     taken = []
     for _ in range(KILLS):
         leader = _leader(voters, task)
@@ -119,18 +118,20 @@ def _failures(voters: list[Voter]) -> Iterator[Row]:
         killed_s = time.monotonic()
         leader.kill()
         taken.append((left[0].ask("decided", task) - killed_s) * 1e3)
-        voters = _back(leader, left)
-    size = f"the most of {KILLS} kills"
+        voters = _restart(leader, left)
+    size = f"the worst of {KILLS} kills"
     yield Row("a killed leader is replaced", "mesh", size, max(taken), "ms", "≤ 1,500")
     for voter in voters[1:]:
         voter.kill()
     took_ms, code = voters[0].ask("refused", task)
-    yield Row("a minority says so", "mesh", f"exit code {code}", took_ms, "ms", "≤ 1,000")
+    yield Row(
+        "a minority reports the failure", "mesh", f"exit code {code}", took_ms, "ms", "≤ 1,000"
+    )
     voters[0].stop()
 
 
-def _plain(folder: Path) -> list[float]:
-    """Both sides write and sync at the same time, and one asks the other."""
+def _lower_bound(folder: Path) -> list[float]:
+    """Measure the lower bound: both sides write and sync concurrently, with one round trip."""
     ours, theirs = socket.socketpair()
 
     def keep(file: int) -> None:
@@ -163,8 +164,8 @@ def _plain(folder: Path) -> list[float]:
     return taken
 
 
-def _beside(folder: Path) -> Iterator[Row]:
-    yield from _rows("a decision", "a plain sync and round trip", _plain(folder))
+def _baselines(folder: Path) -> Iterator[Row]:
+    yield from _rows("a decision", "a plain sync and round trip", _lower_bound(folder))
     if not shutil.which("etcd"):
         print("no etcd here, so it is left out: apt-get install etcd-server", file=sys.stderr)
         return
@@ -180,10 +181,10 @@ def _beside(folder: Path) -> Iterator[Row]:
 
 
 def answer() -> Answer:
-    """Milliseconds of a decision, of a claim, and until others decide."""
+    """Measure decisions, claims and failover."""
     with tempfile.TemporaryDirectory(prefix="bench-") as name:
         folder = Path(name)
-        rows = list(_beside(folder))
+        rows = list(_baselines(folder))
         voters = _voters(folder)
         rows += _decisions(voters)
         rows += _failures(voters)

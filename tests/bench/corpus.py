@@ -1,4 +1,4 @@
-"""The work that is measured: a mesh, its authors, and their entries as bytes."""
+"""Inputs for benchmarks: a mesh, its authors, and their encoded entries."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ from mesh.storage import SqliteStore
 from tests.mesh.replica.hand import Hand, create, hand, put, root_hand
 from tests.mesh.replica.world import TODAY_MS, Mesh, new_mesh, seed
 
-#: As in the peers' benchmark: keys are tasks, values are short words.
+#: The same workload as for the CRDT libraries: keys are tasks, and values are short words.
 KEYS: Final = 1_000
 UPDATES: Final = 100_000
 STATES: Final = ("pending", "claimed", "in_progress", "review", "done")
-#: Bytes of entries that one window of repair brings.
+#: Bytes of entries in one anti-entropy response.
 WINDOW_BYTES: Final = 256 * 1024
-#: Fields of a Worknode, as a task has them, and their values.
+#: The fields of a typical task.
 FIELDS: Final = (
     "title",
     "status",
@@ -45,7 +45,7 @@ FIELDS: Final = (
 
 @define
 class Writer:
-    """An author with a member's grant, who writes by hand: what a peer would send."""
+    """A member whose entries are built directly, as a peer would send them."""
 
     mesh: Mesh
     root: Hand
@@ -60,11 +60,11 @@ class Writer:
 
     @property
     def top(self) -> bytes:
-        """The Worknode under which everything is made."""
+        """The root Worknode."""
         return root_worknode(self.mesh.id)
 
     def entries(self, listed: Sequence[Op], group: int) -> list[bytes]:
-        """The operations as signed entries of *group* each."""
+        """Return the operations as signed entries, *group* in each."""
         return [
             self.author.data(*listed[at : at + group]).encode()
             for at in range(0, len(listed), group)
@@ -72,23 +72,23 @@ class Writer:
 
 
 def tasks(writer: Writer, count: int) -> tuple[list[Op], list[bytes]]:
-    """Creates of *count* tasks under the mesh's root, and their ids."""
+    """Return the operations that create *count* tasks under the root, and their ids."""
     made = [create(writer.top, shared=b"task-%d" % i) for i in range(count)]
     return made, [op.node for op in made]
 
 
 def state_of(i: int) -> str:
-    """What the i-th update sets."""
+    """Return the status that update *i* sets."""
     return STATES[(i + i // KEYS) % len(STATES)]
 
 
 def updates(nodes: Sequence[bytes], count: int) -> list[Op]:
-    """*count* writes of a status, over *nodes* in turn."""
+    """Return *count* status updates, cycling through *nodes*."""
     return [put(nodes[i % len(nodes)], "status", state_of(i)) for i in range(count)]
 
 
 def field_value(name: str, i: int) -> Value:
-    """A value as a task has it: small numbers, words, one sentence."""
+    """Return a typical value for a field: a small number, a word or a sentence."""
     match name:
         case "title":
             return f"Mend the {i}th thing that broke"
@@ -103,12 +103,12 @@ def field_value(name: str, i: int) -> Value:
 
 
 def filled(node: bytes, i: int) -> list[Op]:
-    """The ten fields of the i-th task."""
+    """Return the operations that set the ten fields of task *i*."""
     return [put(node, name, field_value(name, i)) for name in FIELDS]
 
 
 def windows(entries: Sequence[bytes]) -> Iterator[list[bytes]]:
-    """Entries as repair sends them: as many as fit a window."""
+    """Split entries into the batches in which anti-entropy sends them."""
     window: list[bytes] = []
     size = 0
     for entry in entries:
@@ -123,7 +123,7 @@ def windows(entries: Sequence[bytes]) -> Iterator[list[bytes]]:
 
 @define
 class Disk:
-    """A replica over a real file, run as the driver runs it: one commit per batch."""
+    """A replica on a real database, with one commit per batch as in the driver."""
 
     store: SqliteStore
     signer: SeedSigner
@@ -131,26 +131,26 @@ class Disk:
     now: Now
 
     def run(self, effects: Sequence[Effect]) -> None:
-        """One transaction for all records, then let go of what was not committed."""
+        """Commit all records in one transaction."""
         records = [r for e in effects if isinstance(e, Persist) for r in e.records]
         self.store.commit(records)
         self.replica.held.committed()
 
     def receive(self, entries: Sequence[bytes]) -> None:
-        """Take in what a peer sends, window by window."""
+        """Apply and commit a peer's entries, one anti-entropy batch at a time."""
         for window in windows(entries):
             outcome, effects, offence = self.replica.receive(window, self.now)
             assert not offence and len(outcome.held) == len(window), (offence, outcome)
             self.run(effects)
 
     def load(self) -> Replica:
-        """A restart."""
+        """Load the replica again, as a restart does."""
         return Replica.load(self.store, signer=self.signer, now=self.now)
 
 
 @contextmanager
 def disk(mesh: Mesh, *, name: str = "bench reader") -> Iterator[Disk]:
-    """A new home's replica, which holds the genesis and the grants."""
+    """Yield a new replica that has the genesis and the grants."""
     signer = SeedSigner(seed(name))
     now = Now(0, TODAY_MS + 1000)
     with (

@@ -1,9 +1,8 @@
 """
-What pycrdt and loro do with the same work, in the same run: 100 000 updates over 1 000 keys.
+The workload of `apply` in pycrdt and loro: 100,000 updates to 1,000 keys.
 
-Neither signs, authorises, tells events with a cursor or writes to disk: their figures are of a
-document in memory. They are asked only if they are installed (`pip install -e '.[bench]'`).
-Expected of each: O(updates).
+Neither signs, checks permissions, emits events or writes to disk: their documents are in memory.
+Libraries that are not installed (`pip install -e '.[bench]'`) are skipped. Expected: O(updates).
 """
 
 from __future__ import annotations
@@ -16,9 +15,9 @@ from importlib.util import find_spec
 from typing import Any
 
 from tests.bench.corpus import KEYS, UPDATES, state_of
-from tests.bench.measure import Answer, Row, best, rss_bytes, took, version_of
+from tests.bench.measure import Answer, Row, best, rss_bytes, timed, version_of
 
-Peer = Callable[[int], tuple[Callable[[], None], list[bytes]]]
+Prepare = Callable[[int], tuple[Callable[[], None], list[bytes]]]
 
 
 def _each(take: Callable[[bytes], Any], items: list[bytes]) -> None:
@@ -32,10 +31,10 @@ def pycrdt(count: int) -> tuple[Callable[[], None], list[bytes]]:
     source, target, sent = module.Doc(), module.Doc(), []
     source["t"] = fields = module.Map()
     target["t"] = module.Map()
-    held = source.observe(lambda event: sent.append(event.update))
+    subscription = source.observe(lambda event: sent.append(event.update))
     for i in range(count):
         fields[f"task-{i % KEYS}"] = state_of(i)
-    assert held is not None
+    assert subscription is not None
     return partial(_each, target.apply_update, sent), sent
 
 
@@ -44,33 +43,35 @@ def loro(count: int) -> tuple[Callable[[], None], list[bytes]]:
     module = importlib.import_module("loro")
     source, target, sent = module.LoroDoc(), module.LoroDoc(), []
     fields = source.get_map("t")
-    held = source.subscribe_local_update(lambda update: bool(sent.append(bytes(update)) or True))
+    subscription = source.subscribe_local_update(
+        lambda update: bool(sent.append(bytes(update)) or True)
+    )
     for i in range(count):
         fields.insert(f"task-{i % KEYS}", state_of(i))
         source.commit()
-    assert held is not None
+    assert subscription is not None
     return partial(_each, target.import_, sent), sent
 
 
-LIBRARIES: dict[str, Peer] = {"pycrdt": pycrdt, "loro": loro}
+LIBRARIES: dict[str, Prepare] = {"pycrdt": pycrdt, "loro": loro}
 
 
 def answer() -> Answer:
-    """Updates/s, bytes per update and memory of those that are installed."""
+    """Measure the rate, bytes per update and memory of each installed library."""
     rows: list[Row] = []
-    for name, peer in LIBRARIES.items():
+    for name, prepare in LIBRARIES.items():
         if find_spec(name) is None:
             continue
         who = f"{name} {version_of(name)}, unsigned, in memory"
         size = f"{UPDATES:,} updates, {KEYS:,} keys"
         gc.collect()
         before = rss_bytes()
-        apply, sent = peer(UPDATES)
+        apply, sent = prepare(UPDATES)
         apply()
         grown = rss_bytes() - before - sum(map(len, sent))
-        taken = best(lambda peer=peer: took(peer(UPDATES)[0]))  # type: ignore[misc]
+        taken = best(lambda prepare=prepare: timed(prepare(UPDATES)[0]))  # type: ignore[misc]
         rows.append(Row("remote updates applied", who, size, UPDATES / taken.wall_s, "/s"))
-        rows.append(Row("… per second of processor time", who, size, UPDATES / taken.cpu_s, "/s"))
+        rows.append(Row("… per second of CPU time", who, size, UPDATES / taken.cpu_s, "/s"))
         rows.append(
             Row("bytes of an update on the wire", who, size, sum(map(len, sent)) / UPDATES, "B")
         )

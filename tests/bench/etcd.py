@@ -1,4 +1,4 @@
-"""Three members of etcd on loopback, asked by its HTTP gateway on a connection that is kept."""
+"""Three etcd members on loopback, called through persistent connections to their HTTP gateway."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-#: Until all members are there.
+#: The time allowed for all members to start.
 READY_S = 60.0
 _MEMBERS = 3
 
@@ -26,19 +26,19 @@ def _free_ports(count: int) -> list[int]:
 
 
 class Member:
-    """A connection to one of them."""
+    """A connection to one etcd member."""
 
     def __init__(self, port: int) -> None:
         self._connection = http.client.HTTPConnection("127.0.0.1", port, timeout=5)
 
-    def ask(self, path: str, question: dict[str, str]) -> dict[str, object]:
-        """Raises OSError if it is not there, or cannot decide."""
+    def ask(self, path: str, request: dict[str, str]) -> dict[str, object]:
+        """Send a request. Raises OSError if the member is down or has no quorum."""
         try:
-            self._connection.request("POST", path, json.dumps(question))
+            self._connection.request("POST", path, json.dumps(request))
             answer = self._connection.getresponse()
             data = answer.read()
         except OSError:
-            # The next question begins anew.
+            # The next request reconnects.
             self._connection.close()
             raise
         if answer.status != http.client.OK:
@@ -47,7 +47,7 @@ class Member:
         return found
 
     def put(self, key: str, value: bytes) -> None:
-        """Returns when a majority has it on disk."""
+        """Write a value, and return when a majority has it on disk."""
         key_text = base64.b64encode(key.encode()).decode()
         self.ask("/v3/kv/put", {"key": key_text, "value": base64.b64encode(value).decode()})
 
@@ -66,7 +66,7 @@ class Member:
 
 @contextmanager
 def members(folder: Path) -> Iterator[list[Member]]:
-    """The leader stands first."""
+    """Start the members, and yield them with the leader first."""
     ports = _free_ports(2 * _MEMBERS)
     clients, peers = ports[:_MEMBERS], ports[_MEMBERS:]
     cluster = ",".join(f"m{n}=http://127.0.0.1:{port}" for n, port in enumerate(peers))

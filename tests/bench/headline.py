@@ -34,7 +34,7 @@ from tests.bench import apply, claims, crdt_libraries, landing, lifecycle, visib
 from tests.bench.capacity.sqlite_file import TaskTable
 from tests.bench.commands import MESH, run_python
 from tests.bench.corpus import KEYS, UPDATES
-from tests.bench.measure import best, machine, rss_bytes, took, version_of
+from tests.bench.measure import best, machine, rss_bytes, timed, version_of
 from tests.bench.members import LOOPBACK, founded
 from tests.cli.git.projects import ENVIRONMENT
 from tests.cli.machine import APART
@@ -80,7 +80,7 @@ def _updates(_: Path, size: Size) -> Iterator[Line]:
     count, libraries = size(UPDATES), {}
     for name, prepare in crdt_libraries.LIBRARIES.items():
         if find_spec(name):
-            taken = best(lambda prepare=prepare: took(prepare(count)[0]), runs=3)
+            taken = best(lambda prepare=prepare: timed(prepare(count)[0]), runs=3)
             libraries[f"{name} {version_of(name)}"] = count / taken.wall_s
     for group, updates in ((100, count), (1, count // 5)):
         taken = best(partial(apply.apply_once, *apply.entries_of(group, updates, KEYS)), runs=3)

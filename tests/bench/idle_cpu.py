@@ -1,9 +1,8 @@
 """
-What a node at rest costs that is linked with eleven others: processor time, wake-ups, messages.
+The CPU time and wake-ups of an idle node with eleven peers.
 
-The measured node is alone in its process, and the others share one. Nobody writes. A wake-up is a
-voluntary context switch; the processor's time grows with the load of a shared machine, their number
-does not. Expected: O(links).
+The measured node has its own process, and the peers share another. A wake-up is a voluntary context
+switch; unlike CPU time, their number does not depend on the machine's load. Expected: O(links).
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ from tests.bench.measure import Answer, Row
 from tests.bench.members import LOOPBACK, founded, ticket_of
 
 PEERS = 11
-#: Three beats: then each comes by one way.
+#: Three heartbeat periods, after which duplicate relays have been pruned.
 SETTLE_S = 50.0
 MEASURED_S = 60.0
 
@@ -36,15 +35,15 @@ def _is_linked(node: Node) -> bool:
     return sum(peer["state"] == "connected" and bool(peer["in_sync"]) for peer in peers) == PEERS
 
 
-async def _rest(folder: Path) -> tuple[float, float]:
-    """Per second: of the processor's time, and wake-ups."""
+async def _measure(folder: Path) -> tuple[float, float]:
+    """Return the node's CPU seconds and wake-ups per second."""
     async with open_node(founded(folder / "a"), listen=LOOPBACK, mdns=False) as node:
         tickets = [(await ticket_of(node)).encode() for _ in range(PEERS)]
         arguments = [sys.executable, "-m", "tests.bench.idle_cpu", str(folder), *tickets]
         process = await trio.to_thread.run_sync(partial(subprocess.Popen, arguments))
         try:
             with trio.fail_after(120):
-                while not _is_linked(node):  # noqa: ASYNC110 - nobody tells of it
+                while not _is_linked(node):  # noqa: ASYNC110 - there is no event for it
                     await trio.sleep(1)
             await trio.sleep(SETTLE_S)
             before, cpu_s = resource.getrusage(resource.RUSAGE_SELF), time.process_time()
@@ -66,13 +65,13 @@ async def _peers(folder: Path, tickets: list[str]) -> None:
 
 
 def answer() -> Answer:
-    """Percent of a core, and wake-ups a second."""
+    """Measure the share of a core, and the wake-ups per second."""
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
-        share, wakes = trio.run(_rest, Path(folder))
-    size = f"{PEERS} peers, nobody writes"
+        share, wakes = trio.run(_measure, Path(folder))
+    size = f"{PEERS} peers, no writes"
     return Answer(
         (
-            Row("a node at rest", "mesh", size, 100 * share, "% of a core", "≤ 0.5"),
+            Row("an idle node", "mesh", size, 100 * share, "% of a core", "≤ 0.5"),
             Row("… wake-ups", "mesh", size, wakes, "/s"),
         )
     )

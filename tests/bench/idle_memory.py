@@ -1,7 +1,7 @@
 """
-What a node at rest holds in memory: embedded in a program without a door, and `mesh up` with one.
+The resident memory of an idle node a second after its start: embedded, and as `mesh up`.
 
-Resident memory a second after the start, of a process that does nothing else. Expected: O(1).
+Expected: O(1).
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from tests.bench.commands import REPOSITORY
 from tests.bench.measure import Answer, Row, rss_bytes
 from tests.bench.members import LOOPBACK, founded
 
-REST_S = 1.0
+IDLE_S = 1.0
 
 
 async def _embedded(home: Path) -> None:
     async with open_node(home, listen=LOOPBACK, mdns=False):
-        await trio.sleep(REST_S)
+        await trio.sleep(IDLE_S)
         print(rss_bytes(), flush=True)
 
 
@@ -36,22 +36,22 @@ def _mesh(home: Path, *arguments: str) -> None:
 
 
 def answer() -> Answer:
-    """MiB of each."""
+    """Measure both kinds of node."""
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         home = founded(Path(folder) / "a")
         command = [sys.executable, "-m", "tests.bench.idle_memory", str(home)]
-        alone = int(subprocess.run(command, capture_output=True, check=True, text=True).stdout)
+        embedded = int(subprocess.run(command, capture_output=True, check=True, text=True).stdout)
         _mesh(home, "up", "--listen", "127.0.0.1:0")
         try:
-            time.sleep(REST_S)
-            with_door = rss_bytes(int((home / "node.lock").read_text()))
+            time.sleep(IDLE_S)
+            daemon = rss_bytes(int((home / "node.lock").read_text()))
         finally:
             _mesh(home, "down")
-    what = "resident memory at rest"
+    what = "resident memory when idle"
     return Answer(
         (
-            Row(what, "embedded, no door, no mDNS", "-", alone / 2**20, "MiB", "≤ 30"),
-            Row(what, "mesh up: door and mDNS", "-", with_door / 2**20, "MiB", "≤ 45"),
+            Row(what, "embedded, no socket, no mDNS", "-", embedded / 2**20, "MiB", "≤ 30"),
+            Row(what, "mesh up: socket and mDNS", "-", daemon / 2**20, "MiB", "≤ 45"),
         )
     )
 

@@ -1,4 +1,4 @@
-"""How much longer does landing a task take than the same steps with bare git commands?"""
+"""The time to land a task, beside the same steps with plain git commands."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from cli.git.shell import Shell
 from cli.worker.connection import Connection
 from mesh.observe.processes import identity
 from mesh.storage.home import Home
-from tests.bench.measure import Answer, Row, took
+from tests.bench.measure import Answer, Row, timed
 from tests.cli.git.projects import ENVIRONMENT, Worker, clone, make_origin, sh
 from tests.cli.machine import APART, Machine
 
@@ -39,10 +39,10 @@ def answer() -> Answer:
     rows = []
     for files in FILES:
         with tempfile.TemporaryDirectory(prefix="bench-") as folder:
-            for whom, times in measure(Path(folder), files).items():
-                aim = "at most twice git" if whom == "mesh" else ""
+            for system, times in measure(Path(folder), files).items():
+                target = "at most twice git" if system == "mesh" else ""
                 median_ms = 1_000 * statistics.median(times)
-                rows.append(Row("land one task", whom, f"{files} files", median_ms, "ms", aim))
+                rows.append(Row("land one task", system, f"{files} files", median_ms, "ms", target))
     return Answer(tuple(rows))
 
 
@@ -61,7 +61,7 @@ def measure(folder: Path, files: int, landings: int = LANDINGS) -> dict[str, lis
         client = Connection(
             Home(machine.home), identity(os.getpid()), "bench", threading.Event(), len, len
         )
-        by_hand = clone(origin, "by-hand")
+        manual = clone(origin, "by-hand")
         with closing(Shell()) as shell:
             agent, lander = (
                 Worker.of(client, clone(origin, name), shell, branch="main", check="true")
@@ -69,12 +69,12 @@ def measure(folder: Path, files: int, landings: int = LANDINGS) -> dict[str, lis
             )
             for number in range(landings):
                 agent.do(client.call("create", {"title": "Task"})["id"], f"echo {number} > task")
-                times["mesh"].append(took(lander.land).wall_s)
+                times["mesh"].append(timed(lander.land).wall_s)
                 sh(
                     author,
                     CHANGE,
                 )
-                times["git"].append(took(partial(sh, by_hand, BARE)).wall_s)
+                times["git"].append(timed(partial(sh, manual, BARE)).wall_s)
             assert lander.lander.counts == {"landed": landings}
     finally:
         machine.end()

@@ -1,9 +1,9 @@
 """
-What many Worknodes cost: memory of each, start-up, list, show, and a sync with nothing to do.
+The cost of many Worknodes: memory, start-up, listing, showing one, and an idle sync.
 
-Each has ten fields, as a task has; they come as a peer's entries of 110 operations, ten Worknodes
-in each. Start-up is from the own snapshot. Memory is what a fresh process has more of than before.
-Expected: start-up and list O(Worknodes); show and a comparison of roots O(1).
+Each has the ten fields of a typical task. They arrive as a peer's entries, ten Worknodes in each.
+Start-up is from a snapshot, and memory is the growth of a fresh process. Expected: O(Worknodes) for
+start-up and listing, O(1) for showing one and for comparing roots.
 """
 
 from __future__ import annotations
@@ -17,7 +17,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-
 from capability.entry import decode_entry
 from capability.keys import SeedSigner
 from mesh.core.inputs import Now
@@ -26,7 +25,7 @@ from mesh.replica.replica import Replica
 from mesh.storage import SqliteStore
 from mesh.worknode.view import LazyView, Views, walk, worknode_view
 from tests.bench.corpus import Disk, Writer, filled, tasks
-from tests.bench.measure import Answer, Curve, Row, best, rss_bytes, took
+from tests.bench.measure import Answer, Curve, Row, best, rss_bytes, timed
 from tests.mesh.replica.world import TODAY_MS, seed
 
 SIZES = (1_000, 10_000, 100_000)
@@ -50,7 +49,7 @@ def _grown(before: int) -> int:
 
 
 def fill(folder: Path) -> dict[str, float]:
-    """Take in the entries of a file, in this fresh process, and leave a home with a snapshot."""
+    """Apply the entries in a file, in this fresh process, and save a snapshot."""
     now = Now(0, TODAY_MS + 1000)
     signer = SeedSigner(seed("bench reader"))
     with (folder / "entries").open("rb") as file, SqliteStore(folder / "mesh.db") as store:
@@ -64,7 +63,7 @@ def fill(folder: Path) -> dict[str, float]:
             while window := [entry for _ in range(50) if (entry := _next(file))]:
                 home.receive(window)
 
-        taken = took(receive).wall_s
+        taken = timed(receive).wall_s
         grown = _grown(before)
         home.run(home.replica.snapshot(least=1))
         (folder / "state").write_bytes(home.replica.state_hash())
@@ -72,25 +71,25 @@ def fill(folder: Path) -> dict[str, float]:
 
 
 def start(folder: Path) -> dict[str, float]:
-    """Start from that home, in another fresh process; then read."""
+    """Start from that snapshot in another fresh process, and time the reads."""
     now = Now(0, TODAY_MS + 2000)
     signer = SeedSigner(seed("bench reader"))
     with SqliteStore(folder / "mesh.db") as store:
         found: list[Replica] = []
         before = rss_bytes()
-        taken = took(lambda: found.append(Replica.load(store, signer=signer, now=now))).wall_s
+        taken = timed(lambda: found.append(Replica.load(store, signer=signer, now=now))).wall_s
         grown = _grown(before)
         (replica,) = found
         assert replica.state_hash() == (folder / "state").read_bytes()
         node = next(n for n in replica.store.worknodes if replica.store.exists(n))
-        show = best(lambda: took(lambda: worknode_view(replica, node))).wall_s
+        show = best(lambda: timed(lambda: worknode_view(replica, node))).wall_s
         views, every = Views(replica), walk(replica.store, replica.store.root)
-        listed = took(lambda: [views.view(node) for _, node in every]).wall_s
-        # The second time: the order of siblings is kept.
-        order = best(lambda: took(lambda: list(walk(replica.store, replica.store.root)))).wall_s
+        listed = timed(lambda: [views.view(node) for _, node in every]).wall_s
+        # The order of siblings is cached by now.
+        order = best(lambda: timed(lambda: list(walk(replica.store, replica.store.root)))).wall_s
         nodes = [node for _, node in walk(replica.store, replica.store.root)]
-        where = took(lambda: [LazyView(views, n)["status"] == "claimed" for n in nodes]).wall_s
-        sync = best(lambda: took(replica.port.roots)).wall_s
+        where = timed(lambda: [LazyView(views, n)["status"] == "claimed" for n in nodes]).wall_s
+        sync = best(lambda: timed(replica.port.roots)).wall_s
     return {
         "start": taken,
         "held": grown,
@@ -129,7 +128,7 @@ def _measured(count: int) -> dict[str, float]:
 
 
 CURVES = (
-    ("take", "take in Worknodes of ten fields", "O(n)"),
+    ("take", "apply Worknodes of ten fields", "O(n)"),
     ("start", "start-up from the snapshot", "O(n)"),
     ("list", "list all Worknodes whole", "O(n)"),
     ("where", "look at the status of each", "O(n)"),
@@ -140,16 +139,16 @@ CURVES = (
 
 
 def answer() -> Answer:
-    """The table for the largest, the curves for all three."""
+    """Report figures for the largest size, and curves for all sizes."""
     found = {count: _measured(count) for count in SIZES}
     count, most = SIZES[-1], found[SIZES[-1]]
     size = f"{count:,} Worknodes of ten fields"
     each, restarted = most["live"] / count / 1024, most["held"] / count / 1024
     rows = (
-        Row("memory of a Worknode, as it came", "mesh", size, each, "KiB", "≤ 2.5"),
+        Row("memory of a Worknode, as received", "mesh", size, each, "KiB", "≤ 2.5"),
         Row("memory of a Worknode, after a restart", "mesh", size, restarted, "KiB", "≤ 2.5"),
         Row("start-up from the snapshot", "mesh", size, most["start"], "s", "≤ 3 s"),
-        Row("take in all of them", "mesh", size, most["take"], "s"),
+        Row("apply all of them", "mesh", size, most["take"], "s"),
         Row("list all, whole", "mesh", size, most["list"], "s"),
         Row("put all in order, again", "mesh", size, most["order"] * 1e3, "ms"),
         Row("show one", "mesh", size, most["show"] * 1e3, "ms"),

@@ -20,7 +20,7 @@ from typing import Any, Final
 from mesh.storage import Home
 from tests.bench.capacity.sqlite_file import TaskTable
 from tests.bench.capacity.workload import RESULT_BYTES, TITLE_BYTES, session, text
-from tests.bench.measure import Answer, Row, cpu_s, took
+from tests.bench.measure import Answer, Row, cpu_s, timed
 from tests.cli.machine import APART, Machine
 
 AGENTS: Final = 50
@@ -67,7 +67,7 @@ def _baseline_s(table: TaskTable) -> float:
             table.progress(task, 50)
             table.done(task, result)
 
-    return took(work).cpu_s / _BASELINE_TASKS
+    return timed(work).cpu_s / _BASELINE_TASKS
 
 
 def _cpu_s(machines: Sequence[Machine]) -> list[float]:

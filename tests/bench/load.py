@@ -1,9 +1,8 @@
 """
-A node under steady load: so many agents at once, so many requests a second, for so long.
+The latency and error rate of a node under a steady load.
 
-Each agent makes a task, claims it, is shown at work, finishes it, and is shown at work no more.
-Requests begin at their times, whether or not earlier ones are answered. The limits are those that
-were set for the first design. Expected: O(1) for each request.
+Each agent creates a task, claims it, checks that it is listed as working, finishes it, and checks
+that it is no longer listed. Requests follow a fixed schedule. Expected: O(1) per request.
 """
 
 from __future__ import annotations
@@ -19,16 +18,16 @@ from attrs import define, field
 import mesh
 from mesh import Session
 from mesh.core.errors import MeshError
-from tests.bench.interfaces import _told
+from tests.bench.interfaces import run_json
 from tests.bench.measure import Answer, Row, percentile
 
-#: Agents at once, requests a second, seconds, limit of a request in ms, limit of errors in percent.
+#: Agents, requests per second, seconds, the latency target in ms, and the error target in percent.
 LOADS = ((10, 5, 60, 100, 1), (50, 20, 300, 500, 5))
 
 
 @define
 class Load:
-    """What the requests of one load have come to."""
+    """The latencies and errors of one run."""
 
     taken: list[float] = field(factory=list)
     errors: int = 0
@@ -43,7 +42,7 @@ class Load:
 
 
 async def _agent(home: Path, number: int, load: Load, *, every_s: float, until_s: float) -> None:
-    """The five requests, again and again, one each *every_s*."""
+    """Repeat the five requests, one every *every_s*."""
     name, task = f"agent-{number}", ""
 
     async with mesh.connect(home=home, session=name) as m:
@@ -93,12 +92,12 @@ async def _loaded(home: Path, agents: int, rate: int, lasts_s: int) -> Load:
 
 
 def answer() -> Answer:
-    """The slowest of a hundred requests, and how many went wrong."""
+    """Measure the latency percentiles and the error rate of each load."""
     rows = []
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         home = Path(folder) / "home"
-        _told(home, "init", "--name", "bench")
-        _told(home, "up", "--listen", "127.0.0.1:0", "--no-mdns")
+        run_json(home, "init", "--name", "bench")
+        run_json(home, "up", "--listen", "127.0.0.1:0", "--no-mdns")
         try:
             for agents, rate, lasts_s, most_ms, errors in LOADS:
                 load = trio.run(_loaded, home, agents, rate, lasts_s)
@@ -111,5 +110,5 @@ def answer() -> Answer:
                 wrong = 100 * load.errors / len(load.taken)
                 rows.append(Row("requests that failed", "mesh", size, wrong, "%", f"≤ {errors} %"))
         finally:
-            _told(home, "down")
+            run_json(home, "down")
     return Answer(tuple(rows))

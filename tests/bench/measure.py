@@ -1,4 +1,4 @@
-"""How all questions are measured: best of five, percentiles, memory, and the machine it was on."""
+"""Shared tools of the benchmarks: timing, percentiles, memory, and result tables."""
 
 from __future__ import annotations
 
@@ -15,26 +15,26 @@ from typing import Final
 
 from attrs import frozen
 
-#: A shared machine is slower at times, and never faster than it is.
+#: The best of this many runs is reported, because other load only ever slows a run down.
 RUNS: Final = 5
 SEED: Final = 48213
 
 
 @frozen
 class Row:
-    """One measured figure: of *what*, for *whom*, at which input size; *aim* if there is one."""
+    """One figure: what was measured, on which system and input size, and its target if any."""
 
     what: str
-    whom: str
+    system: str
     size: str
     value: float
     unit: str
-    aim: str = ""
+    target: str = ""
 
 
 @frozen
 class Curve:
-    """How one cost grows: (input size, seconds), and the order that is expected of it."""
+    """The growth of one cost as (input size, seconds), and its expected order."""
 
     what: str
     points: tuple[tuple[int, float], ...]
@@ -43,42 +43,42 @@ class Curve:
 
 @frozen
 class Answer:
-    """What one question came to."""
+    """The results of one benchmark."""
 
     rows: tuple[Row, ...] = ()
     curves: tuple[Curve, ...] = ()
 
 
 @frozen(order=True)
-class Took:
-    """What an act took: seconds by the clock, and of the processor's time."""
+class Timing:
+    """The wall-clock time and the CPU time of an action, in seconds."""
 
     wall_s: float
     cpu_s: float
 
 
-def best(run: Callable[[], Took], *, runs: int = RUNS) -> Took:
-    """The least of each time that *run* says it took."""
+def best(run: Callable[[], Timing], *, runs: int = RUNS) -> Timing:
+    """Call *run* repeatedly, and return the least of each of its times."""
     found = [run() for _ in range(runs)]
-    return Took(min(t.wall_s for t in found), min(t.cpu_s for t in found))
+    return Timing(min(t.wall_s for t in found), min(t.cpu_s for t in found))
 
 
-def took(act: Callable[[], object]) -> Took:
-    """Run *act*, with the garbage of what was before out of the way."""
+def timed(action: Callable[[], object]) -> Timing:
+    """Collect garbage, and then time *action*."""
     gc.collect()
     start, cpu = time.perf_counter(), time.process_time()
-    act()
-    return Took(time.perf_counter() - start, time.process_time() - cpu)
+    action()
+    return Timing(time.perf_counter() - start, time.process_time() - cpu)
 
 
 def percentile(values: Iterable[float], part: float) -> float:
-    """The value that *part* (0 … 1) of *values* do not exceed."""
+    """Return the value that a share *part* (0 to 1) of *values* do not exceed."""
     ordered = sorted(values)
     return ordered[min(len(ordered) - 1, int(part * len(ordered)))]
 
 
 def rss_bytes(process: int | str = "self") -> int:
-    """Resident memory of a process."""
+    """Return the resident memory of a process."""
     pages = int(Path(f"/proc/{process}/statm").read_text().split()[1])
     return pages * os.sysconf("SC_PAGE_SIZE")
 
@@ -98,7 +98,7 @@ def _processor() -> str:
 
 
 def machine() -> str:
-    """What the figures are of: processor, cores, system, Python."""
+    """Describe the processor, the operating system and the versions of Python and SQLite."""
     return (
         f"{_processor()}, {os.cpu_count()} cores, {platform.system()} {platform.release()},"
         f" Python {sys.version.split()[0]}, SQLite {sqlite3.sqlite_version}"
@@ -106,7 +106,7 @@ def machine() -> str:
 
 
 def version_of(distribution: str) -> str:
-    """The installed version, empty if it is not installed."""
+    """Return the installed version of a distribution; empty if it is not installed."""
     try:
         return metadata.version(distribution)
     except metadata.PackageNotFoundError:
@@ -114,12 +114,14 @@ def version_of(distribution: str) -> str:
 
 
 def table(rows: Sequence[Row]) -> str:
-    """Rows as a Markdown table."""
+    """Format rows as a Markdown table."""
     lines = [
-        "| what | who | input | figure | aim |",
+        "| what | system | input | figure | target |",
         "| --- | --- | --- | ---: | --- |",
     ]
     for row in rows:
         figure = f"{row.value:,.3g}" if row.value < 100 else f"{row.value:,.0f}"
-        lines.append(f"| {row.what} | {row.whom} | {row.size} | {figure} {row.unit} | {row.aim} |")
+        lines.append(
+            f"| {row.what} | {row.system} | {row.size} | {figure} {row.unit} | {row.target} |"
+        )
     return "\n".join(lines)

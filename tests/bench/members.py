@@ -1,4 +1,4 @@
-"""Two homes of one mesh, as `mesh init`, `invite` and `join` make them, without the commands."""
+"""The effects of `mesh init` and `mesh invite`, without running the commands."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ LOOPBACK = (("127.0.0.1", 0),)
 
 
 def founded(path: Path) -> Path:
-    """A home that founded the mesh."""
+    """Create a new mesh in *path*, and return the path."""
     init_mesh(path, "bench", wall_ms(), node_name=path.name)
     return path
 
 
 async def ticket_of(node: Node) -> Ticket:
-    """A ticket for one new member."""
+    """Issue a ticket for one new member."""
     seed = os.urandom(32)
     expires = wall_ms() + 600_000
     grant = await node.issue_grant(

@@ -26,11 +26,7 @@ def _seconds(exponent: int) -> str:
 
 
 def svg(curves: Sequence[Curve], title: str = "updates or Worknodes") -> str:
-    """
-    The picture; each line is labelled with what it is and the order expected.
-
-    *title* is what the sizes count.
-    """
+    """Plot the curves, each labelled with its name and expected order. *title* names the sizes."""
     sizes = [size for curve in curves for size, _ in curve.points]
     times = [time for curve in curves for _, time in curve.points]
     x_from, x_to = math.log10(min(sizes)), math.log10(max(sizes))
@@ -59,7 +55,7 @@ def svg(curves: Sequence[Curve], title: str = "updates or Worknodes") -> str:
         f'<text x="{x(size):.1f}" y="{foot}" text-anchor="middle">{size:,}</text>'
         for size in sorted(set(sizes))
     ]
-    # Labels keep their distance, whatever the lines do.
+    # Keep the labels apart, even where the lines are close.
     ends = sorted(enumerate(curves), key=lambda item: -item[1].points[-1][1])
     label = 0.0
     for number, curve in ends:

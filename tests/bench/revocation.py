@@ -1,9 +1,9 @@
 """
-How long a member's machine takes to take back all that one agent wrote.
+The time that a node takes to undo all writes of a revoked agent.
 
-Of tasks with ten fields each, entries hold one; the agent has set a field of ten thousand of them,
-ten to an entry. Timed is what happens when the revocation comes in: verdicts, the Worknodes that
-are folded again, events, and the commit. Expected: O(what it wrote), whatever else there is.
+The agent has changed a field of 10,000 tasks, ten per entry. The time covers everything that the
+revocation causes: validating entries again, rebuilding the affected Worknodes, events and the
+commit. Expected: O(the agent's writes), regardless of the size of the log.
 """
 
 from __future__ import annotations
@@ -15,24 +15,24 @@ from capability.entry import LANE_DATA
 from capability.ops import NS_PLAIN, OP_REGISTER
 from mesh.replica.replica import Replica
 from tests.bench.corpus import Writer, disk, filled, tasks
-from tests.bench.measure import SEED, Answer, Curve, Row, Took, took
+from tests.bench.measure import SEED, Answer, Curve, Row, Timing, timed
 from tests.mesh.replica.hand import hand, put
 
-#: Operations of the agent, and of all.
+#: The operations of the agent, and of all authors.
 WRITTEN = 10_000
 TOTAL = 1_000_000
 FIELDS_EACH = 10
 
 
-def revoke_once(total: int, written: int) -> Took:
-    """One revocation among so many operations."""
+def revoke_once(total: int, written: int) -> Timing:
+    """Time one revocation of *written* operations among *total*."""
     writer = Writer.make()
     creates, nodes = tasks(writer, total // FIELDS_EACH)
     listed = [op for i, made in enumerate(creates) for op in (made, *filled(nodes[i], i)[1:])]
     others = writer.entries(listed, FIELDS_EACH)
     agent = hand(writer.mesh, "agent")
     grant = writer.root.grant(agent)
-    # It writes last, or nobody would see it.
+    # The agent writes last, so that its values win.
     agent.tips[LANE_DATA] = (0, writer.mesh.id, writer.author.tips[LANE_DATA][2])
     chosen = Random(SEED).sample(nodes, k=min(written, len(nodes)))
     ops = [put(node, "status", "defaced") for node in chosen]
@@ -41,7 +41,7 @@ def revoke_once(total: int, written: int) -> Took:
         home.receive([*others, grant.encode(), *own])
         assert _defaced(home.replica, chosen) == len(chosen)
         cut = writer.root.cut(grant.id, ()).encode()
-        taken = took(partial(home.receive, [cut]))
+        taken = timed(partial(home.receive, [cut]))
         assert _defaced(home.replica, chosen) == 0
         return taken
 
@@ -52,7 +52,7 @@ def _defaced(replica: Replica, nodes: list[bytes]) -> int:
 
 
 def answer() -> Answer:
-    """Seconds at the stated size, and how they grow with all that others wrote."""
+    """Measure the full size, and how the time grows with the other authors' writes."""
     points = [(total, revoke_once(total, WRITTEN)) for total in (TOTAL // 10, TOTAL)]
     size = f"{WRITTEN:,} among {TOTAL:,} operations"
     row = Row("an agent revoked, and all it wrote", "mesh", size, points[-1][1].wall_s, "s", "≤ 2")

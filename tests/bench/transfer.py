@@ -81,11 +81,11 @@ def _measure(sender: Machine, receiver: Machine) -> Answer:
     _transfer(sender, receiver, busy)
     _claim_without_transfer(idle)
     for machine in idle:
-        whom = machine.home.name
+        system = machine.home.name
         for name, part in (("median", 0.5), ("95th percentile", 0.95)):
             calm, loaded = (percentile(each[machine], part) * 1e3 for each in (idle, busy))
-            rows.append(Row(f"claim, {name}", whom, "no transfer", calm, "ms"))
-            rows.append(Row(f"claim, {name}", whom, size, loaded, "ms", f"≤ {2 * calm:.3g}"))
+            rows.append(Row(f"claim, {name}", system, "no transfer", calm, "ms"))
+            rows.append(Row(f"claim, {name}", system, size, loaded, "ms", f"≤ {2 * calm:.3g}"))
     return Answer(tuple(rows))
 
 

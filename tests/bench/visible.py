@@ -1,9 +1,9 @@
 """
-How long after its submit on A a write is seen on B: two processes, loopback, embedded API.
+The time from a write on node A until it is visible on node B, over loopback.
 
-B subscribes to events and notes when it sees each; the two share the machine's monotonic clock.
-In the time: A's signature, commit and push, the channel, B's checks, fold and commit. A write every
-20 ms, so that nothing queues. Expected: O(1).
+The nodes are embedded in two processes, which share the machine's monotonic clock. The time
+includes A's signature, commit and push, the channel, and B's checks and commit. Writes are 20 ms
+apart, so that nothing queues. Expected: O(1).
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ async def _listen(home: Path, ticket: str) -> None:
             async for event in subscription:
                 assert not isinstance(event, Reset)
                 if event.type == "node.created":
-                    # What comes from now on is pushed, and not brought by repair.
+                    # From now on entries arrive by push, not by anti-entropy.
                     await trio.sleep(0.5)
                     print("ready", flush=True)
                 if event.type != "node.updated":
@@ -78,7 +78,7 @@ async def _listen(home: Path, ticket: str) -> None:
 
 
 def answer() -> Answer:
-    """p50 and p99 of the time until a write is seen on the other node."""
+    """Measure the median and the 99th percentile."""
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         taken = trio.run(latencies_ms, Path(folder))
     size = f"{WRITES} writes, two processes, loopback"

@@ -1,8 +1,8 @@
 """
-One voter as a process of its own, which does what it is told on its standard input.
+A voter in its own process, controlled through its standard input.
 
-Each line is a JSON array of a word and its arguments; the answer is a line, too. Times are taken
-here, where the asking agent is.
+Each request is a line with a JSON array of a method and its arguments, and each response is a line
+of JSON. Latencies are measured inside the process.
 """
 
 from __future__ import annotations
@@ -32,67 +32,67 @@ from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.worknode.text import id_bytes
 from tests.bench.members import LOOPBACK
 
-#: Between two questions: each comes in an idle moment.
+#: The pause between two requests, so that each finds the node idle.
 PAUSE_S = 0.01
 
 
 @define
 class Voter:
-    """The process, as the one that has started it sees it."""
+    """The parent's handle on a voter process."""
 
     home: Path
     process: subprocess.Popen[str]
 
     @classmethod
     def start(cls, home: Path, ticket: str = "") -> Voter:
-        """Run the node in *home*, which the *ticket* makes if it is not there yet."""
+        """Run the node in *home*. With a *ticket*, create the home first."""
         command = [sys.executable, "-m", "tests.bench.voter", str(home), ticket]
         pipe = subprocess.PIPE
         voter = cls(home, subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True))
-        assert voter.hear() == "ready"
+        assert voter.receive() == "ready"
         return voter
 
-    def say(self, *words: Any) -> None:
+    def send(self, *request: Any) -> None:
         assert self.process.stdin is not None
-        self.process.stdin.write(json.dumps(words) + "\n")
+        self.process.stdin.write(json.dumps(request) + "\n")
         self.process.stdin.flush()
 
-    def hear(self) -> Any:
+    def receive(self) -> Any:
         assert self.process.stdout is not None
         line = self.process.stdout.readline()
         assert line, f"the voter in {self.home} has ended"
         return json.loads(line)
 
-    def ask(self, *words: Any) -> Any:
-        self.say(*words)
-        return self.hear()
+    def ask(self, *request: Any) -> Any:
+        self.send(*request)
+        return self.receive()
 
-    def do(self, operation: str, **given: Any) -> Any:
-        return self.ask("do", operation, given)
+    def do(self, operation: str, **arguments: Any) -> Any:
+        return self.ask("do", operation, arguments)
 
     def kill(self) -> None:
-        """As the loss of its power; the disk stays."""
+        """Kill the process, keeping its files."""
         self.process.kill()
         self.process.communicate()
 
     def stop(self) -> None:
-        """In good order."""
+        """Shut down cleanly."""
         self.process.communicate()
 
 
 @define
-class _Asked:
-    """What the process does when it is told to."""
+class _Methods:
+    """The methods that the parent can call in the voter process."""
 
     node: Node
     context: Context
 
-    async def do(self, operation: str, given: dict[str, Any]) -> Any:
+    async def do(self, operation: str, arguments: dict[str, Any]) -> Any:
         await self.node.settled()
-        return await perform(self.context, OPERATIONS[operation], {"session": None, **given})
+        return await perform(self.context, OPERATIONS[operation], {"session": None, **arguments})
 
     async def leads(self, task: str) -> bool:
-        """Whether this voter leads those of the task."""
+        """Whether this node is the leader of the task's voters."""
         group = self.node.voting(self._group(task).keys)
         return group is not None and group.raft.is_leader
 
@@ -103,12 +103,12 @@ class _Asked:
         return self.node.replica.store.worknodes.get(id_bytes(task)) is not None
 
     async def decide(self, task: str, times: int) -> list[float]:
-        """How long each of so many decisions about the task took, in ms."""
+        """Request *times* decisions about the task, and return their latencies in ms."""
         group, taken = self._group(task), []
         for _ in range(times):
             await trio.sleep(PAUSE_S)
             began_s = time.perf_counter()
-            # That somebody else has it is a decision, too.
+            # A refusal is also a decision.
             with suppress(Conflict):
                 await self.node.request(
                     lambda number: Decide(number, group.keys, group.lot, id_bytes(task), b"", True)
@@ -117,7 +117,7 @@ class _Asked:
         return taken
 
     async def claim(self, tasks: list[str]) -> list[float]:
-        """How long the claim of each took, in ms."""
+        """Claim each task, and return the latencies in ms."""
         taken = []
         for task in tasks:
             await trio.sleep(PAUSE_S)
@@ -128,7 +128,7 @@ class _Asked:
         return taken
 
     async def decided(self, task: str) -> float:
-        """When the next decision was made, however often it has to be asked for."""
+        """Retry until a decision is made, and return its time."""
         while True:
             try:
                 await self.decide(task, 1)
@@ -137,7 +137,7 @@ class _Asked:
             return time.monotonic()
 
     async def refused(self, task: str) -> tuple[float, int]:
-        """How long it took to hear that there is no majority, in ms, and the exit code."""
+        """Return the ms until a claim fails for lack of a majority, and the exit code."""
         began_s = time.perf_counter()
         try:
             await self.do("claim", {"node": task})
@@ -155,14 +155,14 @@ async def _run(home: Path, ticket: str) -> None:
     if ticket:
         prepare_join(home, ticket, home.name, wall_ms())
     async with open_node(home, listen=LOOPBACK, mdns=False) as node:
-        asked = _Asked(node, Context(node, is_running=True))
+        methods = _Methods(node, Context(node, is_running=True))
         print('"ready"', flush=True)
         while line := await trio.to_thread.run_sync(partial(sys.stdin.readline)):
-            word, *arguments = json.loads(line)
-            print(json.dumps(await getattr(asked, word)(*arguments)), flush=True)
+            name, *arguments = json.loads(line)
+            print(json.dumps(await getattr(methods, name)(*arguments)), flush=True)
 
 
 if __name__ == "__main__":
-    # As every node does.
+    # The same settings as in `mesh up`.
     gc.set_threshold(*COLLECT_AFTER)
     trio.run(_run, Path(sys.argv[1]), sys.argv[2])

@@ -1,9 +1,9 @@
 """
-How long a local write takes until it is durable, and how many a second under load.
+The latency of a durable local write, and the throughput under load.
 
-Through the embedded API: driver, engine, signature and a commit with `synchronous=FULL` on a real
-file. Alone: one after the other. Under load: many sessions' tasks at once, each with one write per
-submit, or with a hundred. Expected: O(1) per write, and one fsync per batch.
+Writes go through the embedded API: driver, engine, signature, and a commit with `synchronous=FULL`.
+Latency is measured with sequential writes, and throughput with many concurrent writers that submit
+one or a hundred writes at a time. Expected: O(1) per write, and one fsync per batch.
 """
 
 from __future__ import annotations
@@ -74,18 +74,20 @@ async def _rows() -> list[Row]:
             for level in (EVENTUAL, LOCAL):
                 taken = await latencies(node, nodes, level)
                 size = f"{SEQUENTIAL:,} one by one, {level}"
-                aim = "≤ 1 ms" if level == EVENTUAL else ""
+                target = "≤ 1 ms" if level == EVENTUAL else ""
                 half, most = percentile(taken, 0.5) * 1e3, percentile(taken, 0.99) * 1e3
-                rows.append(Row("local write until durable, p50", "mesh", size, half, "ms", aim))
+                rows.append(Row("local write until durable, p50", "mesh", size, half, "ms", target))
                 rows.append(Row("local write until durable, p99", "mesh", size, most, "ms"))
             await node.seal()
             loads: list[tuple[str, str, Callable[[], Awaitable[float]]]] = [
                 ("", f"{TASKS} tasks, 1 write per submit", _load(node, nodes, TASKS, 1)),
                 ("≥ 50,000", f"16 tasks, {BATCH} writes per submit", _load(node, nodes, 16, BATCH)),
             ]
-            for aim, size, load in loads:
+            for target, size, load in loads:
                 best = max([await load() for _ in range(3)])
-                rows.append(Row("local durable writes under load", "mesh", size, best, "/s", aim))
+                rows.append(
+                    Row("local durable writes under load", "mesh", size, best, "/s", target)
+                )
     return rows
 
 
@@ -95,5 +97,5 @@ def _load(node: Node, nodes: list[bytes], tasks: int, batch: int) -> Callable[[]
 
 
 def answer() -> Answer:
-    """Latency alone, throughput under load."""
+    """Measure latency and throughput."""
     return Answer(tuple(trio.run(_rows)))
