@@ -52,7 +52,7 @@ def test_stolen_founder_key_is_superseded(
     plan = ben.ok("recover", code, "--dry-run")
     assert ([item["name"] for item in plan["out"]], plan["entries"]) == (["anna"], 0)
     assert ben.ok("recover", "--yes", stdin=f"{code}\n")["done"]
-    assert "leads" in ben.fails(5, "recover", code, "--yes")["message"]
+    assert "full control" in ben.fails(5, "recover", code, "--yes")["message"]
     # The thief with Anna's key is notified of the revocation and can no longer write.
     wait_for(lambda: anna.ok("status")["revoked"])
     assert "recovery code" in anna.fails(6, "create", "By the thief")["message"]
