@@ -13,11 +13,8 @@ from typing import Any, Final, NamedTuple
 
 from cli.output.render import one_line, peer_name
 from mesh.core.limits import SKEW_MS_MAX
+from mesh.core.status_texts import CLOSED_BY_PEER, COPY_RUNS_THERE, DIVERGED, LOG_ENDED, RECOVERING
 
-#: Prefixes of `status["blocked"]`: a home that waits for its peers, and logs that cannot continue.
-RECOVERING: Final = "this home is being repaired"
-DIVERGED: Final = "this home and its peers hold different entries"
-ENDED: Final = "this node's own log has ended"
 #: The remedy for a key that can no longer write.
 REKEY: Final = (
     "stop every other copy of this home, ask a member for `mesh invite`, then: "
@@ -55,7 +52,7 @@ def check_node(status: dict[str, Any]) -> Iterator[Finding]:
     remedy = "stop every other copy of this home, mesh down, then mesh doctor --repair and mesh up"
     if blocked.startswith(RECOVERING):
         remedy = f"start them (mesh up --peer); {_IF_PEERS_GONE}"
-    elif blocked.startswith((DIVERGED, ENDED)):
+    elif blocked.startswith((DIVERGED, LOG_ENDED)):
         remedy = REKEY
     yield Finding(
         "log", not blocked, blocked or "this node's log matches its peers' copies", remedy
@@ -185,10 +182,6 @@ def check_network(status: dict[str, Any]) -> Iterator[Finding]:
     yield from check_addresses(status)
 
 
-#: The prefix of the reason for a connection that the peer closed.
-_CLOSED_BY_PEER: Final = "closed by the peer: "
-#: Must match the text in `mesh.node.handshake`.
-_COPY: Final = "a copy of this home runs there"
 RUN_DOCTOR_THERE: Final = "run mesh doctor on that machine"
 _IF_AWAY: Final = (
     "If it is running, check the firewall or try another address with mesh up --peer; if it is "
@@ -214,8 +207,8 @@ def missing_peers(status: dict[str, Any]) -> list[dict[str, Any]]:
 def absence_reason(peer: dict[str, Any]) -> str:
     """Return the reason to append to a peer's name, quoted if the words are the peer's own."""
     reason = peer.get("last_error") or ""
-    if reason.startswith(_CLOSED_BY_PEER):
-        return f' says: "{reason.removeprefix(_CLOSED_BY_PEER)}"'
+    if reason.startswith(CLOSED_BY_PEER):
+        return f' says: "{reason.removeprefix(CLOSED_BY_PEER)}"'
     return f": {reason}" if reason else ""
 
 
@@ -230,8 +223,10 @@ def check_addresses(status: dict[str, Any]) -> Iterator[Finding]:
     # advertise their own. A stranger found by mDNS is not a problem.
     is_connected = any(peer["state"] == "connected" for peer in status["peers"])
     for dial in status.get("dials") or ():
-        if dial["last_error"] == _COPY:
-            yield Finding("copy", False, f"{dial['address']}: {_COPY}", "stop one of the two")
+        if dial["last_error"] == COPY_RUNS_THERE:
+            yield Finding(
+                "copy", False, f"{dial['address']}: {COPY_RUNS_THERE}", "stop one of the two"
+            )
             continue
         is_wanted = dial.get("asked", True) or not is_connected
         if dial["last_error"] and not dial.get("node_id") and is_wanted:

@@ -27,6 +27,7 @@ from mesh.channel import (
     static_public,
     verify_identity,
 )
+from mesh.core.status_texts import COPY_RUNS_THERE
 
 #: The timeout of a whole handshake, which normally takes 1.5 round trips.
 HANDSHAKE_S_MAX: Final = 5.0
@@ -131,7 +132,7 @@ def _authenticate(
     if peer == keys.node_key:
         if done.remote_static == keys.static_public:
             raise OwnNode("that address belongs to this machine")
-        raise HandshakeFailed("a copy of this home runs there")
+        raise HandshakeFailed(COPY_RUNS_THERE)
     if expected is not None and peer != expected:
         raise OtherNode(
             f"node {peer.hex()[:8]} answered at that address, but {expected.hex()[:8]} was expected"

@@ -31,6 +31,7 @@ from mesh.channel import (
 from mesh.core.errors import LocalError
 from mesh.core.inputs import Input, Measured, OutboxDrained, Received
 from mesh.core.limits import HEARTBEAT_MS, MESSAGE_BYTES_MAX, OUTBOX_BYTES_MAX, SILENCE_MS_MAX
+from mesh.core.status_texts import CLOSED_BY_PEER
 
 #: Close a link whose peer reads nothing for this long, even if it still sends pings. An estimate:
 #: longer than a slow disk's worst pause, and shorter than a person will wait.
@@ -229,7 +230,7 @@ class Link:
                 case Pong(token):
                     await self._on_pong(token)
                 case Closed(reason):
-                    self._end(f"closed by the peer: {reason}")
+                    self._end(f"{CLOSED_BY_PEER}{reason}")
                 case HandshakeDone():
                     raise AssertionError("a second handshake on one channel")
                 case _:

@@ -41,6 +41,7 @@ from mesh.core.errors import Denied, StorageError
 from mesh.core.inputs import Now
 from mesh.core.ports import LogReader
 from mesh.core.records import PutEntry, PutMeta, Record
+from mesh.core.status_texts import DIVERGED, RECOVERING
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.session_grants import SessionGrants
 from mesh.worknode.store import Birth
@@ -70,10 +71,7 @@ _RECOVERY_META_KEYS: Final = (META_RECOVER, META_KEPT, META_BLOCKED, META_RESTOR
 _NAMED_MAX: Final = 3
 
 #: Stored under `META_BLOCKED` and compared on load: this text is part of the storage format.
-PARTED: Final = (
-    "this home and its peers hold different entries at the same log position: the same home "
-    "ran twice"
-)
+PARTED: Final = f"{DIVERGED} at the same log position: the same home ran twice"
 #: Blocks the writer until `mesh doctor --repair` restarts the recovery.
 ORIGINAL_RUNNING: Final = (
     "the home that was backed up is still running: it has written since this one was restored from "
@@ -178,7 +176,7 @@ class Recovery:
             cause = f"{', '.join(names[:_NAMED_MAX])}{more} to report how much of its log they have"
         else:
             cause = "its own entries to come back from its peers"
-        return f"this home is being repaired: before it writes again it waits for {cause}"
+        return f"{RECOVERING}: before it writes again it waits for {cause}"
 
     def finish(
         self, signer: Signer, mesh_id: bytes, body_of: Callable[[Entry], bytes]

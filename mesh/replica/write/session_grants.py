@@ -24,6 +24,7 @@ from crdt.classes import define, field
 from crdt.hlc import COUNTER_BITS, milliseconds
 from mesh.core.errors import BackPressure, Denied
 from mesh.core.inputs import Now
+from mesh.core.status_texts import LOG_ENDED
 from mesh.replica.state.authorize import judge
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.genesis import META_JOIN_SEED
@@ -31,7 +32,7 @@ from mesh.replica.write.grants import may_issue, revoked_by, session_grant, sess
 from mesh.worknode.store import Births
 
 #: Errors for a log that has ended (docs/internals/formats/log.md, rule 3): peers accept no more.
-ENDED: Final = "this node's own log has ended: too many of its entries are invalid"
+ENDED: Final = f"{LOG_ENDED}: too many of its entries are invalid"
 FULL: Final = "this node has reached its limit of grants and pins"
 #: How a revoked node can rejoin.
 REVOKED_HINT: Final = (

@@ -67,7 +67,7 @@ async def test_events_are_filtered_and_renamed(tmp_path: Path) -> None:
         assert (event["node"], event["data"]) == (high, {"version": 7})
         with pytest.raises(Precondition, match="web does not accept the event 'x'"):
             await mesh.do("emit", type="x", about=high)
-        with pytest.raises(Precondition, match="with host, version"):
+        with pytest.raises(Precondition, match="with the fields host, version"):
             await mesh.do("emit", type="build.done", about=high, data='{"host": "a"}')
         await mesh.do("emit", type="x")
         assert [rule["version"] for rule in await mesh.do("membrane_show", node=high)] == [1]

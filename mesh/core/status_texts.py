@@ -1,0 +1,18 @@
+"""
+Texts in a node's status by which `mesh status` and `mesh doctor` recognize a problem.
+
+Do not reword them: homes store some of them, and the command also reads the status of older nodes.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+#: Prefixes of `blocked`: a repaired home that waits for its peers, and logs that cannot continue.
+RECOVERING: Final = "this home is being repaired"
+DIVERGED: Final = "this home and its peers hold different entries"
+LOG_ENDED: Final = "this node's own log has ended"
+#: The prefix of a `last_error` whose reason the peer has sent.
+CLOSED_BY_PEER: Final = "closed by the peer: "
+#: The `last_error` of an address at which another node has this node's key.
+COPY_RUNS_THERE: Final = "a copy of this home runs there"
