@@ -18,6 +18,7 @@ from pathlib import Path
 
 from capability.ids import NodeKey
 from capability.keys import SeedSigner
+from capability.ticket import Ticket
 from crdt.classes import frozen
 from crdt.codec import encode
 from mesh.core.errors import Conflict, Precondition, StorageError, UsageError
@@ -95,24 +96,7 @@ def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> RekeyResu
     refuse_expired(facts, wall_ms)
     refuse_unusable(home)
     salvaged = read_files(home.database_path)
-    mesh_id = salvaged.mesh_id()
-    if mesh_id is None:
-        raise Precondition(
-            f"{home.database_path} is too damaged to repair: the mesh's first log entry cannot be "
-            "read",
-            hint="run `mesh join` with that ticket in another --home",
-        )
-    if mesh_id != ticket.mesh:
-        raise Conflict(
-            f"{home.path} belongs to the mesh {mesh_id.hex()[:8]}, but the ticket is for the mesh "
-            f"{ticket.mesh.hex()[:8]}",
-            hint="ask a member of this node's mesh for a ticket: mesh invite",
-        )
-    if salvaged.meta.get(META_JOIN_SEED) == ticket.seed:
-        raise UsageError(
-            "this ticket was already used to admit this node's old key",
-            hint="ask a member for a new ticket: mesh invite",
-        )
+    mesh_id = _checked_mesh_id(home, salvaged, ticket)
     old = SeedSigner(home.seed())
     retired = RetiredKeyData.of(
         remains_of(salvaged, mesh_id, is_damaged=True),
@@ -147,6 +131,29 @@ def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> RekeyResu
         stranded=len(retired.stranded),
         unreadable=retired.unreadable,
     )
+
+
+def _checked_mesh_id(home: Home, salvaged: Salvage, ticket: Ticket) -> bytes:
+    """Return the id of the home's mesh, if *ticket* is an unused ticket for it."""
+    mesh_id = salvaged.mesh_id()
+    if mesh_id is None:
+        raise Precondition(
+            f"{home.database_path} is too damaged to repair: the mesh's first log entry cannot be "
+            "read",
+            hint="run `mesh join` with that ticket in another --home",
+        )
+    if mesh_id != ticket.mesh:
+        raise Conflict(
+            f"{home.path} belongs to the mesh {mesh_id.hex()[:8]}, but the ticket is for the mesh "
+            f"{ticket.mesh.hex()[:8]}",
+            hint="ask a member of this node's mesh for a ticket: mesh invite",
+        )
+    if salvaged.meta.get(META_JOIN_SEED) == ticket.seed:
+        raise UsageError(
+            "this ticket was already used to admit this node's old key",
+            hint="ask a member for a new ticket: mesh invite",
+        )
+    return mesh_id
 
 
 def _metas(records: Iterable[Record]) -> dict[str, bytes]:

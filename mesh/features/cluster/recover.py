@@ -7,6 +7,7 @@ from typing import Final
 from capability.entry import LANE_AUTHORITY
 from capability.errors import TicketError
 from capability.ids import NodeKey
+from capability.keys import SeedSigner
 from capability.recovery import recovery_key
 from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.inputs import TakeIn
@@ -37,22 +38,7 @@ class RecoverResult(Impact):
 async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
     node = context.node
     await node.settled()
-    genesis = node.replica.held.ledger.genesis
-    assert genesis is not None, "a running node has the genesis entry"
-    if not any(genesis.recovery):
-        raise Precondition(
-            "this mesh was founded without a recovery code",
-            hint=_STEWARD_HINT,
-        )
-    try:
-        signer = recovery_key(args["code"] or "")
-    except TicketError as error:
-        raise UsageError(str(error), hint="the code was shown once, by `mesh init`") from None
-    if signer.public in genesis.roots or not genesis.is_root(signer.public):
-        raise Denied(
-            "this is the recovery code of another mesh",
-            hint="`mesh status` shows which mesh this is",
-        )
+    signer = _recovery_signer(node.replica, args["code"] or "")
     replica, now = node.replica, node.now()
     if replica.writer.blocked:
         raise Precondition(replica.writer.blocked, hint="run mesh doctor")
@@ -93,6 +79,27 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
         await node.request(lambda number: TakeIn(number, entries))
         result["done"] = True
     return result
+
+
+def _recovery_signer(replica: Replica, code: str) -> SeedSigner:
+    """Return the key that *code* encodes, if it is the recovery code of this mesh."""
+    genesis = replica.held.ledger.genesis
+    assert genesis is not None, "a running node has the genesis entry"
+    if not any(genesis.recovery):
+        raise Precondition(
+            "this mesh was founded without a recovery code",
+            hint=_STEWARD_HINT,
+        )
+    try:
+        signer = recovery_key(code)
+    except TicketError as error:
+        raise UsageError(str(error), hint="the code was shown once, by `mesh init`") from None
+    if signer.public in genesis.roots or not genesis.is_root(signer.public):
+        raise Denied(
+            "this is the recovery code of another mesh",
+            hint="`mesh status` shows which mesh this is",
+        )
+    return signer
 
 
 def _is_connected_to_others(context: Context) -> bool:
