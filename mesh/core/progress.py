@@ -26,10 +26,15 @@ def reported_to(report: Report) -> Iterator[None]:
         _REPORTER.reset(token)
 
 
+def report_progress(message: str) -> None:
+    """Pass a progress message to the current reporter, if there is one."""
+    if (report := _REPORTER.get()) is not None:
+        report(message)
+
+
 def counted(what: str, entries: Iterable[T], total: int) -> Iterator[T]:
     """Yield *entries*, reporting progress towards *total* under the label *what*."""
-    report = _REPORTER.get()
     for done, entry in enumerate(entries, 1):
         yield entry
-        if report is not None and done % REPORT_EVERY == 0:
-            report(f"{what}: {done:,} of {total:,} entries")
+        if done % REPORT_EVERY == 0:
+            report_progress(f"{what}: {done:,} of {total:,} entries")

@@ -30,6 +30,7 @@ BENCHMARKS = (
     "transfer",
     "consensus",
     "months",
+    "finished_tasks",
     "load",
     "revocation",
     "workers",

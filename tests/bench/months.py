@@ -40,38 +40,38 @@ FIGURES = {
     "loan.confirmed": ("… has found the state true", "s", ""),
     "loan.checked": ("… and each signature", "s", ""),
 }
-#: Of a second: less is a node that has nothing to do.
-_RESTS_S = 0.1
+#: A node that uses less CPU than this per second is idle.
+_IDLE_S = 0.1
 _CHECK_S_MAX = 3_600
 #: Nearly all that a node leaves unsaved; the joins add some.
 _TAIL = TAIL_ENTRIES_MAX - 100
-_APART = ("--listen", "127.0.0.1:0", "--no-mdns")
+_ISOLATED = ("--listen", "127.0.0.1:0", "--no-mdns")
 
 
 def mesh(home: Path, *words: str) -> Any:
-    """The data that a command answers."""
+    """Run a command and return its JSON data."""
     command = [sys.executable, "-m", "cli", "--home", str(home), "--json", *words]
     done = subprocess.run(command, check=True, capture_output=True, text=True)
     return json.loads(done.stdout)["data"]
 
 
-def _took_s(home: Path, *words: str) -> float:
+def _elapsed_s(home: Path, *words: str) -> float:
     began_s = time.perf_counter()
     assert mesh(home, *words), words
     return time.perf_counter() - began_s
 
 
-def _node_s(home: Path) -> float:
-    """Processor time of the node which runs on *home*, as Linux tells it."""
+def cpu_s(home: Path) -> float:
+    """Return the CPU time of the node that runs on *home*."""
     pid = (home / "node.lock").read_text().strip()
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def _rest(home: Path) -> None:
-    """Wait until a node that has started has read its tasks, which is no part of what comes."""
+def wait_until_idle(home: Path) -> None:
+    """Wait until a node that has started has finished its background work."""
     before_s = -1.0
-    while (now_s := _node_s(home)) - before_s > _RESTS_S:
+    while (now_s := cpu_s(home)) - before_s > _IDLE_S:
         before_s = now_s
         time.sleep(1)
 
@@ -80,11 +80,11 @@ def starts(home: Path) -> dict[str, float]:
     """After an orderly stop, and after a kill."""
     found: dict[str, list[float]] = {"start": [], "ready": [], "killed": []}
     for _ in range(RUNS):
-        found["start"].append(_took_s(home, "up", *_APART))
-        found["ready"].append(_took_s(home, "ready", "--limit", "1"))
+        found["start"].append(_elapsed_s(home, "up", *_ISOLATED))
+        found["ready"].append(_elapsed_s(home, "ready", "--limit", "1"))
         mesh(home, "down")
         add_tail(home, _TAIL)
-        found["killed"].append(_took_s(home, "up", *_APART))
+        found["killed"].append(_elapsed_s(home, "up", *_ISOLATED))
         mesh(home, "down")
     return {name: median(taken) for name, taken in found.items()}
 
@@ -92,15 +92,15 @@ def starts(home: Path) -> dict[str, float]:
 def joins(home: Path, other: Path) -> dict[str, float]:
     """Have new members in *other* join, one after the other; the last one checks its loan."""
     add_tail(home, _TAIL)
-    mesh(home, "up", *_APART)
+    mesh(home, "up", *_ISOLATED)
     taken: list[float] = []
     try:
         while True:
-            _rest(home)
+            wait_until_idle(home)
             (ticket,) = mesh(home, "invite")["tickets"]
             began_s = time.perf_counter()
             try:
-                mesh(other, "join", ticket, "--name", "other", "--timeout", "600", *_APART)
+                mesh(other, "join", ticket, "--name", "other", "--timeout", "600", *_ISOLATED)
                 task = mesh(other, "ready", "--claim", "--session", "newcomer")
                 taken.append(time.perf_counter() - began_s)
                 mesh(other, "done", task["id"], "--session", "newcomer")

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import chain, islice
+from math import inf
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,7 +24,8 @@ from capability.ids import WORKNODE_BYTES, WorknodeId
 from crdt.errors import CodecError
 from crdt.hlc import milliseconds
 from mesh.core.effects import Log
-from mesh.core.errors import DamagedRecord, MeshError, NotHereYet
+from mesh.core.errors import DamagedRecord, MeshError, NotHereYet, Unavailable
+from mesh.core.progress import REPORT_EVERY, report_progress
 from mesh.features.index.checkpoint import Checkpoint, basis_of, kinds_of
 from mesh.features.index.items import ANY_NAME, Actor, Item, ItemReader, State, name_hash, tag
 from mesh.features.index.tables import Facts, Previous, Tables, schema
@@ -36,13 +38,13 @@ from mesh.worknode.store import PROGRESS, Store
 PERIOD_S: Final = 5.0
 #: Queued Worknodes that any query waits for: about a second of work.
 SHORT_QUEUE: Final = 2_000
+#: How long a query to a running node waits for a rebuild; less than its client waits for it.
+REBUILD_WAIT_S_MAX: Final = 20.0
 #: Worknodes that are indexed between two checks of the clock, and between two commits.
 _STEP: Final = 8
 _COMMIT_EVERY: Final = 512
 #: Ids that are queued between two checks of the clock.
 _QUEUED_AT_ONCE: Final = 1_024
-#: Worknodes between two log lines about the progress of a long run.
-_LOG_EVERY: Final = 20_000
 #: How often a query starts again because of writes that arrived while it waited.
 _ROUNDS_MAX: Final = 3
 _DAMAGE: Final = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR})
@@ -71,6 +73,8 @@ class Index:
         self.observers: list[Callable[[WorknodeId, Item, Previous | None], None]] = []
         #: How often the index was opened. Sums over its rows are valid for one generation.
         self.generation = 0
+        #: Whether a background service completes a rebuild that no query waits for.
+        self.is_maintained = False
         node.services.on_close(self.close)
         node.replica.store.finder = self
 
@@ -104,6 +108,10 @@ class Index:
     def duplicates(self) -> int:
         """Count the tasks that were worked on more than once."""
         return int(self.rows("SELECT count(*) FROM item WHERE is_duplicated")[0][0])
+
+    def queue_length(self) -> int:
+        """Count the Worknodes that wait to be indexed."""
+        return int(self.rows("SELECT count(*) FROM due")[0][0])
 
     def _queue_is_short(self) -> bool:
         return not self.rows("SELECT 1 FROM due LIMIT 1 OFFSET ?", SHORT_QUEUE)
@@ -261,9 +269,10 @@ class Index:
             if self._written % _COMMIT_EVERY == 0:
                 self._commit()
                 tables.begin()
-            if self._written % _LOG_EVERY == 0 and not self._queue_is_short():
-                left = self.rows("SELECT count(*) FROM due")[0][0]
+            if self._written % REPORT_EVERY == 0 and not self._queue_is_short():
+                left = self.queue_length()
                 self.node.log(Log("info", "index.building", (("left", left),)))
+                report_progress(f"building the search index: {left:,} items left")
 
     def _follow_up(self, node: WorknodeId, item: Item, previous: Previous | None) -> None:
         """Queue the completed tasks that a new gate or a move may have put under a gate."""
@@ -421,9 +430,18 @@ async def current_index(node: Node, *, history: bool = True) -> Index:
     Return the up-to-date index of *node*. Cost: O(changes since it was last used).
 
     Without *history*, a long rebuild may still lack finished tasks.
+
+    Raises:
+        Unavailable: A rebuild takes too long to wait for. It continues in the background.
     """
-    await _refresh(node, history=history)
-    return index_of(node)
+    index = index_of(node)
+    with trio.move_on_after(REBUILD_WAIT_S_MAX if history and index.is_maintained else inf):
+        await _refresh(node, history=history)
+        return index
+    raise Unavailable(
+        f"the node is rebuilding its search index, with {index.queue_length():,} items left",
+        hint="try again in a minute; working on tasks is not affected",
+    )
 
 
 async def ready_index(node: Node) -> Index | None:
@@ -447,6 +465,7 @@ async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
     With *only_if_used*, nothing is done until a query has created the index.
     """
     index = index_of(node)
+    index.is_maintained = not only_if_used
     while True:
         await trio.sleep(PERIOD_S)
         try:

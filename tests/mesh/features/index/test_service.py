@@ -12,6 +12,7 @@ import pytest
 import trio
 
 from capability.ids import WorknodeId
+from mesh.core.errors import Unavailable
 from mesh.features.index import service, tables, text
 from mesh.features.index.items import Item, ItemReader
 from mesh.storage.index_file import NAME
@@ -39,6 +40,24 @@ async def titles(member: Member, query: str) -> set[str]:
 
 def contents(home: Path) -> bytes:
     return b"".join(path.read_bytes() for path in home.glob(f"{NAME}*"))
+
+
+async def test_query_gives_up_on_a_long_rebuild_and_says_what_is_left(tmp_path, monkeypatch):
+    monkeypatch.setattr(service, "REBUILD_WAIT_S_MAX", 0.05)
+    async with mesh_of(tmp_path) as mesh:
+        await mesh.anna.new("first")
+        index = await service.current_index(mesh.anna.node)
+        await mesh.anna.new("second")
+        index.is_maintained = True
+        async with index.frozen, trio.open_nursery() as nursery:
+
+            async def search():
+                with pytest.raises(Unavailable, match=r"index, with [0-9]+ items left"):
+                    await titles(mesh.anna, "second")
+
+            nursery.start_soon(search)
+        index.is_maintained = False
+        assert await titles(mesh.anna, "second") == {"second"}
 
 
 async def test_start_indexes_only_what_has_changed(tmp_path: Path, reads: list[WorknodeId]) -> None:
