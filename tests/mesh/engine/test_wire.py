@@ -26,7 +26,7 @@ from mesh.consensus.messages import (
 )
 from mesh.core.errors import ProtocolViolation
 from mesh.core.limits import ADDRESSES_MAX, BEAT_MS_MAX, BEAT_MS_MIN, PEERS_MAX
-from mesh.engine.wire import TAGS, Message, Unknown, decode_message, encode_message
+from mesh.engine.wire import TAGS, Message, Unknown, decode_message, encode_message, is_broadcast
 from mesh.gossip import limits
 from mesh.gossip import messages as m
 from mesh.replica.bootstrap.sender import Borrow, BorrowPart, Lent
@@ -225,6 +225,13 @@ def test_bytes_are_frozen(name: str) -> None:
 def test_message_round_trips(name: str) -> None:
     message = CASES[name][0]
     assert decode_message(encode_message(message), size_max=SIZE_MAX) == message
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_only_routine_gossip_is_recognized_as_broadcast(name: str) -> None:
+    message = CASES[name][0]
+    expected = isinstance(message, m.Push | m.Have | Beat | Report)
+    assert is_broadcast(encode_message(message)) == expected
 
 
 def test_every_message_class_has_one_tag_and_one_case() -> None:

@@ -69,6 +69,20 @@ def test_peers_show_reports_that_are_not_in_the_log_yet() -> None:
     }
 
 
+def test_each_report_waits_its_own_time_before_it_is_logged() -> None:
+    scene = working(2, tasks=2)
+    host, (early, late) = scene.world.hosts[0], scene.tasks
+    # A note takes the task's report into the log, so its next report starts a new wait.
+    report(scene, late, 50, Append(late, NS_COMMENT, "notes", "half"))
+    scene.run(SOFT_FLUSH_MS / 2000)
+    report(scene, late, 60)
+    scene.run(SOFT_FLUSH_MS / 2000)
+    assert early in logged(scene)
+    assert list(host.running.replica.pending.nodes()) == [late]
+    scene.run(SOFT_FLUSH_MS / 2000 + 1)
+    assert not host.running.replica.pending
+
+
 def test_a_result_or_a_note_takes_only_its_own_progress_into_the_log() -> None:
     scene = working(2, tasks=20)
     host, (done, noted, *_) = scene.world.hosts[0], scene.tasks
