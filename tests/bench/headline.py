@@ -3,7 +3,7 @@ The table of docs/internals/benchmarks.md: each figure beside its baseline, from
 
     python -m tests.bench.headline [--quick] [SECTION …]
 
-It takes about four minutes. `--quick` uses tiny inputs, and only shows that everything still runs.
+It takes about three minutes. `--quick` uses tiny inputs, and only shows that everything still runs.
 Baselines that are not installed (`redis-server`, and pycrdt and loro of the `bench` extra) are
 left out.
 """

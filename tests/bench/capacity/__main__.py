@@ -51,8 +51,8 @@ class System:
 
 
 SYSTEMS: Final = {
-    "current": System("This version", (0, 9, 49, 74, 99, 124, 149, 199), 210),
-    "release": System(f"Release {RELEASE}", (0, 1, 2, 3, 5, 9), 90),
+    "current": System("This version", (0, 24, 49, 74, 99, 124, 149, 199), 210),
+    "release": System(f"Release {RELEASE}", (0, 1, 2, 4, 6, 9), 110),
     "sqlite": System("One SQLite file", (0, 4, 9, 14, 19, 29, 49, 99), 40),
     "acknowledged": System("This version, every report acknowledged", (0, 24, 49, 99), 55),
     "sdk": System("This version, Python SDK", (0, 49, 99), 70),

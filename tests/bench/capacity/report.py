@@ -38,12 +38,20 @@ def _capacity(runs: Sequence[Result]) -> tuple[str, str]:
     return served[-1] if served else "none", failed[0] if failed else "not reached"
 
 
+def _at_capacity(runs: Sequence[Result]) -> tuple[str, ...]:
+    """Return the figures of the largest run that kept up, or else of the first."""
+    run = next((run for run in reversed(runs) if run.keeps_up), runs[0])
+    return (
+        _figure(run.claim_s, 1e3, " ms"),
+        _figure(run.cpu, 100, "%"),
+        _figure(run.memory_bytes, 2**-20, " MiB"),
+        _figure(run.log_bytes_per_report, unit=" B"),
+    )
+
+
 def tables(results: Results) -> str:
     """Return a summary, and a table of all runs."""
-    summary = [
-        (name, *_capacity(runs), _figure(runs[0].log_bytes_per_report, unit=" B"))
-        for name, runs in results.items()
-    ]
+    summary = [(name, *_capacity(runs), *_at_capacity(runs)) for name, runs in results.items()]
     details = [
         (
             name,
@@ -68,7 +76,7 @@ def tables(results: Results) -> str:
         *("Claim, median", "Claim, p99", "CPU", "Generator CPU", "Memory"),
         *("Memory growth per task", "Disk growth per task"),
     )
-    top = ("", "Agents served", "Overloaded at", "Log per progress report")
+    top = ("", "Agents served", "Overloaded at", "Claim", "CPU", "Memory", "Log per report")
     return f"{_markdown(top, summary)}\n\n{_markdown(header, details)}"
 
 

@@ -120,6 +120,7 @@ def measure(mesh: Mesh, machines: int, *, report_s: float, uses_sdk: bool) -> Re
         memory_bytes=after.memory_bytes,
         memory_bytes_per_task=memory / tasks,
         disk_bytes_per_task=disk / tasks,
+        relayed=len(peers.lags),
         entries_per_s=peers.entries / mesh.seconds,
     )
 

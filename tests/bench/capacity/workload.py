@@ -67,6 +67,7 @@ class Result:
         lag_s: From when an entry or progress report was due to be sent until the node had
             processed and relayed it; 99th percentile.
         delay_s: From when a local agent's report was due until it was answered; 99th percentile.
+        relayed: The number of entries and other messages that the node accepted and relayed.
         cpu: The share of one core that the node used.
         generator_cpu: The same for the process that plays the agents and the peers.
     """
@@ -81,6 +82,7 @@ class Result:
     generator_cpu: float | None = None
     memory_bytes: int | None = None
     memory_bytes_per_task: float | None = None
+    relayed: int | None = None
     entries_per_s: float | None = None
     log_bytes_per_report: float | None = None
 
