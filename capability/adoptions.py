@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from capability.authority import Authority
 from capability.forks import binds, levels
 from capability.ids import NodeKey
-from capability.links import Act, Links
+from capability.links import AuthorityEntry, Links
 from crdt.classes import define, field, frozen
 
 __all__ = ["AdoptedRange", "Adoptions"]
@@ -26,7 +26,7 @@ __all__ = ["AdoptedRange", "Adoptions"]
 class AdoptedRange:
     """A range of an author's log entries that another member has adopted to make them valid."""
 
-    by: Act
+    by: AuthorityEntry
     first: int
     last: int
     tip: bytes
@@ -53,14 +53,14 @@ class Adoptions:
     def __bool__(self) -> bool:
         return bool(self._rows)
 
-    def add(self, act: Act) -> None:
+    def add(self, act: AuthorityEntry) -> None:
         """Add an adoption entry to the index, whether or not it is valid."""
         for row in act.adopt.ranges if act.adopt is not None else ():
             adopted = AdoptedRange(act, row.first_seq, row.last_seq, row.tip)
             self._rows.setdefault(row.author, []).append(adopted)
             self._tips.add(row.tip)
 
-    def on_change(self, act: Act) -> None:
+    def on_change(self, act: AuthorityEntry) -> None:
         """Invalidate cached ranges after an adoption, or a grant that enables one, has changed."""
         if act.adopt is not None:
             for row in act.adopt.ranges:

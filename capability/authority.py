@@ -96,7 +96,7 @@ class Authority:
                 return caveat_reason(key)
         return None
 
-    def bars_acts(self) -> Reason | None:
+    def bars_authority_entries(self) -> Reason | None:
         """Return the condition, if any, that forbids issuing or revoking under this grant."""
         if self.denied is None and any(key == CAVEAT_SESSION for key, _ in self.caveats):
             return Reason.CAVEAT_SESSION
@@ -178,7 +178,7 @@ def widens(parent: Authority, child: Grant, header: Header) -> Reason | None:
     if not parent.perms & DELEGATE:
         return Reason.NO_DELEGATE
     return (
-        parent.bars_acts()
+        parent.bars_authority_entries()
         or _too_deep(parent, child)
         or _wider(parent, child)
         or _breaks_issuing(parent, child, header)

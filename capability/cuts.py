@@ -22,7 +22,7 @@ from capability.bodies import JOIN, MEMBER
 from capability.entry import LANE_DATA
 from capability.forks import is_above
 from capability.ids import NodeKey
-from capability.links import Act, Links
+from capability.links import AuthorityEntry, Links
 from crdt.classes import define, field
 
 __all__ = ["Cuts", "may_cut"]
@@ -41,22 +41,22 @@ class Cuts:
     links: Links
     #: Grants whose binding cuts changed since the last call of `take_changed`.
     changed: set[bytes] = field(factory=set)
-    _by_target: dict[bytes, list[Act]] = field(factory=dict)
-    _binding: dict[bytes, dict[bytes, Act]] = field(factory=dict)
+    _by_target: dict[bytes, list[AuthorityEntry]] = field(factory=dict)
+    _binding: dict[bytes, dict[bytes, AuthorityEntry]] = field(factory=dict)
     #: By leaf: the binding cuts on any link of its chain.
-    _by_leaf: dict[bytes, tuple[Act, ...]] = field(factory=dict)
+    _by_leaf: dict[bytes, tuple[AuthorityEntry, ...]] = field(factory=dict)
     #: By leaf: the last seq of the audience's data lane that all these cuts allow.
     _last: dict[bytes, int] = field(factory=dict)
 
     def __bool__(self) -> bool:
         return bool(self._by_target)
 
-    def add(self, act: Act) -> None:
+    def add(self, act: AuthorityEntry) -> None:
         """Add a revocation to the index, whether or not it is valid."""
         if act.cut is not None:
             self._by_target.setdefault(act.cut.target, []).append(act)
 
-    def on_change(self, act: Act) -> bool:
+    def on_change(self, act: AuthorityEntry) -> bool:
         """Handle a changed revocation or grant; return whether those in force have changed."""
         if act.cut is not None:
             return self._update_binding(act.cut.target, act)
@@ -64,7 +64,7 @@ class Cuts:
         changed = [self._update_binding(act.id, cut) for cut in cuts]
         return any(changed)
 
-    def _update_binding(self, target: bytes, cut: Act) -> bool:
+    def _update_binding(self, target: bytes, cut: AuthorityEntry) -> bool:
         grant = self.links.acts.get(target)
         conferred = grant.passes if grant is not None else None
         by = cut.under if cut.counts else None
@@ -86,7 +86,7 @@ class Cuts:
         changed, self.changed = self.changed, set()
         return changed
 
-    def of(self, authority: Authority) -> tuple[Act, ...]:
+    def of(self, authority: Authority) -> tuple[AuthorityEntry, ...]:
         """Return the revocations in force on a grant or its ancestors. Cost: O(chain), cached."""
         if not self._binding:
             return ()
@@ -116,6 +116,6 @@ class Cuts:
             last = self._last[authority.leaf] = min(tip[0] if tip else 0 for tip in tips)
         return seq > last
 
-    def binds(self, act: Act) -> bool:
+    def binds(self, act: AuthorityEntry) -> bool:
         """Whether this entry is a revocation that is currently in force."""
         return act.cut is not None and act.id in self._binding.get(act.cut.target, {})

@@ -76,7 +76,7 @@ def statement(register: bytes, index: int, value: bytes) -> bytes:
 
 
 @lru_cache(maxsize=_CHECKED_MAX)
-def checked(voters: bytes, node: WorknodeId, data: bytes) -> Decision | None:
+def verify_decision(voters: bytes, node: WorknodeId, data: bytes) -> Decision | None:
     """
     Decode *data* if a majority of *voters* signed it for *node*; else return None.
 

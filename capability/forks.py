@@ -30,7 +30,7 @@ from capability.bodies import Pin
 from capability.entry import LANE_AUTHORITY, LANE_DATA
 from capability.ids import NodeKey
 from capability.lane import Lane, LaneKey, Path
-from capability.links import Act, Links, note_above
+from capability.links import AuthorityEntry, Links, note_above
 from capability.permissions import REVOKE
 from crdt.classes import define, field, frozen
 
@@ -53,7 +53,7 @@ __all__ = [
 class Statement:
     """One pin's confirmation that an author's log (lane) has the entry *tip* at *seq*."""
 
-    pin: Act
+    pin: AuthorityEntry
     seq: int
     tip: bytes
 
@@ -66,16 +66,16 @@ class Pins:
     def __init__(self) -> None:
         # Also indexed by the pin's author, because anyone can sign a pin for any lane.
         self._rows: dict[LaneKey, dict[bytes, list[Statement]]] = {}
-        self._tips: dict[bytes, list[Act]] = {}
+        self._tips: dict[bytes, list[AuthorityEntry]] = {}
 
-    def add(self, act: Act) -> None:
+    def add(self, act: AuthorityEntry) -> None:
         """Index the log heads that a pin confirms. Cost: O(heads)."""
         for key, seq, tip in lanes_named(act.pin):
             statements = self._rows.setdefault(key, {}).setdefault(act.header.author, [])
             statements.append(Statement(act, seq, tip))
             self._tips.setdefault(tip, []).append(act)
 
-    def naming(self, entry_id: bytes) -> Sequence[Act]:
+    def naming(self, entry_id: bytes) -> Sequence[AuthorityEntry]:
         """Return the pins, valid or not, that confirm this entry as the head of its log."""
         return self._tips.get(entry_id, ())
 
@@ -102,7 +102,7 @@ def lanes_named(pin: Pin | None) -> list[tuple[LaneKey, int, bytes]]:
     return tips
 
 
-def is_effective(pin: Act, target: Authority) -> bool:
+def is_effective(pin: AuthorityEntry, target: Authority) -> bool:
     """Whether a pin's author may resolve forks for entries written under the grant *target*."""
     return pin.under is not None and is_above(pin.under, target)
 
@@ -116,7 +116,7 @@ def is_above(by: Authority, target: Authority) -> bool:
     return bool(by.perms & REVOKE) and covers(by, target)
 
 
-def binds(pin: Act, links: Links, author: NodeKey) -> bool:
+def binds(pin: AuthorityEntry, links: Links, author: NodeKey) -> bool:
     """Whether a pin's author outranks some grant to *author*, and so can resolve its forks."""
     if pin.under is None:
         return False
@@ -126,7 +126,7 @@ def binds(pin: Act, links: Links, author: NodeKey) -> bool:
     return _has_revoke(pin) and any(is_effective(pin, grant) for _, grant in links.held_by(author))
 
 
-def any_binds(pins: Iterable[Act], links: Links, author: NodeKey) -> bool:
+def any_binds(pins: Iterable[AuthorityEntry], links: Links, author: NodeKey) -> bool:
     """
     Whether any of *pins* can select a branch of *author*'s forked log.
 
@@ -177,11 +177,11 @@ class BranchChoice:
         return last
 
 
-def _has_revoke(pin: Act) -> bool:
+def _has_revoke(pin: AuthorityEntry) -> bool:
     return pin.under is not None and bool(pin.under.perms & REVOKE)
 
 
-def levels(grants: Sequence[Authority]) -> Callable[[Act], int | None]:
+def levels(grants: Sequence[Authority]) -> Callable[[AuthorityEntry], int | None]:
     """
     Return a function that gives the lowest rank among *grants* that a pin affects, or None.
 
@@ -201,7 +201,7 @@ def levels(grants: Sequence[Authority]) -> Callable[[Act], int | None]:
             within[at] = min(ranks, default=None)
         return within[at]
 
-    def level(pin: Act) -> int | None:
+    def level(pin: AuthorityEntry) -> int | None:
         if pin.under is None:
             return None
         candidates = above.get(pin.under.leaf), covered(pin.under) if _has_revoke(pin) else None
@@ -252,7 +252,7 @@ def choose(
     return choice
 
 
-def is_covered(act: Act, lane: Lane, statements: Iterable[Statement]) -> bool:
+def is_covered(act: AuthorityEntry, lane: Lane, statements: Iterable[Statement]) -> bool:
     """Whether an authorized pin confirms this entry, or a later one on the same branch."""
     for statement in statements:
         if statement.seq < act.header.seq or not statement.pin.counts or act.under is None:

@@ -29,7 +29,7 @@ __all__ = [
     "LaneKey",
     "LanePrefix",
     "Path",
-    "Place",
+    "Placement",
 ]
 
 #: Stored entries per lane that are at or after its fork and on no pinned branch; an estimate for a
@@ -45,7 +45,7 @@ LaneKey: TypeAlias = tuple[NodeKey, int]
 _BEFORE_ALL: Final = -1
 
 
-class Place(Enum):
+class Placement(Enum):
     """How a new entry relates to the stored part of its author's log (lane)."""
 
     #: It continues the main chain.
@@ -217,7 +217,7 @@ class Lane:
         branch = self.branches.get(entry_id)
         return branch is not None and branch[0] == seq
 
-    def held_from(self, seq: int) -> Iterator[tuple[int, bytes]]:
+    def stored_from(self, seq: int) -> Iterator[tuple[int, bytes]]:
         """Yield every stored (seq, id) from *seq* on, ascending. Cost: O(entries yielded)."""
         off_main: dict[int, list[bytes]] = {}
         for entry_id, (branch_seq, *_) in self.branches.items():
@@ -228,16 +228,16 @@ class Lane:
                 ids = [*ids, self.at(position)]
             yield from ((position, entry_id) for entry_id in sorted(ids))
 
-    def place(self, header: Header, entry_id: bytes) -> Place:
+    def place(self, header: Header, entry_id: bytes) -> Placement:
         """Return whether an entry would extend, fork or not fit this log. Cost: O(1)."""
         if header.prev == self._tip and header.seq == self._length + 1:
-            return Place.NEXT if header.hlc > self._tip_hlc else Place.STALE
+            return Placement.NEXT if header.hlc > self._tip_hlc else Placement.STALE
         if self.holds(header.seq, entry_id):
-            return Place.HELD
+            return Placement.HELD
         before = self._stamp(header.seq - 1, header.prev)
         if before is None:
-            return Place.GAP if header.seq - 1 > self.height else Place.MISMATCH
-        return Place.STALE if header.hlc <= before else Place.BRANCH
+            return Placement.GAP if header.seq - 1 > self.height else Placement.MISMATCH
+        return Placement.STALE if header.hlc <= before else Placement.BRANCH
 
     def count_off_path(self, path: Path | None) -> int:
         """Count a forked log's entries that are not on the selected branch *path*. Cost: O(1)."""

@@ -43,11 +43,11 @@ from capability.errors import FormError
 from capability.forks import any_binds, lanes_named
 from capability.ids import ZERO_ID, NodeKey
 from capability.join_keys import JoinKeys
-from capability.judging import Judging
-from capability.lane import BRANCH_ENTRIES_MAX, Lane, LaneKey, Path, Place
+from capability.lane import BRANCH_ENTRIES_MAX, Lane, LaneKey, Path, Placement
 from capability.limits import AUTHORITY_SEQ_MAX, VOID_SUFFIX_MAX
-from capability.links import AUTHORITY_KINDS, Act, Links
+from capability.links import AUTHORITY_KINDS, AuthorityEntry, Links
 from capability.revalidation import Revalidation, find_ends
+from capability.validation import Validator
 from capability.verdict import Reason, Verdict
 
 __all__ = ["Change", "Ledger"]
@@ -64,7 +64,7 @@ class Ledger:
         self._branch_entries_max = branch_entries_max
         #: The maximum length of an authority lane, which the genesis can set.
         self.authority_seq_max = AUTHORITY_SEQ_MAX
-        self._validator = validator = Judging(mesh_id, Links(mesh_id))
+        self._validator = validator = Validator(mesh_id, Links(mesh_id))
         #: All stored grants, pins and cuts. Read-only outside the ledger.
         self.links, self._pins, self._lanes = validator.links, validator.pins, validator.lanes
         # For each forked lane, the inputs to its resolution at the last validation.
@@ -72,27 +72,27 @@ class Ledger:
 
     # Stored entries.
 
-    def place(self, header: Header, entry_id: bytes) -> Place:
+    def place(self, header: Header, entry_id: bytes) -> Placement:
         """Return how a verified entry fits its author's log, without storing it. Cost: O(1)."""
         if header.kind == KIND_GENESIS:
             if entry_id != self.mesh_id or header.prev != ZERO_ID or header.seq != 1:
-                return Place.FOREIGN
-            return Place.NEXT if self.genesis is None else Place.HELD
+                return Placement.FOREIGN
+            return Placement.NEXT if self.genesis is None else Placement.HELD
         place = self.continues(header, entry_id)
-        if place is not Place.HELD and not self.introduced(header.author):
-            return Place.UNINTRODUCED
-        if place is Place.NEXT or place is Place.BRANCH:
-            return Place.FULL if self._is_beyond(header, place) else place
-        if place is Place.GAP and self.end(header.author, header.lane) is not None:
-            return Place.FULL
+        if place is not Placement.HELD and not self.introduced(header.author):
+            return Placement.UNINTRODUCED
+        if place is Placement.NEXT or place is Placement.BRANCH:
+            return Placement.FULL if self._is_beyond(header, place) else place
+        if place is Placement.GAP and self.end(header.author, header.lane) is not None:
+            return Placement.FULL
         return place
 
-    def continues(self, header: Header, entry_id: bytes) -> Place:
+    def continues(self, header: Header, entry_id: bytes) -> Placement:
         """Return how an entry fits its author's log, ignoring permissions and size limits."""
         lane = self._lanes.get((header.author, header.lane))
         return (self._new_lane() if lane is None else lane).place(header, entry_id)
 
-    def _is_beyond(self, header: Header, place: Place) -> bool:
+    def _is_beyond(self, header: Header, place: Placement) -> bool:
         """Whether an author's log ended before this entry, or has too many forked entries."""
         if header.lane == LANE_AUTHORITY and header.seq > self.authority_seq_max:
             return True
@@ -103,7 +103,7 @@ class Ledger:
         if self._validator.fork(key, lane) is not None:
             path = self._validator.choice(key, lane).path
             return lane.count_off_path(path) >= self._branch_entries_max
-        if place is Place.BRANCH:
+        if place is Placement.BRANCH:
             return len(lane.branches) >= self._branch_entries_max
         end = self._validator.end(key, lane)
         return end is not None and header.seq > end
@@ -218,7 +218,7 @@ class Ledger:
         """
         return self._validator.member_until(author)
 
-    def grants_held(self, author: NodeKey) -> Sequence[Act]:
+    def grants_held(self, author: NodeKey) -> Sequence[AuthorityEntry]:
         """Return all grants to *author* in arrival order. Do not modify the result."""
         return self.links.granted_to(author)
 
@@ -236,11 +236,11 @@ class Ledger:
         return self._validator.rotation.retires(author)
 
     @property
-    def rotation(self) -> Act | None:
+    def rotation(self) -> AuthorityEntry | None:
         """The entry by which the recovery key replaced the founder's keys, if any."""
         return self._validator.rotation.act
 
-    def cuts_of(self, leaf: bytes) -> tuple[Act, ...]:
+    def cuts_of(self, leaf: bytes) -> tuple[AuthorityEntry, ...]:
         """Return the revocations in force on this grant or its ancestors. Cost: O(1)."""
         act = self.links.acts.get(leaf)
         return () if act is None or act.passes is None else self._validator.cuts.of(act.passes)
@@ -288,7 +288,7 @@ class Ledger:
         return Lane(self.mesh_id)
 
     def _add_genesis(self, entry: Entry) -> Change:
-        assert self.place(entry.header, entry.id) is Place.NEXT
+        assert self.place(entry.header, entry.id) is Placement.NEXT
         genesis = self.links.begin(entry, self.mesh_id)
         self.authority_seq_max = genesis.limit(LIMIT_AUTHORITY_SEQ, AUTHORITY_SEQ_MAX)
         self._validator.ends.dead_max = genesis.limit(LIMIT_VOID_SUFFIX, VOID_SUFFIX_MAX)
@@ -299,14 +299,14 @@ class Ledger:
     def _add(self, entry: Entry) -> Change:
         header = entry.header
         place = self.continues(header, entry.id)
-        assert place in (Place.NEXT, Place.BRANCH), f"{entry.id.hex()[:8]} is {place.name}"
+        assert place in (Placement.NEXT, Placement.BRANCH), f"{entry.id.hex()[:8]} is {place.name}"
         key = (header.author, header.lane)
         lane = self._lanes.get(key)
         if lane is None:
             lane = self._lanes[key] = self._new_lane()
         before = lane.fork_seq, lane.proof
         lane.add(header, entry.id)
-        resolved: list[Act] = []
+        resolved: list[AuthorityEntry] = []
         if header.kind in AUTHORITY_KINDS:
             act, resolved = self.links.add(entry)
             self._pins.add(act)
@@ -323,7 +323,7 @@ class Ledger:
         key: LaneKey,
         before: tuple[int | None, tuple[bytes, ...]],
         *,
-        resolved: list[Act],
+        resolved: list[AuthorityEntry],
         named: bool,
     ) -> Change:
         """Update all cached validation results after the log *key* grew. Nothing else does."""
@@ -334,7 +334,7 @@ class Ledger:
             self._forked[key] = ()
             self._validator.forget((key,))
         for act in resolved:
-            self._validator.judge_act(act)
+            self._validator.validate_act(act)
         touched = {key} if is_new_fork or named else set()
         if self._forked:
             touched.update(*(self._forks_touched(act) for act in resolved))
@@ -370,7 +370,7 @@ class Ledger:
             between=tuple(ended.values()),
         )
 
-    def _forks_touched(self, act: Act) -> list[LaneKey]:
+    def _forks_touched(self, act: AuthorityEntry) -> list[LaneKey]:
         """Return the forked logs whose selected branch a revalidated entry may change."""
         if not act.counts:
             return []

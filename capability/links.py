@@ -46,7 +46,7 @@ from capability.reserved import Adopt, Cut, Rotate, decode_adopt, decode_cut, de
 from capability.verdict import Reason, Verdict
 from crdt.classes import define
 
-__all__ = ["AUTHORITY_KINDS", "Act", "Links", "is_missing", "note_above"]
+__all__ = ["AUTHORITY_KINDS", "AuthorityEntry", "Links", "is_missing", "note_above"]
 
 _LAST = 1 << 30
 #: Rotations override root keys, whose rank is 0.
@@ -61,7 +61,7 @@ USES_UNBOUNDED_MAX: Final = 1_000
 
 
 @define(eq=False)
-class Act:
+class AuthorityEntry:
     """
     A stored entry that changes authority: a grant, revocation, pin, adoption or rotation.
 
@@ -148,17 +148,17 @@ class Links:
         self.genesis: Genesis | None = None
         self.root = root_authority(mesh_id)
         self.roots: frozenset[NodeKey] = frozenset()
-        self.acts: dict[bytes, Act] = {}
-        self._by_audience: dict[NodeKey, list[Act]] = {}
-        self._by_leaf: dict[bytes, list[Act]] = {}
+        self.acts: dict[bytes, AuthorityEntry] = {}
+        self._by_audience: dict[NodeKey, list[AuthorityEntry]] = {}
+        self._by_leaf: dict[bytes, list[AuthorityEntry]] = {}
         # By audience: the ancestors of its grants, each with the lowest rank of those grants.
         self._above: dict[NodeKey, dict[bytes, int]] = {}
         self._ranks: dict[NodeKey, set[int]] = {}
         # Join grants, by issuer and join key.
-        self._invited: dict[NodeKey, dict[NodeKey, list[Act]]] = {}
-        self._cuts: list[Act] = []
+        self._invited: dict[NodeKey, dict[NodeKey, list[AuthorityEntry]]] = {}
+        self._cuts: list[AuthorityEntry] = []
         # Entries by the unresolved link that they cite.
-        self._missing: dict[bytes, list[Act]] = {}
+        self._missing: dict[bytes, list[AuthorityEntry]] = {}
 
     def begin(self, entry: Entry, mesh_id: bytes) -> Genesis:
         """Read the root keys from the genesis. Raises FormError without changing anything."""
@@ -168,12 +168,12 @@ class Links:
         self.roots = frozenset(self.genesis.roots)
         return self.genesis
 
-    def add(self, entry: Entry) -> tuple[Act, list[Act]]:
+    def add(self, entry: Entry) -> tuple[AuthorityEntry, list[AuthorityEntry]]:
         """
         Store an authority entry. A malformed one is stored as void, so its lane continues.
 
         Returns:
-            The new `Act`, and those that need validation or revalidation, parents first.
+            The new `AuthorityEntry`, and those that need validation or revalidation, parents first.
             Cost: O(bytes of each).
         """
         act = _read(entry)
@@ -197,11 +197,11 @@ class Links:
         """Whether *author* is a root key or the recovery key."""
         return author in self.roots or (self.genesis is not None and self.genesis.is_root(author))
 
-    def granted_to(self, author: NodeKey) -> Sequence[Act]:
+    def granted_to(self, author: NodeKey) -> Sequence[AuthorityEntry]:
         """Return the stored grants to *author* in arrival order."""
         return self._by_audience.get(author, ())
 
-    def held_by(self, author: NodeKey) -> list[tuple[Act, Authority]]:
+    def held_by(self, author: NodeKey) -> list[tuple[AuthorityEntry, Authority]]:
         """Return the grants to *author*, valid or not, with the authority they confer."""
         return [
             (act, act.passes) for act in self._by_audience.get(author, ()) if act.passes is not None
@@ -218,19 +218,19 @@ class Links:
             return sorted({0, *ranks})
         return sorted({ROTATION_RANK, 0, *ranks} if self.is_root(author) else ranks)
 
-    def cuts(self) -> list[Act]:
+    def cuts(self) -> list[AuthorityEntry]:
         """Return the valid revocations and seals in arrival order."""
         return [act for act in self._cuts if act.counts]
 
-    def made_by(self, grant_id: bytes) -> Sequence[Act]:
+    def made_by(self, grant_id: bytes) -> Sequence[AuthorityEntry]:
         """Return the stored grants, pins and revocations that were issued under this grant."""
         return self._by_leaf.get(grant_id, ())
 
-    def invited_by(self, author: NodeKey) -> list[tuple[NodeKey, list[Act]]]:
+    def invited_by(self, author: NodeKey) -> list[tuple[NodeKey, list[AuthorityEntry]]]:
         """Return the join keys that *author* invited, sorted, each with its grants."""
         return sorted(self._invited.get(author, {}).items())
 
-    def invitations(self, author: NodeKey, audience: NodeKey) -> Sequence[Act]:
+    def invitations(self, author: NodeKey, audience: NodeKey) -> Sequence[AuthorityEntry]:
         """Return the grants with which *author* invited one join key."""
         return self._invited[author][audience]
 
@@ -258,7 +258,7 @@ class Links:
         """Whether the mesh requires several root keys to sign, so one alone has no authority."""
         return self.genesis is not None and self.genesis.m > 1
 
-    def _resolve(self, act: Act) -> None:
+    def _resolve(self, act: AuthorityEntry) -> None:
         if act.flaw is not None:
             return
         authority = self.authority_of(act.header.author, act.header.leaf)
@@ -281,7 +281,7 @@ class Links:
                     invited.setdefault(result.audience, []).append(act)
 
 
-def _read(entry: Entry) -> Act:
+def _read(entry: Entry) -> AuthorityEntry:
     grant = pin = cut = adopt = rotate = flaw = None
     try:
         if entry.header.kind == KIND_GRANT:
@@ -300,4 +300,6 @@ def _read(entry: Entry) -> Act:
         flaw = Reason.MALFORMED
     ends = cut if cut is not None else rotate
     rows = {row.author: row for row in ends.rows} if ends is not None else _NO_ROWS
-    return Act(entry.id, entry.header, grant, pin, cut, adopt, rotate, flaw=flaw, rows=rows)
+    return AuthorityEntry(
+        entry.id, entry.header, grant, pin, cut, adopt, rotate, flaw=flaw, rows=rows
+    )

@@ -16,7 +16,6 @@ from capability.ids import WorknodeId
 from crdt.classes import frozen
 
 __all__ = [
-    "COURSE",
     "LOOSE",
     "MODE_AP",
     "MODE_CONSENSUS",
@@ -41,6 +40,7 @@ __all__ = [
     "OP_REMOVE",
     "OP_RESULT",
     "STRICT",
+    "TASK_OPS",
     "Append",
     "Claim",
     "Create",
@@ -78,7 +78,7 @@ LOOSE: Final = frozenset({OP_REGISTER, OP_MULTI_VALUE, OP_ADD, OP_REMOVE, OP_INC
 STRICT: Final = frozenset({OP_CREATE, OP_MOVE, OP_CLAIM, OP_RELEASE, OP_RESULT, OP_ATTEST})
 
 #: Ops that change a task's state.
-COURSE: Final = frozenset({OP_CLAIM, OP_RELEASE, OP_RESULT})
+TASK_OPS: Final = frozenset({OP_CLAIM, OP_RELEASE, OP_RESULT})
 
 #: Namespaces; each requires its own permission.
 NS_PLAIN: Final = 0

@@ -23,7 +23,7 @@ from nacl.exceptions import CryptoError
 
 from capability.errors import CapabilityError
 
-SEALED: Final = b"worknode-mesh sealed 1\n"
+ENCRYPTED_MAGIC: Final = b"worknode-mesh sealed 1\n"
 #: A random salt gives each file its own key.
 SALT_BYTES: Final = 16
 #: Files are encrypted in chunks so that they can be streamed.
@@ -52,37 +52,37 @@ def _nonce(number: int, *, is_last: bool) -> bytes:
     return number.to_bytes(8, "big") + bytes((is_last,)) + bytes(_NONCE_BYTES - 9)
 
 
-def sealed(source: BinaryIO, passphrase: bytes, *, salt: bytes) -> Iterator[bytes]:
+def encrypt_stream(source: BinaryIO, passphrase: bytes, *, salt: bytes) -> Iterator[bytes]:
     """Yield the rest of *source*, encrypted. *salt* must be random and used only once."""
     key = _key(passphrase, salt)
-    yield SEALED + salt
+    yield ENCRYPTED_MAGIC + salt
     number, chunk = 0, source.read(CHUNK_BYTES)
     while True:
         next_chunk = source.read(CHUNK_BYTES)
         nonce = _nonce(number, is_last=not next_chunk)
-        yield crypto_aead_xchacha20poly1305_ietf_encrypt(chunk, SEALED, nonce, key)
+        yield crypto_aead_xchacha20poly1305_ietf_encrypt(chunk, ENCRYPTED_MAGIC, nonce, key)
         if not next_chunk:
             return
         number, chunk = number + 1, next_chunk
 
 
-def opened(source: BinaryIO, passphrase: bytes) -> Iterator[bytes]:
+def decrypt_stream(source: BinaryIO, passphrase: bytes) -> Iterator[bytes]:
     """
     Yield the decrypted contents of *source*.
 
     Raises:
         WrongPassphrase: A chunk failed to decrypt. Discard the chunks yielded before it.
     """
-    head = source.read(len(SEALED) + SALT_BYTES)
-    if len(head) < len(SEALED) + SALT_BYTES or not head.startswith(SEALED):
+    head = source.read(len(ENCRYPTED_MAGIC) + SALT_BYTES)
+    if len(head) < len(ENCRYPTED_MAGIC) + SALT_BYTES or not head.startswith(ENCRYPTED_MAGIC):
         raise WrongPassphrase("it is not encrypted")
-    key = _key(passphrase, head[len(SEALED) :])
+    key = _key(passphrase, head[len(ENCRYPTED_MAGIC) :])
     number, chunk = 0, source.read(CHUNK_BYTES + _TAG_BYTES)
     while True:
         next_chunk = source.read(CHUNK_BYTES + _TAG_BYTES)
         nonce = _nonce(number, is_last=not next_chunk)
         try:
-            yield crypto_aead_xchacha20poly1305_ietf_decrypt(chunk, SEALED, nonce, key)
+            yield crypto_aead_xchacha20poly1305_ietf_decrypt(chunk, ENCRYPTED_MAGIC, nonce, key)
         except (CryptoError, ValueError) as error:
             what = (
                 "another passphrase was used, or it is damaged" if number == 0 else "it is damaged"

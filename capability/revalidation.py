@@ -17,9 +17,9 @@ from heapq import heappop, heappush
 from capability.entry import LANE_AUTHORITY, LANE_DATA
 from capability.forks import BranchChoice, binds, lanes_named
 from capability.ids import NodeKey
-from capability.judging import Judging
 from capability.lane import Lane, LaneKey
-from capability.links import ROTATION_RANK, Act
+from capability.links import ROTATION_RANK, AuthorityEntry
+from capability.validation import Validator
 from crdt.classes import define, field
 
 __all__ = ["Revalidation", "find_ends"]
@@ -29,7 +29,7 @@ __all__ = ["Revalidation", "find_ends"]
 class Revalidation:
     """One revalidation pass. The ledger creates one per change and runs it once."""
 
-    validator: Judging
+    validator: Validator
     forked: Iterable[LaneKey]
     #: Grants whose verdict changed.
     leaves: set[bytes] = field(factory=set)
@@ -41,7 +41,7 @@ class Revalidation:
     _due: list[tuple[int, bool, bytes | LaneKey]] = field(factory=list)
     _scheduled: set[tuple[int, bytes | LaneKey]] = field(factory=set)
 
-    def run(self, keys: Iterable[LaneKey], acts: Iterable[Act]) -> None:
+    def run(self, keys: Iterable[LaneKey], acts: Iterable[AuthorityEntry]) -> None:
         """
         Revalidate the entries that depend on these forked logs, and the entries *acts*.
 
@@ -82,9 +82,9 @@ class Revalidation:
                 if rank > above:
                     self._push(rank, key)
 
-    def _validate(self, act: Act) -> None:
+    def _validate(self, act: AuthorityEntry) -> None:
         was_valid = act.counts
-        if self.validator.judge_act(act) and act.grant is not None:
+        if self.validator.validate_act(act) and act.grant is not None:
             self.leaves.add(act.id)
         self._apply_rotation()
         self._apply_revocations()
@@ -128,7 +128,7 @@ class Revalidation:
                 self._touch_if_forked((act.passes.audience, LANE_DATA), act.rank)
             queue += [b for b in self.validator.links.made_by(act.id) if b.passes is not None]
 
-    def _schedule_under(self, grant: Act) -> None:
+    def _schedule_under(self, grant: AuthorityEntry) -> None:
         """Schedule every entry that cites this grant."""
         self.leaves.add(grant.id)
         for child in self.validator.links.made_by(grant.id):
@@ -138,7 +138,7 @@ class Revalidation:
         if key in self.forked:
             self._touch(key, above=rank)
 
-    def _affected_entries(self, key: LaneKey, rank: int) -> Iterator[Act]:
+    def _affected_entries(self, key: LaneKey, rank: int) -> Iterator[AuthorityEntry]:
         """Yield the entries of this rank after the fork whose validity may have changed."""
         validator = self.validator
         lane = validator.lanes[key]
@@ -149,7 +149,7 @@ class Revalidation:
         old_seq, old = known.get(rank, (0, None))
         known[rank] = fork_seq, new
         if old is None or old_seq != fork_seq or validator.rotation.retires(key[0]):
-            ids: Iterable[bytes] = (entry_id for _, entry_id in lane.held_from(fork_seq))
+            ids: Iterable[bytes] = (entry_id for _, entry_id in lane.stored_from(fork_seq))
         else:
             ids = self._between(key, lane, old, new, rank)
         for entry_id in ids:
@@ -175,7 +175,7 @@ class Revalidation:
 
 
 def find_ends(
-    validator: Judging, leaves: Iterable[bytes], settled: Iterable[LaneKey]
+    validator: Validator, leaves: Iterable[bytes], settled: Iterable[LaneKey]
 ) -> dict[LaneKey, tuple[int, int]]:
     """
     Return the data logs whose last accepted entry moved because these grants changed.

@@ -18,7 +18,7 @@ from capability.bodies import Tip
 from capability.forks import BranchChoice
 from capability.ids import NodeKey
 from capability.lane import Lane, LaneKey, Path
-from capability.links import Act, Links
+from capability.links import AuthorityEntry, Links
 from crdt.classes import define, field
 
 __all__ = ["Rotation"]
@@ -29,20 +29,20 @@ class Rotation:
     """Tracks whether the recovery key has replaced the mesh's root keys, and by which entry."""
 
     links: Links
-    act: Act | None = None
+    act: AuthorityEntry | None = None
     #: Whether the effective rotation changed since the last call of `take_changed`.
     has_changed: bool = False
-    _entries: list[Act] = field(factory=list)
+    _entries: list[AuthorityEntry] = field(factory=list)
     _tips: set[bytes] = field(factory=set)
 
-    def add(self, act: Act) -> None:
+    def add(self, act: AuthorityEntry) -> None:
         """Index an entry that replaces the root keys, whether or not it is valid."""
         if act.rotate is not None:
             self._entries.append(act)
             ends = (tip for row in act.rows.values() for tip in (row.auth, row.data))
             self._tips.update(tip[1] for tip in ends if tip is not None)
 
-    def on_change(self, act: Act) -> None:
+    def on_change(self, act: AuthorityEntry) -> None:
         """Recompute which key rotation is in force after an entry's validity has changed."""
         if not act.rotates:
             return

@@ -29,14 +29,14 @@ __all__ = [
     "INT_MAX",
     "INT_MIN",
     "Value",
-    "borrowed",
     "check",
     "decode",
+    "decode_first",
+    "decode_trusted",
+    "decode_unsigned",
     "encode",
     "encode_bytes",
-    "encode_own",
-    "first",
-    "own",
+    "encode_trusted",
     "unpack",
 ]
 
@@ -141,9 +141,9 @@ def unpack(
     return value
 
 
-def borrowed(data: bytes, *, depth_max: int) -> Value:
+def decode_unsigned(data: bytes, *, depth_max: int) -> Value:
     """
-    Like `own`, for another node's unsigned internal data: memory use is limited.
+    Like `decode_trusted`, for another node's unsigned internal data: memory use is limited.
 
     Raises:
         CodecError: *data* is not MessagePack, or declares more elements than it contains.
@@ -152,14 +152,14 @@ def borrowed(data: bytes, *, depth_max: int) -> Value:
     return _unpack(data)
 
 
-def encode_own(value: object) -> bytes:
+def encode_trusted(value: object) -> bytes:
     """Encode a trusted value without checking types and ranges."""
     # Use a new packer, since the shared one would keep a buffer of this size permanently.
     data: bytes = msgpack.packb(value)
     return data
 
 
-def own(data: bytes) -> Value:
+def decode_trusted(data: bytes) -> Value:
     """
     Decode trusted data that this program encoded and a checksum has verified.
 
@@ -169,7 +169,7 @@ def own(data: bytes) -> Value:
     return _unpack(data)
 
 
-def first(data: bytes) -> Value:
+def decode_first(data: bytes) -> Value:
     """
     Decode only the first item of a trusted array, without any checks.
 

@@ -52,7 +52,7 @@ class Move(Generic[Id]):
     meta: bytes
 
 
-_NOBODY: Final[AbstractSet[Never]] = frozenset()
+_NO_CHILDREN: Final[AbstractSet[Never]] = frozenset()
 _key: Final = attrgetter("key")
 # The undo record of a skipped move. Its key and nodes are meaningless.
 _SKIPPED: Final[Move[Any]] = Move((), b"", b"", b"")
@@ -231,7 +231,7 @@ class MovableTree(Generic[Id]):
 
     def family(self, parent: Id) -> AbstractSet[Id]:
         """Return a live, unordered view of the children. Do not keep or modify it."""
-        return self._children.get(parent, _NOBODY)
+        return self._children.get(parent, _NO_CHILDREN)
 
     def is_ancestor(self, ancestor: Id, node: Id) -> bool:
         """Whether *ancestor* is a proper ancestor of *node*. Cost: O(depth)."""

@@ -105,7 +105,7 @@ class Agents(Watcher):
         if not free:
             return
         task = self.random.choice(free)
-        holder = agent.host.running.replica.store.course(task).holder
+        holder = agent.host.running.replica.store.task_state(task).holder
         write = ClaimTask(task, LEASE_MS, None if holder is None else holder.at)
         request = self.world.submit(agent.host, write, session=agent.session)
         if request is not None:
@@ -114,7 +114,7 @@ class Agents(Watcher):
     def _is_free(self, host: Host, task: WorknodeId) -> bool:
         engine = host.running
         store = engine.replica.store
-        state = store.course(task)
+        state = store.task_state(task)
         if state.holder is None or state.is_ended:
             return not state.is_ended
         author, lease_ms = store.order(dot_entry(state.holder.at))[0], state.holder.value
@@ -126,7 +126,7 @@ class Agents(Watcher):
         agent, task = self._requests.pop((host.number, reply.request), (None, WorknodeId(b"")))
         if agent is None or reply.error is not None:
             return
-        state = host.running.replica.store.course(task)
+        state = host.running.replica.store.task_state(task)
         own = [claim.attempt for claim in state.claims.values() if _is_own(host, claim, agent)]
         if own:
             agent.job = task, max(own)
@@ -136,7 +136,7 @@ class Agents(Watcher):
     # -- working --------------------------------------------------------------------------------
 
     def _work(self, agent: Agent, task: WorknodeId, attempt: int) -> None:
-        state = agent.host.running.replica.store.course(task)
+        state = agent.host.running.replica.store.task_state(task)
         claim = state.claims.get((agent.host.signer.public, attempt))
         is_over = self.world.now_us >= agent.until_us
         write: Write | None = None

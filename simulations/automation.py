@@ -15,7 +15,7 @@ from attrs import define, field
 from capability.ids import NodeKey
 from mesh.triggers.control import Controller, View
 from mesh.triggers.controllers import controllers_of
-from mesh.triggers.moments import CATCH_UP_MS
+from mesh.triggers.cron import CATCH_UP_MS
 from mesh.worknode.store import Store
 from simulations.clock import WALL_MS_START
 from simulations.watch import Watcher

@@ -166,7 +166,7 @@ class Attacker(Watcher):
     @property
     def membership_grant(self) -> bytes:
         """The id of the grant that made the attacker's host a member."""
-        granted = self.host.running.replica.held.ledger.grants_to(self.host.signer.public)
+        granted = self.host.running.replica.entry_store.ledger.grants_to(self.host.signer.public)
         return next(leaf for leaf, grant in granted if grant.akind == MEMBER)
 
     @property
@@ -222,7 +222,7 @@ def _is_replicated(world: World, host: Host) -> bool:
 def _is_ahead(host: Host) -> bool:
     """Whether the host's clock ran ahead, so that peers may be deferring its entries."""
     wall_ms = WALL_MS_START + host.world.now_us // 1000
-    return milliseconds(host.running.replica.held.clock.last) > wall_ms + SKEW_MS_MAX
+    return milliseconds(host.running.replica.entry_store.clock.last) > wall_ms + SKEW_MS_MAX
 
 
 __all__ = ["Attacker", "recruit"]

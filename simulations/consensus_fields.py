@@ -20,7 +20,7 @@ from crdt.codec import encode
 from mesh.core.effects import Reply
 from mesh.core.errors import Unknown
 from mesh.core.inputs import DecideValue, Stands
-from mesh.worknode.levels import level_of, published, seen, standing
+from mesh.worknode.levels import latest_decision, latest_index, level_of, publish_writes
 from simulations.linearizability import NEVER_US, Change, linearize
 from simulations.watch import Violation, Watcher
 
@@ -89,7 +89,7 @@ class ConsensusFieldLoad(Watcher):
             return
         self._count += 1
         wanted, group = f"{host.name} {self._count}", level.voters
-        after = seen(store, node, level, NS_PLAIN, FIELD)
+        after = latest_index(store, node, level, NS_PLAIN, FIELD)
         change = Change(
             self.world.now_us, NEVER_US, self.decided_value(host, node), wanted, "unknown"
         )
@@ -102,7 +102,7 @@ class ConsensusFieldLoad(Watcher):
         """Return the decided value that *host* knows."""
         store = host.running.replica.store
         level = level_of(store, node, FIELD)
-        found = None if level is None else standing(store, node, level, NS_PLAIN, FIELD)
+        found = None if level is None else latest_decision(store, node, level, NS_PLAIN, FIELD)
         return INITIAL_VALUE if found is None else str(found.value)
 
     def answered(self, host: Host, reply: Reply) -> None:
@@ -115,7 +115,7 @@ class ConsensusFieldLoad(Watcher):
             store = host.running.replica.store
             level = level_of(store, node, FIELD)
             assert level is not None, "the level is never removed"
-            if writes := published(store, node, level, reply.value.decision):
+            if writes := publish_writes(store, node, level, reply.value.decision):
                 self.world.submit(host, *writes)
             decided = str(Decision.decode(reply.value.decision).value)
             if reply.value.by:

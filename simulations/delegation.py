@@ -14,7 +14,7 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from capability.permissions import CLAIM
 from mesh.core.writes import SetRegister
-from mesh.swarm.delegation import OPT_IN, Delegation, Lend, Rights
+from mesh.swarm.delegation import OPT_IN, Delegation, HelperGrant, Permissions
 from mesh.worknode.backlog import Backlog
 from simulations import homes
 from simulations.checkers.delegation import DelegatedGrants
@@ -55,13 +55,17 @@ class DelegationLoad:
         replica, controller = host.running.replica, self._controllers.get(host.number)
         if controller is None or controller.backlog.store is not replica.store:
             controller = self._controllers[host.number] = Delegation(Backlog(replica.store))
-        for act in controller.decide(replica.held.ledger, host.running.machines.beats, host.now):
+        for act in controller.decide(
+            replica.entry_store.ledger, host.running.machines.beats, host.now
+        ):
             number = host.next_request()
-            host.put(act.request(number, "") if isinstance(act, Lend) else act.request(number))
+            host.put(
+                act.request(number, "") if isinstance(act, HelperGrant) else act.request(number)
+            )
 
 
 def may_claim(host: Host, task: WorknodeId) -> bool:
     """Whether a grant of *host* covers a claim on *task*."""
     replica = host.running.replica
-    rights = Rights(replica.store, replica.held.ledger, host.now.wall_ms)
+    rights = Permissions(replica.store, replica.entry_store.ledger, host.now.wall_ms)
     return bool(rights.on(replica.author, task, CLAIM))

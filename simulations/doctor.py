@@ -25,15 +25,15 @@ from capability.form import record
 from capability.ids import NodeKey
 from crdt.codec import decode
 from mesh.core.records import PutEvents, PutMeta
-from mesh.replica.repair.rebuild import Rebuilt, Remains, rebuild
+from mesh.replica.repair.rebuild import RebuildResult, SalvagedHome, rebuild
 from mesh.replica.repair.recovery import (
     META_BLOCKED,
-    META_KEPT,
     META_RECOVER,
+    META_SET_ASIDE,
     WAIT_FOR_ALL,
     WAIT_FOR_ONE,
 )
-from mesh.replica.repair.startup_rows import META_FOUND
+from mesh.replica.repair.startup_rows import META_STARTUP_ROWS
 from mesh.replica.write.genesis import META_MESH, META_MESH_NAME, META_NAME
 from mesh.replica.write.pending import META_EARLY
 
@@ -55,8 +55,8 @@ _METAS: Final = (
     "sent",
     META_BLOCKED,
     META_RECOVER,
-    META_KEPT,
-    META_FOUND,
+    META_SET_ASIDE,
+    META_STARTUP_ROWS,
     META_EARLY,
 )
 _PROOF_BYTES_MAX: Final = 2048
@@ -112,7 +112,7 @@ def _is_stuck_waiting(host: Host) -> bool:
     absent = set(recovery.absent())
     hosts = [h for h in host.world.hosts if h.signer.public in absent and not h.is_gone]
     is_stuck = bool(absent) and not any(_will_meet(host, other) for other in hosts)
-    return is_stuck and recovery.holds_all_stated() and _holds_all_of_its_log(host, hosts)
+    return is_stuck and recovery.has_all_reported() and _holds_all_of_its_log(host, hosts)
 
 
 def _will_meet(host: Host, other: Host) -> bool:
@@ -133,7 +133,7 @@ def _holds_all_of_its_log(host: Host, others: Sequence[Host]) -> bool:
     return len(host.disk.store.entries_by_id(tuple(theirs))) == len(theirs)
 
 
-def repair(host: Host) -> Rebuilt:
+def repair(host: Host) -> RebuildResult:
     """Replace a stopped host's disk with one rebuilt from the readable data."""
     assert not host.is_up, f"{host.name} runs"
     store, lost = host.disk.store, host.disk.unreadable
@@ -149,7 +149,7 @@ def repair(host: Host) -> Rebuilt:
         return True
 
     metas = {key: store.meta(key) for key in _METAS}
-    remains = Remains(
+    remains = SalvagedHome(
         mesh_id=mesh_id,
         entries=[stored.entry for stored in store.entries() if stored.n not in lost],
         meta={key: value for key, value in metas.items() if value is not None},

@@ -14,7 +14,7 @@ from typing import Final
 
 from attrs import evolve, frozen
 
-from mesh.replica.state.authorize import COUNTS
+from mesh.replica.state.authorize import VALID
 from simulations import bugs
 from simulations.bugs import always_return, plant
 from simulations.run import Plan, simulate
@@ -137,7 +137,7 @@ DRILLS: Final[dict[str, Drill]] = {
     ),
     "all covered": Drill(
         "operations are applied without checking the grant (`mesh.replica.state.authorize`)",
-        plant("mesh.replica.state.fold", "judge", always_return(COUNTS)),
+        plant("mesh.replica.state.fold", "authorize_op", always_return(VALID)),
         _CALM,
         ("authority",),
     ),
@@ -199,14 +199,14 @@ DRILLS: Final[dict[str, Drill]] = {
     "rows in haste": Drill(
         "rows found at start-up are sealed before any peer's report"
         " (`mesh.replica.repair.startup_rows`)",
-        plant("mesh.replica.repair.startup_rows:FoundRows", "load", bugs.releases_rows),
+        plant("mesh.replica.repair.startup_rows:StartupRows", "load", bugs.releases_rows),
         evolve(_KILLS, faults=("put_back",)),
         ("exactly once",),
     ),
     "rows said again": Drill(
         "rows found at start-up are signed again although the log has them"
         " (`mesh.replica.repair.startup_rows`)",
-        plant("mesh.replica.repair.startup_rows:FoundRows", "without_sealed", bugs.keeps_body),
+        plant("mesh.replica.repair.startup_rows:StartupRows", "without_sealed", bugs.keeps_body),
         evolve(
             _KILLS,
             minutes=3.0,
@@ -281,8 +281,8 @@ DRILLS: Final[dict[str, Drill]] = {
         seed=29,
     ),
     "grants without end": Drill(
-        "writes under an expired grant are valid (`capability.judging`)",
-        plant("capability.judging:Judging", "granted", bugs.ignores_expiry),
+        "writes under an expired grant are valid (`capability.validation`)",
+        plant("capability.validation:Validator", "granted", bugs.ignores_expiry),
         evolve(_CALM, load=Load(grant_s=20.0)),
         ("authority",),
     ),
@@ -382,7 +382,7 @@ DRILLS: Final[dict[str, Drill]] = {
     ),
     "lent without opt-in": Drill(
         "a helper's grant covers the whole mesh (`mesh.swarm.delegation`)",
-        plant("mesh.swarm.delegation:Rights", "offer", bugs.grants_root),
+        plant("mesh.swarm.delegation:Permissions", "offer", bugs.grants_root),
         _DELEGATION,
         ("lent rights",),
     ),

@@ -23,7 +23,7 @@ from mesh.core.effects import Reply
 from mesh.core.inputs import Decide, PassOn
 from mesh.core.writes import AddToSet, ClaimTask, ReleaseTask, SetRegister
 from mesh.worknode.record import PERMITS, SUCCESSIONS
-from mesh.worknode.voters import FIELD, named
+from mesh.worknode.voters import FIELD, nearest_voters
 from simulations.watch import Violation, Watcher
 
 if TYPE_CHECKING:
@@ -86,7 +86,7 @@ class ExclusiveTaskLoad(Watcher):
             return
         store = host.running.replica.store
         for task in self.tasks:
-            holder = store.course(task).holder
+            holder = store.task_state(task).holder
             author = None if holder is None else store.order(dot_entry(holder.at))[0]
             # A claim left over from before the host was killed.
             if author == host.signer.public:
@@ -118,7 +118,7 @@ class ExclusiveTaskLoad(Watcher):
             return
         seat, request = record.seats[-1], host.next_request()
         self._requests[host.number, request] = "permit", task
-        keys = named(store, task)[1]
+        keys = nearest_voters(store, task)[1]
         if keys and keys != seat.keys and self.random.random() < HANDOVER_RATE:
             host.put(PassOn(request, seat.keys, seat.lot, task, keys))
         else:
@@ -141,7 +141,7 @@ class ExclusiveTaskLoad(Watcher):
                 self.handovers += 1
                 self.world.submit(host, AddToSet(task, NS_WORK, SUCCESSIONS[1], reply.value))
                 return
-            holder = host.running.replica.store.course(task).holder
+            holder = host.running.replica.store.task_state(task).holder
             claim = ClaimTask(task, 0, over=holder and holder.at, attempt=index)
             permit = AddToSet(task, NS_WORK, PERMITS[1], reply.value)
             request = self.world.submit(host, permit, claim)
@@ -153,7 +153,7 @@ class ExclusiveTaskLoad(Watcher):
             self.refused += 1
 
     def _acquire(self, host: Host, task: WorknodeId) -> None:
-        state = host.running.replica.store.course(task)
+        state = host.running.replica.store.task_state(task)
         holder = state.holder
         if holder is None or state.order(dot_entry(holder.at))[0] != host.signer.public:
             return

@@ -19,10 +19,10 @@ from mesh.replica.write.genesis import (
     META_MESH,
     META_MESH_NAME,
     META_NAME,
-    founding,
+    founder_records,
     genesis_entry,
     member_grant,
-    membership,
+    member_records,
 )
 from simulations.clock import WALL_MS_START
 from simulations.disk import Disk
@@ -40,7 +40,7 @@ TICKET_MS: Final = 30 * 24 * 3_600_000
 def create_founder(disk: Disk, signer: Signer, name: str, nonce: bytes) -> Entry:
     """Create the founder's home and return the genesis."""
     genesis = genesis_entry(signer, MESH_NAME, nonce=nonce, wall_ms=WALL_MS_START)
-    disk.store.commit(founding(genesis, 1, mesh_name=MESH_NAME, name=name))
+    disk.store.commit(founder_records(genesis, 1, mesh_name=MESH_NAME, name=name))
     return genesis
 
 
@@ -116,4 +116,4 @@ def create_from_ticket(host: Host, ticket: Ticket) -> None:
     facts = verify_ticket(ticket, by=host.world.decoder.scheme.verify)
     name, disk = host.name, host.disk
     grant = member_grant(ticket, facts, host.signer.public, name, host.now.wall_ms)
-    disk.store.commit(membership(ticket, facts, grant, disk.store.last_n() + 1, name=name))
+    disk.store.commit(member_records(ticket, facts, grant, disk.store.last_n() + 1, name=name))

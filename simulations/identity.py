@@ -20,8 +20,8 @@ from capability.data_body import Data, parsed
 from capability.entry import Entry, SignedHeader, decode_entry, verify_entry
 from capability.ids import NodeKey
 from capability.keys import SIGNATURE_BYTES, SeedSigner, Signer, verify
-from capability.notary import Notary, data_of
 from capability.ops import Op
+from capability.verifier import Verifier, data_of
 from mesh.engine.wire import Message, Unknown, decode_message
 
 #: Decoded messages cached for other receivers of the same bytes. A push goes to a node's links at
@@ -104,7 +104,7 @@ SCHEMES: Final[dict[str, Callable[[], Scheme]]] = {"stand-in": StandIn, "ed25519
 
 
 @frozen
-class _CachingVerifier(Notary):
+class _CachingVerifier(Verifier):
     """Verifies an entry's signature once for all hosts that share the object."""
 
     checked: dict[bytes, Entry] = field(factory=dict)
@@ -128,7 +128,7 @@ class SharedDecoder:
     _checked: dict[bytes, Entry] = field(factory=dict)
 
     @property
-    def verifier(self) -> Notary:
+    def verifier(self) -> Verifier:
         """Return the verifier for all hosts of the world."""
         return _CachingVerifier(self.entry, self.scheme.verify, self.data, self._checked)
 

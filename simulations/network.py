@@ -2,8 +2,8 @@
 The simulated network: dials, ordered delivery, timeouts and resets.
 
 It reproduces the behaviour of a real node's connections. An unanswered dial times out, an
-unresponsive peer is dropped after `SILENCE_MS_MAX`, and a full send buffer rejects messages. A
-dying process resets its connections, whereas a machine that loses power just stops responding.
+unresponsive peer is dropped after `KEEPALIVE_TIMEOUT_MS`, and a full send buffer rejects messages.
+A dying process resets its connections, whereas a machine that loses power stops responding.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from mesh.core.inputs import (
     OutboxFull,
     Received,
 )
-from mesh.core.limits import HEARTBEAT_MS, SILENCE_MS_MAX
+from mesh.core.limits import HEARTBEAT_MS, KEEPALIVE_TIMEOUT_MS
 from simulations.conditions import NetworkConditions
 from simulations.pipe import RTO_US, End
 
@@ -333,7 +333,7 @@ class Network:
         """Drop the peer if it is still unresponsive when the keepalive times out."""
         if end.is_closed:
             return
-        timeout_ms = SILENCE_MS_MAX + self.world.random.random() * HEARTBEAT_MS
+        timeout_ms = KEEPALIVE_TIMEOUT_MS + self.world.random.random() * HEARTBEAT_MS
         self.world.after(int(timeout_ms * 1000), self._time_out, end, end.timeout_generation)
 
     def _time_out(self, end: End, timeout_generation: int) -> None:

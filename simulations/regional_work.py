@@ -21,8 +21,8 @@ from capability.ops import NS_PLAIN
 from crdt.cells import dot_entry
 from mesh.core.inputs import SOFT, Confirm, Idle
 from mesh.core.writes import ClaimTask, Create, FinishTask, SetRegister
-from mesh.swarm.offers import Offers, is_silent
-from mesh.swarm.waiting import Waiting
+from mesh.swarm.offers import Offers, is_holder_unresponsive
+from mesh.swarm.waiting import IdleAgents
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.store import PROGRESS
 from simulations.agents import LEASE_MS
@@ -85,7 +85,7 @@ class WorkSharingLoad(Watcher):
     _idle_checker: NoIdleAgents = field(init=False)
     _idle: dict[int, dict[str, RegionalAgent]] = field(factory=dict)
     _backlogs: dict[int, Backlog] = field(factory=dict)
-    _waiting: dict[int, Waiting] = field(factory=dict)
+    _waiting: dict[int, IdleAgents] = field(factory=dict)
     _requests: dict[tuple[int, int], RegionalAgent] = field(factory=dict)
     _finished: set[WorknodeId] = field(factory=set)
 
@@ -103,7 +103,7 @@ class WorkSharingLoad(Watcher):
         if self.delegation is not None:
             self.delegation.start()
         for host in self.world.hosts:
-            self._waiting[host.number] = Waiting()
+            self._waiting[host.number] = IdleAgents()
             self._idle[host.number] = {}
             for number in range(self.per_host):
                 self._go_idle(
@@ -205,7 +205,7 @@ class WorkSharingLoad(Watcher):
             self._schedule_poll(agent, 0)
             return
         agent.task, agent.is_confirming = task, False
-        holder = host.running.replica.store.course(task).holder
+        holder = host.running.replica.store.task_state(task).holder
         write = ClaimTask(task, LEASE_MS, None if holder is None else holder.at)
         request = self.world.submit(host, write, session=agent.session)
         if request is None:
@@ -216,8 +216,8 @@ class WorkSharingLoad(Watcher):
     def _may_claim(self, host: Host, task: WorknodeId) -> bool:
         """Whether the task is still unclaimed, as far as the host knows."""
         store = host.running.replica.store
-        if store.course(task).holder is not None:
-            return is_silent(host.running.machines.beats, store, task)
+        if store.task_state(task).holder is not None:
+            return is_holder_unresponsive(host.running.machines.beats, store, task)
         return self.backlog(host).waits(task, host.now.wall_ms) is None
 
     def answered(self, host: Host, reply: Reply) -> None:
@@ -246,7 +246,7 @@ class WorkSharingLoad(Watcher):
         if not agent.host.is_up:
             return False
         store = agent.host.running.replica.store
-        holder = store.course(agent.task).holder
+        holder = store.task_state(agent.task).holder
         return (
             holder is not None
             and store.order(dot_entry(holder.at))[0] == agent.host.signer.public

@@ -17,7 +17,7 @@ from capability.entry import KIND_REVOKE, LANE_AUTHORITY, Entry, make_entry
 from capability.reserved import Cut
 from mesh.core.inputs import Revoke
 from mesh.gossip.messages import Push
-from mesh.replica.authority.revoke import membership_of, plan_of
+from mesh.replica.authority.revoke import membership_of, plan_revocation
 from simulations.strike import SECOND_US
 from simulations.watch import Watcher
 
@@ -64,10 +64,10 @@ class Revocations(Watcher):
         founder = self.world.hosts[0]
         if not founder.is_up or founder.is_paused or not founder.is_honest:
             return
-        held = founder.running.replica.held
+        held = founder.running.replica.entry_store
         grants = membership_of(held, attacker.host.signer.public)
         honest = {host.signer.public for host in self.world.honest}
-        if any(honest & set(plan_of(held, grant, None).authors) for grant in grants):
+        if any(honest & set(plan_revocation(held, grant, None).authors) for grant in grants):
             return  # Revoking it would also revoke the honest members that it admitted.
         founder.put(Revoke(founder.next_request(), tuple(grants), None, "it lies"))
         self.revoked[attacker.host.number] = self.world.now_us
@@ -79,7 +79,7 @@ class Revocations(Watcher):
             return
         if len(signed) < SIGNED_MAX:
             replica = attacker.host.running.replica
-            granted = replica.held.ledger.grants_to(attacker.victim().signer.public)
+            granted = replica.entry_store.ledger.grants_to(attacker.victim().signer.public)
             targets = [leaf for leaf, held in granted if held.akind == MEMBER]
             log = attacker.log(LANE_AUTHORITY)
             last = signed[-1] if signed else log[-1] if log else None

@@ -329,7 +329,7 @@ def _is_stopped(world: World) -> bool:
 def _ahead_s(world: World) -> float:
     """Return the time until peers stop deferring any honest host's future-dated entries."""
     wall_ms = WALL_MS_START + world.now_us // 1000
-    last = max(milliseconds(host.running.replica.held.clock.last) for host in world.honest)
+    last = max(milliseconds(host.running.replica.entry_store.clock.last) for host in world.honest)
     return max(0, last - SKEW_MS_MAX - wall_ms) / 1000
 
 

@@ -149,7 +149,7 @@ def check_end(world: World, tasks: int) -> None:
         "equal entries, different states"
     )
     store = replicas[0].store
-    states = [store.course(node) for node in store.tree.family(store.root)]
+    states = [store.task_state(node) for node in store.tree.family(store.root)]
     results = [1 + len(state.alternates) for state in states if state.result is not None]
     assert results == [1] * tasks, f"{len(results)} of {tasks} tasks done, {sum(results)} times"
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from attrs import frozen
 
-from tests.cli.machine import APART
+from tests.cli.machine import LOOPBACK_ONLY
 
 ROOT = Path(__file__).resolve().parent.parent
 OURS = ("mesh", "crdt", "capability", "cli", "simulations")
@@ -110,7 +110,7 @@ def test_a_folder_with_packages_of_these_names_does_not_break_the_command(
 ) -> None:
     here = packages(installed.folder / "project", *OURS)
     installed.mesh("init", at=here)
-    assert "is up" in installed.mesh("up", *APART, at=here)
+    assert "is up" in installed.mesh("up", *LOOPBACK_ONLY, at=here)
     assert "stopped" in installed.mesh("down", at=here)
 
 

@@ -84,7 +84,7 @@ def _direct(
     # Trying the lock first is free; importing the node only to find it locked costs 0.5 s.
     app.home.lock().release()
     from mesh.api.offline import perform  # noqa: PLC0415 - trio and the node, only when needed
-    from mesh.core.progress import reported_to  # noqa: PLC0415 - as above
+    from mesh.core.progress import report_progress_to  # noqa: PLC0415 - as above
 
-    with reported_to(app.progress):
+    with report_progress_to(app.progress):
         return perform(app.home.path, name, arguments, on_item=on_item, on_warning=app.warning)

@@ -16,7 +16,7 @@ from typing import Final, Literal
 
 from cli.client.session_records import process_outside_sandbox, session_in
 from mesh.core import sessions
-from mesh.observe.processes import Found, look, reads_terminal, user_of
+from mesh.observe.processes import ProcessInfo, inspect_process, reads_terminal, user_of
 from mesh.storage.home import default_home
 
 #: The variables in which coding agents pass their session id, and each agent's name.
@@ -99,7 +99,7 @@ def find_session(home: Path | None = None, *, is_by_process: bool = False) -> tu
     return sessions.of_process(found.program or "process", found.process), process
 
 
-def _interactive_user(found: Found) -> str | None:
+def _interactive_user(found: ProcessInfo) -> str | None:
     """Return the user of an interactive shell or SSH connection; None for any other process."""
     if any(map(os.environ.get, _AGENT_MARKERS)):
         return None
@@ -124,7 +124,7 @@ def _user_name(user: int) -> str:
         return f"user-{user}"
 
 
-def _find_process() -> Found | None:
+def _find_process() -> ProcessInfo | None:
     ancestors = list(_ancestors(os.getppid()))
     caller = next((ancestor for ancestor in ancestors if not _is_wrapper(ancestor)), None)
     # Under `docker exec` no caller is visible, and the one-line shell ends with this command.
@@ -132,14 +132,14 @@ def _find_process() -> Found | None:
     return ancestors[0] if caller is None and not is_from_outside else caller
 
 
-def _is_wrapper(found: Found) -> bool:
+def _is_wrapper(found: ProcessInfo) -> bool:
     if found.program in _WRAPPERS:
         return True
     # `bash -lc 'mesh claim …'` is a wrapper; a script or an interactive shell is a caller.
     return found.program in _SHELLS and _shell_mode(found.command[1:]) == "line"
 
 
-def _is_interactive_shell(found: Found) -> bool:
+def _is_interactive_shell(found: ProcessInfo) -> bool:
     """Whether the process is a shell that reads commands from standard input."""
     return found.program in _SHELLS and _shell_mode(found.command[1:]) == "interactive"
 
@@ -159,9 +159,9 @@ def _shell_mode(arguments: tuple[str, ...]) -> Literal["line", "script", "intera
     return "interactive" if next(remaining, None) is None else "script"
 
 
-def _ancestors(pid: int) -> Iterator[Found]:
+def _ancestors(pid: int) -> Iterator[ProcessInfo]:
     for _ in range(_ANCESTORS_MAX):
-        found = look(pid) if pid > 0 else None
+        found = inspect_process(pid) if pid > 0 else None
         # PID 1 is every process's ancestor, so it is not a caller unless it is an interactive
         # shell, as in a container.
         if found is None or (pid == 1 and not _is_interactive_shell(found)):

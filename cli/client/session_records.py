@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from mesh.core.sessions import read_process
-from mesh.observe.processes import lives
+from mesh.observe.processes import is_running
 
 
 class _Record(NamedTuple):
@@ -40,7 +40,7 @@ def forget_ended(home: Path) -> None:
     for path in (home / "hooks" / "sessions").glob("[!.]*"):
         record = _read(path)
         process = None if record is None else read_process(record.process)
-        if process is None or not lives(process):
+        if process is None or not is_running(process):
             path.unlink(missing_ok=True)
 
 

@@ -26,7 +26,7 @@ from mesh.features.coding_agents.hook_formats import (
     STOP,
     USE,
     USED,
-    Said,
+    HookResponse,
     files_of,
     moment_of,
     output,
@@ -48,14 +48,16 @@ _OUTPUT_CHARACTERS: Final = 16 * 1024
 _PROGRAMS: Final = {"claude": "claude-code", "codex": "codex"}
 #: Agents whose sessions are recorded, and whether one process runs only one session at a time.
 _RECORDED: Final = {"claude": True, "codex": False, "gemini": True}
-_NOT_RUNNING: Final = Said("The mesh node is not running on this machine; `mesh up` starts it.")
+_NOT_RUNNING: Final = HookResponse(
+    "The mesh node is not running on this machine; `mesh up` starts it."
+)
 
 
 def run(app: App, _: Operation, args: dict[str, Any]) -> int:
     """Handle one event and print the response. Always returns 0."""
     tool, event = str(args["tool"]), str(args["event"])
     payload = _read_event()
-    response = Said()
+    response = HookResponse()
     with suppress(MeshError, OSError, ValueError):
         home = app.home.open(app.home.path)
         record_call(home.path, tool, event)
@@ -102,7 +104,7 @@ def _read_event() -> Mapping[str, Any]:
     return found if isinstance(found, dict) else {}
 
 
-def _call_node(app: App, tool: str, event: str, payload: Mapping[str, Any]) -> Said:
+def _call_node(app: App, tool: str, event: str, payload: Mapping[str, Any]) -> HookResponse:
     moment = moment_of(event)
     socket_path = app.home.find_socket()
     names = _session_names(app, tool, payload)
@@ -123,7 +125,7 @@ def _call_node(app: App, tool: str, event: str, payload: Mapping[str, Any]) -> S
     if moment == COMPACT and tool == "gemini" and payload.get("trigger") == "auto":
         # Gemini sends this before every model request, whether or not it compresses.
         arguments["unsure"] = True
-    fallback = _NOT_RUNNING if moment == START else Said()
+    fallback = _NOT_RUNNING if moment == START else HookResponse()
     if socket_path is None:
         return fallback
     try:
@@ -132,7 +134,7 @@ def _call_node(app: App, tool: str, event: str, payload: Mapping[str, Any]) -> S
         )
     except client.NotRunning:
         return fallback
-    return Said(found["text"], found["halts"])
+    return HookResponse(found["text"], found["halts"])
 
 
 def _folder(payload: Mapping[str, Any]) -> str:

@@ -12,10 +12,10 @@ from cli.app import App
 from cli.output.render import one_line
 from cli.parsing.from_spec import handwritten
 from mesh.core.errors import LocalError, Unavailable
-from mesh.node.pairing import PEOPLE_S_MAX, Newcomer
+from mesh.node.pairing import CONFIRM_S_MAX, PairingListener
 from mesh.operations.spec import Operation
 from mesh.transport import tcp
-from mesh.transport.nearby import Nearby, Network, look
+from mesh.transport.nearby import Nearby, Network, browse
 
 #: Members announce themselves within a second; slower ones are found while the user reads.
 _LISTEN_S: Final = 3.0
@@ -34,7 +34,7 @@ def ticket_from_nearby(app: App, name: str) -> str:
         Denied: The code was not confirmed.
     """
     try:
-        with look() as network:
+        with browse() as network:
             mesh = _choose(app, _discover(app, network))
             return trio.run(_request_ticket, app, network, mesh, name)
     except OSError as error:
@@ -82,7 +82,7 @@ async def _request_ticket(app: App, network: Network, mesh: Nearby, name: str) -
         text = await trio.to_thread.run_sync(_prompt, question, abandon_on_cancel=True)
         return text.lower() in {"y", "yes"}
 
-    return await Newcomer(confirm).ticket(listeners)
+    return await PairingListener(confirm).ticket(listeners)
 
 
 def _prompt(question: str) -> str:
@@ -109,6 +109,6 @@ def approve(app: App, operation: Operation, args: dict[str, Any]) -> int:
             )
     app.progress("waiting for confirmation on the other machine")
     arguments = {**args, "who": data["name"], "code": data["code"]}
-    done = app.call(operation.name, arguments, timeout_s=PEOPLE_S_MAX + _SLACK_S, is_write=True)
+    done = app.call(operation.name, arguments, timeout_s=CONFIRM_S_MAX + _SLACK_S, is_write=True)
     app.done(done, f"✓ admitted {one_line(done['name'])}")
     return 0

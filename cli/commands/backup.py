@@ -57,7 +57,7 @@ def restore(app: App, file: Path, passphrase_file: Path | None) -> None:
         "home": str(done.home),
         "node_id": done.node_key.hex(),
         "entries": done.entries,
-        "made_at": iso(done.made_ms),
+        "made_at": iso(done.backup_ms),
         "waits": done.waits,
     }
     lines = [

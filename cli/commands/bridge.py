@@ -49,7 +49,7 @@ def claude_flow(app: App, path: Path, **options: Any) -> None:
     from mesh.api.bridge.bridge import SESSION, Bridge  # noqa: PLC0415 - as above
     from mesh.api.bridge.rows import Source  # noqa: PLC0415 - as above
     from mesh.api.sdk.connection import connect  # noqa: PLC0415 - as above
-    from mesh.api.sdk.helpers import Helpers  # noqa: PLC0415 - as above
+    from mesh.api.sdk.helpers import BackgroundTasks  # noqa: PLC0415 - as above
 
     counts = {"there": 0, "here": 0}
 
@@ -60,7 +60,7 @@ def claude_flow(app: App, path: Path, **options: Any) -> None:
 
     async def run() -> None:
         with trio.CancelScope() as scope:
-            async with Helpers() as helpers:
+            async with BackgroundTasks() as helpers:
                 helpers.group.start_soon(end_with, scope)
                 await synchronize()
 

@@ -246,9 +246,9 @@ def _database(home: Home) -> Iterator[Finding]:
     try:
         # Verifying entries needs the home's lock. A running node verifies them as it reads.
         with home.lock():
-            from mesh.node.repair import why_damaged  # noqa: PLC0415 - only when needed
+            from mesh.node.repair import describe_damage  # noqa: PLC0415 - only when needed
 
-            damage = why_damaged(home) if home.database_path.exists() else ""
+            damage = describe_damage(home) if home.database_path.exists() else ""
     except MeshError:
         return
     found = damage or "all hashes and signatures are valid"
@@ -284,7 +284,7 @@ def _node(app: App, home: Home) -> Iterator[Finding]:
 def _backups(home: Home) -> Iterator[Finding]:
     """Check that the scheduled backups are being made."""
     from cli.daemon import settings  # noqa: PLC0415 - beside its use
-    from mesh.features.backup.schedule import LATE_S, newest_age_s  # noqa: PLC0415 - the node, only when needed
+    from mesh.features.backup.schedule import OVERDUE_S, newest_age_s  # noqa: PLC0415 - the node, only when needed
 
     try:
         effective = settings.effective_settings(settings.load(home.path))
@@ -306,7 +306,7 @@ def _backups(home: Home) -> Iterator[Finding]:
         )
         return
     found = "none yet" if age_s is None else f"the last is {age_s / 3600:.1f} h old"
-    is_late = age_s is None or age_s > LATE_S
+    is_late = age_s is None or age_s > OVERDUE_S
     remedy = f"check that the node is running, and look for `backup.failed` in {home.log_path}"
     yield Finding("backups", not is_late, f"{folder}: {found}", remedy)
 

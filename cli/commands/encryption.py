@@ -92,7 +92,7 @@ def status(app: App) -> None:
 
 
 def _report(app: App, done: str, *more: str) -> None:
-    home, leftover = app.home.path, encryption.leftover(app.home)
+    home, leftover = app.home.path, encryption.staging_folder(app.home)
     state = encryption.state(app.home)
     if has_leftover := leftover.exists():
         problem = f"{leftover} remains from an interrupted run and may hold plaintext"

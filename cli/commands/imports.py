@@ -176,11 +176,13 @@ def claude_flow(app: App, path: Path, **options: Any) -> None:
 @_dry_run
 def migrate(app: App, file: Path, *, force: bool, **options: Any) -> None:
     """Move the tasks of FILE, created by `mesh.connect("sqlite:FILE")`, into this mesh."""
-    from mesh.api.sdk.sqlite.migrate import SOURCE, leave  # noqa: PLC0415 - slow to import
+    from mesh.api.sdk.sqlite.migrate import SOURCE, export_for_migration  # noqa: PLC0415 - slow to import
 
     # Fail before the file is retired if there is no mesh.
     app.call("status")
-    report = _send(app, leave(file, is_forced=force, is_dry=options["dry_run"]), SOURCE, options)
+    report = _send(
+        app, export_for_migration(file, is_forced=force, is_dry=options["dry_run"]), SOURCE, options
+    )
     app.done(report, imported(report))
 
 

@@ -29,7 +29,7 @@ from cli.worker.protocols import Driver
 from cli.worker.runner import Worker
 from mesh.core import sessions
 from mesh.core.errors import MeshError, Precondition, UsageError
-from mesh.observe.processes import identity, lives
+from mesh.observe.processes import identity, is_running
 from mesh.storage.worker_registry import registrations
 
 #: Commands that one worker runs at once. Each has a thread.
@@ -246,10 +246,10 @@ def drain(app: App, *, wait: bool) -> int:
     Workers that are started later are not affected. The node need not be running.
     """
     home = app.home.open(app.home.path)
-    workers = [worker for worker in registrations(home.path) if lives(worker.process)]
+    workers = [worker for worker in registrations(home.path) if is_running(worker.process)]
     for worker in workers:
         worker.drain()
-    while wait and (remaining := sum(lives(worker.process) for worker in workers)):
+    while wait and (remaining := sum(is_running(worker.process) for worker in workers)):
         app.progress(f"waiting for {remaining} of {len(workers)} workers")
         time.sleep(0.2)
     subject = f"{len(workers)} worker{'' if len(workers) == 1 else 's'}"

@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple
 from cli.daemon.sd_notify import Supervisor
 from mesh.core.errors import LocalError, MeshError, Precondition
 from mesh.core.limits import BEAT_MS
-from mesh.core.progress import Report, reported_to
+from mesh.core.progress import Report, report_progress_to
 
 OnReady = Callable[[Mapping[str, Any]], None]
 
@@ -104,7 +104,7 @@ def run(options: Options, ready: OnReady, progress: Report = lambda _: None) -> 
         ready(data)
 
     try:
-        with reported_to(report):
+        with report_progress_to(report):
             trio.run(_run, options, supervisor, started, report)
     except BaseExceptionGroup as group:
         raise _first(group) from group
@@ -113,16 +113,16 @@ def run(options: Options, ready: OnReady, progress: Report = lambda _: None) -> 
 async def _run(options: Options, supervisor: Supervisor, ready: OnReady, report: Report) -> None:
     import trio  # noqa: PLC0415 - as above
 
-    from mesh.api.background import lasting  # noqa: PLC0415 - as above
+    from mesh.api.background import run_with_restart  # noqa: PLC0415 - as above
     from mesh.api.http.listener import bind_web  # noqa: PLC0415 - as above
     from mesh.api.socket.server import bind_socket, serve  # noqa: PLC0415 - as above
     from mesh.features.backup.snapshots import save_rebuilt  # noqa: PLC0415 - as above
-    from mesh.node.bootstrap import borrow  # noqa: PLC0415 - as above
+    from mesh.node.bootstrap import bootstrap_home  # noqa: PLC0415 - as above
     from mesh.node.node import open_node  # noqa: PLC0415 - as above
     from mesh.transport import tcp  # noqa: PLC0415 - as above
 
     stop = trio.Event()
-    await borrow(Path(options.home), options.peers, partial(_report_bootstrap, report))
+    await bootstrap_home(Path(options.home), options.peers, partial(_report_bootstrap, report))
     async with open_node(
         options.home,
         listen=options.listen,
@@ -158,7 +158,7 @@ async def _run(options: Options, supervisor: Supervisor, ready: OnReady, report:
                 supervisor.notify("READY=1", f"STATUS=node {node.node_key.hex()[:8]} is up")
                 # Import these after reporting readiness; calls queue at the socket meanwhile.
                 for name, run in _services(node, options).items():
-                    nursery.start_soon(lasting, node, name, run)
+                    nursery.start_soon(run_with_restart, node, name, run)
                 collect_garbage()
                 # Returns after `stop`, once the last responses are sent.
                 await serve(node, listener, stop, web)
@@ -183,15 +183,15 @@ def _services(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[N
     """Return the node's background services by name."""
     from cli.daemon import settings  # noqa: PLC0415 - as above
     from mesh.features.automation.expiry import watch_expiry  # noqa: PLC0415 - as above
-    from mesh.features.automation.runner import control  # noqa: PLC0415 - as above
+    from mesh.features.automation.runner import run_controllers  # noqa: PLC0415 - as above
     from mesh.features.backup.schedule import back_up_hourly  # noqa: PLC0415 - as above
-    from mesh.features.backup.snapshots import keep_saved  # noqa: PLC0415 - as above
+    from mesh.features.backup.snapshots import save_periodically  # noqa: PLC0415 - as above
     from mesh.features.files.log_publisher import publish_logs  # noqa: PLC0415 - as above
     from mesh.features.files.replication import replicate  # noqa: PLC0415 - as above
     from mesh.features.index.service import keep_indexed  # noqa: PLC0415 - as above
-    from mesh.features.monitoring.monitor import watch_over  # noqa: PLC0415 - as above
+    from mesh.features.monitoring.monitor import run_monitor  # noqa: PLC0415 - as above
     from mesh.features.processes.service import supervise  # noqa: PLC0415 - as above
-    from mesh.features.tasks.claim_reaper import keep  # noqa: PLC0415 - as above
+    from mesh.features.tasks.claim_reaper import run_reaper  # noqa: PLC0415 - as above
     from mesh.features.tasks.delegation import serve as delegate  # noqa: PLC0415 - as above
     from mesh.operations.access_log import AccessLog  # noqa: PLC0415 - as above
 
@@ -199,8 +199,8 @@ def _services(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[N
     if current_settings().get("access_log"):
         node.services.add(AccessLog(node.home.path))
     found: dict[str, Callable[[], Awaitable[None]]] = {
-        "sessions": partial(keep, node),
-        "state": partial(keep_saved, node),
+        "sessions": partial(run_reaper, node),
+        "state": partial(save_periodically, node),
         "files": partial(
             replicate,
             node,
@@ -208,7 +208,7 @@ def _services(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[N
         ),
         "index": partial(keep_indexed, node),
         "logs": partial(publish_logs, node),
-        "triggers": partial(control, node),
+        "triggers": partial(run_controllers, node),
         "helpers": partial(delegate, node),
         "expiry": partial(watch_expiry, node),
         "processes": partial(
@@ -217,7 +217,7 @@ def _services(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[N
             lambda: current_settings().get("programs", ()),
             partial(_setting, current_settings, "spawn_user"),
         ),
-        "alerts": partial(watch_over, node, current_settings, options.backup_folder),
+        "alerts": partial(run_monitor, node, current_settings, options.backup_folder),
     }
     if options.backup_folder:
         secret = partial(_setting, current_settings, "backup_passphrase_file")

@@ -14,7 +14,7 @@ from cli.worker.protocols import Assignment
 from mesh.core.errors import Unavailable
 
 if TYPE_CHECKING:
-    from mesh.features.landing.changes import Beginning
+    from mesh.features.landing.changes import StartingPoint
 
 
 @frozen
@@ -36,7 +36,7 @@ class Start:
 
 
 def plan_start(
-    worktree: Worktree, remote: Remote | None, assignment: Assignment, beginning: Beginning
+    worktree: Worktree, remote: Remote | None, assignment: Assignment, beginning: StartingPoint
 ) -> Start:
     """Fetch what the task needs. Raises Unavailable if a prerequisite's commit is missing."""
     repository, client, task = worktree.repository, assignment.client, assignment.task
@@ -96,7 +96,7 @@ def _earlier_work(
     branch: TaskBranch,
     remote: Remote | None,
     assignment: Assignment,
-    beginning: Beginning,
+    beginning: StartingPoint,
     named: str | None,
 ) -> str | None:
     """Return the most advanced commit of earlier attempts that this clone can obtain."""

@@ -23,7 +23,7 @@ from cli.worker.protocols import Abort, Assignment, Client, Outcome, Report
 from mesh.core.errors import MeshError, Unavailable
 
 if TYPE_CHECKING:
-    from mesh.features.landing.changes import Beginning
+    from mesh.features.landing.changes import StartingPoint
 
 #: How long this worker passes over a task whose commits it lacks. It doubles up to the limit.
 SKIP_S: Final = 5.0
@@ -90,7 +90,7 @@ class GitWorkspace:
         if self.lander is not None:
             remote, check = self.lander.remote, self.lander.merger.check
             arguments |= {"target": remote.branch, "via": remote.via, "checked": check is not None}
-        beginning: Beginning = client.call("change_begin", arguments)
+        beginning: StartingPoint = client.call("change_begin", arguments)
         worktree = Worktree.named(self.repository, task["id"][:ID_CHARACTERS])
         start = plan_start(worktree, self.remote, assignment, beginning)
         branch = start.branch

@@ -97,10 +97,10 @@ def to_usage_error(error: click.ClickException) -> UsageError:
 def _alternative(option: str, command: click.Command) -> str:
     """Return how to pass *command* the field that *option* names; empty if there is none."""
     from mesh.worknode.fuzzy_match import nearest  # noqa: PLC0415 - as above
-    from mesh.worknode.kinds import SHIPPED  # noqa: PLC0415 - only after an error
+    from mesh.worknode.kinds import BUILT_IN_KINDS  # noqa: PLC0415 - only after an error
 
     options = {name for parameter in command.params for name in parameter.opts}
-    fields = [field.name for field in SHIPPED["task"].fields]
+    fields = [field.name for field in BUILT_IN_KINDS["task"].fields]
     if option == "--title" and command.name == "create":
         return "the title needs no option: mesh create TITLE"
     field = nearest(option.lstrip("-"), fields)

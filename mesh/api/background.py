@@ -14,7 +14,7 @@ from mesh.node.node import Node
 RESTART_DELAY_S: Final = 10.0
 
 
-async def lasting(node: Node, name: str, run: Callable[[], Awaitable[None]]) -> None:
+async def run_with_restart(node: Node, name: str, run: Callable[[], Awaitable[None]]) -> None:
     """Run *run* while the node runs; after an error, log it and restart only this service."""
     while True:
         try:

@@ -71,12 +71,12 @@ def short_code(handshake_hash: bytes, member: bytes, newcomer: bytes) -> str:
     return f"{digits[:3]} {digits[3:]}"
 
 
-def say(kind: int, *parts: object) -> bytes:
+def encode_pairing(kind: int, *parts: object) -> bytes:
     """Encode one pairing message."""
     return encode((kind, *parts))
 
 
-def hear(data: bytes, kind: int) -> Sequence[object]:
+def decode_pairing(data: bytes, kind: int) -> Sequence[object]:
     """Decode the parts of a message. Raises HandshakeFailed unless it is of *kind*."""
     try:
         value = decode(data, size_max=PAIRING_BYTES_MAX, depth_max=1)

@@ -57,7 +57,7 @@ ENDED_MAX: Final = 16
 #: The number of held tasks at which the search for ended ones starts.
 CLEANUP_THRESHOLD: Final = 1_024
 #: The number of stored field values at which old ones start to fade.
-FADING_FROM: Final = REGISTERS_MAX - 64
+EVICTION_THRESHOLD: Final = REGISTERS_MAX - 64
 #: The group size at which the leader and one follower are a majority.
 _FAST_PATH_VOTERS: Final = 3
 
@@ -228,7 +228,7 @@ class Group:
     def _published(self) -> Iterator[Ended]:
         """Yield the oldest decided fields whose values are in the mesh's log, to forget them."""
         known = self.state.registers.known
-        if len(known) < FADING_FROM:
+        if len(known) < EVICTION_THRESHOLD:
             return
         published = (
             Ended(key, register.index)

@@ -20,9 +20,9 @@ from typing import Any, BinaryIO, Final
 from crdt.codec import Value, decode, encode
 from crdt.errors import CodecError
 
-ENTRIES, TOUCHES, PROOF, SNAPSHOT, SOME, PAGE = 1, 2, 3, 4, 5, 6
+ENTRIES, TOUCHES, PROOF, SNAPSHOT, STARTUP_ENTRIES, PAGE = 1, 2, 3, 4, 5, 6
 #: Set while a new member has the state but not the log: the sender and the backfill position.
-META_BEHIND: Final = "lent_behind"
+META_BACKFILL: Final = "lent_behind"
 #: Index rows per chunk.
 TOUCHES_PAGE: Final = 4_096
 #: Maximum chunk size: an estimate for the snapshot of two million Worknodes.
@@ -30,18 +30,18 @@ CHUNK_BYTES_MAX: Final = 2 * 1024 * 1024 * 1024
 _SIZE_BYTES: Final = 4
 
 
-def piece(*fields: Value, data: bytes = b"") -> bytes:
+def encode_chunk(*fields: Value, data: bytes = b"") -> bytes:
     """Encode one chunk."""
-    return head_of(*fields, size=len(data)) + data
+    return encode_chunk_header(*fields, size=len(data)) + data
 
 
-def head_of(*fields: Value, size: int) -> bytes:
+def encode_chunk_header(*fields: Value, size: int) -> bytes:
     """Encode the part of a chunk that precedes its payload of *size* bytes."""
     head = encode(fields)
     return len(head).to_bytes(_SIZE_BYTES, "big") + size.to_bytes(_SIZE_BYTES, "big") + head
 
 
-def read_pieces(file: BinaryIO) -> Iterator[tuple[Any, ...]]:
+def read_chunks(file: BinaryIO) -> Iterator[tuple[Any, ...]]:
     """
     Yield the chunks in a file.
 

@@ -29,7 +29,7 @@ EXPANSION_RATIO_MAX: Final = 64
 _EXPANDED_BYTES_MIN: Final = 64 * 1024
 
 
-def squeeze(data: bytes) -> bytes:
+def compress(data: bytes) -> bytes:
     """
     Return *data* in its stored form: compressed if that is shorter.
 
@@ -54,7 +54,7 @@ def squeeze(data: bytes) -> bytes:
 
 
 def _compress_if_smaller(data: bytes) -> bytes:
-    """Compress *data*, unless that saves too little or exceeds the ratio that `expand` accepts."""
+    """Compress *data*, unless that saves too little or `decompress` would refuse the ratio."""
     packed = zlib.compress(data, _LEVEL)
     return packed if len(packed) < len(data) <= _expanded_max(packed) else data
 
@@ -73,7 +73,7 @@ def _expanded_max(packed: bytes) -> int:
     return len(packed) * EXPANSION_RATIO_MAX + _EXPANDED_BYTES_MIN
 
 
-def expand(data: bytes) -> bytes:
+def decompress(data: bytes) -> bytes:
     """
     Decompress *data*. Uncompressed data from an earlier version is returned unchanged.
 

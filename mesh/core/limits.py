@@ -63,7 +63,7 @@ REPAIR_TIMEOUT_MS: Final = 20_000
 #: Keepalive interval of a link, and the silence after which it is closed, in ms.
 #: Source: a TCP connection resumes 12 s late after a silent 15 s outage; a new one takes 1 ms.
 HEARTBEAT_MS: Final = 1_000
-SILENCE_MS_MAX: Final = 4_000
+KEEPALIVE_TIMEOUT_MS: Final = 4_000
 #: Send buffer of one link, in bytes. When it is full, anti-entropy pauses and pushes are dropped
 #: (they are announced later).
 OUTBOX_BYTES_MAX: Final = 4 * 1024 * 1024

@@ -40,20 +40,20 @@ class LogReader(Protocol):
     def entry(self, n: int) -> Entry | None:
         """Return the entry with this local number."""
 
-    def glance(self, n: int) -> Entry | None:
+    def peek(self, n: int) -> Entry | None:
         """
         Like `entry`, but cheaper, for callers that need only the kind and body.
 
         Fields derived from other entries, such as the id and the encoded bytes, may be empty.
         """
 
-    def lend(self) -> Iterator[bytes]:
+    def export_all(self) -> Iterator[bytes]:
         """Yield the whole log as chunks for a new member; nothing if that is not possible."""
 
-    def lend_state(self) -> Iterator[bytes]:
+    def export_state(self) -> Iterator[bytes]:
         """Yield the latest snapshot and the entries after it, as chunks."""
 
-    def lend_log(self, after: int, until: int) -> Iterator[bytes]:
+    def export_log(self, after: int, until: int) -> Iterator[bytes]:
         """Yield the entries after *after* up to *until*, and the index up to *until*, as chunks."""
 
     def entries_by_id(self, ids: Sequence[bytes]) -> list[StoredEntry]:

@@ -17,7 +17,7 @@ _REPORTER: Final[ContextVar[Report | None]] = ContextVar("waiting", default=None
 
 
 @contextmanager
-def reported_to(report: Report) -> Iterator[None]:
+def report_progress_to(report: Report) -> Iterator[None]:
     """Call *report* periodically with a progress message, from the thread doing the work."""
     token = _REPORTER.set(report)
     try:
@@ -32,7 +32,7 @@ def report_progress(message: str) -> None:
         report(message)
 
 
-def counted(what: str, entries: Iterable[T], total: int) -> Iterator[T]:
+def with_progress(what: str, entries: Iterable[T], total: int) -> Iterator[T]:
     """Yield *entries*, reporting progress towards *total* under the label *what*."""
     for done, entry in enumerate(entries, 1):
         yield entry

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-FOUND: Final = "@"
+DETECTED_PREFIX: Final = "@"
 _ID_CHARACTERS_SHOWN: Final = 8
 _UUID_CHARACTERS: Final = 36
 
@@ -32,47 +32,47 @@ def read_process(text: str) -> Process | None:
     return Process(int(pid), began) if pid.isdecimal() and began else None
 
 
-def is_found(session: str) -> bool:
+def is_detected(session: str) -> bool:
     """Whether an agent's session name was detected automatically, not chosen by the user."""
-    return session.startswith(FOUND)
+    return session.startswith(DETECTED_PREFIX)
 
 
 def of_process(program: str, process: Process) -> str:
     """Return the name under which an agent that is a single process claims tasks."""
-    return f"{FOUND}{_sanitize(program)}:{process.text()}"
+    return f"{DETECTED_PREFIX}{_sanitize(program)}:{process.text()}"
 
 
 def of_program(program: str, session_id: str) -> str:
     """Return the agent name for a program that has its own session id, such as Claude Code."""
-    return f"{FOUND}{_sanitize(program)}={session_id[:64]}"
+    return f"{DETECTED_PREFIX}{_sanitize(program)}={session_id[:64]}"
 
 
 def of_person(user: str) -> str:
     """Return the agent name of an OS user, which is the same in every terminal."""
-    return f"{FOUND}{_sanitize(user)}"
+    return f"{DETECTED_PREFIX}{_sanitize(user)}"
 
 
 def is_person(session: str) -> bool:
     """Whether a session name was derived from an OS user, who outlives any process."""
-    return is_found(session) and not {":", "="} & set(session)
+    return is_detected(session) and not {":", "="} & set(session)
 
 
 def has_program_id(session: str) -> bool:
     """Whether the name is a coding agent's own session id, which may outlive a process."""
-    return is_found(session) and "=" in session
+    return is_detected(session) and "=" in session
 
 
 def label(session: str) -> str:
     """Return the display name: `claude 4711`, `claude-code 1f0c9a2e`, `ana`, or a chosen name."""
-    if not is_found(session):
+    if not is_detected(session):
         return session
-    program, sign, session_id = session.removeprefix(FOUND).partition("=")
+    program, sign, session_id = session.removeprefix(DETECTED_PREFIX).partition("=")
     if sign:
         # A version 7 UUID starts with a timestamp, which agents that start together share.
         is_timed = len(session_id) == _UUID_CHARACTERS and session_id[13:15] == "-7"
         start = len(session_id) - _ID_CHARACTERS_SHOWN if is_timed else 0
         return f"{program} {session_id[start : start + _ID_CHARACTERS_SHOWN]}"
-    return " ".join(session.removeprefix(FOUND).split(":")[:2])
+    return " ".join(session.removeprefix(DETECTED_PREFIX).split(":")[:2])
 
 
 def _sanitize(program: str) -> str:

@@ -7,7 +7,7 @@ from typing import Final
 from crdt.classes import define, field
 
 #: Upper bounds of the buckets, in seconds. One more bucket counts longer durations.
-STEPS_S: Final = (0.001, 0.005, 0.02, 0.1, 0.5, 2.0, 10.0)
+BUCKETS_S: Final = (0.001, 0.005, 0.02, 0.1, 0.5, 2.0, 10.0)
 
 
 @define(eq=False)
@@ -17,15 +17,15 @@ class Timing:
     count: int = 0
     failures: int = 0
     total_s: float = 0.0
-    #: The count in each bucket of `STEPS_S`; not cumulative.
-    steps: list[int] = field(factory=lambda: [0] * (len(STEPS_S) + 1))
+    #: The count in each bucket of `BUCKETS_S`; not cumulative.
+    steps: list[int] = field(factory=lambda: [0] * (len(BUCKETS_S) + 1))
 
     def add(self, took_s: float, *, failed: bool = False) -> None:
         """Record one duration."""
         self.count += 1
         self.failures += failed
         self.total_s += took_s
-        self.steps[sum(took_s > bound for bound in STEPS_S)] += 1
+        self.steps[sum(took_s > bound for bound in BUCKETS_S)] += 1
 
     @property
     def mean_ms(self) -> float | None:

@@ -15,7 +15,7 @@ from typing import Final
 
 from capability.ids import NodeKey
 from capability.keys import Signer
-from capability.notary import ED25519, Notary
+from capability.verifier import ED25519, Verifier
 from crdt.classes import define, field
 from crdt.codec import encode
 from mesh.core.effects import Disconnect, Effect, Log, Persist, Reply, Send
@@ -93,7 +93,7 @@ class Engine:
         rng: random.Random,
         config: EngineConfig,
         now: Now,
-        notary: Notary = ED25519,
+        notary: Verifier = ED25519,
     ) -> Engine:
         """
         Build a node's state machines from storage.
@@ -167,9 +167,9 @@ class Engine:
 
     def flush(self, now: Now) -> list[Effect]:
         """End a batch of inputs: sign the pending writes, broadcast them, and run what is due."""
-        again = self.replica.say_again(self.reconcile.equal_peers, now)
+        again = self.replica.resume_reissue(self.reconcile.equal_peers, now)
         effects = again + self.replica.seal() + self._push(now)
-        if self.replica.held.has_cut:
+        if self.replica.entry_store.has_revocation:
             effects += self._disconnect_former_members((), now)
         effects += self.replica.wake(now)
         for link in self.hello_timeouts.overdue(now):
@@ -183,7 +183,7 @@ class Engine:
 
     def committed(self) -> None:
         """Note that the batch's records are on disk."""
-        self.replica.held.committed()
+        self.replica.entry_store.committed()
 
     @property
     def deadline(self) -> int | None:
@@ -233,9 +233,9 @@ class Engine:
             self._forget(closed)
         if not self.membership.holds(item.link):
             return effects
-        caller = hellos.Caller(item.peer, item.handshake_hash)
+        caller = hellos.RemotePeer(item.peer, item.handshake_hash)
         config = self.config.with_listen(item.listen)
-        hello = hellos.say(self.replica, self.reader, caller=caller, config=config, now=now)
+        hello = hellos.build_hello(self.replica, self.reader, caller=caller, config=config, now=now)
         return [*effects, Send(item.link, encode_message(hello))]
 
     def _outbox(self, item: OutboxFull | OutboxDrained, now: Now) -> list[Effect]:
@@ -302,7 +302,7 @@ class Engine:
         return [Disconnect(link, "goodbye"), Log("warning", "peer.goodbye", fields)]
 
     def _hello(self, link: int, state: LinkState, hello: Hello, now: Now) -> list[Effect]:
-        caller = hellos.Caller(state.peer, state.handshake_hash)
+        caller = hellos.RemotePeer(state.peer, state.handshake_hash)
         self.hello_timeouts.cancel(link)
         effects: list[Effect] = []
         try:
@@ -347,7 +347,7 @@ class Engine:
         if link not in self.links:
             return effects
         positions = [(e.header.author, e.header.lane, e.header.seq) for e in outcome.held]
-        effects += self.reconcile.entries_done(link, message, positions, outcome.parted, now)
+        effects += self.reconcile.entries_done(link, message, positions, outcome.divergences, now)
         if isinstance(message, Push):
             effects += self.broadcast.pushed(link, message.hops, positions, outcome.shown)
             for author, lane in sorted(outcome.gaps):
@@ -365,7 +365,7 @@ class Engine:
             )
             effects += new_effects
             settled |= outcome.settled
-            mismatches += outcome.parted
+            mismatches += outcome.divergences
             if violation:
                 effects += self._refuse(link, GoodbyeCode.PROTOCOL_VIOLATION, violation)
         effects += self.reconcile.forks_done(link, sorted(settled), now, mismatches=mismatches)
@@ -376,10 +376,12 @@ class Engine:
     ) -> tuple[Outcome, list[Effect]]:
         """Pass entries to the replica and broadcast those that it accepts."""
         outcome, effects, violation = self.replica.receive(batch, now)
-        if outcome.held or outcome.brought:
+        if outcome.held or outcome.new_positions:
             # A restored home is getting its own entries back, so update the sent mark.
             effects += self._mark_sent() if outcome.own_branch else []
-            effects += self.broadcast.new_entries(outcome.held, link, now, hops, outcome.brought)
+            effects += self.broadcast.new_entries(
+                outcome.held, link, now, hops, outcome.new_positions
+            )
             self.machines.beats.on_entries(outcome.held, now)
         for author, lane in sorted(outcome.settled):
             effects += self.reconcile.proof_stored(author, lane)
@@ -397,7 +399,7 @@ class Engine:
         return effects
 
     def _push(self, now: Now) -> list[Effect]:
-        fresh = self.replica.take_fresh()
+        fresh = self.replica.take_new_entries()
         # Sending from a home known to be stale would spread a fork that a new key can still avoid.
         if not fresh or self.replica.writer.blocked:
             return []

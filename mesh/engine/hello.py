@@ -44,7 +44,7 @@ from mesh.core.limits import ADDRESSES_MAX, BEAT_MS
 from mesh.core.ports import LogReader
 from mesh.gossip.limits import HELLO_BYTES_MAX
 from mesh.gossip.messages import EXT_NAME, GoodbyeCode, Hello, Join
-from mesh.replica.bootstrap.sender import FEATURE_LOANS, FEATURE_PAGED_STATES, FEATURE_STATES
+from mesh.replica.bootstrap.sender import FEATURE_BOOTSTRAP, FEATURE_PAGED_STATES, FEATURE_STATES
 from mesh.replica.replica import RESTORED, RULES_VERSION, Replica
 from mesh.replica.write.grants import revoked_by
 from mesh.swarm.confirmations import FEATURE_CONFIRM
@@ -56,7 +56,7 @@ PROTO_MIN: Final = 1
 PROTO_MAX: Final = 1
 FEATURES: Final = (
     FEATURE_BEATS
-    | FEATURE_LOANS
+    | FEATURE_BOOTSTRAP
     | FEATURE_STATES
     | FEATURE_PAGED_STATES
     | FEATURE_FILES
@@ -130,7 +130,7 @@ class EngineConfig:
 
 
 @frozen
-class Caller:
+class RemotePeer:
     """The remote end of a link: its authenticated key and the handshake."""
 
     key: NodeKey
@@ -147,11 +147,11 @@ class Evidence:
     grant: Grant | None
 
 
-def say(
+def build_hello(
     replica: Replica,
     reader: LogReader,
     *,
-    caller: Caller,
+    caller: RemotePeer,
     config: EngineConfig,
     now: Now,
 ) -> Hello:
@@ -203,7 +203,7 @@ def _fits(chain: tuple[bytes, ...]) -> bool:
 
 def _shorter_chain(replica: Replica) -> tuple[bytes, ...]:
     """Return another grant chain for this node that is short enough for a hello message."""
-    leaves = replica.writer.standing.memberships()
+    leaves = replica.writer.session_grants.memberships()
     return next(filter(_fits, map(replica.port.chain_of, leaves)), ())
 
 
@@ -213,7 +213,7 @@ def join_signer(reader: LogReader) -> SeedSigner | None:
     return None if seed is None else SeedSigner(seed)
 
 
-def check(hello: Hello, *, replica: Replica, caller: Caller, now: Now) -> tuple[bytes, ...]:
+def check(hello: Hello, *, replica: Replica, caller: RemotePeer, now: Now) -> tuple[bytes, ...]:
     """
     Verify the caller's membership and return the entries of its chain that are worth storing.
 
@@ -246,7 +246,7 @@ def is_member(replica: Replica, key: NodeKey, now: Now) -> bool:
 
     A join key is not a member: it can only admit one.
     """
-    ledger = replica.held.ledger
+    ledger = replica.entry_store.ledger
     return ledger.leads(key) or ledger.member_until(key) > now.wall_ms
 
 
@@ -269,7 +269,7 @@ def why_not_member(hello: Hello, replica: Replica, key: NodeKey, now: Now) -> st
     """Return why an admitted peer is no longer a member, or an empty string if it still is."""
     if is_member(replica, key, now):
         return ""
-    ledger = replica.held.ledger
+    ledger = replica.entry_store.ledger
     if ledger.retires(key) and ledger.rotation is not None:
         return revoked_by(ledger, ledger.rotation)
     cuts = (cut for act in ledger.grants_held(key) for cut in ledger.cuts_of(act.id))
@@ -281,7 +281,7 @@ def why_not_member(hello: Hello, replica: Replica, key: NodeKey, now: Now) -> st
         evidence = read_chain(chain, replica, key)
     except Refused as refused:
         # Any grants that are still valid no longer admit it.
-        return _EXPIRED if replica.held.ledger.grants_to(key) else refused.text
+        return _EXPIRED if replica.entry_store.ledger.grants_to(key) else refused.text
     if evidence.grant is not None and evidence.grant.exp_ms <= now.wall_ms:
         return _EXPIRED
     return _invalid_grant_reason(evidence.entries, replica)
@@ -290,12 +290,12 @@ def why_not_member(hello: Hello, replica: Replica, key: NodeKey, now: Now) -> st
 def _invalid_grant_reason(entries: tuple[Entry, ...], replica: Replica) -> str:
     """Return why a grant in a peer's chain is invalid or revoked; empty if none is."""
     for entry in entries:
-        if replica.held.ledger.grant(entry.id) is not None:
-            verdict, reason = replica.held.ledger.judge(entry.header, entry.id)
+        if replica.entry_store.ledger.grant(entry.id) is not None:
+            verdict, reason = replica.entry_store.ledger.judge(entry.header, entry.id)
             if verdict is Verdict.VOID:
                 return f"your grant is invalid: {reason}"
-            if cuts := replica.held.ledger.cuts_of(entry.id):
-                return revoked_by(replica.held.ledger, cuts[0])
+            if cuts := replica.entry_store.ledger.cuts_of(entry.id):
+                return revoked_by(replica.entry_store.ledger, cuts[0])
     return ""
 
 
@@ -350,14 +350,14 @@ def _verify_links(entries: tuple[Entry, ...], mesh_id: bytes, peer: NodeKey) -> 
 
 
 def _check_ticket_use(
-    evidence: Evidence, signature: bytes, replica: Replica, caller: Caller, now: Now
+    evidence: Evidence, signature: bytes, replica: Replica, caller: RemotePeer, now: Now
 ) -> None:
     """Check the first use of a ticket, as the admitting node."""
     member, join_grant = evidence.member, evidence.join_grant
     assert member is not None
     assert join_grant is not None
     header = member.header
-    lane = replica.held.ledger.lane(header.author, LANE_AUTHORITY)
+    lane = replica.entry_store.ledger.lane(header.author, LANE_AUTHORITY)
     if lane is not None and len(lane) >= header.seq and not lane.holds(header.seq, member.id):
         raise Refused(
             GoodbyeCode.TICKET_USED,

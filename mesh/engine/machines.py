@@ -24,22 +24,22 @@ from mesh.core.effects import Effect
 from mesh.core.inputs import Confirm, Decide, DecideValue, FileInput, Idle, Leave, Now, PassOn
 from mesh.core.ports import LinkMachine, LogReader, Peer
 from mesh.engine.hello import EngineConfig, is_member
-from mesh.engine.peer_exchange import Introductions
+from mesh.engine.peer_exchange import PeerExchange
 from mesh.engine.wire import encode_message
 from mesh.gossip.membership import Membership
 from mesh.gossip.messages import Hello
 from mesh.gossip.pinned_links import pin_link
 from mesh.gossip.views import Views
-from mesh.replica.bootstrap.backfill import Following
-from mesh.replica.bootstrap.sender import Lending
+from mesh.replica.bootstrap.backfill import Backfill
+from mesh.replica.bootstrap.sender import BootstrapSender
 from mesh.replica.replica import Replica
-from mesh.replica.rights import would_count
+from mesh.replica.rights import would_be_valid
 from mesh.swarm.confirmations import Confirmations
 from mesh.swarm.heartbeats import FEATURE_BEATS, Beats
 from mesh.swarm.progress import Progress
 from mesh.transfer.machine import FileTransfer
-from mesh.worknode.levels import level_of, seen
-from mesh.worknode.voters import named
+from mesh.worknode.levels import latest_index, level_of
+from mesh.worknode.voters import nearest_voters
 
 
 @frozen
@@ -49,7 +49,7 @@ class Machines:
     all: tuple[LinkMachine, ...]
     beats: Beats
     voting: Voting
-    lending: Lending
+    lending: BootstrapSender
     files: FileTransfer
     confirmations: Confirmations
 
@@ -81,10 +81,10 @@ class Machines:
         is_choosing = config.chooses_links and config.beat_ms > 0
         if is_choosing:
             membership.choose = views.choose
-        peer_exchange = Introductions(membership, replica, encode_message)
+        peer_exchange = PeerExchange(membership, replica, encode_message)
         chosen = (views,) if is_choosing else ()
-        lending = Lending(replica, reader, encode_message)
-        backfill = Following.load(replica, reader, encode_message, partial(pin_link, membership))
+        lending = BootstrapSender(replica, reader, encode_message)
+        backfill = Backfill.load(replica, reader, encode_message, partial(pin_link, membership))
         voting = Voting(
             signer=replica.signer,
             log=MeshLog(
@@ -156,7 +156,7 @@ class Machines:
 def _is_over(replica: Replica, holding: ExclusiveClaim) -> bool:
     """Whether the log shows that a claim has ended: released, finished or taken over."""
     store = replica.store
-    record, state = store.worknodes.get(holding.node), store.course(holding.node)
+    record, state = store.worknodes.get(holding.node), store.task_state(holding.node)
     # Attempt numbers continue from those that earlier voters granted.
     bases = [] if record is None else [s.base for s in record.seats if s.lot == holding.lot]
     claim = state.claims.get((holding.holder, bases[0] + holding.index)) if bases else None
@@ -169,7 +169,7 @@ def _is_over(replica: Replica, holding: ExclusiveClaim) -> bool:
 def _may_claim(replica: Replica, author: NodeKey, request: ClaimRequest) -> bool:
     """Whether a claim by *author* would be valid, and the lot matches the named task."""
     claim = Op(OP_CLAIM, 0, request.node, (), Claim(1, 0))
-    return _lot_matches(replica, request) and would_count(replica, author, claim)
+    return _lot_matches(replica, request) and would_be_valid(replica, author, claim)
 
 
 def _lot_matches(replica: Replica, request: ClaimRequest | HandoverRequest) -> bool:
@@ -184,7 +184,10 @@ def _may_hand_over(replica: Replica, request: HandoverRequest) -> bool:
     except FormError:
         # The task would become permanently undecidable.
         return False
-    return _lot_matches(replica, request) and named(replica.store, request.node)[1] == request.keys
+    return (
+        _lot_matches(replica, request)
+        and nearest_voters(replica.store, request.node)[1] == request.keys
+    )
 
 
 def _may_change(replica: Replica, author: NodeKey, request: ChangeRequest) -> bool:
@@ -198,7 +201,7 @@ def _may_change(replica: Replica, author: NodeKey, request: ChangeRequest) -> bo
     voters = None if level is None else level.voters
     if voters is None or voters.lot != request.lot:
         return False
-    return would_count(
+    return would_be_valid(
         replica, author, Op(OP_REGISTER, 0, request.node, (), Register(request.ns, name, None))
     )
 
@@ -209,4 +212,4 @@ def _decided(replica: Replica, request: ChangeRequest) -> int:
     level = level_of(store, request.node, name)
     if level is None or level.voters is None or level.voters.lot != request.lot:
         return INT_MAX
-    return seen(store, request.node, level, request.ns, name)
+    return latest_index(store, request.node, level, request.ns, name)

@@ -21,9 +21,9 @@ from mesh.core.limits import REPAIR_INTERVAL_MS
 from mesh.core.ports import Peer
 from mesh.engine.hello import is_member, why_not_member
 from mesh.engine.status import LinkState
-from mesh.gossip.limits import PEERS_TOLD_MAX, SETTLE_MS, TOLD_INTERVAL_MS
+from mesh.gossip.limits import ANNOUNCE_INTERVAL_MS, PEERS_ANNOUNCED_MAX, SETTLE_MS
 from mesh.gossip.membership import Membership
-from mesh.gossip.messages import Goodbye, GoodbyeCode, Message, Peers, Push, Told
+from mesh.gossip.messages import Goodbye, GoodbyeCode, Message, PeerAddresses, Peers, Push
 from mesh.gossip.tree import put
 from mesh.replica.replica import Replica
 
@@ -42,13 +42,13 @@ class ExchangeState:
     told: int = 0
     window_start_ms: int = 0
     #: Addresses of nodes not yet known as members, or over the rate limit; ≤ PEERS_TOLD_MAX.
-    unmet: dict[NodeKey, tuple[Address, ...]] = field(factory=dict)
+    deferred: dict[NodeKey, tuple[Address, ...]] = field(factory=dict)
     #: When to check those nodes again.
     retry_ms: int = 0
 
 
 @define
-class Introductions:
+class PeerExchange:
     """Announces peers to each other and receives their announcements."""
 
     membership: Membership
@@ -71,10 +71,13 @@ class Introductions:
         effects: list[Effect] = []
         addresses = {other.key: other.addresses for other in others.values() if other.addresses}
         if addresses:
-            listed = tuple(Told(key, addresses[key]) for key in sorted(addresses)[:PEERS_TOLD_MAX])
+            listed = tuple(
+                PeerAddresses(key, addresses[key])
+                for key in sorted(addresses)[:PEERS_ANNOUNCED_MAX]
+            )
             effects.append(Send(link, self.encode(Peers(listed))))
         if peer.addresses:
-            announcement = self.encode(Peers((Told(peer.key, peer.addresses),)))
+            announcement = self.encode(Peers((PeerAddresses(peer.key, peer.addresses),)))
             effects += [Send(other, announcement) for other in others]
         return effects
 
@@ -90,27 +93,27 @@ class Introductions:
         state = self.links[link]
         for item in message.peers:
             if item.node != self.replica.author:
-                put(state.unmet, item.node, item.addresses, PEERS_TOLD_MAX)
+                put(state.deferred, item.node, item.addresses, PEERS_ANNOUNCED_MAX)
         return self._learn(state, now)
 
     def tick(self, now: Now) -> list[Effect]:
         """Retry announcements that arrived too early or exceeded the rate limit."""
         effects: list[Effect] = []
         for state in self.links.values():
-            if state.unmet and now.mono_ms >= state.retry_ms:
+            if state.deferred and now.mono_ms >= state.retry_ms:
                 effects += self._learn(state, now)
         return effects
 
     def _learn(self, state: ExchangeState, now: Now) -> list[Effect]:
         state.retry_ms = now.mono_ms + SETTLE_MS
-        if now.mono_ms >= state.window_start_ms + TOLD_INTERVAL_MS:
+        if now.mono_ms >= state.window_start_ms + ANNOUNCE_INTERVAL_MS:
             state.told, state.window_start_ms = 0, now.mono_ms
         effects: list[Effect] = []
-        for node in [node for node in state.unmet if is_member(self.replica, node, now)]:
-            if state.told >= PEERS_TOLD_MAX:
+        for node in [node for node in state.deferred if is_member(self.replica, node, now)]:
+            if state.told >= PEERS_ANNOUNCED_MAX:
                 break
             state.told += 1
-            effects += self.membership.learned(node, state.unmet.pop(node), now)
+            effects += self.membership.learned(node, state.deferred.pop(node), now)
         return effects
 
 
@@ -130,7 +133,7 @@ def goodbye(
     """
     effects: list[Effect] = []
     if state is not None and code == GoodbyeCode.NOT_A_MEMBER:
-        ledger = replica.held.ledger
+        ledger = replica.entry_store.ledger
         cuts = (cut for act in ledger.grants_held(state.peer) for cut in ledger.cuts_of(act.id))
         if (cut := next(cuts, None)) is not None:
             by, seq = cut.header.author, cut.header.seq
@@ -159,7 +162,9 @@ def former_members(
     Grants expire silently, so each link is checked every `REPAIR_INTERVAL_MS`. All links are
     checked at once after a revocation, or when a fork of an authority log is *settled* again.
     """
-    check_all = replica.held.had_cut() or any(lane == LANE_AUTHORITY for _, lane in settled)
+    check_all = replica.entry_store.take_revocation_flag() or any(
+        lane == LANE_AUTHORITY for _, lane in settled
+    )
     links_to_close = []
     for link, state in links.items():
         is_due = state.next_check_ms <= now.mono_ms

@@ -15,11 +15,11 @@ from attrs import evolve
 from capability.bodies import JOIN
 from capability.ids import NodeKey
 from capability.keys import PUBLIC_BYTES
-from capability.links import Act
+from capability.links import AuthorityEntry
 from capability.verdict import Verdict
 from crdt.classes import define
 from crdt.hlc import milliseconds
-from mesh.core.chunks import META_BEHIND
+from mesh.core.chunks import META_BACKFILL
 from mesh.core.effects import Effect, Log
 from mesh.core.inputs import Address, LinkOpened, Now
 from mesh.core.limits import SKEW_MS_MAX
@@ -30,7 +30,7 @@ from mesh.replica.replica import Replica
 from mesh.replica.transient import current_members
 from mesh.replica.write.grants import session_of
 from mesh.swarm.heartbeats import FEATURE_BEATS
-from mesh.worknode.node_profile import name_on_card
+from mesh.worknode.node_profile import profile_name
 from mesh.worknode.text import iso
 
 #: Revocations listed in a status.
@@ -128,7 +128,7 @@ def status_of(
 ) -> dict[str, object]:
     """Return the node's view of itself and its peers. Scripts rely on the keys."""
     counts = replica.counts()
-    members = frozenset(replica.held.ledger.members())
+    members = frozenset(replica.entry_store.ledger.members())
     is_member = replica.author in members
     # Non-members are not peers, but a node that is not a member cannot tell who is.
     known = [view for view in peers if view.node and (view.node in members or not is_member)]
@@ -143,7 +143,7 @@ def status_of(
         **_bootstrap_status(replica),
         "clock": {
             "skew_ms": _median(skews),
-            "ahead_ms": max(0, milliseconds(replica.held.clock.last) - now.wall_ms),
+            "ahead_ms": max(0, milliseconds(replica.entry_store.clock.last) - now.wall_ms),
         },
         "peers": _peers(
             replica, links=links, syncs={sync.link: sync for sync in syncs}, peers=known, now=now
@@ -153,11 +153,11 @@ def status_of(
         "members": len(current_members(replica, {view.node for view in known})),
         "member": is_member,
         # Only for a member is it known whether its use of the ticket is confirmed.
-        "provisional": replica.held.ledger.join_keys.provisional(replica.author)
+        "provisional": replica.entry_store.ledger.join_keys.provisional(replica.author)
         if is_member
         else None,
-        "blocked": replica.writer.bar(),
-        "revoked": replica.writer.standing.why_revoked(),
+        "blocked": replica.writer.write_barrier(),
+        "revoked": replica.writer.session_grants.revocation_reason(),
         "revocations": _revocations(replica, members),
         "stranded": {
             "entries": len(replica.reissue.entries),
@@ -165,7 +165,7 @@ def status_of(
             if replica.reissue.is_active
             else [],
         },
-        "refused": dict(sorted(replica.held.fold.refused.items())),
+        "refused": dict(sorted(replica.entry_store.fold.refused.items())),
         "refusals": [
             {"author": r.author.hex(), "lane": r.lane, "seq": r.seq, "reason": r.reason}
             for r in replica.admission.refusals
@@ -181,14 +181,14 @@ def status_of(
 
 def _bootstrap_status(replica: Replica) -> dict[str, object]:
     """Return how much bootstrap data is unverified, and which peer is still sending the log."""
-    entries = replica.held
-    marker = entries.reader.meta(META_BEHIND) if entries.is_behind else None
-    return {"lent": entries.lent_n, "lent_by": (marker or b"")[:PUBLIC_BYTES].hex()}
+    entries = replica.entry_store
+    marker = entries.reader.meta(META_BACKFILL) if entries.is_behind else None
+    return {"lent": entries.unverified_n, "lent_by": (marker or b"")[:PUBLIC_BYTES].hex()}
 
 
 def _revocations(replica: Replica, members: Collection[NodeKey]) -> list[dict[str, object]]:
     """Return the subjects of the latest revocations, newest first."""
-    ledger = replica.held.ledger
+    ledger = replica.entry_store.ledger
     links, rows = ledger.links, {}
     if (rotation := ledger.rotation) is not None:
         for root in links.roots:
@@ -213,7 +213,7 @@ def _revocations(replica: Replica, members: Collection[NodeKey]) -> list[dict[st
 
 
 def _revocation_row(
-    replica: Replica, subject: NodeKey, act: Act, name: str, *, is_agent: bool = False
+    replica: Replica, subject: NodeKey, act: AuthorityEntry, name: str, *, is_agent: bool = False
 ) -> dict[str, object]:
     by = replica.label(act.header.author)
     return {
@@ -237,9 +237,9 @@ def _median(values: list[int]) -> int | None:
 
 def _fork(replica: Replica, author: NodeKey, lane: int) -> dict[str, object]:
     """Describe a fork: author, lane, position and invalid entries. Cost: O(entries after it)."""
-    log, table = replica.held.ledger.lane(author, lane), replica.table
+    log, table = replica.entry_store.ledger.lane(author, lane), replica.table
     assert log is not None and log.fork_seq is not None, "a lane that has forked"
-    numbers = (table.number[entry_id] for _, entry_id in log.held_from(log.fork_seq))
+    numbers = (table.number[entry_id] for _, entry_id in log.stored_from(log.fork_seq))
     return {
         "node_id": author.hex(),
         "name": replica.label(author),
@@ -266,7 +266,7 @@ def _peers(
         row = rows.setdefault(state.peer, _empty_peer_row(replica, state.peer))
         sync = syncs.get(link)
         row.update(
-            name=name_on_card(replica.store, state.peer) or state.hello.name or row["name"],
+            name=profile_name(replica.store, state.peer) or state.hello.name or row["name"],
             state="connected",
             region=state.hello.region,
             rtt_ms=state.rtt_ms,
@@ -326,7 +326,7 @@ def _empty_peer_row(replica: Replica, node: NodeKey) -> dict[str, object]:
 def _known_peer_row(replica: Replica, view: PeerView) -> dict[str, object]:
     row = _empty_peer_row(replica, view.node)
     row.update(
-        name=name_on_card(replica.store, view.node) or view.name or row["name"],
+        name=profile_name(replica.store, view.node) or view.name or row["name"],
         address=_text_of(view.addresses[0]) if view.addresses else None,
         state=view.state,
         last_error=view.last_error,

@@ -43,6 +43,7 @@ from mesh.gossip.messages import (
     Hello,
     Join,
     NeedFull,
+    PeerAddresses,
     Peers,
     Prune,
     Push,
@@ -50,7 +51,6 @@ from mesh.gossip.messages import (
     Roots,
     RootsReply,
     Rows,
-    Told,
 )
 from mesh.gossip.messages import Message as GossipMessage
 from mesh.gossip.push_codec import (
@@ -69,12 +69,12 @@ from mesh.gossip.push_codec import (
     write_push,
 )
 from mesh.replica.bootstrap.sender import (
-    Borrow,
-    BorrowPart,
-    Lent,
-    read_borrow,
-    read_lent,
-    read_part,
+    BootstrapData,
+    BootstrapRequest,
+    RangeRequest,
+    read_bootstrap_data,
+    read_bootstrap_request,
+    read_range_request,
 )
 from mesh.swarm.confirmations import Seen, Written, read_seen, read_written
 from mesh.swarm.heartbeats import Beat
@@ -96,9 +96,9 @@ __all__ = ["TAGS", "Message", "Unknown", "decode_message", "encode_message"]
 Message = (
     GossipMessage
     | Beat
-    | Borrow
-    | BorrowPart
-    | Lent
+    | BootstrapRequest
+    | RangeRequest
+    | BootstrapData
     | Relay
     | VoterBatch
     | TransferMessage
@@ -342,9 +342,11 @@ def _write_peers(peers: Peers) -> Fields:
 def _read_peers(fields: Fields) -> Peers:
     (listed,) = record(fields, 1, "peers")
     read = []
-    for item in array(listed, "peers", most=limits.PEERS_TOLD_MAX):
+    for item in array(listed, "peers", most=limits.PEERS_ANNOUNCED_MAX):
         node, addresses = record(item, 2, "peer")
-        read.append(Told(NodeKey(fixed(node, PUBLIC_BYTES, "peer")), _addresses(addresses)))
+        read.append(
+            PeerAddresses(NodeKey(fixed(node, PUBLIC_BYTES, "peer")), _addresses(addresses))
+        )
     ascending((peer.node for peer in read), "peers")
     return Peers(tuple(read))
 
@@ -394,11 +396,11 @@ _TABLE: Final[
     (17, Prune, write_prune, read_prune),
     (18, Clock, _plain, _read_clock),
     (19, Beat, _plain, _read_beat),
-    (20, Borrow, _plain, read_borrow),
-    (21, Lent, _plain, read_lent),
+    (20, BootstrapRequest, _plain, read_bootstrap_request),
+    (21, BootstrapData, _plain, read_bootstrap_data),
     (22, Relay, _plain, read_relay),
     (23, VoterBatch, write_voter_batch, read_voter_batch),
-    (24, BorrowPart, _plain, read_part),
+    (24, RangeRequest, _plain, read_range_request),
     (25, Locate, _plain, read_locate),
     (26, Read, _plain, read_read),
     (27, Chunk, _plain, read_chunk),

@@ -29,7 +29,7 @@ class ForkFound:
 
 
 @frozen
-class Fruitless:
+class SearchFailed:
     """The search found no fork: the copies no longer differ, or the peer did not cooperate."""
 
     reason: str
@@ -63,7 +63,7 @@ class Bisection:
         self,
         headers: Sequence[SignedHeader | None],
         local_header: Callable[[int], SignedHeader | None],
-    ) -> ForkFound | Fruitless | None:
+    ) -> ForkFound | SearchFailed | None:
         """
         Narrow the search with the peer's headers. None means that another request is needed.
 
@@ -72,13 +72,13 @@ class Bisection:
         """
         lane, author = self.key
         if len(headers) != len(self.requested):
-            return Fruitless(f"{len(headers)} headers for {len(self.requested)} numbers")
+            return SearchFailed(f"{len(headers)} headers for {len(self.requested)} numbers")
         for seq, theirs in zip(self.requested, headers, strict=True):
             mine = local_header(seq)
             if mine is None or theirs is None:
-                return Fruitless(f"no header at {seq}")
+                return SearchFailed(f"no header at {seq}")
             if (theirs.header.author, theirs.header.lane, theirs.header.seq) != (author, lane, seq):
-                return Fruitless(f"a header of another lane or number for {seq}")
+                return SearchFailed(f"a header of another lane or number for {seq}")
             if mine.id == theirs.id:
                 self.low = seq
                 continue
@@ -86,8 +86,8 @@ class Bisection:
             if seq - self.low > 1:
                 break
             if mine.header.prev != theirs.header.prev:
-                return Fruitless(f"no common predecessor at {seq}")
+                return SearchFailed(f"no common predecessor at {seq}")
             return _as_fork(mine, theirs)
         else:
-            return Fruitless("the copies do not differ")
-        return None if self.steps < BISECTION_STEPS_MAX else Fruitless("too many steps")
+            return SearchFailed("the copies do not differ")
+        return None if self.steps < BISECTION_STEPS_MAX else SearchFailed("too many steps")

@@ -17,7 +17,7 @@ from itertools import islice
 
 from capability.entry import SignedHeader
 from crdt.classes import define, field
-from mesh.gossip.bisect import Fruitless
+from mesh.gossip.bisect import SearchFailed
 from mesh.gossip.limits import BRANCH_IDS_MAX, HEADERS_MAX, IDS_MAX
 from mesh.gossip.ranges import LaneKey
 
@@ -60,20 +60,20 @@ class BranchFetch:
         self,
         headers: Sequence[SignedHeader | None],
         is_stored: Callable[[int, bytes], bool],
-    ) -> Fruitless | None:
+    ) -> SearchFailed | None:
         """Process the requested headers. *is_stored* tells whether (seq, id) is stored."""
         if len(headers) != len(self.requested):
-            return Fruitless(f"{len(headers)} headers for {len(self.requested)} numbers")
+            return SearchFailed(f"{len(headers)} headers for {len(self.requested)} numbers")
         for seq, signed in zip(reversed(self.requested), reversed(headers), strict=True):
             if signed is None or signed.id != self._next or signed.header.seq != seq:
-                return Fruitless(f"no header of the branch at {seq}")
+                return SearchFailed(f"no header of the branch at {seq}")
             self.ids.append(signed.id)
             self.depth += 1
             self._next = signed.header.prev
             if is_stored(seq - 1, self._next):
                 self.is_whole = True
                 return None
-        return Fruitless("a branch that begins nowhere") if self.requested[0] == 1 else None
+        return SearchFailed("a branch that begins nowhere") if self.requested[0] == 1 else None
 
     def missing(self, is_stored: Callable[[int, bytes], bool]) -> tuple[bytes, ...]:
         """Return the next ids to request, lowest first, dropping those that are now stored."""

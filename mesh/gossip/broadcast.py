@@ -58,7 +58,7 @@ from mesh.gossip.limits import (
     TREES_MAX,
     UNANSWERED_MAX,
 )
-from mesh.gossip.messages import Graft, Have, Message, Missed, Prune, Push
+from mesh.gossip.messages import Graft, GraftItem, Have, Message, Prune, Push
 from mesh.gossip.tree import Lane, Link, LinkPush, haves, put
 
 __all__ = ["Broadcast", "LinkPush", "TreeMessage"]
@@ -301,10 +301,10 @@ class Broadcast:
 
     def _graft(self, requests: Sequence[GraftRequest]) -> list[Effect]:
         """Ask peers to push missing entries now and in future (a Plumtree graft)."""
-        missed: dict[int, list[Missed]] = {}
+        missed: dict[int, list[GraftItem]] = {}
         for request in requests:
             author, lane = request.lane
-            missed.setdefault(request.link, []).append(Missed(author, lane, request.after))
+            missed.setdefault(request.link, []).append(GraftItem(author, lane, request.after))
             self._links[request.link].graft(author)
             put(self._origins, author, _Origin(request.link, request.hops), TREES_MAX)
         return [Send(link, self._encode(Graft(tuple(missed[link])))) for link in sorted(missed)]
@@ -330,9 +330,9 @@ class Broadcast:
 
     def _on_have(self, link: int, state: Link, have: Have, now: Now) -> None:
         for number, author in enumerate(have.authors, have.first):
-            state.numbered[number] = author
+            state.authors_by_number[number] = author
         for item in have.held:
-            announced_author = state.numbered.get(item.number)
+            announced_author = state.authors_by_number.get(item.number)
             if announced_author is None:
                 # The message that assigned the number was dropped from a full send buffer.
                 continue
@@ -355,7 +355,9 @@ class Broadcast:
             return True
         return author in self._links[origin.link].refused
 
-    def _on_graft(self, link: int, state: Link, missed: Sequence[Missed], now: Now) -> list[Effect]:
+    def _on_graft(
+        self, link: int, state: Link, missed: Sequence[GraftItem], now: Now
+    ) -> list[Effect]:
         """Push the peer's missing entries from the log, and announce any beyond the budget."""
         effects: list[Effect] = []
         budget = GRAFT_BYTES_MAX

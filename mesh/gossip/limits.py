@@ -111,10 +111,10 @@ IDLE_COMPARE_MS: Final = 15_000
 #: Longest anti-entropy backoff for a peer that does not deliver what it advertises, in ms.
 REPAIR_BACKOFF_MS_MAX: Final = 60_000
 #: Nodes whose addresses fit one message; as many as `mesh.core.limits.LINKS_MAX`.
-PEERS_TOLD_MAX: Final = 64
+PEERS_ANNOUNCED_MAX: Final = 64
 #: A link may announce PEERS_TOLD_MAX nodes per this interval, in ms. Each may be dialled, so
 #: without a limit a member could direct unlimited connection attempts at any address.
-TOLD_INTERVAL_MS: Final = 60_000
+ANNOUNCE_INTERVAL_MS: Final = 60_000
 #: Concurrent dials, so that a node with a thousand known peers does not dial them all at once.
 DIALS_MAX: Final = 16
 #: A dial with no result after this long has failed, in ms. The driver times out earlier; this keeps

@@ -203,7 +203,7 @@ class Push:
 
 
 @frozen
-class Held:
+class HaveItem:
     """An announcement that the sender has an author's log up to *seq*, *hops* links away."""
 
     number: int
@@ -223,11 +223,11 @@ class Have:
 
     first: int
     authors: tuple[NodeKey, ...]
-    held: tuple[Held, ...]
+    held: tuple[HaveItem, ...]
 
 
 @frozen
-class Missed:
+class GraftItem:
     """The sender has an author's log (lane) up to entry *after*, and wants the rest."""
 
     author: NodeKey
@@ -239,7 +239,7 @@ class Missed:
 class Graft:
     """A request to push these authors' entries on this link, starting with the missing ones."""
 
-    missed: tuple[Missed, ...]
+    missed: tuple[GraftItem, ...]
 
 
 @frozen
@@ -255,7 +255,7 @@ class Prune:
 
 
 @frozen
-class Told:
+class PeerAddresses:
     """The listen addresses that a node has reported."""
 
     node: NodeKey
@@ -266,7 +266,7 @@ class Told:
 class Peers:
     """The sender's connected peers, ascending by key. Like all addresses, these are hints."""
 
-    peers: tuple[Told, ...]
+    peers: tuple[PeerAddresses, ...]
 
 
 @frozen

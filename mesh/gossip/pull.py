@@ -13,7 +13,7 @@ from mesh.core.effects import Effect, Log, Send
 from mesh.core.inputs import Now
 from mesh.core.limits import REPAIR_INTERVAL_MS, WINDOW_BYTES
 from mesh.core.ports import ReplicaPort
-from mesh.gossip.bisect import Bisection, ForkFound, Fruitless
+from mesh.gossip.bisect import Bisection, ForkFound, SearchFailed
 from mesh.gossip.branch import BranchFetch
 from mesh.gossip.limits import IN_FLIGHT_MS_MAX
 from mesh.gossip.messages import Entries, Get, GetById, GetHeaders, Headers, Message, Range
@@ -180,7 +180,7 @@ class Pull:
             case ForkFound():
                 session.bisection = None
                 return [], result
-            case Fruitless(reason):
+            case SearchFailed(reason):
                 session.bisection = None
                 session.suspend_requests(now.mono_ms)
                 return [_warn(session, "repair.no_fork", ("reason", reason), now)], None

@@ -23,7 +23,7 @@ from mesh.gossip.limits import (
     HOPS_MAX,
     PRUNES_MAX,
 )
-from mesh.gossip.messages import Graft, Have, Held, Missed, Prune, Push
+from mesh.gossip.messages import Graft, GraftItem, Have, HaveItem, Prune, Push
 
 Fields: TypeAlias = tuple[Value, ...]
 
@@ -83,9 +83,9 @@ def read_have(fields: Fields) -> Have:
     return Have(unsigned(first, "first", most=most), keys, have_items)
 
 
-def _read_have_item(key: Value, seq: Value, hops: Value) -> Held:
+def _read_have_item(key: Value, seq: Value, hops: Value) -> HaveItem:
     number, lane = divmod(unsigned(key, "number", most=2 * HAVE_AUTHORS_MAX - 1), 2)
-    return Held(
+    return HaveItem(
         number,
         lane,
         unsigned(seq, "seq", least=1, most=seq_max(lane)),
@@ -104,10 +104,10 @@ def read_graft(fields: Fields) -> Graft:
     return Graft(read)
 
 
-def _read_graft_item(value: Value) -> Missed:
+def _read_graft_item(value: Value) -> GraftItem:
     author, lane, after = record(value, 3, "missed")
     number = read_lane(lane)
-    return Missed(
+    return GraftItem(
         NodeKey(fixed(author, PUBLIC_BYTES, "author")),
         number,
         unsigned(after, "after", most=seq_max(number)),

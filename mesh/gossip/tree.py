@@ -21,7 +21,7 @@ from mesh.gossip.limits import (
     KNOWN_LANES_MAX,
     TREES_MAX,
 )
-from mesh.gossip.messages import Have, Held
+from mesh.gossip.messages import Have, HaveItem
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -71,7 +71,7 @@ class Announcements:
 
     def message_fields(
         self, lanes: list[tuple[Lane, tuple[int, int]]]
-    ) -> tuple[int, tuple[NodeKey, ...], tuple[Held, ...]]:
+    ) -> tuple[int, tuple[NodeKey, ...], tuple[HaveItem, ...]]:
         """Return the fields of one announcement, replacing authors' keys with short aliases."""
         if len(self._numbers) + len(lanes) > HAVE_AUTHORS_MAX:
             # Reset only between messages: the peer reads a message's numbers before its lanes.
@@ -80,7 +80,7 @@ class Announcements:
         for (author, _), _ in lanes:
             self._numbers.setdefault(author, len(self._numbers))
         authors = tuple(self._numbers)[first:]
-        items = [Held(self._numbers[author], lane, *head) for (author, lane), head in lanes]
+        items = [HaveItem(self._numbers[author], lane, *head) for (author, lane), head in lanes]
         items.sort(key=lambda item: (item.number, item.lane))
         return first if authors else 0, authors, tuple(items)
 
@@ -106,7 +106,7 @@ class Link:
     unanswered: int = 0
     announcements: Announcements = field(factory=Announcements)
     #: Number → author, as assigned by the peer; ≤ HAVE_AUTHORS_MAX.
-    numbered: dict[int, NodeKey] = field(factory=dict)
+    authors_by_number: dict[int, NodeKey] = field(factory=dict)
     pushed: int = 0
     dropped: int = 0
     announced: int = 0

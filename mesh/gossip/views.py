@@ -40,7 +40,7 @@ from mesh.gossip.limits import (
     GATEWAY_LINKS_MAX,
     GATEWAYS,
     LINKS_KEPT_MAX,
-    PEERS_TOLD_MAX,
+    PEERS_ANNOUNCED_MAX,
     REGIONS_ALL_MAX,
     REVIEW_MS,
     SHUFFLE_MS,
@@ -48,7 +48,7 @@ from mesh.gossip.limits import (
     VIEW_MIN,
 )
 from mesh.gossip.membership import Membership
-from mesh.gossip.messages import Message, Peers, Told
+from mesh.gossip.messages import Message, PeerAddresses, Peers
 from mesh.gossip.pinned_links import is_pinned
 from mesh.gossip.targets import Target
 
@@ -319,8 +319,8 @@ class Views:
             for key, candidate in pairs
             if candidate and candidate.addresses
         }
-        chosen = self.random.sample(list(known), min(len(known), PEERS_TOLD_MAX))
-        announced = tuple(Told(key, known[key][:ADDRESSES_MAX]) for key in sorted(chosen))
+        chosen = self.random.sample(list(known), min(len(known), PEERS_ANNOUNCED_MAX))
+        announced = tuple(PeerAddresses(key, known[key][:ADDRESSES_MAX]) for key in sorted(chosen))
         return [Send(link, self.encode(Peers(announced)))] if announced else []
 
 

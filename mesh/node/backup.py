@@ -20,9 +20,9 @@ from threading import Lock
 from typing import Any, BinaryIO, Final
 
 from capability.keys import SeedSigner
-from capability.passphrase import SALT_BYTES, sealed
+from capability.passphrase import SALT_BYTES, encrypt_stream
 from crdt.classes import frozen
-from mesh.core.chunks import META_BEHIND
+from mesh.core.chunks import META_BACKFILL
 from mesh.core.errors import Conflict, NotHereYet, StorageError, UsageError
 from mesh.core.version import VERSION
 from mesh.replica.write.genesis import META_MESH
@@ -121,7 +121,7 @@ def back_up(
 def _verify_copy(copy: Path) -> dict[str, Any]:
     """Verify each entry of the copy against its hash, and return facts for the manifest."""
     with SqliteStore(copy) as store:
-        if store.meta(META_BEHIND) is not None:
+        if store.meta(META_BACKFILL) is not None:
             raise NotHereYet(
                 "this new member is still receiving the log, so a backup would be incomplete",
                 hint="`mesh status` shows the progress; until then back up another member",
@@ -177,7 +177,7 @@ def _add_blobs(archive: zipfile.ZipFile, store: BlobStore) -> int:
 def _encrypt(archive: Path, part: Path, passphrase: bytes) -> None:
     part.unlink(missing_ok=True)
     with archive.open("rb") as source, _create_private(part) as sink:
-        for chunk in sealed(source, passphrase, salt=os.urandom(SALT_BYTES)):
+        for chunk in encrypt_stream(source, passphrase, salt=os.urandom(SALT_BYTES)):
             sink.write(chunk)
         sink.flush()
         full_fsync(sink.fileno())

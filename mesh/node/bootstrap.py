@@ -22,25 +22,31 @@ from capability.entry import Entry
 from capability.keys import SeedSigner
 from crdt.classes import define, field
 from mesh.channel import Channel, ChannelError, ChannelEvent, Closed, HandshakeFailed, Message
-from mesh.core.chunks import read_pieces
+from mesh.core.chunks import read_chunks
 from mesh.core.errors import MeshError
 from mesh.core.inputs import Address
 from mesh.core.limits import MESSAGE_BYTES_MAX
 from mesh.core.records import PutMeta
 from mesh.engine import hello as hellos
-from mesh.engine.hello import Caller, EngineConfig, Refused
+from mesh.engine.hello import EngineConfig, Refused, RemotePeer
 from mesh.engine.wire import decode_message, encode_message
 from mesh.gossip.messages import Hello
 from mesh.node.clock import system_now
-from mesh.node.handshake import ChannelKeys, shake_hands
+from mesh.node.handshake import ChannelKeys, run_handshake
 from mesh.node.setup import META_TICKET_PEERS, read_addresses
-from mesh.replica.bootstrap.backfill import behind
-from mesh.replica.bootstrap.sender import FEATURE_LOANS, FEATURE_STATES, Borrow, BorrowPart, Lent
+from mesh.replica.bootstrap.backfill import backfill_record
+from mesh.replica.bootstrap.sender import (
+    FEATURE_BOOTSTRAP,
+    FEATURE_STATES,
+    BootstrapData,
+    BootstrapRequest,
+    RangeRequest,
+)
 from mesh.replica.replica import Replica
-from mesh.replica.state.entry_store import META_LENT
+from mesh.replica.state.entry_store import META_UNVERIFIED
 from mesh.replica.write.genesis import META_JOIN_SEED, META_MESH, META_NAME
 from mesh.storage import Home, SqliteStore
-from mesh.storage.bootstrap import take_in, take_state
+from mesh.storage.bootstrap import import_all, import_state
 from mesh.storage.transaction import Transaction
 from mesh.transport import tcp
 
@@ -60,7 +66,7 @@ _TRANSFER_ERRORS: Final = (
 )
 
 
-async def borrow(
+async def bootstrap_home(
     home_path: Path,
     peers: Sequence[Address] = (),
     on_progress: Callable[[int], None] = lambda _: None,
@@ -106,9 +112,13 @@ async def _transfer(
         encoded_request = encode_message(request)
         for _ in range(CHUNKS_AHEAD):
             await connection.send(encoded_request)
-        mark = behind(connection.caller.key, 0) if isinstance(request, BorrowPart) else None
+        mark = (
+            backfill_record(connection.caller.key, 0) if isinstance(request, RangeRequest) else None
+        )
         with BufferedReader(_ChunkReader(connection, encoded_request, on_progress)) as file:
-            return await trio.to_thread.run_sync(_install, store, file, replica.held.read(1), mark)
+            return await trio.to_thread.run_sync(
+                _install, store, file, replica.entry_store.read(1), mark
+            )
     finally:
         await connection.close()
 
@@ -118,13 +128,13 @@ def _install(
 ) -> int:
     """Install the received log or snapshot. *backfill_record* notes that entries follow later."""
     last = 0
-    take = take_in if backfill_record is None else take_state
+    take = import_all if backfill_record is None else import_state
 
     def write(connection: object) -> None:
         nonlocal last
-        last = take(connection, read_pieces(file), genesis)  # type: ignore[arg-type]
+        last = take(connection, read_chunks(file), genesis)  # type: ignore[arg-type]
         marks = [
-            PutMeta(META_LENT, last.to_bytes(8, "big")),
+            PutMeta(META_UNVERIFIED, last.to_bytes(8, "big")),
             *([] if backfill_record is None else [backfill_record]),
         ]
         Transaction(connection, {}).write(marks)  # type: ignore[arg-type]
@@ -140,7 +150,7 @@ class _PeerConnection:
 
     stream: trio.abc.Stream
     channel: Channel
-    caller: Caller
+    caller: RemotePeer
     received: deque[ChannelEvent] = field(factory=deque)
 
     async def send(self, data: bytes) -> None:
@@ -183,8 +193,8 @@ async def _dial_first(addresses: Sequence[Address], keys: ChannelKeys) -> _PeerC
             stream = await tcp.dial(address)
             try:
                 channel = keys.channel(outbound=True)
-                done = await shake_hands(stream, channel, keys, expected=None)
-                caller = Caller(done.peer, done.handshake_hash)
+                done = await run_handshake(stream, channel, keys, expected=None)
+                caller = RemotePeer(done.peer, done.handshake_hash)
                 if not connections:
                     connections.append(_PeerConnection(stream, channel, caller, deque(done.early)))
                     nursery.cancel_scope.cancel()
@@ -201,25 +211,27 @@ async def _dial_first(addresses: Sequence[Address], keys: ChannelKeys) -> _PeerC
 
 async def _negotiate(
     connection: _PeerConnection, replica: Replica, store: SqliteStore
-) -> Borrow | BorrowPart | None:
+) -> BootstrapRequest | RangeRequest | None:
     """Return what the member offers to transfer, or None."""
     name = (store.meta(META_NAME) or b"").decode(errors="ignore")
     # Advertise no addresses, because this node is not listening yet.
     config = EngineConfig(name)
-    own = hellos.say(replica, store, caller=connection.caller, config=config, now=system_now())
+    own = hellos.build_hello(
+        replica, store, caller=connection.caller, config=config, now=system_now()
+    )
     await connection.send(encode_message(own))
     hello = await connection.receive(Hello)
     assert isinstance(hello, Hello)
     hellos.check(hello, replica=replica, caller=connection.caller, now=system_now())
-    requests: list[Borrow | BorrowPart] = []
+    requests: list[BootstrapRequest | RangeRequest] = []
     if hello.features & FEATURE_STATES:
-        requests.append(BorrowPart(0, 0))
-    if hello.features & FEATURE_LOANS:
-        requests.append(Borrow())
+        requests.append(RangeRequest(0, 0))
+    if hello.features & FEATURE_BOOTSTRAP:
+        requests.append(BootstrapRequest())
     for request in requests:
         await connection.send(encode_message(request))
-        first = await connection.receive(Lent)
-        assert isinstance(first, Lent)
+        first = await connection.receive(BootstrapData)
+        assert isinstance(first, BootstrapData)
         if not first.done:
             return request
     return None
@@ -245,8 +257,8 @@ class _ChunkReader(RawIOBase):
         return len(data)
 
     async def _next(self) -> None:
-        part = await self._connection.receive(Lent)
-        assert isinstance(part, Lent)
+        part = await self._connection.receive(BootstrapData)
+        assert isinstance(part, BootstrapData)
         self._is_done = part.done
         if not part.done:
             self._unread, self._size = memoryview(part.data), self._size + len(part.data)

@@ -20,15 +20,15 @@ from typing import Final
 from capability.entry import Entry, SignedHeader, verify_entry
 from capability.errors import CapabilityError
 from capability.ids import NodeKey, WorknodeId
-from capability.notary import data_of
+from capability.verifier import data_of
 from mesh.core.errors import MeshError
 from mesh.core.records import PutSnapshot
 from mesh.node.clock import wall_ms
 from mesh.replica.replica import RULES_VERSION
-from mesh.replica.state.compare import difference, waits_alike
+from mesh.replica.state.compare import difference, same_waiting_ops
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.fold import touched_by
-from mesh.replica.state.load import load_held, read_proof
+from mesh.replica.state.load import load_entry_store, read_proof
 from mesh.replica.write.genesis import META_MESH
 from mesh.storage import SqliteStore
 
@@ -67,7 +67,7 @@ def find_problems(copy: Path, check: str) -> dict[str, str]:
 def _state_problem(store: SqliteStore, mesh_id: bytes) -> str:
     """Return how the received snapshot differs from a replay of the log, which must be valid."""
     load = partial(
-        load_held,
+        load_entry_store,
         store,
         mesh_id=mesh_id,
         author=NodeKey(b""),
@@ -85,7 +85,9 @@ def _state_problem(store: SqliteStore, mesh_id: bytes) -> str:
         if from_snapshot.saved_n != snapshot[0]:
             return "it cannot be read"
         # A malicious sender could otherwise leave another member's write pending forever.
-        waiting_problem = "" if waits_alike(from_snapshot, replayed) else "what waits for a birth"
+        waiting_problem = (
+            "" if same_waiting_ops(from_snapshot, replayed) else "what waits for a birth"
+        )
         return difference(from_snapshot, replayed) or waiting_problem
     except Exception as error:  # noqa: BLE001 - whatever somebody else's snapshot leads to
         return f"it cannot be read: {error}"

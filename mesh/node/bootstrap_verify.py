@@ -20,19 +20,19 @@ import trio
 
 from capability.entry import decode_entry
 from capability.ids import NodeKey
-from mesh.core.chunks import META_BEHIND
+from mesh.core.chunks import META_BACKFILL
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError, StorageError
 from mesh.core.records import PutMeta
 from mesh.node.bootstrap_checks import SIGNATURES, STATE
 from mesh.node.driver import Driver
 from mesh.node.setup import read_chain
-from mesh.replica.repair.rebuild import Remains, rebuild
+from mesh.replica.repair.rebuild import SalvagedHome, rebuild
 from mesh.replica.repair.recovery import WAIT_FOR_ONE
-from mesh.replica.state.entry_store import META_FALSE, META_LENT
+from mesh.replica.state.entry_store import META_BOOTSTRAP_FAILED, META_UNVERIFIED
 from mesh.replica.write.genesis import META_JOIN_CHAIN, META_MESH
 from mesh.storage import SqliteStore
-from mesh.storage.bootstrap import forget
+from mesh.storage.bootstrap import delete_log
 from mesh.storage.salvage import META_KEYS, Salvage
 from mesh.storage.transaction import Transaction
 
@@ -47,13 +47,13 @@ async def verify_bootstrap(
     store: SqliteStore, driver: Driver[Any], log: Callable[[Log], None]
 ) -> None:
     """Verify any bootstrap data that is still unverified, and act on the result."""
-    received_count = int.from_bytes(store.meta(META_LENT) or b"", "big")
+    received_count = int.from_bytes(store.meta(META_UNVERIFIED) or b"", "big")
     if not received_count:
         return
     # Ask the store rather than the engine, which may be replaced in the meantime.
-    while store.meta(META_BEHIND) is not None and store.meta(META_FALSE) is None:  # noqa: ASYNC110
+    while store.meta(META_BACKFILL) is not None and store.meta(META_BOOTSTRAP_FAILED) is None:  # noqa: ASYNC110
         await trio.sleep(POLL_S)
-    if problem := (store.meta(META_FALSE) or b"").decode(errors="replace"):
+    if problem := (store.meta(META_BOOTSTRAP_FAILED) or b"").decode(errors="replace"):
         await _discard_state(driver, log, problem, received_count)
         return
     folder = store.path.with_name("loan.check")
@@ -65,7 +65,11 @@ async def verify_bootstrap(
         elif not problems["log"]:
             log(Log("info", "loan.confirmed", (("entries", received_count),)))
         problem = problems["log"] or (await _run_check(copy, SIGNATURES))["log"]
-        verdict = PutMeta(META_FALSE, problem.encode()) if problem else PutMeta(META_LENT, b"")
+        verdict = (
+            PutMeta(META_BOOTSTRAP_FAILED, problem.encode())
+            if problem
+            else PutMeta(META_UNVERIFIED, b"")
+        )
         await trio.to_thread.run_sync(store.commit, [verdict])
     except (MeshError, OSError, ValueError) as error:
         # The next start retries; until then each entry is verified before it is forwarded.
@@ -76,7 +80,7 @@ async def verify_bootstrap(
     if problem:
         await _discard_state(driver, log, problem, received_count)
     else:
-        (await _running_engine(driver)).replica.held.lent_n = 0
+        (await _running_engine(driver)).replica.entry_store.unverified_n = 0
         log(Log("info", "loan.checked", (("entries", received_count),)))
 
 
@@ -120,11 +124,11 @@ def _copy_database(store: SqliteStore, folder: Path) -> Path:
 
 def load_bootstrapped(store: SqliteStore, author: NodeKey, load: Callable[[], E]) -> E:
     """Call *load*; if the bootstrap data is invalid, keep only this node's entries and retry."""
-    if store.meta(META_FALSE) is None:
+    if store.meta(META_BOOTSTRAP_FAILED) is None:
         try:
             return load()
         except Exception:
-            if not store.meta(META_LENT):
+            if not store.meta(META_UNVERIFIED):
                 raise
     discard_bootstrap(store, author)
     return load()
@@ -136,10 +140,10 @@ def discard_bootstrap(store: SqliteStore, author: NodeKey) -> None:
 
     As after a repair, the node writes again once a member has sent it the log.
     """
-    received_count = int.from_bytes(store.meta(META_LENT) or b"", "big")
+    received_count = int.from_bytes(store.meta(META_UNVERIFIED) or b"", "big")
     mesh_id = store.meta(META_MESH) or b""
     genesis = decode_entry(read_chain(store.meta(META_JOIN_CHAIN))[0])
-    remains = Remains(
+    remains = SalvagedHome(
         mesh_id,
         [genesis, *(stored.entry for stored in store.entries(received_count))],
         {key: value for key in META_KEYS if (value := store.meta(key)) is not None},
@@ -157,8 +161,10 @@ def discard_bootstrap(store: SqliteStore, author: NodeKey) -> None:
     )
 
     def write(connection: Any) -> None:
-        forget(connection)
-        cleared = [PutMeta(key, b"") for key in (META_LENT, META_FALSE, META_BEHIND)]
+        delete_log(connection)
+        cleared = [
+            PutMeta(key, b"") for key in (META_UNVERIFIED, META_BOOTSTRAP_FAILED, META_BACKFILL)
+        ]
         Transaction(connection, {}).write([*cleared, *rebuilt.records])
 
     store.replace_log(write)

@@ -178,7 +178,7 @@ class Driver(Generic[E]):
                 await self._attempt(self._collect)
         finally:
             self.requests.stop()
-            self.readers.turn_away(
+            self.readers.reject_readers(
                 Unavailable("the node is stopping", hint="start it again: mesh up")
             )
 
@@ -202,7 +202,7 @@ class Driver(Generic[E]):
         try:
             effects = self._begin() if collect is None else collect(taken)
             if not effects and not taken and collect is not None:
-                await self.readers.let_in()
+                await self.readers.open_barrier()
                 return
             await self._commit(effects)
         except BatchFailed as failed:
@@ -214,7 +214,9 @@ class Driver(Generic[E]):
             self._gather_until_s = began_s + GATHER_S
         self._execute_all(effects)
         reach("after_batch")
-        await self.readers.let_in(is_answered=any(isinstance(each, Reply) for each in effects))
+        await self.readers.open_barrier(
+            is_answered=any(isinstance(each, Reply) for each in effects)
+        )
 
     def _begin(self) -> list[Effect]:
         self.readers.hold()
@@ -363,7 +365,7 @@ class Driver(Generic[E]):
         for item in taken:
             self.requests.fail(item, error)
         # These were taken in an earlier, committed batch, so their outcome is unknown.
-        self.requests.fail_handed_over(
+        self.requests.fail_accepted(
             Unknown("the node restarted after an internal error before it responded")
         )
         self._links.is_paused = True
@@ -376,7 +378,7 @@ class Driver(Generic[E]):
         if self._failures > 1:
             pause_s = RECOVER_S_MIN * 2 ** min(self._failures - 2, 10)
             if is_loaded:
-                await self.readers.let_in()
+                await self.readers.open_barrier()
             await self._refuse_for(min(pause_s, RECOVER_S_MAX))
         if not is_loaded:
             return
@@ -403,7 +405,7 @@ class Driver(Generic[E]):
             self.failure = step.storage_error(error)
             self._note("driver.load_failed", self.failure, in_a_row=self._failures)
             # Only the old engine is available, and its state may not be durable.
-            self.readers.turn_away(self.failure)
+            self.readers.reject_readers(self.failure)
             return False
         self.engine = engine
         if self._recorder is not None:

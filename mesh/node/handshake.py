@@ -81,7 +81,7 @@ class Authenticated:
     early: tuple[ChannelEvent, ...]
 
 
-async def shake_hands(
+async def run_handshake(
     stream: trio.abc.Stream,
     channel: Channel,
     keys: ChannelKeys,

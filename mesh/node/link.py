@@ -30,7 +30,7 @@ from mesh.channel import (
 )
 from mesh.core.errors import LocalError
 from mesh.core.inputs import Input, Measured, OutboxDrained, Received
-from mesh.core.limits import HEARTBEAT_MS, MESSAGE_BYTES_MAX, OUTBOX_BYTES_MAX, SILENCE_MS_MAX
+from mesh.core.limits import HEARTBEAT_MS, KEEPALIVE_TIMEOUT_MS, MESSAGE_BYTES_MAX, OUTBOX_BYTES_MAX
 from mesh.core.status_texts import CLOSED_BY_PEER
 
 #: Close a link whose peer reads nothing for this long, even if it still sends pings. An estimate:
@@ -59,7 +59,7 @@ REASON_CHARACTERS_MAX: Final = 160
 Put: TypeAlias = Callable[[Input], Awaitable[None]]
 
 _HEARTBEAT_S: Final = HEARTBEAT_MS / 1000
-_SILENCE_S: Final = SILENCE_MS_MAX / 1000
+_SILENCE_S: Final = KEEPALIVE_TIMEOUT_MS / 1000
 
 
 @define(eq=False)

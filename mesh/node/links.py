@@ -25,11 +25,11 @@ from mesh.node.handshake import (
     HANDSHAKE_MESSAGE_S_MAX,
     Authenticated,
     ChannelKeys,
-    shake_hands,
+    run_handshake,
 )
 from mesh.node.keepalive import Keepalive
 from mesh.node.link import CLOSE_S_MAX, Link, Put
-from mesh.transport.rate_limit import HandshakePace
+from mesh.transport.rate_limit import HandshakeRateLimiter
 from mesh.transport.tcp import (
     DialError,
     HandshakeGate,
@@ -64,7 +64,7 @@ class Links:
     put: Put
     log: Callable[[Log], None]
     gate: HandshakeGate = field(factory=HandshakeGate)
-    pace: HandshakePace = field(factory=lambda: HandshakePace(trio.current_time))
+    pace: HandshakeRateLimiter = field(factory=lambda: HandshakeRateLimiter(trio.current_time))
     is_paused: bool = False
     is_offline: bool = False
     #: Given a connection's local host, returns this node's current addresses, which can change
@@ -172,7 +172,7 @@ class Links:
             try:
                 if self.is_paused:
                     raise DialError("this node is not accepting connections now")  # noqa: TRY301
-                ready = await shake_hands(
+                ready = await run_handshake(
                     stream,
                     channel,
                     self.keys,
@@ -221,7 +221,7 @@ class Links:
         stream = await dial(address)
         try:
             channel = self.keys.channel(outbound=True)
-            return stream, channel, await shake_hands(stream, channel, self.keys, expected=node)
+            return stream, channel, await run_handshake(stream, channel, self.keys, expected=node)
         except BaseException:
             await trio.aclose_forcefully(stream)
             raise

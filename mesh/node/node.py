@@ -41,7 +41,7 @@ from mesh.core.writes import Write
 from mesh.gossip.messages import Hello
 from mesh.gossip.targets import PeerView
 from mesh.node.clock import system_now
-from mesh.node.pairing import Offered
+from mesh.node.pairing import PairingOffer
 from mesh.node.parts import Options, Parts, assemble, open_log
 from mesh.node.requests import REQUEST_S_MAX
 from mesh.node.services import Services
@@ -52,11 +52,11 @@ from mesh.replica.replica import Replica
 from mesh.replica.write.genesis import META_MESH
 from mesh.storage import Home, SqliteStore
 from mesh.swarm.heartbeats import Beats
-from mesh.swarm.waiting import Waiting
+from mesh.swarm.waiting import IdleAgents
 from mesh.transport import tcp
 from mesh.transport.discovery import Request
 from mesh.worknode.backlog import Backlog
-from mesh.worknode.node_profile import name_on_card
+from mesh.worknode.node_profile import profile_name
 from mesh.worknode.orphans import OrphanIndex
 
 #: All interfaces, on a port that the system chooses.
@@ -73,9 +73,9 @@ class Node:
     _tasks: Backlog | None = field(default=None, repr=False)
     _astray: OrphanIndex | None = field(default=None, repr=False)
     services: Services = field(factory=Services, repr=False, kw_only=True)
-    waiting: Waiting = field(factory=Waiting, repr=False)
+    waiting: IdleAgents = field(factory=IdleAgents, repr=False)
     #: The join request whose pairing code is being compared.
-    offered: Offered | None = field(default=None, repr=False)
+    offered: PairingOffer | None = field(default=None, repr=False)
     #: Latencies of disk transactions and of operations.
     commits: Timing = field(factory=Timing, repr=False)
     calls: dict[str, Timing] = field(factory=dict, repr=False)
@@ -99,7 +99,7 @@ class Node:
     @property
     def name(self) -> str:
         """The node's current name, set when it joined or by `mesh rename`."""
-        return name_on_card(self.replica.store, self.node_key) or self._parts.config.name
+        return profile_name(self.replica.store, self.node_key) or self._parts.config.name
 
     @property
     def listen_addresses(self) -> tuple[Address, ...]:

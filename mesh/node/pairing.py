@@ -23,13 +23,13 @@ from mesh.channel import Channel, ChannelError, Closed, HandshakeFailed, Message
 from mesh.channel import pairing as p
 from mesh.core.errors import Denied, Unavailable
 from mesh.core.inputs import Address
-from mesh.node.handshake import ChannelKeys, shake_hands
+from mesh.node.handshake import ChannelKeys, run_handshake
 from mesh.transport import tcp
 
 #: The timeout of each automatic message.
 ANSWER_S_MAX: Final = 10.0
 #: How long two people may take to compare six digits, possibly by telephone.
-PEOPLE_S_MAX: Final = 600.0
+CONFIRM_S_MAX: Final = 600.0
 #: Unconfirmed codes after which the joining side gives up; each one allows an attacker a guess.
 ATTEMPTS_MAX: Final = 3
 _READ_BYTES: Final = 16 * 1024
@@ -50,7 +50,7 @@ class PairingChannel:
         """Perform the handshake with single-use keys, which reveal no identity."""
         keys = ChannelKeys.create(SeedSigner(os.urandom(32)), p.PAIRING_ID)
         channel = keys.channel(outbound=outbound)
-        done = await shake_hands(stream, channel, keys, expected=None)
+        done = await run_handshake(stream, channel, keys, expected=None)
         connection = cls(stream, channel, done.handshake_hash)
         connection._received.extend(
             event.data for event in done.early if isinstance(event, Message)
@@ -58,7 +58,7 @@ class PairingChannel:
         return connection
 
     async def send(self, kind: int, *parts: object) -> None:
-        self.channel.send(p.say(kind, *parts))
+        self.channel.send(p.encode_pairing(kind, *parts))
         await self.stream.send_all(self.channel.take_output())
 
     async def receive(self, kind: int, *, within_s: float = ANSWER_S_MAX) -> Sequence[object]:
@@ -76,7 +76,7 @@ class PairingChannel:
                             self._received.append(event.data)
         except trio.TooSlowError as error:
             raise HandshakeFailed(f"no message within {within_s:g} s") from error
-        return p.hear(self._received.popleft(), kind)
+        return p.decode_pairing(self._received.popleft(), kind)
 
     async def end(self) -> None:
         """Close the connection."""
@@ -84,7 +84,7 @@ class PairingChannel:
 
 
 @define(eq=False)
-class Offered:
+class PairingOffer:
     """The member's side of a pairing, waiting for a person to compare the code."""
 
     name: str
@@ -92,7 +92,7 @@ class Offered:
     _connection: PairingChannel
 
     @classmethod
-    async def to(cls, address: Address, name: str, *, mesh: str, by: str) -> Offered:
+    async def to(cls, address: Address, name: str, *, mesh: str, by: str) -> PairingOffer:
         """
         Dial the joining node *name* and derive a shared code.
 
@@ -121,7 +121,7 @@ class Offered:
         """Send the ticket, and wait until the person at the other machine has also confirmed."""
         try:
             await self._connection.send(p.TICKET, ticket)
-            await self._connection.receive(p.WELCOME, within_s=PEOPLE_S_MAX)
+            await self._connection.receive(p.WELCOME, within_s=CONFIRM_S_MAX)
         except _CHANNEL_ERRORS as error:
             raise Unavailable(
                 f"{self.name} did not join: {error}",
@@ -135,7 +135,7 @@ class Offered:
 
 
 @define(eq=False)
-class Newcomer:
+class PairingListener:
     """
     The joining side of a pairing, which waits for a member to dial it.
 
@@ -195,6 +195,6 @@ class Newcomer:
         p.check_commitment(public_nonce, connection.handshake_hash, other)
         if not await self.confirm(mesh, by, p.short_code(connection.handshake_hash, other, nonce)):
             return ""
-        (ticket,) = await connection.receive(p.TICKET, within_s=PEOPLE_S_MAX)
+        (ticket,) = await connection.receive(p.TICKET, within_s=CONFIRM_S_MAX)
         await connection.send(p.WELCOME)
         return str(ticket)

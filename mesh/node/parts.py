@@ -39,7 +39,7 @@ from mesh.node.replay import ReplayResult, replay_with
 from mesh.node.subscriptions import Subscriptions
 from mesh.observe.limiter import LogLimiter
 from mesh.observe.logs import NodeLog
-from mesh.replica.state.entry_store import META_LENT
+from mesh.replica.state.entry_store import META_UNVERIFIED
 from mesh.replica.write.genesis import META_MESH, META_MESH_NAME, META_NAME
 from mesh.storage import Home, SqliteStore
 from mesh.transport.discovery import Announcement, Discovery
@@ -229,7 +229,7 @@ def _load(
     store: SqliteStore, signer: SeedSigner, rng: random.Random, config: EngineConfig, now: Now
 ) -> Engine:
     load = partial(Engine.load, store, signer=signer, rng=rng, config=config, now=now)
-    return load_bootstrapped(store, signer.public, load) if store.meta(META_LENT) else load()
+    return load_bootstrapped(store, signer.public, load) if store.meta(META_UNVERIFIED) else load()
 
 
 def _extra(config: EngineConfig) -> tuple[object, ...]:
@@ -269,7 +269,7 @@ def open_log(home: Home, ids: Mapping[str, bytes]) -> Iterator[Callable[[Log], N
     limiter = LogLimiter()
 
     def write(line: Log) -> None:
-        passed = limiter.pass_on(line, now_s=trio.current_time())
+        passed = limiter.filter(line, now_s=trio.current_time())
         if passed is not None:
             lines(passed)
 

@@ -33,7 +33,7 @@ class Readers:
         """Close the barrier: from now on the engine may have uncommitted state."""
         self._is_closed = True
 
-    async def let_in(self, *, is_answered: bool = False) -> None:
+    async def open_barrier(self, *, is_answered: bool = False) -> None:
         """
         Open the barrier after a commit, and return once the waiting readers have run.
 
@@ -46,7 +46,7 @@ class Readers:
             for _ in range(_ROUNDS):
                 await trio.lowlevel.checkpoint()
 
-    def turn_away(self, error: MeshError) -> None:
+    def reject_readers(self, error: MeshError) -> None:
         """Fail readers with *error* until the next batch, because the durable state is unknown."""
         self._refusal = error
         self._waiters.unpark_all()

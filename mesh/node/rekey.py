@@ -40,7 +40,7 @@ from mesh.replica.repair.recovery import (
     add_former_key,
 )
 from mesh.replica.repair.rekey import RetiredKeyData
-from mesh.replica.write.genesis import META_JOIN_SEED, META_NAME, member_grant, membership
+from mesh.replica.write.genesis import META_JOIN_SEED, META_NAME, member_grant, member_records
 from mesh.storage import Home
 from mesh.storage.keyfile import create_key
 from mesh.storage.salvage import Salvage
@@ -109,7 +109,7 @@ def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> RekeyResu
         signer = SeedSigner(create_key(new_key(home)))
         name = salvaged.meta.get(META_NAME, b"").decode(errors="ignore")
         grant = member_grant(ticket, facts, signer.public, name, wall_ms)
-        metas = _metas(membership(ticket, facts, grant, 1, name=name))
+        metas = _metas(member_records(ticket, facts, grant, 1, name=name))
         metas[META_FORMER_KEYS] = add_former_key(salvaged.meta.get(META_FORMER_KEYS), old.public)
         metas[META_TICKET_PEERS] = encode(ticket.addresses)
         remove(new_database(home))

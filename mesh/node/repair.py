@@ -32,7 +32,7 @@ from mesh.node.swap import (
     remove,
     was_intact,
 )
-from mesh.replica.repair.rebuild import Remains, rebuild
+from mesh.replica.repair.rebuild import SalvagedHome, rebuild
 from mesh.replica.repair.recovery import (
     META_BLOCKED,
     META_RECOVER,
@@ -99,7 +99,7 @@ def _repair(home: Home, mode: bytes) -> RepairResult:
         aside = old_database(home)
         install_replacement(home)
         return RepairResult("a change of key was interrupted", aside, waits=True)
-    reason = "a repair was interrupted" if mark.exists() else why_damaged(home)
+    reason = "a repair was interrupted" if mark.exists() else describe_damage(home)
     # For an undamaged home, a resumed repair also sets aside the entries that no peer has.
     is_damaged = not was_intact(home) if mark.exists() else bool(reason)
     if not reason:
@@ -131,7 +131,7 @@ def _repair(home: Home, mode: bytes) -> RepairResult:
     return RepairResult(reason, aside, *result)
 
 
-def why_damaged(home: Home) -> str:
+def describe_damage(home: Home) -> str:
     """
     Return what is wrong with the database, or "" if all of it is readable and authentic.
 
@@ -222,11 +222,11 @@ def _build(
     return rebuilt.entries, rebuilt.kept, rebuilt.unreadable, rebuilt.waits
 
 
-def remains_of(salvaged: Salvage, mesh_id: bytes, *, is_damaged: bool) -> Remains:
+def remains_of(salvaged: Salvage, mesh_id: bytes, *, is_damaged: bool) -> SalvagedHome:
     """Return the salvaged data that can be trusted."""
     # Do this before counting unreadable records, since bad signatures add to that count.
     entries = salvaged.signed(mesh_id)
-    remains = Remains(
+    remains = SalvagedHome(
         mesh_id,
         entries,
         salvaged.meta,

@@ -119,7 +119,7 @@ class Requests:
         if number is not None:
             self.answer(Reply(number, error=error))
 
-    def fail_handed_over(self, error: MeshError) -> None:
+    def fail_accepted(self, error: MeshError) -> None:
         """Fail the requests that the engine had taken but not answered."""
         for number, waiter in list(self._waiting.items()):
             if waiter.is_accepted:
@@ -128,7 +128,7 @@ class Requests:
     def stop(self) -> None:
         """Fail all waiting and future requests, because the node is stopping."""
         self._stopped = Unavailable("the node is stopping", hint="start it again: mesh up")
-        self.fail_handed_over(Unknown("the node stopped before it answered"))
+        self.fail_accepted(Unknown("the node stopped before it answered"))
         for number in list(self._waiting):
             self.answer(Reply(number, error=self._stopped))
 

@@ -23,7 +23,7 @@ from typing import Any, BinaryIO, Final
 
 from capability.ids import NodeKey
 from capability.keys import SeedSigner
-from capability.passphrase import SEALED, WrongPassphrase, opened
+from capability.passphrase import ENCRYPTED_MAGIC, WrongPassphrase, decrypt_stream
 from crdt.classes import frozen
 from mesh.core.errors import MeshError, Precondition, StorageError, UsageError
 from mesh.core.records import PutMeta
@@ -60,7 +60,7 @@ class RestoreResult:
     node_key: NodeKey
     entries: int
     #: When the backup was made.
-    made_ms: int
+    backup_ms: int
     #: Whether the node must hear from the members before it writes.
     waits: bool
 
@@ -111,7 +111,7 @@ def restore_home(
 def _open_archive(source: Path, staging: Path, passphrase_file: Path | None) -> Iterator[BinaryIO]:
     """Return the archive: the file itself, or its decrypted contents."""
     with source.open("rb") as file:
-        is_sealed = file.read(len(SEALED)) == SEALED
+        is_sealed = file.read(len(ENCRYPTED_MAGIC)) == ENCRYPTED_MAGIC
         file.seek(0)
         if not is_sealed:
             yield file
@@ -127,7 +127,7 @@ def _open_archive(source: Path, staging: Path, passphrase_file: Path | None) -> 
             # The open file stays readable, and its space is freed when it is closed.
             (staging / "archive").unlink()
             try:
-                archive.writelines(opened(file, passphrase))
+                archive.writelines(decrypt_stream(file, passphrase))
             except WrongPassphrase as error:
                 raise Precondition(
                     f"cannot decrypt {source}: {error}",

@@ -31,10 +31,10 @@ from mesh.replica.write.genesis import (
     META_MESH,
     META_MESH_NAME,
     META_NAME,
-    founding,
+    founder_records,
     genesis_entry,
     member_grant,
-    membership,
+    member_records,
 )
 from mesh.storage import Home, SqliteStore
 
@@ -92,7 +92,7 @@ def init_mesh(home_path: Path, name: str, wall_ms: int, *, node_name: str = "") 
         recovery = recovery_of(recovery_key(code).public)
         genesis = genesis_entry(signer, name, nonce=nonce, wall_ms=wall_ms, recovery=recovery)
         n = store.last_n() + 1
-        store.commit(founding(genesis, n, mesh_name=name, name=node_name or name))
+        store.commit(founder_records(genesis, n, mesh_name=name, name=node_name or name))
     return CreatedHome(home.path, genesis.id, signer.public, node_name or name, recovery_code=code)
 
 
@@ -123,7 +123,7 @@ def prepare_join(home_path: Path, ticket_text: str, name: str, wall_ms: int) -> 
             _refuse_lost_database(home)
             refuse_expired(facts, wall_ms)
             grant = member_grant(ticket, facts, signer.public, name, wall_ms)
-            records += membership(ticket, facts, grant, store.last_n() + 1, name=name)
+            records += member_records(ticket, facts, grant, store.last_n() + 1, name=name)
         elif store.meta(META_JOIN_SEED) not in (None, ticket.seed):
             raise OtherTicket(
                 f"{home.path} has already started to join this mesh with another ticket",

@@ -20,8 +20,8 @@ from capability.form import record
 from crdt.codec import decode, encode
 from crdt.errors import CodecError
 from mesh.node.setup import read_chain
-from mesh.replica.repair.rebuild import Remains
-from mesh.replica.repair.recovery import META_KEPT, decode_kept
+from mesh.replica.repair.rebuild import SalvagedHome
+from mesh.replica.repair.recovery import META_SET_ASIDE, decode_set_aside
 from mesh.replica.repair.reissue import META_REISSUED, META_STRANDED, decode_progress
 from mesh.replica.write.genesis import META_JOIN_CHAIN
 from mesh.replica.write.pending import decode_row
@@ -31,8 +31,8 @@ from mesh.storage.packing import unpack_events
 #: Events checked per page.
 _PAGE_EVENTS: Final = 1_000
 _META_DECODERS: Final[dict[str, Callable[[bytes], object]]] = {
-    META_KEPT: decode_kept,
-    META_STRANDED: decode_kept,
+    META_SET_ASIDE: decode_set_aside,
+    META_STRANDED: decode_set_aside,
     META_REISSUED: decode_progress,
     META_JOIN_CHAIN: read_chain,
 }
@@ -61,7 +61,7 @@ def describe_unreadable(store: SqliteStore) -> str:
     return ""
 
 
-def readable(remains: Remains) -> Remains:
+def readable(remains: SalvagedHome) -> SalvagedHome:
     """Return *remains* without its unreadable values, which are counted."""
     pending = [row for row in remains.pending if _is_decodable(decode_row, row[1])]
     proofs = [row for row in remains.proofs if _is_decodable(_decode_proof, row[2])]
@@ -72,7 +72,7 @@ def readable(remains: Remains) -> Remains:
         if key in meta and not _is_decodable(read, meta[key]):
             lost += 1
             # Usually only one of the many entries in a value is damaged.
-            meta[key] = encode(tuple(_entries(meta[key]))) if read is decode_kept else b""
+            meta[key] = encode(tuple(_entries(meta[key]))) if read is decode_set_aside else b""
     return evolve(
         remains,
         pending=pending,

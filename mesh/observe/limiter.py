@@ -31,7 +31,7 @@ class LogLimiter:
     period_s: float = PERIOD_S
     _counts: OrderedDict[str, _Count] = field(factory=OrderedDict)
 
-    def pass_on(self, line: Log, *, now_s: float) -> Log | None:
+    def filter(self, line: Log, *, now_s: float) -> Log | None:
         """Return *line* with the last period's suppressed count, or None to suppress it."""
         count = self._counts.get(line.event)
         suppressed = 0

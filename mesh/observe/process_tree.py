@@ -18,7 +18,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from mesh.core.sessions import Process
-from mesh.observe.processes import has_variable, look, process_table
+from mesh.observe.processes import has_variable, inspect_process, process_table
 
 #: The time between SIGTERM and SIGKILL.
 GRACE_S: Final = 5.0
@@ -62,7 +62,7 @@ class ProcessTree(NamedTuple):
         """The leader's session id, unless an unrelated process has reused that number."""
         if self.leader is None:
             return None
-        current = look(self.leader.pid)
+        current = inspect_process(self.leader.pid)
         return self.leader.pid if current is None or current.process == self.leader else None
 
     def send(self, number: int) -> bool:

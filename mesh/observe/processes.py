@@ -20,7 +20,7 @@ _PROC: Final = Path("/proc")
 _ZOMBIE: Final = "Z"
 
 
-class Found(NamedTuple):
+class ProcessInfo(NamedTuple):
     """A snapshot of one process. A tuple, because agents' commands load this module at start-up."""
 
     process: Process
@@ -50,7 +50,7 @@ class Usage(NamedTuple):
     number: int
 
 
-def look(pid: int) -> Found | None:
+def inspect_process(pid: int) -> ProcessInfo | None:
     """Return the process with this id, or None if there is none."""
     if not _has_proc():
         return _inspect_by_psutil(pid) if _psutil() else _inspect_by_ps(pid)
@@ -59,18 +59,18 @@ def look(pid: int) -> Found | None:
         return None
     command = arguments.decode(errors="replace")
     argv = tuple(command.rstrip("\0").split("\0")) if command else ()
-    return Found(Process(pid, fields[19]), int(fields[1]), argv, fields[0] == _ZOMBIE)
+    return ProcessInfo(Process(pid, fields[19]), int(fields[1]), argv, fields[0] == _ZOMBIE)
 
 
 def identity(pid: int) -> Process:
     """Identify the current process, or a child that has not been waited for."""
-    info = look(pid)
+    info = inspect_process(pid)
     return Process(pid, "?") if info is None else info.process
 
 
-def lives(process: Process) -> bool:
+def is_running(process: Process) -> bool:
     """Whether *process* is still running, as opposed to a zombie or a later one with its id."""
-    info = look(process.pid)
+    info = inspect_process(process.pid)
     return info is not None and info.process == process and not info.is_over
 
 
@@ -181,7 +181,7 @@ def _psutil() -> Any:
     return None
 
 
-def _inspect_by_psutil(pid: int) -> Found | None:
+def _inspect_by_psutil(pid: int) -> ProcessInfo | None:
     import time  # noqa: PLC0415 - rarely needed
 
     psutil = _psutil()
@@ -194,7 +194,7 @@ def _inspect_by_psutil(pid: int) -> Found | None:
     # The same text as `ps` prints in UTC, so that both sources agree.
     started = _start_time(time.asctime(time.gmtime(facts["create_time"])).split())
     is_zombie = facts["status"] == psutil.STATUS_ZOMBIE
-    return Found(
+    return ProcessInfo(
         Process(pid, started), facts["ppid"] or 0, tuple(facts["cmdline"] or ()), is_zombie
     )
 
@@ -219,13 +219,13 @@ def _usage_by_psutil(leader: int) -> Usage:
 # -- ps -----------------------------------------------------------------------------------------
 
 
-def _inspect_by_ps(pid: int) -> Found | None:
+def _inspect_by_ps(pid: int) -> ProcessInfo | None:
     columns = _ps("-o", "ppid=,state=,lstart=,command=", "-p", str(pid)).split()
     if not columns:
         return None
     parent, state, *argv = columns
     process = Process(pid, _start_time(argv[:5]))
-    return Found(process, int(parent), tuple(argv[5:]), state.startswith(_ZOMBIE))
+    return ProcessInfo(process, int(parent), tuple(argv[5:]), state.startswith(_ZOMBIE))
 
 
 def _rows_by_ps() -> Iterator[tuple[int, int, str]]:

@@ -67,7 +67,7 @@ def require_valid_token(context: Context) -> None:
             f"the token {token.name!r} has expired or been revoked",
             hint="create another: mesh token create",
         )
-    standing = node.replica.writer.standing
+    standing = node.replica.writer.session_grants
     # If the whole node was revoked, its owner's programs may still read what it has.
     if standing.revocation(session_id(token.session)) and not standing.revocation():
         raise Denied(

@@ -20,9 +20,9 @@ from typing import Final
 from capability.entry import Entry, SignedHeader
 from capability.errors import CapabilityError, FormError
 from capability.ids import NodeKey
-from capability.lane import Place
+from capability.lane import Placement
 from capability.ledger import Change
-from capability.notary import ED25519, Notary
+from capability.verifier import ED25519, Verifier
 from crdt.classes import define, field, frozen
 from mesh.core.errors import ProtocolViolation
 from mesh.core.limits import (
@@ -37,9 +37,9 @@ from mesh.replica.entry_buffer import EntryBuffer, LaneKey
 from mesh.replica.state.entry_store import EntryStore
 
 _REFUSED: Final = {
-    Place.STALE: "stamp not after the one before it",
-    Place.FULL: "lane is full",
-    Place.FOREIGN: "genesis of another mesh",
+    Placement.STALE: "stamp not after the one before it",
+    Placement.FULL: "lane is full",
+    Placement.FOREIGN: "genesis of another mesh",
 }
 
 
@@ -75,12 +75,12 @@ class Outcome:
     #: (author, lane, seq) of each well-formed entry that was already stored or buffered.
     shown: list[tuple[NodeKey, int, int]] = field(factory=list)
     #: The same for entries that are newly stored or buffered.
-    brought: list[tuple[NodeKey, int, int]] = field(factory=list)
+    new_positions: list[tuple[NodeKey, int, int]] = field(factory=list)
     #: A peer has entries of this node's own log that this node did not write.
     own_branch: bool = False
 
     @property
-    def parted(self) -> list[tuple[tuple[int, NodeKey], int]]:
+    def divergences(self) -> list[tuple[tuple[int, NodeKey], int]]:
         """The positions at which a peer's logs diverge from ours, keyed by (lane, author)."""
         return sorted(((lane, author), seq) for (author, lane), seq in self.mismatches.items())
 
@@ -96,11 +96,11 @@ class Outcome:
 class Admission:
     """Verifies received entries, then stores, buffers or rejects them."""
 
-    held: EntryStore
+    entry_store: EntryStore
     mesh_id: bytes
     #: This node's key. A second branch of its own log is never accepted from a peer.
     own: NodeKey
-    notary: Notary = ED25519
+    notary: Verifier = ED25519
     deferred: EntryBuffer = field(
         factory=lambda: EntryBuffer(DEFERRED_ENTRIES_MAX, DEFERRED_BYTES_MAX)
     )
@@ -131,7 +131,7 @@ class Admission:
                 self.notary.check(entry, self.mesh_id)
                 self._admit([entry], outcome, wall_ms)
                 if self._known(entry):
-                    outcome.brought.append(at)
+                    outcome.new_positions.append(at)
             except CapabilityError as error:
                 raise BadEntry(str(error), outcome) from error
         return outcome
@@ -147,12 +147,12 @@ class Admission:
         try:
             self.notary.check(first, self.mesh_id)
             self.notary.check(second, self.mesh_id)
-            change = self.held.ledger.add_proof(first, second)
+            change = self.entry_store.ledger.add_proof(first, second)
         except CapabilityError as error:
             raise BadEntry(str(error), outcome) from error
         if change:
             outcome.note(change)
-            self.held.apply_change(change)
+            self.entry_store.apply_change(change)
         if change is None:
             self._note_earlier_fork(first, outcome)
         return outcome
@@ -160,7 +160,7 @@ class Admission:
     def _note_earlier_fork(self, signed: SignedHeader, outcome: Outcome) -> None:
         """Note an earlier fork if a fork proof's predecessor differs from the stored entry."""
         key, before = (signed.header.author, signed.header.lane), signed.header.seq - 1
-        lane = self.held.ledger.lane(*key)
+        lane = self.entry_store.ledger.lane(*key)
         if lane is None or lane.lacks(before) or lane.holds(before, signed.header.prev):
             return
         if self._forks_earlier(key, before):
@@ -168,7 +168,7 @@ class Admission:
 
     def _known(self, entry: Entry) -> bool:
         header = entry.header
-        lane = self.held.ledger.lane(header.author, header.lane)
+        lane = self.entry_store.ledger.lane(header.author, header.lane)
         return (
             (lane is not None and lane.holds(header.seq, entry.id))
             or entry.id in self.deferred.entries
@@ -190,9 +190,9 @@ class Admission:
 
     def _take_new_authors(self) -> list[Entry]:
         """Remove the new authors' entries from the buffer, in reverse order of placement."""
-        if not self.held.newcomers:
+        if not self.entry_store.new_authors:
             return []
-        authors, self.held.newcomers = self.held.newcomers, []
+        authors, self.entry_store.new_authors = self.entry_store.new_authors, []
         return [
             self.waiting.take(entry_id)
             for author in authors
@@ -208,31 +208,31 @@ class Admission:
         """Store, buffer or reject one entry. Return whether it is newly stored."""
         header = entry.header
         key = (header.author, header.lane)
-        placement = self.held.ledger.place(header, entry.id)
-        if placement is Place.FULL and entry.id in self.held.expected:
-            placement = self.held.ledger.continues(header, entry.id)
-        if header.author == self.own and placement is not Place.HELD:
+        placement = self.entry_store.ledger.place(header, entry.id)
+        if placement is Placement.FULL and entry.id in self.entry_store.expected:
+            placement = self.entry_store.ledger.continues(header, entry.id)
+        if header.author == self.own and placement is not Placement.HELD:
             # Only this node's key can sign it, so the home has been copied.
             outcome.own_branch = True
-        if header.author == self.own and placement in (Place.BRANCH, Place.MISMATCH):
+        if header.author == self.own and placement in (Placement.BRANCH, Placement.MISMATCH):
             self.refuse(entry, "another branch of this node's own log", outcome)
             return False
         match placement:
-            case Place.NEXT | Place.BRANCH:
-                n, touched, change = self.held.hold(entry, wall_ms=wall_ms)
+            case Placement.NEXT | Placement.BRANCH:
+                n, touched, change = self.entry_store.hold(entry, wall_ms=wall_ms)
                 outcome.records.append(PutEntry(n, entry, touched, own=False))
                 outcome.held.append(entry)
                 outcome.note(change)
                 return True
-            case Place.HELD:
+            case Placement.HELD:
                 pass
-            case Place.UNINTRODUCED:
+            case Placement.UNINTRODUCED:
                 self.waiting.put(entry)
                 outcome.unknown.add(header.author)
-            case Place.GAP:
+            case Placement.GAP:
                 self.deferred.put(entry)
                 outcome.gaps.add(key)
-            case Place.MISMATCH:
+            case Placement.MISMATCH:
                 if self._forks_earlier(key, header.seq - 1):
                     outcome.mismatches[key] = header.seq - 1
             case _:
@@ -241,7 +241,7 @@ class Admission:
 
     def _forks_earlier(self, key: LaneKey, seq: int) -> bool:
         """Whether a conflicting entry at *seq* reveals an earlier fork than the known one."""
-        lane = self.held.ledger.lane(*key)
+        lane = self.entry_store.ledger.lane(*key)
         return lane is not None and (lane.fork_seq is None or seq < lane.fork_seq)
 
     def refuse(self, entry: Entry, reason: str, outcome: Outcome) -> None:

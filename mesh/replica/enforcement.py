@@ -60,12 +60,12 @@ class Enforcement:
         return tasks
 
     def _log_size(self) -> int:
-        return -1 if self.replica.held.is_behind else len(self.replica.table.hlcs)
+        return -1 if self.replica.entry_store.is_behind else len(self.replica.table.hlcs)
 
     def _applies(self, gate: Gate, task_id: WorknodeId, hlc: int, dot: Dot) -> bool:
         try:
             applies = self._matches(gate, task_id, hlc) and seen_before(
-                self.replica.held, dot_entry(dot), dot_entry(gate.dot)
+                self.replica.entry_store, dot_entry(dot), dot_entry(gate.dot)
             )
         except NotHereYet:
             applies = None
@@ -92,7 +92,7 @@ class Enforcement:
 
     def _written_after(self, task_id: WorknodeId, hlc: int) -> set[str]:
         """Return the fields written after *hlc*, from the log, since sets forget removals."""
-        entry_store, names = self.replica.held, set[str]()
+        entry_store, names = self.replica.entry_store, set[str]()
         for n in entry_store.touching(task_id):
             data = (
                 entry_store.data_at(n)

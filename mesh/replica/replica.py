@@ -17,9 +17,9 @@ from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry, SignedHeader
 from capability.errors import CapabilityError
 from capability.ids import NodeKey, WorknodeId
 from capability.keys import Signer
-from capability.notary import ED25519, Notary
 from capability.ops import OP_RELEASE, Op, Release
 from capability.permissions import WRITE
+from capability.verifier import ED25519, Verifier
 from crdt.cells import Dot, dot_entry
 from crdt.classes import define
 from crdt.codec import encode
@@ -30,19 +30,19 @@ from mesh.core.inputs import IssueGrant, Now, Submit
 from mesh.core.ports import LogReader
 from mesh.core.records import PutEvents, PutMeta, PutProof, Record
 from mesh.replica.admission import Admission, BadEntry, Outcome
-from mesh.replica.repair.recovery import META_BLOCKED, PARTED, Recovery, member_name
+from mesh.replica.repair.recovery import DIVERGED_STORED, META_BLOCKED, Recovery, member_name
 from mesh.replica.repair.reissue import Reissue
-from mesh.replica.repair.startup_rows import FoundRows, load_rows
+from mesh.replica.repair.startup_rows import StartupRows, load_rows
 from mesh.replica.serving import Serving
 from mesh.replica.state import snapshot
 from mesh.replica.state.entry_index import EntryTable
 from mesh.replica.state.entry_store import EntryStore, LaneKey
-from mesh.replica.state.load import load_held
+from mesh.replica.state.load import load_entry_store
 from mesh.replica.write.grants import label_of
 from mesh.replica.write.pending import PendingRows
 from mesh.replica.write.task_ops import TaskOpPlanner
 from mesh.replica.write.writer import Writer
-from mesh.worknode.node_profile import name_on_card
+from mesh.worknode.node_profile import profile_name
 from mesh.worknode.store import Store
 from mesh.worknode.task_state import Step
 
@@ -72,12 +72,12 @@ class Replica:
 
     mesh_id: bytes
     signer: Signer
-    held: EntryStore
+    entry_store: EntryStore
     admission: Admission
     writer: Writer
     port: Serving
     recovery: Recovery
-    found: FoundRows
+    found: StartupRows
     reissue: Reissue
     next_cursor: int
     snapshot_n: int = 0
@@ -86,7 +86,7 @@ class Replica:
 
     @classmethod
     def load(
-        cls, reader: LogReader, *, signer: Signer, now: Now, notary: Notary = ED25519
+        cls, reader: LogReader, *, signer: Signer, now: Now, notary: Verifier = ED25519
     ) -> Replica:
         """
         Build the state from storage.
@@ -100,7 +100,7 @@ class Replica:
                 "this node does not belong to a mesh yet",
                 hint="create one with `mesh init`, or join one with `mesh join`",
             )
-        entry_store = load_held(
+        entry_store = load_entry_store(
             reader,
             mesh_id=mesh_id,
             author=signer.public,
@@ -117,17 +117,17 @@ class Replica:
         writer = Writer(entry_store, signer, mesh_id, pending)
         writer.blocked = (reader.meta(META_BLOCKED) or b"").decode(errors="replace")
         recovery = Recovery.load(reader, entry_store, signer.public)
-        if recovery.is_active and writer.blocked != PARTED:
+        if recovery.is_active and writer.blocked != DIVERGED_STORED:
             writer.blocked = recovery.explain(())
         return cls(
             mesh_id=mesh_id,
             signer=signer,
-            held=entry_store,
+            entry_store=entry_store,
             admission=Admission(entry_store, mesh_id, signer.public, notary),
             writer=writer,
             port=serving,
             recovery=recovery,
-            found=FoundRows.load(reader, entry_store, signer.public, pending, now),
+            found=StartupRows.load(reader, entry_store, signer.public, pending, now),
             reissue=Reissue.load(reader, entry_store, writer),
             next_cursor=reader.last_cursor() + 1,
             snapshot_n=entry_store.saved_n,
@@ -146,17 +146,17 @@ class Replica:
 
     @property
     def store(self) -> Store:
-        return self.held.store
+        return self.entry_store.store
 
     @property
     def name(self) -> str:
         """The mesh's name, from its genesis."""
-        genesis = self.held.ledger.genesis
+        genesis = self.entry_store.ledger.genesis
         return genesis.name if genesis is not None else ""
 
     @property
     def table(self) -> EntryTable:
-        return self.held.table
+        return self.entry_store.table
 
     @property
     def pending(self) -> PendingRows:
@@ -164,8 +164,8 @@ class Replica:
 
     def state_hash(self) -> bytes:
         """Return the hash of the state from signed entries. Cost: O(changes since last call)."""
-        self.held.hash.update(self.store)
-        return self.held.hash.value(RULES_VERSION)
+        self.entry_store.hash.update(self.store)
+        return self.entry_store.hash.value(RULES_VERSION)
 
     def frontier_hash(self) -> bytes:
         """Return one hash that summarizes how much of every author's logs this node has."""
@@ -173,7 +173,7 @@ class Replica:
 
     def counts(self) -> dict[str, int]:
         """Return the numbers of stored and waiting items, by reason."""
-        entry_store = self.held
+        entry_store = self.entry_store
         return {
             "entries": entry_store.table.last,
             "worknodes": self.store.count(),
@@ -186,26 +186,26 @@ class Replica:
 
     def forked(self) -> list[LaneKey]:
         """Return the logs, as (author, lane), that are proven to have forked."""
-        ledger = self.held.ledger
+        ledger = self.entry_store.ledger
         lanes = ((key, ledger.lane(*key)) for key in ledger.lanes())
         return [key for key, lane in lanes if lane is not None and lane.fork_seq is not None]
 
     def label(self, author: NodeKey) -> str:
         """Return an author's own name, else the one in its member grant, else an empty string."""
-        return name_on_card(self.store, author) or label_of(self.held.ledger, author)
+        return profile_name(self.store, author) or label_of(self.entry_store.ledger, author)
 
     def operations_on(self, node: WorknodeId) -> list[Op]:
         """Return all operations on *node*, valid or not; none while the log is still arriving."""
-        if self.held.is_behind:
+        if self.entry_store.is_behind:
             return []
-        bodies = filter(None, map(self.held.data_at, self.held.touching(node)))
+        bodies = filter(None, map(self.entry_store.data_at, self.entry_store.touching(node)))
         parsed = (parse_op(data, index) for data in bodies for index in range(len(data.ops)))
         return [op for op in parsed if op is not None and op.node == node]
 
     def body_of(self, entry_id: bytes) -> bytes:
         """Return the body of an entry; empty if it has not arrived."""
         n = self.table.number.get(entry_id)
-        return b"" if n is None or self.held.is_behind else self.held.read(n).body
+        return b"" if n is None or self.entry_store.is_behind else self.entry_store.read(n).body
 
     # -- changing -------------------------------------------------------------------------------
 
@@ -256,7 +256,7 @@ class Replica:
         """Return records for the new fork proofs whose two entries are not both in the log."""
         records: list[Record] = []
         for author, lane in sorted(outcome.settled):
-            author_log = self.held.ledger.lane(author, lane)
+            author_log = self.entry_store.ledger.lane(author, lane)
             if author_log is None or not any(author_log.witness(half) for half in author_log.proof):
                 continue
             proof = self.port.fork_proof(author, lane)
@@ -283,30 +283,30 @@ class Replica:
 
     def seal_pending(self, now: Now, only: set[WorknodeId] | None = None) -> list[Effect]:
         """Append all pending LOCAL writes to the log, or those of the Worknodes *only*."""
-        self.held.tell_displaced()  # This is the last call before a node stops.
+        self.entry_store.report_displaced()  # This is the last call before a node stops.
         return self.writer.seal_pending(now, only=only) + self.writer.seal() + self.finish()
 
     def finish(self) -> list[Effect]:
         """Update the frontier and the materialized state, and emit events."""
         self.port.refresh()
         effects = self._recover()
-        self.held.fold.fold_due(self.held.clock.last)
+        self.entry_store.fold.fold_due(self.entry_store.clock.last)
         return effects + self.events()
 
     def track_clocks(self, now: Now) -> None:
         """Track clock adjustments, which move the deadline of entries with future timestamps."""
         self.clock_offset_ms = now.wall_ms - now.mono_ms
-        self.held.look_at_places(now.mono_ms)
+        self.entry_store.schedule_displacement_check(now.mono_ms)
 
     def wake(self, now: Now) -> list[Effect]:
         """Apply future-dated entries that are due, and report items displaced by moves."""
         self.track_clocks(now)
-        self.held.wake(now)
+        self.entry_store.wake(now)
         return self.events()
 
     def _pin_joins(self, now: Now) -> list[Effect]:
         """As the inviter, confirm (pin) a ticket key's log on first sight, to detect theft."""
-        keys = self.held.ledger.join_keys
+        keys = self.entry_store.ledger.join_keys
         by_leaf: dict[bytes, list[PinRow]] = {}
         for row in keys.pins_wanted(self.author):
             by_leaf.setdefault(keys.invited_under(self.author, row.author), []).append(row)
@@ -317,7 +317,7 @@ class Replica:
 
     def events(self) -> list[Effect]:
         """Assign cursors to the events of applied entries, and persist them before emitting."""
-        drafts, parked = self.held.fold.drafts, self.held.note_parked()
+        drafts, parked = self.entry_store.fold.drafts, self.entry_store.note_parked()
         if not drafts:
             return [Persist(tuple(parked))] if parked else []
         cursors = range(self.next_cursor, self.next_cursor + len(drafts))
@@ -329,7 +329,10 @@ class Replica:
     @property
     def wake_mono_ms(self) -> int | None:
         """When a future-dated entry or a reissue step is due, in monotonic ms."""
-        wake, dues = self.held.next_wake_ms(), [self.reissue.due_ms, self.held.places_due_ms]
+        wake, dues = (
+            self.entry_store.next_wake_ms(),
+            [self.reissue.due_ms, self.entry_store.displacement_due_ms],
+        )
         if wake is not None:
             dues.append(wake - self.clock_offset_ms)
         return min([due for due in dues if due is not None], default=None)
@@ -340,28 +343,28 @@ class Replica:
 
         Empty until the ledger has the chain.
         """
-        ledger = self.held.ledger
+        ledger = self.entry_store.ledger
         if ledger.leads(self.author):
             return self.port.chain_of(b"")
-        grant_id = self.writer.standing.membership()
+        grant_id = self.writer.session_grants.membership()
         return self.port.chain_of(grant_id) + self.port.pin_of(grant_id) if grant_id else ()
 
     def lowest_deferred(self, author: NodeKey, lane: int) -> int:
         """Return the lowest sequence number that is buffered behind a gap in this log."""
         return self.admission.deferred.lowest_seq(author, lane)
 
-    def take_fresh(self) -> list[Entry]:
+    def take_new_entries(self) -> list[Entry]:
         """Return this node's entries since the last call, for broadcast."""
         fresh, self.writer.fresh = self.writer.fresh, []
         return fresh
 
     def snapshot(self, *, least: int = SNAPSHOT_ENTRIES) -> list[Effect]:
         """Take a snapshot if at least *least* entries have arrived since the last one."""
-        n = self.held.table.last
+        n = self.entry_store.table.last
         if n - self.snapshot_n < least and len(self.store.pages.unsaved) < UNSAVED_PAGES_MAX:
             return []
         self.snapshot_n = n
-        return [Persist((snapshot.dump(self.held, rules=RULES_VERSION),))]
+        return [Persist((snapshot.dump(self.entry_store, rules=RULES_VERSION),))]
 
     # -- a restored home ------------------------------------------------------------------------
 
@@ -377,7 +380,7 @@ class Replica:
         records, recovery.unsaved = recovery.unsaved + self.found.unsaved, []
         self.found.unsaved = []
         effects: list[Effect] = [Persist(tuple(records))] if records else []
-        if not recovery.is_active or self.writer.blocked == PARTED:
+        if not recovery.is_active or self.writer.blocked == DIVERGED_STORED:
             return effects
         if not recovery.is_over():
             absent = recovery.absent()
@@ -394,7 +397,7 @@ class Replica:
         self.pending.due_ms = 0 if self.pending.rows else None
         return effects + finish_effects + ([Persist(tuple(dropped))] if dropped else [])
 
-    def say_again(self, equal: Callable[[], Iterable[NodeKey]], now: Now) -> list[Effect]:
+    def resume_reissue(self, equal: Callable[[], Iterable[NodeKey]], now: Now) -> list[Effect]:
         """Release lost claims; with enough *equal* peers, also resume held and stranded writes."""
         if self.found.is_waiting and not self.writer.blocked and any(equal()):
             self.found.release()
@@ -421,13 +424,13 @@ class Replica:
                 self.admission.notary.check(head, self.mesh_id)
             except CapabilityError:
                 return "not my header"
-            own_log = self.held.ledger.lane(self.author, lane)
+            own_log = self.entry_store.ledger.lane(self.author, lane)
             is_behind = own_log is None or not own_log.holds(header.seq, head.id)
             if is_behind and not self.recovery.is_active:
                 self._stop_writing(RESTORED)
                 return RESTORED
         if self.recovery.is_active and not self.recovery.note(peer, heads):
-            self._stop_writing(PARTED)
+            self._stop_writing(DIVERGED_STORED)
             return RESTORED
         if not self.recovery.is_active and not self.writer.blocked:
             self.found.note_peer_heads(heads)
@@ -443,11 +446,11 @@ def release_dead_claims(writer: Writer, now: Now) -> list[Effect]:
     start-up, through a user's write or a peer's entries, because a copied home must not write on
     its own.
     """
-    entry_store = writer.held
+    entry_store = writer.entry_store
     entry_store.claims.look()
-    if not entry_store.claims.over or entry_store.table.last == entry_store.found_n:
+    if not entry_store.claims.over or entry_store.table.last == entry_store.startup_n:
         return []
-    if writer.bar() or writer.standing.has_forked(LANE_DATA):
+    if writer.write_barrier() or writer.session_grants.has_forked(LANE_DATA):
         return []
     effects = writer.seal()
     for node, claim in entry_store.claims.take_over():
@@ -456,11 +459,11 @@ def release_dead_claims(writer: Writer, now: Now) -> list[Effect]:
 
 
 def _release(writer: Writer, node: WorknodeId, claim: Step, now: Now) -> list[Effect]:
-    store, session = writer.held.store, claim.session
+    store, session = writer.entry_store.store, claim.session
     draft = Op(OP_RELEASE, 0, node, (), Release(((0, 0),)))
     try:
-        authority = writer.standing.covering(
-            [draft], session, now, births=store.judging_births(), ahead=1
+        authority = writer.session_grants.covering(
+            [draft], session, now, births=store.authorization_origins(), ahead=1
         )
     except Denied as error:
         fields = (("worknode", node.hex()), ("reason", error.message))

@@ -5,17 +5,18 @@ from __future__ import annotations
 from capability.ids import NodeKey
 from capability.ops import Op
 from mesh.replica.replica import Replica
-from mesh.replica.state.authorize import COUNTS, judge
+from mesh.replica.state.authorize import VALID, authorize_op
 
 
-def would_count(replica: Replica, author: NodeKey, op: Op) -> bool:
+def would_be_valid(replica: Replica, author: NodeKey, op: Op) -> bool:
     """Whether *op* would be valid if the default session of *author* wrote it."""
-    origins, ledger = replica.store.judging_births(), replica.held.ledger
+    origins, ledger = replica.store.authorization_origins(), replica.entry_store.ledger
     # The founder has no grant.
     root = ledger.authority(b"", author) if ledger.leads(author) else None
     authorities = [root, *(granted for _, granted in ledger.grants_to(author))]
     return any(
-        judge(op, authority=authority, author=author, session=b"", seq=1, births=origins) == COUNTS
+        authorize_op(op, authority=authority, author=author, session=b"", seq=1, births=origins)
+        == VALID
         for authority in authorities
         if authority is not None
     )

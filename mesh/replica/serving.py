@@ -13,7 +13,7 @@ from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry, SignedHeader
 from capability.errors import CapabilityError
 from capability.frontier import Frontier, FrontierRow, row_of
 from capability.ids import NodeKey
-from capability.notary import ED25519, Notary
+from capability.verifier import ED25519, Verifier
 from crdt.classes import define, field
 from mesh.core.errors import NotHereYet
 from mesh.replica.state.entry_store import EntryStore
@@ -26,9 +26,9 @@ _ENTRIES_AT_ONCE_MAX: Final = 4_096
 class Serving:
     """Serves the log to peers, with one frontier row (the known head) for each author's log."""
 
-    held: EntryStore
+    entry_store: EntryStore
     mesh_id: bytes
-    notary: Notary = ED25519
+    notary: Verifier = ED25519
     frontier: Frontier = field(factory=Frontier)
 
     @property
@@ -38,11 +38,11 @@ class Serving:
 
     def refresh(self) -> None:
         """Update the frontier rows of the logs that may have changed."""
-        if not self.held.moved:
+        if not self.entry_store.moved:
             return
-        for author, lane in sorted(self.held.moved):
-            self.frontier.update(row_of(self.held.ledger, author, lane))
-        self.held.moved.clear()
+        for author, lane in sorted(self.entry_store.moved):
+            self.frontier.update(row_of(self.entry_store.ledger, author, lane))
+        self.entry_store.moved.clear()
 
     def roots(self) -> tuple[bytes, bytes]:
         """Return the frontier's root hashes: of all authority logs, and of all data logs."""
@@ -65,7 +65,7 @@ class Serving:
     def own_heads(self, author: NodeKey) -> tuple[int, int]:
         """Return the lengths of an author's two logs, including entries beyond the frontier."""
         # Called for every input, so the loop is unrolled.
-        ledger = self.held.ledger
+        ledger = self.entry_store.ledger
         authority, data = ledger.lane(author, LANE_AUTHORITY), ledger.lane(author, LANE_DATA)
         return (
             authority.height if authority is not None else 0,
@@ -77,10 +77,10 @@ class Serving:
         return self._ids_at(author, lane, (seq,))[0]
 
     def _ids_at(self, author: NodeKey, lane: int, seqs: Sequence[int]) -> list[bytes | None]:
-        author_log = self.held.ledger.lane(author, lane)
+        author_log = self.entry_store.ledger.lane(author, lane)
         if author_log is None:
             return [None] * len(seqs)
-        path = self.held.ledger.pinned(author, lane)
+        path = self.entry_store.ledger.pinned(author, lane)
         on_main = range(1, len(author_log) + 1)
         # A peer following a branch requests only a few headers at a time, so look each one up.
         branch = [path.beyond_trunk(seq) if path is not None else None for seq in seqs]
@@ -92,10 +92,10 @@ class Serving:
     def _forwardable(self, n: int) -> Entry | None:
         """Return an entry that may be forwarded. Unverified bootstrap entries are checked first."""
         try:
-            entry = self.held.read(n)
+            entry = self.entry_store.read(n)
         except NotHereYet:
             return None
-        if n <= self.held.lent_n:
+        if n <= self.entry_store.unverified_n:
             try:
                 self.notary.check(entry, self.mesh_id)
             except CapabilityError:
@@ -113,7 +113,7 @@ class Serving:
         for entry_id in self._ids_at(author, lane, range(first, last + 1)):
             if entry_id is None:
                 break
-            entry = self._forwardable(self.held.table.number[entry_id])
+            entry = self._forwardable(self.entry_store.table.number[entry_id])
             if entry is None:
                 break
             data = entry.encode()
@@ -130,11 +130,11 @@ class Serving:
 
     def signed_header(self, author: NodeKey, lane: int, entry_id: bytes) -> SignedHeader | None:
         """Return the header of a stored entry, or of one half of a stored fork proof."""
-        n = self.held.table.number.get(entry_id)
+        n = self.entry_store.table.number.get(entry_id)
         if n is not None:
             entry = self._forwardable(n)
             return None if entry is None else entry.signed_header
-        author_log = self.held.ledger.lane(author, lane)
+        author_log = self.entry_store.ledger.lane(author, lane)
         return author_log.witness(entry_id) if author_log is not None else None
 
     def entries_by_id(self, ids: Sequence[bytes], bytes_max: int) -> Sequence[bytes]:
@@ -142,7 +142,7 @@ class Serving:
         encoded: list[bytes] = []
         size = 0
         for entry_id in ids:
-            n = self.held.table.number.get(entry_id)
+            n = self.entry_store.table.number.get(entry_id)
             entry = None if n is None else self._forwardable(n)
             if entry is None:
                 continue
@@ -155,7 +155,7 @@ class Serving:
 
     def fork_proof(self, author: NodeKey, lane: int) -> tuple[SignedHeader, SignedHeader] | None:
         """Return the canonical pair of conflicting headers that proves this log has forked."""
-        author_log = self.held.ledger.lane(author, lane)
+        author_log = self.entry_store.ledger.lane(author, lane)
         if author_log is None or not author_log.proof:
             return None
         first, second = (self.signed_header(author, lane, half) for half in author_log.proof)
@@ -167,22 +167,22 @@ class Serving:
         chain: list[bytes] = []
         leaf = grant_id
         while leaf:
-            n = self.held.table.number.get(leaf)
+            n = self.entry_store.table.number.get(leaf)
             if n is None:
                 return ()
-            entry = self.held.read(n)
+            entry = self.entry_store.read(n)
             chain.append(entry.encode())
             leaf = entry.header.leaf
-        genesis = self.held.table.number.get(self.mesh_id)
+        genesis = self.entry_store.table.number.get(self.mesh_id)
         if genesis is None:
             return ()
-        return (self.held.read(genesis).encode(), *reversed(chain))
+        return (self.entry_store.read(genesis).encode(), *reversed(chain))
 
     def pin_of(self, grant_id: bytes) -> tuple[bytes, ...]:
         """Return the encoded entry in which the inviter confirmed this grant's join, if any."""
-        pin_id = self.held.ledger.join_keys.confirmation(grant_id)
-        n = self.held.table.number.get(pin_id) if pin_id is not None else None
-        return () if n is None else (self.held.read(n).encode(),)
+        pin_id = self.entry_store.ledger.join_keys.confirmation(grant_id)
+        n = self.entry_store.table.number.get(pin_id) if pin_id is not None else None
+        return () if n is None else (self.entry_store.read(n).encode(),)
 
     def heads_of(self, author: NodeKey) -> tuple[SignedHeader | None, SignedHeader | None]:
         """Return the signed headers of the last stored entries in the author's two logs."""
@@ -194,19 +194,19 @@ class Serving:
 
     def end(self, author: NodeKey, lane: int) -> int | None:
         """Return the last seq of a log that accepts no more entries; None if it is open."""
-        return self.held.ledger.end(author, lane)
+        return self.entry_store.ledger.end(author, lane)
 
     def holds(self, author: NodeKey, lane: int, seq: int, entry_id: bytes) -> bool:
         """Whether this exact entry is stored on any branch. True for the predecessor of seq 1."""
         if seq == 0:
             return entry_id == self.mesh_id
-        author_log = self.held.ledger.lane(author, lane)
+        author_log = self.entry_store.ledger.lane(author, lane)
         return author_log is not None and author_log.holds(seq, entry_id)
 
     def awaits(self, row: FrontierRow) -> bool:
         """Whether another entry confirms (pins) the row's last entry, which is not stored yet."""
-        return self.held.ledger.awaits(row.author, row.lane, row.seq, row.head)
+        return self.entry_store.ledger.awaits(row.author, row.lane, row.seq, row.head)
 
     def expect(self, ids: Sequence[bytes]) -> None:
         """Accept these entries, which a pin confirms, even though their log is full."""
-        self.held.expect(ids)
+        self.entry_store.expect(ids)

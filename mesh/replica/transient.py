@@ -32,7 +32,7 @@ def ephemeral_label(role: str) -> str:
 
 def is_ephemeral(replica: Replica, member: NodeKey) -> bool:
     """Whether the member joined with an ephemeral ticket."""
-    tickets = (authority.parent for _, authority in replica.held.ledger.grants_to(member))
+    tickets = (authority.parent for _, authority in replica.entry_store.ledger.grants_to(member))
     return any(
         ticket and ticket.akind == JOIN and ticket.grant and ticket.grant.label.endswith(_EPHEMERAL)
         for ticket in tickets
@@ -59,7 +59,7 @@ def current_members(replica: Replica, listed: Collection[NodeKey]) -> list[NodeK
     marks = forgotten(replica)
     return [
         key
-        for key in replica.held.ledger.members()
+        for key in replica.entry_store.ledger.members()
         if not has_left(replica.store, key)
         and (
             key in listed

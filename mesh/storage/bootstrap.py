@@ -19,11 +19,11 @@ from mesh.core.chunks import (
     PAGE,
     PROOF,
     SNAPSHOT,
-    SOME,
+    STARTUP_ENTRIES,
     TOUCHES,
     TOUCHES_PAGE,
-    head_of,
-    piece,
+    encode_chunk,
+    encode_chunk_header,
 )
 from mesh.storage.bundles import BUNDLE_ENTRIES, count_fitting, pack_entries, unpack_entries
 from mesh.storage.log import Log, entry_row, is_bundle
@@ -35,13 +35,13 @@ _TOUCHES: Final = (
     "WHERE (k, n) > (?, ?) AND n <= ? ORDER BY k, n LIMIT ?"
 )
 _INSERT: Final = "INSERT INTO log VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
-_AS_THEY_COME: Final = {
+_INSERT_BY_KIND: Final = {
     PAGE: "INSERT INTO page VALUES (?, ?)",
     PROOF: "INSERT OR REPLACE INTO proof VALUES (?, ?, ?)",
 }
 
 
-def lend(log: Log, saved: tuple[int, bytes] | None, until: int) -> Iterator[bytes]:
+def export_all(log: Log, saved: tuple[int, bytes] | None, until: int) -> Iterator[bytes]:
     """
     Yield the log up to the last committed entry, *until*; nothing without a snapshot.
 
@@ -50,11 +50,11 @@ def lend(log: Log, saved: tuple[int, bytes] | None, until: int) -> Iterator[byte
     kept, data = saved if saved and 0 < saved[0] <= until else (0, b"")
     if not kept:
         return
-    yield from lend_log(log, 0, until)
+    yield from export_log(log, 0, until)
     for author, lane, proof in log.rows("SELECT author, lane, data FROM proof"):
-        yield piece(PROOF, author, lane, data=proof)
+        yield encode_chunk(PROOF, author, lane, data=proof)
     yield from _pages(log)
-    yield from (head_of(SNAPSHOT, kept, size=len(data)), data)
+    yield from (encode_chunk_header(SNAPSHOT, kept, size=len(data)), data)
 
 
 def table_page(log: Log, number: int) -> bytes:
@@ -69,43 +69,45 @@ def _pages(log: Log) -> Iterator[bytes]:
         for number in numbers:
             if not (data := table_page(log, number)):
                 break
-            yield piece(PAGE, number, data=data)
+            yield encode_chunk(PAGE, number, data=data)
 
 
-def lend_state(log: Log, saved: tuple[int, bytes] | None, until: int) -> Iterator[bytes]:
+def export_state(log: Log, saved: tuple[int, bytes] | None, until: int) -> Iterator[bytes]:
     """Yield the snapshot, the genesis and the entries from the snapshot to *until*, if any."""
     kept, data = saved if saved and 0 < saved[0] <= until else (0, b"")
     numbers = sorted({1, *range(kept, until + 1)})
     while kept and numbers:
         found = [entry for n in numbers[:BUNDLE_ENTRIES] if (entry := log.entry(n)) is not None]
         found = found[: count_fitting(found)]
-        yield piece(SOME, *numbers[: len(found)], data=pack_entries(found))
+        yield encode_chunk(STARTUP_ENTRIES, *numbers[: len(found)], data=pack_entries(found))
         numbers = numbers[len(found) :]
     if kept:
         yield from _pages(log)
-        yield from (head_of(SNAPSHOT, kept, size=len(data)), data)
+        yield from (encode_chunk_header(SNAPSHOT, kept, size=len(data)), data)
 
 
-def lend_log(log: Log, after: int, until: int) -> Iterator[bytes]:
+def export_log(log: Log, after: int, until: int) -> Iterator[bytes]:
     """Yield the entries after *after* up to *until*, and the whole index."""
     while after < until:
         row = log.row_at(after + 1)
         if row is not None and is_bundle(row) and row[0] == after + 1 and row[5] <= until:
             after = row[5]
-            yield piece(ENTRIES, row[0], after, data=row[4])
+            yield encode_chunk(ENTRIES, row[0], after, data=row[4])
         else:
             most = min(BUNDLE_ENTRIES, until - after)
             found = [stored.entry for stored in islice(log.entries(after), most)]
             some = found[: count_fitting(found)]
-            yield piece(ENTRIES, after + 1, after + len(some), data=pack_entries(some))
+            yield encode_chunk(ENTRIES, after + 1, after + len(some), data=pack_entries(some))
             after += len(some)
     at = 0, 0
     while rows := log.rows(_TOUCHES, *at, until, TOUCHES_PAGE):
         at = rows[-1][:2]
-        yield piece(TOUCHES, *((node, n, more) for _, n, node, more in rows))
+        yield encode_chunk(TOUCHES, *((node, n, more) for _, n, node, more in rows))
 
 
-def take_in(connection: sqlite3.Connection, pieces: Iterable[tuple[Any, ...]], first: Entry) -> int:
+def import_all(
+    connection: sqlite3.Connection, pieces: Iterable[tuple[Any, ...]], first: Entry
+) -> int:
     """
     Replace the log with a transferred one, inside the caller's transaction.
 
@@ -120,7 +122,7 @@ def take_in(connection: sqlite3.Connection, pieces: Iterable[tuple[Any, ...]], f
     Raises:
         ValueError: The chunks are malformed or out of order.
     """
-    forget(connection)
+    delete_log(connection)
     execute, last, covered = connection.execute, 0, -1
     keys: dict[bytes, int] = {}
     for kind, *fields in pieces:
@@ -139,8 +141,8 @@ def take_in(connection: sqlite3.Connection, pieces: Iterable[tuple[Any, ...]], f
             touched = fields[:-1]
             rows = [(keys.setdefault(node, len(keys) + 1), n, more) for node, n, more in touched]
             connection.executemany("INSERT INTO touch VALUES (?, ?, ?)", rows)
-        elif kind in _AS_THEY_COME:
-            execute(_AS_THEY_COME[kind], fields)
+        elif kind in _INSERT_BY_KIND:
+            execute(_INSERT_BY_KIND[kind], fields)
         elif kind == SNAPSHOT:
             covered, data = fields
             put_snapshot(connection, covered, data)
@@ -152,16 +154,16 @@ def take_in(connection: sqlite3.Connection, pieces: Iterable[tuple[Any, ...]], f
     return last
 
 
-def take_state(
+def import_state(
     connection: sqlite3.Connection, pieces: Iterable[tuple[Any, ...]], first: Entry
 ) -> int:
     """
-    Like `take_in`, for the output of `lend_state`. The resulting log has gaps.
+    Like `import_all`, for the output of `export_state`. The resulting log has gaps.
 
     Raises:
         ValueError: The chunks are malformed or out of order.
     """
-    forget(connection)
+    delete_log(connection)
     last, covered = 0, -1
     for kind, *fields, data in pieces:
         if covered >= 0:
@@ -170,8 +172,8 @@ def take_state(
             (covered,) = fields
             put_snapshot(connection, covered, data)
         elif kind == PAGE:
-            connection.execute(_AS_THEY_COME[PAGE], (*fields, data))
-        elif kind == SOME:
+            connection.execute(_INSERT_BY_KIND[PAGE], (*fields, data))
+        elif kind == STARTUP_ENTRIES:
             entries = unpack_entries(data, len(fields))
             if not last and (fields[0], entries[0]) != (1, first):
                 raise ValueError("the first entry is not this mesh's genesis")
@@ -189,7 +191,7 @@ def take_state(
     return last
 
 
-def forget(connection: sqlite3.Connection) -> None:
+def delete_log(connection: sqlite3.Connection) -> None:
     """Delete the log and everything derived from it."""
     for table in ("log", "touch", "worknode", "proof", "snapshot", "page"):
         connection.execute(f"DELETE FROM {table}")  # noqa: S608 - names of ours

@@ -108,7 +108,7 @@ class Bundle:
     def __len__(self) -> int:
         return len(self._ends) - 1
 
-    def glance(self, at: int) -> Entry:
+    def peek(self, at: int) -> Entry:
         """Return one entry's header and body, without the fields derived from other entries."""
         authors, author_indexes, leaves, leaf_indexes, lanes, kinds, seqs, _, _, sizes, bodies = (
             self._columns

@@ -17,7 +17,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import Final
 
-from capability.passphrase import SALT_BYTES, WrongPassphrase, opened, sealed
+from capability.passphrase import SALT_BYTES, WrongPassphrase, decrypt_stream, encrypt_stream
 from mesh.core.errors import Conflict, Denied, Precondition
 from mesh.storage import fscrypt
 from mesh.storage.fsync import full_fsync
@@ -29,7 +29,7 @@ _ATTRIBUTE: Final = "user.worknode-mesh.key"
 _AT_FDCWD, _RENAME_EXCHANGE = -100, 2
 
 
-def leftover(home: Home) -> Path:
+def staging_folder(home: Home) -> Path:
     """Return the staging folder: first the encrypted copy, then the plain home to be deleted."""
     return home.path.with_name(f".{home.path.name}.encrypting")
 
@@ -53,7 +53,7 @@ def encrypt(home: Home, passphrase: bytes) -> None:
         raise Precondition(
             f"{home.path} contains no node, and is not empty", hint="choose another --home"
         )
-    staging = leftover(home)
+    staging = staging_folder(home)
     with home.lock():
         if was_begun := staging.exists():
             shutil.rmtree(staging)
@@ -118,7 +118,7 @@ def _exchange(first: Path, second: Path) -> None:
 
 
 def _store_key(folder: Path, key: bytes, passphrase: bytes) -> None:
-    data = b"".join(sealed(BytesIO(key), passphrase, salt=os.urandom(SALT_BYTES)))
+    data = b"".join(encrypt_stream(BytesIO(key), passphrase, salt=os.urandom(SALT_BYTES)))
     os.setxattr(folder, _ATTRIBUTE, data)
     sync_folder(folder)
 
@@ -144,7 +144,7 @@ def require_encrypted(home: Home) -> None:
 def _key(home: Home, passphrase: bytes) -> bytes:
     require_encrypted(home)
     try:
-        return b"".join(opened(BytesIO(os.getxattr(home.path, _ATTRIBUTE)), passphrase))
+        return b"".join(decrypt_stream(BytesIO(os.getxattr(home.path, _ATTRIBUTE)), passphrase))
     except WrongPassphrase as error:
         raise Denied(
             f"wrong passphrase for {home.path}",

@@ -113,10 +113,10 @@ class Log:
             else located
         )
 
-    def glance(self, n: int) -> Entry | None:
+    def peek(self, n: int) -> Entry | None:
         """Return only an entry's kind and body; see `mesh.core.ports`."""
         located = self._find(n)
-        return located[1].glance(n - located[0]) if isinstance(located, tuple) else located
+        return located[1].peek(n - located[0]) if isinstance(located, tuple) else located
 
     def _find(self, n: int) -> tuple[int, Bundle] | Entry | None:
         """Return the entry, or the bundle that contains it and the bundle's first number."""

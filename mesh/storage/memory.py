@@ -183,17 +183,17 @@ class MemoryStore:
     def entry(self, n: int) -> Entry | None:
         return self._entries[n - 1] if 1 <= n <= len(self._entries) else None
 
-    def glance(self, n: int) -> Entry | None:
+    def peek(self, n: int) -> Entry | None:
         return self.entry(n)
 
-    def lend(self) -> Iterator[bytes]:
+    def export_all(self) -> Iterator[bytes]:
         """Yield nothing: the in-memory store does not support bootstrap."""
         return iter(())
 
-    def lend_state(self) -> Iterator[bytes]:
+    def export_state(self) -> Iterator[bytes]:
         return iter(())
 
-    def lend_log(self, after: int, until: int) -> Iterator[bytes]:  # noqa: ARG002 - as declared
+    def export_log(self, after: int, until: int) -> Iterator[bytes]:  # noqa: ARG002 - as declared
         return iter(())
 
     def entries_by_id(self, ids: Sequence[bytes]) -> list[StoredEntry]:

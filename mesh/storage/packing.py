@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from crdt.codec import Value, decode, encode
 from crdt.errors import CodecError
-from mesh.core.compression import expand, squeeze
+from mesh.core.compression import compress, decompress
 from mesh.core.events import Event
 
 #: Events per row: one page for a subscriber.
@@ -49,7 +49,7 @@ def pack_events(events: Sequence[Event]) -> list[EventRow]:
         packed = (_runs(hlcs), _runs(types), nodes, *map(_runs, others))
         data = encode(packed, depth_max=_DEPTH_MAX)
         # A single event has no repetition to compress.
-        rows.append((cursors[0], cursors[-1], squeeze(data) if len(chunk) > 1 else data))
+        rows.append((cursors[0], cursors[-1], compress(data) if len(chunk) > 1 else data))
     return rows
 
 
@@ -66,7 +66,7 @@ def unpack_events(first: int, data: bytes) -> list[Event]:
     Raises:
         CodecError: The data is not a valid row.
     """
-    plain = expand(data)
+    plain = decompress(data)
     packed: Any = decode(plain, size_max=len(plain), depth_max=_DEPTH_MAX)
     try:
         hlcs, types, nodes, *others = packed

@@ -26,14 +26,14 @@ from typing import Any, Final, Self
 from capability.entry import Entry
 from capability.ids import NodeKey, WorknodeId
 from crdt.errors import CodecError
-from mesh.core.chunks import META_BEHIND
-from mesh.core.compression import expand
+from mesh.core.chunks import META_BACKFILL
+from mesh.core.compression import decompress
 from mesh.core.errors import Conflict, StorageError
 from mesh.core.events import Event
 from mesh.core.ports import StoredEntry
 from mesh.core.records import Record
 from mesh.core.timing import Timing
-from mesh.storage.bootstrap import lend, lend_log, lend_state, table_page
+from mesh.storage.bootstrap import export_all, export_log, export_state, table_page
 from mesh.storage.log import Log
 from mesh.storage.packing import unpack_events, unpack_numbers
 from mesh.storage.rules import is_undamaged
@@ -239,21 +239,21 @@ class SqliteStore:
     def entry(self, n: int) -> Entry | None:
         return self._log.entry(n)
 
-    def glance(self, n: int) -> Entry | None:
-        return self._log.glance(n)
+    def peek(self, n: int) -> Entry | None:
+        return self._log.peek(n)
 
-    def lend(self) -> Iterator[bytes]:
+    def export_all(self) -> Iterator[bytes]:
         """Yield all committed data as chunks for a new member (`mesh.storage.bootstrap`)."""
         # The last entry is determined when the first chunk is requested.
-        yield from lend(self._log, self._saved(), self.last_n())
+        yield from export_all(self._log, self._saved(), self.last_n())
 
-    def lend_state(self) -> Iterator[bytes]:
+    def export_state(self) -> Iterator[bytes]:
         """Yield only the snapshot and recent entries, so that a new member can start at once."""
-        yield from lend_state(self._log, self._saved(), self.last_n())
+        yield from export_state(self._log, self._saved(), self.last_n())
 
-    def lend_log(self, after: int, until: int) -> Iterator[bytes]:
-        """Yield the part of the log that `lend_state` omits."""
-        yield from lend_log(self._log, after, until)
+    def export_log(self, after: int, until: int) -> Iterator[bytes]:
+        """Yield the part of the log that `export_state` omits."""
+        yield from export_log(self._log, after, until)
 
     def entries_by_id(self, ids: Sequence[bytes]) -> list[StoredEntry]:
         return self._log.by_id(ids)
@@ -289,7 +289,7 @@ class SqliteStore:
         """Return the latest snapshot, or None if there is none or it is damaged."""
         saved = self._saved()
         try:
-            return saved and (saved[0], expand(saved[1]))
+            return saved and (saved[0], decompress(saved[1]))
         except CodecError:
             return None
 
@@ -351,7 +351,7 @@ class SqliteStore:
                 pass
             # A bundle stores the number of its last entry in the seq column.
             count_query = "SELECT coalesce(sum(iif(length(header), 1, seq - n + 1)), 0) FROM log"
-            is_behind = self.meta(META_BEHIND) is not None
+            is_behind = self.meta(META_BACKFILL) is not None
             if not is_behind and self.last_n() != self._number(count_query):
                 problems.append("numbers are missing in the log")
         except StorageError as error:

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from typing import Final, assert_never
 
 from capability.ids import WorknodeId
-from mesh.core.chunks import META_BEHIND
-from mesh.core.compression import squeeze
+from mesh.core.chunks import META_BACKFILL
+from mesh.core.compression import compress
 from mesh.core.events import Event
 from mesh.core.records import (
     DeletePending,
@@ -100,7 +100,7 @@ class Transaction:
             first = self._first_loose()
             if self._last_n - first < LOOSE_ENTRIES_MIN + BUNDLE_ENTRIES:
                 return
-            if execute(_IS_BEHIND, (META_BEHIND,)).fetchone():
+            if execute(_IS_BEHIND, (META_BACKFILL,)).fetchone():
                 # Backfill replaces whole rows, so they must not contain newer entries.
                 return
             rows = execute(_OLDEST, (first, BUNDLE_ENTRIES)).fetchall()
@@ -145,7 +145,7 @@ class Transaction:
                 execute("INSERT OR REPLACE INTO proof VALUES (?, ?, ?)", (author, lane, data))
             case PutSnapshot(n, data, pages):
                 self._connection.executemany("INSERT OR REPLACE INTO page VALUES (?, ?)", pages)
-                put_snapshot(self._connection, n, squeeze(data))
+                put_snapshot(self._connection, n, compress(data))
             case _:
                 assert_never(record)
 

@@ -36,14 +36,14 @@ HELPER_PERMS: Final = READ | COMMENT | WRITE | CREATE | CLAIM
 #: The lifetime of a helper's grant. It is renewed after half of it, if it is still needed.
 GRANT_MS: Final = 24 * 3_600_000
 #: How long a delegator waits for each one ahead of it, and the most turns that it waits.
-TURN_MS: Final = 3_000
-TURNS_MAX: Final = 2
+STAGGER_MS: Final = 3_000
+STAGGER_STEPS_MAX: Final = 2
 #: Marks the controller's own revocations; any other revocation bars the helper from the swarm.
 _WITHDRAWN: Final = "the swarm no longer accepts this helper"
 
 
 @frozen
-class Lend:
+class HelperGrant:
     """A decision to let the idle node *helper* work on the tasks of *swarm* for a while."""
 
     helper: NodeKey
@@ -61,7 +61,7 @@ class Lend:
 
 
 @frozen
-class Withdraw:
+class HelperRevocation:
     """Revoke the *grant* that this node issued to *helper*."""
 
     helper: NodeKey
@@ -83,7 +83,7 @@ def is_helper_grant(authority: Authority) -> bool:
 
 
 @frozen
-class Rights:
+class Permissions:
     """The members' permissions at one instant, according to one replica."""
 
     store: Store
@@ -108,7 +108,7 @@ class Rights:
 
     def on(self, member: NodeKey, node: WorknodeId, perms: int) -> list[Authority]:
         """Return the member's grants that give all of *perms* on *node*."""
-        births = self.store.judging_births()
+        births = self.store.authorization_origins()
         return [
             authority
             for authority in self.of(member)
@@ -133,7 +133,7 @@ class Rights:
         author = self.store.order(dot_entry(cell.dot))[0]
         return cell if self.on(author, swarm, DELEGATE) else None
 
-    def offer(self, delegator: NodeKey, helper: NodeKey, swarm: WorknodeId) -> Lend | None:
+    def offer(self, delegator: NodeKey, helper: NodeKey, swarm: WorknodeId) -> HelperGrant | None:
         """Return the grant that *delegator* could issue now; None if none is due."""
         opt_in, own_grant = self.opt_in(swarm), self.own_grant(helper)
         if opt_in is None or own_grant is None or self._is_barred(helper, swarm, opt_in.hlc):
@@ -153,7 +153,7 @@ class Rights:
         )
         if current_ms is not None and exp_ms < current_ms + GRANT_MS // 2:
             return None
-        return Lend(helper, swarm, perms, issuer.rank + 1, exp_ms)
+        return HelperGrant(helper, swarm, perms, issuer.rank + 1, exp_ms)
 
     def _is_barred(self, helper: NodeKey, swarm: WorknodeId, opt_in_hlc: int) -> bool:
         """Whether a person has revoked the helper's grant for this swarm since it opted in."""
@@ -166,7 +166,7 @@ class Rights:
 
 
 def _has_depth(authority: Authority) -> bool:
-    return authority.rank < authority.max_depth and authority.bars_acts() is None
+    return authority.rank < authority.max_depth and authority.bars_authority_entries() is None
 
 
 @define
@@ -180,11 +180,13 @@ class Delegation:
     #: When each unanswered request was first seen, in monotonic ms.
     _since_ms: dict[tuple[NodeKey, WorknodeId], int] = field(factory=dict)
 
-    def decide(self, ledger: Ledger, beats: Beats, now: Now) -> list[Lend | Withdraw]:
+    def decide(
+        self, ledger: Ledger, beats: Beats, now: Now
+    ) -> list[HelperGrant | HelperRevocation]:
         """Return the grants to issue or revoke now. Any not carried out are returned again."""
-        permissions, own = Rights(self.backlog.store, ledger, now.wall_ms), beats.signer.public
+        permissions, own = Permissions(self.backlog.store, ledger, now.wall_ms), beats.signer.public
         alive, swarms = beats.alive(now), self._swarms()
-        due: list[Lend | Withdraw] = []
+        due: list[HelperGrant | HelperRevocation] = []
         waiting, self._since_ms = self._since_ms, {}
         for helper in sorted(alive):
             due += self._withdrawals(permissions, own, helper)
@@ -198,13 +200,13 @@ class Delegation:
                     and permissions.offer(other, helper, swarm) is not None
                     for other in alive
                 )
-                if now.mono_ms >= since_ms + TURN_MS * min(ahead, TURNS_MAX):
+                if now.mono_ms >= since_ms + STAGGER_MS * min(ahead, STAGGER_STEPS_MAX):
                     due.append(grant)
         return due
 
     def expected(self, ledger: Ledger, beats: Beats, now: Now) -> list[WorknodeId]:
         """Return the swarms to which another node will soon give this idle node access."""
-        permissions, own = Rights(self.backlog.store, ledger, now.wall_ms), beats.signer.public
+        permissions, own = Permissions(self.backlog.store, ledger, now.wall_ms), beats.signer.public
         return [
             swarm
             for swarm in self._swarms()
@@ -242,12 +244,12 @@ class Delegation:
         return self._any_within(swarm, self.backlog.held.tasks((helper,)))
 
     def _any_within(self, swarm: WorknodeId, tasks: Iterator[WorknodeId]) -> bool:
-        births, scope = self.backlog.store.judging_births(), frozenset((swarm,))
+        births, scope = self.backlog.store.authorization_origins(), frozenset((swarm,))
         return any(births.missing_ancestor(task, scope)[0] for task in tasks)
 
     def _withdrawals(
-        self, permissions: Rights, own: NodeKey, helper: NodeKey
-    ) -> Iterator[Withdraw]:
+        self, permissions: Permissions, own: NodeKey, helper: NodeKey
+    ) -> Iterator[HelperRevocation]:
         for authority in filter(is_helper_grant, permissions.of(helper)):
             if permissions.ledger.links.acts[authority.leaf].header.author != own:
                 continue
@@ -255,4 +257,4 @@ class Delegation:
             # After an opt-out the helper may finish its tasks: it could not even release them.
             has_ended = permissions.opt_in(swarm) is None and not self._is_working(helper, swarm)
             if has_ended or permissions.own_grant(helper) is None:
-                yield Withdraw(helper, swarm, authority.leaf)
+                yield HelperRevocation(helper, swarm, authority.leaf)

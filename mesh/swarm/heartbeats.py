@@ -94,7 +94,7 @@ class Beats:
     heard_this_period: set[NodeKey] = field(factory=set)
     #: Total time of the periods in which any node was heard, and the time since then.
     counted_ms: int = 0
-    alone_ms: int = 0
+    isolated_ms: int = 0
     period_start: Now | None = None
     own_beat: Beat | None = None
     #: When `own_beat` was sent, in monotonic ms.
@@ -121,7 +121,7 @@ class Beats:
         missed_ms = 0 if author in self.heard_this_period else self.counted_ms - known.counted_ms
         return missed_ms >= _doubled(
             max(lease_ms, MISSED_MIN * beat_ms), lapses
-        ) or self.alone_ms >= _doubled(max(lease_ms, ISOLATED_PERIODS_MIN * beat_ms), lapses)
+        ) or self.isolated_ms >= _doubled(max(lease_ms, ISOLATED_PERIODS_MIN * beat_ms), lapses)
 
     def last_heard_s(self, author: NodeKey, now: Now) -> float | None:
         """Return the seconds since *author* was alive; None if unheard since start-up."""
@@ -239,7 +239,7 @@ class Beats:
             known = self.heard[author] = _Liveness(alive_ms)
         known.heard_ms = max(known.heard_ms, alive_ms)
         self.heard_this_period.add(author)
-        self.alone_ms = 0
+        self.isolated_ms = 0
         return known
 
     # -- time -----------------------------------------------------------------------------------
@@ -289,7 +289,7 @@ class Beats:
             if self.heard_this_period:
                 self.counted_ms += self.beat_ms
             else:
-                self.alone_ms += self.beat_ms
+                self.isolated_ms += self.beat_ms
         for author in self.heard_this_period:
             self.heard[author].counted_ms = self.counted_ms
         self.heard_this_period.clear()

@@ -30,9 +30,9 @@ def _is_any(_task: WorknodeId) -> bool:
     return True
 
 
-def is_silent(beats: Beats, store: Store, task: WorknodeId) -> bool:
+def is_holder_unresponsive(beats: Beats, store: Store, task: WorknodeId) -> bool:
     """Whether a claimed task is offered to others because its holder is unresponsive."""
-    state = store.course(task)
+    state = store.task_state(task)
     claim = state.holder
     if claim is None or not isinstance(claim.value, int):
         return False
@@ -88,7 +88,9 @@ class Offers:
         abandoned = (
             task
             for task in (backlog.claimed(gone) if gone else ())
-            if is_silent(beats, backlog.store, task) and self.wanted(task) and in_regions(task)
+            if is_holder_unresponsive(beats, backlog.store, task)
+            and self.wanted(task)
+            and in_regions(task)
         )
         ready = filter(self.wanted, backlog.ready(self.now.wall_ms, regions))
         first = next(abandoned, None)

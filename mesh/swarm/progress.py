@@ -23,7 +23,7 @@ from capability.form import Value, array, fixed, record, unsigned
 from capability.ids import WORKNODE_BYTES, NodeKey, WorknodeId
 from capability.keys import PUBLIC_BYTES, SIGNATURE_BYTES
 from crdt.classes import define, field, frozen
-from crdt.codec import encode_own
+from crdt.codec import encode_trusted
 from crdt.hlc import milliseconds
 from mesh.core.effects import Effect, Send
 from mesh.core.errors import ProtocolViolation
@@ -54,7 +54,7 @@ class Report:
 
     def signed_bytes(self, mesh_id: bytes) -> bytes:
         fields = (self.author, self.number, self.is_full, self.items)
-        return _DOMAIN + mesh_id + encode_own(fields)
+        return _DOMAIN + mesh_id + encode_trusted(fields)
 
 
 def read_report(fields: tuple[Value, ...]) -> Report:

@@ -27,7 +27,7 @@ from mesh.worknode.backlog import Backlog
 #: A node is assumed to be still choosing tasks for this long after a claim, in ms.
 _CONTENTION_MS: Final = 1_000
 #: Time for a claim to reach linked nodes, in seconds. An estimate: ten times a LAN's worst case.
-HEARD_S: Final = 0.1
+PROPAGATION_S: Final = 0.1
 #: Above this many nodes not every pair is linked, and a claim takes several hops. An estimate: five
 #: intercontinental hops, or two and a graft.
 PAIRS_NODES_MAX: Final = 16
@@ -47,7 +47,7 @@ _ACTIVE_MS: Final = 60_000
 
 def propagation_s(beats: Beats) -> float:
     """Return the time that a claim is given to reach nodes which cannot confirm it."""
-    return HEARD_S if len(beats.heard) < PAIRS_NODES_MAX else MULTI_HOP_PROPAGATION_S
+    return PROPAGATION_S if len(beats.heard) < PAIRS_NODES_MAX else MULTI_HOP_PROPAGATION_S
 
 
 def choose(
@@ -127,6 +127,6 @@ def _recent_claim_count(beats: Beats, backlog: Backlog, now: Now) -> int:
 
 def _recent_claimants(beats: Beats, backlog: Backlog, since_ms: int) -> list[NodeKey]:
     """Return the author of each recent claim by another node."""
-    recent = (claim for claim in backlog.held.lately if milliseconds(claim.hlc) > since_ms)
+    recent = (claim for claim in backlog.held.recent_claims if milliseconds(claim.hlc) > since_ms)
     authors = (backlog.store.order(dot_entry(claim.at))[0] for claim in recent)
     return [author for author in authors if author != beats.signer.public]

@@ -13,7 +13,7 @@ WAITING_MAX: Final = 4_096
 
 
 @define
-class Waiting:
+class IdleAgents:
     """The agents waiting for a task, with when each started and last asked, in monotonic ms."""
 
     _sessions: dict[str, tuple[int, int]] = field(factory=dict)

@@ -38,7 +38,7 @@ class Nearby:
 
 @define(eq=False)
 class Network:
-    """One scan of the local network for meshes. Create it with `look`."""
+    """One scan of the local network for meshes. Create it with `browse`."""
 
     zeroconf: Zeroconf
     own: tuple[str, ...]
@@ -81,7 +81,7 @@ class Network:
 
 
 @contextmanager
-def look(own: Sequence[str] | None = None) -> Iterator[Network]:
+def browse(own: Sequence[str] | None = None) -> Iterator[Network]:
     """
     Browse for members, and withdraw any join request on exit.
 

@@ -65,7 +65,7 @@ def _overall() -> TokenBucket:
 
 
 @define(eq=False)
-class HandshakePace:
+class HandshakeRateLimiter:
     """Decides whether an accepted connection may start a handshake."""
 
     now_s: Callable[[], float]

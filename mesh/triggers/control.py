@@ -42,7 +42,7 @@ class Program:
 
 
 @frozen
-class Act:
+class Action:
     """
     An atomic set of writes, and its cause.
 
@@ -69,7 +69,7 @@ class Controller(Protocol):
     def deadline_ms(self) -> int | None:
         """When to call `decide` even if nothing changes, in wall-clock ms."""
 
-    def decide(self, view: View, now: Now) -> list[Act]:
+    def decide(self, view: View, now: Now) -> list[Action]:
         """Return the due actions. Any that are not carried out are returned again later."""
 
 

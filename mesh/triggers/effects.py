@@ -29,7 +29,7 @@ from crdt.cells import SET
 from crdt.classes import frozen
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
 from mesh.triggers.control import Program
-from mesh.triggers.moments import zone_of
+from mesh.triggers.cron import zone_of
 from mesh.triggers.trigger import Trigger
 from mesh.worknode.compose import create_writes
 from mesh.worknode.folders import folder_named

@@ -21,11 +21,11 @@ from mesh.core.errors import LocalError
 from mesh.core.inputs import Now
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
 from mesh.triggers.agenda import NO_WORKNODE, Agenda
-from mesh.triggers.control import Act, View, describe_error, stagger_ms
+from mesh.triggers.conditions import ConditionEvaluator, is_open_task
+from mesh.triggers.control import Action, View, describe_error, stagger_ms
 from mesh.triggers.effects import CREATED_BY, ESCALATES, PERSON
-from mesh.triggers.seen import ConditionEvaluator, is_open_task
 from mesh.triggers.trigger import read_trigger
-from mesh.worknode.names import above, is_archived, short_id, title_of
+from mesh.worknode.names import ancestors_of, is_archived, short_id, title_of
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.store import Store
 from mesh.worknode.text import node_of, to_json
@@ -51,7 +51,7 @@ class EscalationStep:
 
 def path_of(replica: Readable, node: WorknodeId) -> tuple[WorknodeId | None, list[EscalationStep]]:
     """Return the nearest of *node* and its ancestors that has escalation steps, and the steps."""
-    for scope in (node, *above(replica.store, node)):
+    for scope in (node, *ancestors_of(replica.store, node)):
         value = to_json(read_fields(replica, scope).register(NS_PLAIN, PATH))
         if isinstance(value, list):
             return scope, [step for item in value if (step := _parse_step(item)) is not None]
@@ -85,7 +85,7 @@ class Escalations:
         """When the next notification is due; immediately if changes are still unprocessed."""
         return 0 if self._changed else self._agenda.next_ms
 
-    def decide(self, view: View, now: Now) -> list[Act]:
+    def decide(self, view: View, now: Now) -> list[Action]:
         """Return the notifications that are due and that no node has sent."""
         for _ in range(min(len(self._changed), CHANGES_PER_STEP_MAX)):
             node = self._changed.pop()
@@ -99,15 +99,15 @@ class Escalations:
         if (self._agenda.next_ms or now.wall_ms + 1) > now.wall_ms:
             return []
         evaluator = ConditionEvaluator(view, now.wall_ms)
-        actions: list[Act] = []
+        actions: list[Action] = []
         while (item := self._agenda.take(now.wall_ms)) is not None:
             try:
                 actions += self._evaluate(evaluator, item[0])
             except Exception as error:  # noqa: BLE001 - what members have written ends no node
-                actions.append(Act(item[0], item[0], (), describe_error(error)))
+                actions.append(Action(item[0], item[0], (), describe_error(error)))
         return actions
 
-    def _evaluate(self, evaluator: ConditionEvaluator, alert: WorknodeId) -> Iterator[Act]:
+    def _evaluate(self, evaluator: ConditionEvaluator, alert: WorknodeId) -> Iterator[Action]:
         replica = evaluator.view.replica
         subject = _subject_of(replica, alert)
         if read_fields(replica, alert).register(NS_WORK, "status") == "over" or is_archived(
@@ -121,7 +121,7 @@ class Escalations:
         assert scope is not None, "it is not archived"
         if self._is_resolved(evaluator, alert, subject, scope):
             if self._is_turn(evaluator, alert, alert, evaluator.wall_ms - 1):
-                yield Act(alert, scope, (SetRegister(alert, NS_WORK, "status", "over"),))
+                yield Action(alert, scope, (SetRegister(alert, NS_WORK, "status", "over"),))
             return
         at_ms = self._created_ms(alert)
         _, steps = path_of(replica, subject or scope)
@@ -135,7 +135,7 @@ class Escalations:
             if not self.store.exists(message) and self._is_turn(evaluator, alert, key, at_ms):
                 writes = _notification_writes(replica, alert, message, key, step)
                 call = title_of(replica, alert) if step.to.startswith(PERSON) else ""
-                yield Act(alert, alert, writes, call=call)
+                yield Action(alert, alert, writes, call=call)
 
     def _is_turn(
         self, evaluator: ConditionEvaluator, alert: WorknodeId, cause: bytes, at_ms: int

@@ -19,16 +19,16 @@ from crdt.classes import define, field
 from crdt.hlc import milliseconds, pack
 from mesh.core.inputs import Now
 from mesh.triggers.agenda import NO_WORKNODE, Agenda, Item
-from mesh.triggers.control import Act, View, describe_error, stagger_ms
+from mesh.triggers.conditions import ConditionEvaluator, is_open, is_open_task
+from mesh.triggers.control import Action, View, describe_error, stagger_ms
+from mesh.triggers.cron import missed_firings, next_firing
 from mesh.triggers.effects import Cause, effects, generation_of, is_created_by, key_of
-from mesh.triggers.moments import following, missed_firings
-from mesh.triggers.seen import ConditionEvaluator, is_open, is_open_task
 from mesh.triggers.trigger import KIND, Trigger, read_trigger
-from mesh.worknode.names import above, is_archived
+from mesh.worknode.names import ancestors_of, is_archived
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.store import Store
-from mesh.worknode.task_state import FREE, is_word
+from mesh.worknode.task_state import FREE, is_status_change
 from mesh.worknode.text import id_text
 from mesh.worknode.unfinished import unfinished_below
 from mesh.worknode.view import kind_of
@@ -83,7 +83,7 @@ class Triggers:
         """The next deadline; immediately if changes are still unprocessed."""
         return 0 if self._changed or self._candidates or self._history else self._agenda.next_ms
 
-    def decide(self, view: View, now: Now) -> list[Act]:
+    def decide(self, view: View, now: Now) -> list[Action]:
         """Return the firings that are due and that no node has carried out."""
         wall_ms = now.wall_ms
         if not 0 <= wall_ms - self._last_step_ms <= GAP_MS_MAX:
@@ -97,7 +97,7 @@ class Triggers:
         self._evaluator = ConditionEvaluator(view, wall_ms)
         self._load_changed(wall_ms)
         self._schedule_watchers(wall_ms)
-        actions: list[Act] = []
+        actions: list[Action] = []
         for _ in range(EVALUATIONS_MAX):
             item = self._agenda.take(wall_ms) if len(actions) < ACTIONS_MAX else None
             if item is None:
@@ -135,7 +135,7 @@ class Triggers:
     def _examine_all(self) -> None:
         """Make every Worknode a candidate, except finished tasks older than all triggers."""
         records = self.store.worknodes
-        self._candidates.update(records.resting(lambda _: True), records.hot())
+        self._candidates.update(records.packed_matching(lambda _: True), records.hot())
         # Deadlines concern only open tasks.
         starts = [one.since_ms for one in self.known.values() if one.type in {"event", "idle"}]
         if starts and records.finished:
@@ -154,7 +154,7 @@ class Triggers:
         watching = [trigger for trigger in self.known.values() if trigger.type != "cron"]
         for _ in range(min(len(self._candidates), EVALUATIONS_MAX)):
             node = self._candidates.pop()
-            ancestors, updated_ms = set(above(self.store, node)), self._updated_ms(node)
+            ancestors, updated_ms = set(ancestors_of(self.store, node)), self._updated_ms(node)
             for trigger in watching:
                 is_old = trigger.type == "event" and updated_ms < trigger.since_ms
                 if is_old or trigger.place not in ancestors:
@@ -180,7 +180,7 @@ class Triggers:
 
     # -- firing ---------------------------------------------------------------------------------
 
-    def _evaluate(self, trigger: Trigger, item: Item) -> Iterator[Act]:
+    def _evaluate(self, trigger: Trigger, item: Item) -> Iterator[Action]:
         try:
             if trigger.type == "cron":
                 causes = self._cron_causes(trigger, item)
@@ -193,9 +193,9 @@ class Triggers:
             for cause in causes:
                 yield from self._fire(trigger, item, cause)
         except Exception as error:  # noqa: BLE001 - what members have written ends no node
-            yield Act(trigger.node, trigger.place, (), describe_error(error))
+            yield Action(trigger.node, trigger.place, (), describe_error(error))
 
-    def _fire(self, trigger: Trigger, item: Item, cause: Cause) -> Iterator[Act]:
+    def _fire(self, trigger: Trigger, item: Item, cause: Cause) -> Iterator[Action]:
         """Yield the outstanding actions of one firing, if it is this node's turn."""
         view, wall_ms = self._evaluator.view, self._evaluator.wall_ms
         missing = [
@@ -208,7 +208,7 @@ class Triggers:
         generation = 0 if cause.about is None else generation_of(view.replica, cause.about)
         if generation > GENERATIONS_MAX:
             problem = f"trigger loop: {GENERATIONS_MAX} triggers fired each other in a row"
-            yield Act(trigger.node, trigger.place, (), problem)
+            yield Action(trigger.node, trigger.place, (), problem)
             return
         since_ms = max(cause.at_ms, self._resumed_ms + SETTLE_MS)
         delay_ms = stagger_ms(view, key_of(trigger, cause, ""))
@@ -221,7 +221,7 @@ class Triggers:
                 self._agenda.put(item, due_ms)
                 continue
             self._agenda.put(item, wall_ms + RETRY_MS)
-            yield Act(trigger.node, effect.place, effect.writes, program=effect.program)
+            yield Action(trigger.node, effect.place, effect.writes, program=effect.program)
 
     def _reserve(self, trigger: Trigger, wall_ms: int) -> int:
         """Count a rate-limited firing and return *wall_ms*, or return when to try again."""
@@ -233,7 +233,7 @@ class Triggers:
 
     def _cron_causes(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
         wall_ms = self._evaluator.wall_ms
-        upcoming = following(trigger.schedule, trigger.zone, wall_ms)
+        upcoming = next_firing(trigger.schedule, trigger.zone, wall_ms)
         if upcoming is not None:
             self._agenda.put(item, upcoming.at_ms)
         for firing in missed_firings(trigger.schedule, trigger.zone, trigger.since_ms, wall_ms):
@@ -284,7 +284,7 @@ class Triggers:
 
     def _overrun(self, trigger: Trigger, node: WorknodeId) -> tuple[str, int, int] | None:
         """Return when work exceeds its estimate by the set percentage, once per attempt."""
-        claim = self.store.course(node).holder
+        claim = self.store.task_state(node).holder
         estimate_s = read_fields(self._evaluator.view.replica, node).register(NS_PLAIN, "estimate")
         if claim is None or type(estimate_s) is not int:
             return None
@@ -301,6 +301,6 @@ class Triggers:
         record = self.store.worknodes.get(node)
         if record is None:
             return None
-        resets = sum(is_word(step) and step.value in FREE for step in record.steps)
+        resets = sum(is_status_change(step) and step.value in FREE for step in record.steps)
         at_ms = milliseconds(record.updated[0])
         return str(resets), at_ms, at_ms

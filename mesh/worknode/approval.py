@@ -39,7 +39,7 @@ def unmet_gates(store: Store, task_id: WorknodeId) -> UnmetGates | None:
     record = store.worknodes.get(task_id)
     if record is None:
         return None
-    task_state = record.course(store.order)
+    task_state = record.task_state(store.order)
     delivery = delivery_of(record, task_state)
     document = delivery.document if delivery and delivery.is_current else None
     completion = (
@@ -52,14 +52,16 @@ def unmet_gates(store: Store, task_id: WorknodeId) -> UnmetGates | None:
         for gate in gates_over(store, task_id, at_hlc=completion[0])
         if gate.rules.get("enforced")
         and gate.hlc < completion[0]
-        and not all(document and verdict_on(record, name, document) for name in needs_of(gate))
+        and not all(
+            document and verdict_on(record, name, document) for name in verdicts_required_by(gate)
+        )
     ]
     if not gates or _is_overridden(record, task_state) or checked_task(store, task_id) is not None:
         return None
     return UnmetGates(gates, *completion)
 
 
-def needs_of(gate: Gate) -> list[Verdict]:
+def verdicts_required_by(gate: Gate) -> list[Verdict]:
     """Return the verdicts that a gate requires."""
     needs: dict[Verdict, bool] = {ATTESTED: gate.needs_check, REVIEWED: gate.needs_person}
     return [name for name, is_needed in needs.items() if is_needed]

@@ -27,19 +27,19 @@ from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.worknode.finished_tasks import BLOCKS, DEPENDS_ON
 from mesh.worknode.gates import checked_task
-from mesh.worknode.names import above
+from mesh.worknode.names import ancestors_of
 from mesh.worknode.obstacles import (
     SEARCH_MAX,
+    Obstacle,
     WaitReason,
-    Waits,
-    inherited_needs,
+    inherited_dependencies,
     inherited_obstacle,
     own_obstacle,
 )
 from mesh.worknode.stage import END_STAGES, Stage, stage_by_obstacle
 from mesh.worknode.store import Store
 from mesh.worknode.task import ORDER_BITS, Row, row_of
-from mesh.worknode.task_state import COMPLETED, ENDED, FREE, MARKS, EntryOrder, Step
+from mesh.worknode.task_state import COMPLETED, ENDED, FREE, STARTED, EntryOrder, Step
 from mesh.worknode.urgency import rises_at
 
 #: Urgency is inherited across this many dependencies. A guess; a cycle would never end.
@@ -48,7 +48,7 @@ _INHERITED_MAX: Final = 64
 _RISES_PER_ROW_MAX: Final = 16
 #: Recent claims that are kept in order of arrival. They reveal that other nodes are selecting
 #: tasks; 64 exceeds one second of claims.
-LATELY_MAX: Final = 64
+RECENT_CLAIMS_MAX: Final = 64
 
 _PARKED: Final = {
     Stage.REVIEW: (WaitReason.DELIVERED, "is in review"),
@@ -70,7 +70,7 @@ class Holders:
 
     order: EntryOrder
     #: The most recent claims, in order of arrival.
-    lately: deque[Step] = field(factory=lambda: deque(maxlen=LATELY_MAX), repr=False)
+    recent_claims: deque[Step] = field(factory=lambda: deque(maxlen=RECENT_CLAIMS_MAX), repr=False)
     _held: defaultdict[NodeKey, dict[WorknodeId, Step]] = field(
         factory=lambda: defaultdict(dict), repr=False
     )
@@ -89,7 +89,7 @@ class Holders:
             author = self._author(after)
             self._held[author][task] = after
             self._sessions.pop(author, None)
-            self.lately.append(after)
+            self.recent_claims.append(after)
 
     def _author(self, claim: Step) -> NodeKey:
         return self.order(dot_entry(claim.at))[0]
@@ -137,7 +137,7 @@ class Backlog:
     #: Tasks that a caller on this node is about to claim; no other is offered them.
     promised: set[WorknodeId] = field(factory=set)
     #: Tasks whose claim is being written, once for each session that is claiming.
-    taking: list[WorknodeId] = field(factory=list)
+    claiming: list[WorknodeId] = field(factory=list)
     #: The valid claims, as of the last `refresh`.
     held: Holders = field(init=False, repr=False)
     _changed: set[WorknodeId] = field(init=False, repr=False)
@@ -216,7 +216,7 @@ class Backlog:
         """Return whether the ancestors of *child* hold back a task that nothing depends on."""
         return (
             not self._is_in_tree(child)
-            or not full.isdisjoint(above(self.store, child))
+            or not full.isdisjoint(ancestors_of(self.store, child))
             or self._inherited(child, now_ms, ignore_dependants=True) is not None
         )
 
@@ -224,7 +224,7 @@ class Backlog:
         """Return the `agents_max` of *node*, as it is when not paused; None if it has none."""
         self.refresh()
         row = self.row(node)
-        return None if row is None else row.held_max
+        return None if row is None else row.claims_max
 
     def has_expired(self, node: WorknodeId, now_ms: int) -> bool:
         """Return whether a task is older than its own `expires_after`, or else its swarm's."""
@@ -237,7 +237,7 @@ class Backlog:
         # A check belongs to work that was delivered in time.
         if not self._expiring or checked_task(self.store, node) is not None:
             return None
-        swarm = next((at for at in above(self.store, node) if at in self._expiring), None)
+        swarm = next((at for at in ancestors_of(self.store, node) if at in self._expiring), None)
         return None if swarm is None else self._rows[swarm].task_lifetime_s
 
     def _expires_ms(self, node: WorknodeId, row: Row) -> int | None:
@@ -254,7 +254,7 @@ class Backlog:
         held = Counter[WorknodeId]()
         for parent, tasks in self._held_below.items():
             if self._is_in_tree(parent):
-                held.update(dict.fromkeys((parent, *above(self.store, parent)), len(tasks)))
+                held.update(dict.fromkeys((parent, *ancestors_of(self.store, parent)), len(tasks)))
         return frozenset(at for at in self._limited if held[at] >= (self._rows[at].slots or 0))
 
     def claimed(self, authors: Collection[NodeKey] | None = None) -> list[WorknodeId]:
@@ -309,7 +309,7 @@ class Backlog:
             return Stage.CANCELLED
         if row.parked is not None:
             return row.parked
-        if row.holder is not None or row.status in MARKS:
+        if row.holder is not None or row.status in STARTED:
             return Stage.RUNNING
         return stage_by_obstacle(self.waits(node, now_ms))
 
@@ -319,12 +319,12 @@ class Backlog:
         found = (node for node in self._parked if self._rows[node].parked in stages)
         return sorted(filter(self._is_in_tree, found), key=self._rank)
 
-    def waits(self, node: WorknodeId, now_ms: int) -> Waits | None:
+    def waits(self, node: WorknodeId, now_ms: int) -> Obstacle | None:
         """Return why nobody is offered *node* now; None if it is ready."""
         self.refresh()
         row = self.row(node)
         if row is None or not row.is_task:
-            return Waits(WaitReason.NOT_A_TASK, "is not a task")
+            return Obstacle(WaitReason.NOT_A_TASK, "is not a task")
         own = own_obstacle(
             row.status,
             is_claimed=row.holder is not None,
@@ -335,26 +335,26 @@ class Backlog:
         if row.status in ENDED and row.parked is None:
             return own
         if not self._is_in_tree(node):
-            return Waits(WaitReason.ARCHIVED, "is archived")
+            return Obstacle(WaitReason.ARCHIVED, "is archived")
         if row.parked is not None:
-            return Waits(*_PARKED[row.parked], self._open_below(node))
+            return Obstacle(*_PARKED[row.parked], self._open_below(node))
         if obstacle := self._blockers_of(node) or own:
             return obstacle
-        if full := self.full().intersection(above(self.store, node)):
-            return Waits(WaitReason.SWARM_FULL, "waits for a free slot in", tuple(full))
+        if full := self.full().intersection(ancestors_of(self.store, node)):
+            return Obstacle(WaitReason.SWARM_FULL, "waits for a free slot in", tuple(full))
         return self.held_back(node, now_ms)
 
-    def held_back(self, node: WorknodeId, now_ms: int) -> Waits | None:
+    def held_back(self, node: WorknodeId, now_ms: int) -> Obstacle | None:
         """Return the pause, or the state of an ancestor, that keeps *node* from being offered."""
         row = self.row(node)
         if row is not None and row.is_paused:
-            return Waits(WaitReason.PAUSED, "is paused")
+            return Obstacle(WaitReason.PAUSED, "is paused")
         return self._inherited(node, now_ms)
 
     def _inherited(
         self, node: WorknodeId, now_ms: int, *, ignore_dependants: bool = False
-    ) -> Waits | None:
-        for ancestor in above(self.store, node):
+    ) -> Obstacle | None:
+        for ancestor in ancestors_of(self.store, node):
             if (row := self.row(ancestor)) is None:
                 continue
             if obstacle := inherited_obstacle(
@@ -368,20 +368,20 @@ class Backlog:
             needs = self._open_needs(ancestor) if row.is_open or not row.is_task else ()
             # The parent stands in for a child that nothing depends on.
             start = (ignore_dependants and self.parent(node)) or node
-            if needs and (obstacle := inherited_needs(self, start, ancestor, needs)):
+            if needs and (obstacle := inherited_dependencies(self, start, ancestor, needs)):
                 return obstacle
         return None
 
     def parent(self, node: WorknodeId) -> WorknodeId | None:
         return self.store.parent(node)
 
-    def _blockers_of(self, node: WorknodeId) -> Waits | None:
+    def _blockers_of(self, node: WorknodeId) -> Obstacle | None:
         if needs := self._open_needs(node):
-            if circle := self.way(node, node):
-                return Waits(WaitReason.CYCLE, "waits for itself:", circle)
-            return Waits(WaitReason.DEPENDENCIES, "waits for", needs)
+            if circle := self.dependency_path(node, node):
+                return Obstacle(WaitReason.CYCLE, "waits for itself:", circle)
+            return Obstacle(WaitReason.DEPENDENCIES, "waits for", needs)
         below = self._open_below(node)
-        return Waits(WaitReason.SUBTASKS, "has open tasks below it", below) if below else None
+        return Obstacle(WaitReason.SUBTASKS, "has open tasks below it", below) if below else None
 
     def needed_by(self, node: WorknodeId) -> list[WorknodeId]:
         """Return the direct dependants of *node*."""
@@ -389,7 +389,7 @@ class Backlog:
         row, evicted = self.row(node), self.store.worknodes.finished.naming(node, DEPENDS_ON)
         return sorted({*self._waiting.get(node, ()), *evicted, *(row.blocks if row else ())})
 
-    def way(self, node: WorknodeId, end: WorknodeId) -> tuple[WorknodeId, ...]:
+    def dependency_path(self, node: WorknodeId, end: WorknodeId) -> tuple[WorknodeId, ...]:
         """
         Return a path of dependencies from *node* to *end*; empty if there is none.
 
@@ -439,7 +439,7 @@ class Backlog:
             node = self._changed.pop()
             old, new = self._rows.get(node), self._read(node)
             if new is not None and not new.is_open:
-                self.store.note_over(node)
+                self.store.flag_if_finished(node)
             if node in self.store.worknodes.finished:
                 self._evicted.add(node)
             is_parked = new is not None and new.parked is not None
@@ -450,7 +450,7 @@ class Backlog:
             if old != new:
                 self._relate(node, old, new)
                 again.update(self._affected(node, old, new))
-        self._place_all(again)
+        self._sort_in_all(again)
         self._drop_evicted()
         self._is_loaded = self._is_loaded or not self._changed
         return not self._changed
@@ -518,7 +518,7 @@ class Backlog:
         while self._rises and self._rises[0][0] <= now_ms:
             risen.add(heappop(self._rises)[1])
         if risen:
-            self._place_all(risen)
+            self._sort_in_all(risen)
 
     def _relate(self, node: WorknodeId, old: Row | None, new: Row | None) -> None:
         if old is not None:
@@ -557,7 +557,7 @@ class Backlog:
                 if at_ms > self.now_ms:
                     heappush(self._rises, (at_ms, node))
 
-    def _place_all(self, again: set[WorknodeId]) -> None:
+    def _sort_in_all(self, again: set[WorknodeId]) -> None:
         """Recompute the urgency of these tasks, and pass it on to their prerequisites."""
         todo = [node for node in again if node in self._urgency or self._is_task(node)]
         for turn in range(_INHERITED_MAX):

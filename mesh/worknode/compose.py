@@ -281,7 +281,7 @@ def _set(field: Field, node: WorknodeId, raw: Json, parsing: ParseContext) -> Wr
     return SetRegister(node, field.ns, field.name, value)
 
 
-def refuse_other(
+def check_expected(
     kind: Kind, name: str, expected: Json, current: Json, parsing: ParseContext
 ) -> None:
     """
@@ -293,10 +293,12 @@ def refuse_other(
     field = field_of(kind, name)
     expected_value = None if expected in (None, "") else to_json(parse(field, expected, parsing))
     if expected_value != (None if current == "" else current):
-        raise Conflict(f"{field.name} is {in_words(current)}, not {in_words(expected_value)}")
+        raise Conflict(
+            f"{field.name} is {format_value(current)}, not {format_value(expected_value)}"
+        )
 
 
-def in_words(value: Json) -> str:
+def format_value(value: Json) -> str:
     """Return a field's value for use in a message."""
     return "empty" if value in (None, "") else f"{value!r:.80}"
 

@@ -31,15 +31,15 @@ class Tally:
     """A count of a field's *changes*, and of those that were *concurrent* with another."""
 
     changes: int = 0
-    met: int = 0
+    concurrent: int = 0
 
     def plus(self, other: Tally) -> Tally:
         """Return the sum of two tallies."""
-        return Tally(self.changes + other.changes, self.met + other.met)
+        return Tally(self.changes + other.changes, self.concurrent + other.concurrent)
 
     def to_value(self) -> Value:
         """Encode the tally as a cell value."""
-        return (TAG_LIST, self.changes, self.met)
+        return (TAG_LIST, self.changes, self.concurrent)
 
     @classmethod
     def from_value(cls, value: Value) -> Tally:
@@ -60,22 +60,24 @@ def tally_of(store: Store, node: WorknodeId, name: str) -> Tally:
     others = len(tallies) - 1
     # Concurrent tallies share most of their history.
     changes = max(tally.changes for tally in tallies) + others
-    return _decayed(Tally(changes, min(changes, max(tally.met for tally in tallies) + others)))
+    return _decayed(
+        Tally(changes, min(changes, max(tally.concurrent for tally in tallies) + others))
+    )
 
 
 def _decayed(tally: Tally) -> Tally:
     while tally.changes > CHANGES_MAX:
-        tally = Tally(tally.changes // 2, tally.met // 2)
+        tally = Tally(tally.changes // 2, tally.concurrent // 2)
     return tally
 
 
-def counted(store: Store, node: WorknodeId, name: str, *, has_met: bool = False) -> SetMulti:
+def tally_write(store: Store, node: WorknodeId, name: str, *, has_met: bool = False) -> SetMulti:
     """Return the write that counts a change; *is_contended* if voters found it concurrent."""
     tally = _decayed(tally_of(store, node, name).plus(Tally(1, int(has_met))))
     return SetMulti(node, NS_PLAIN, TALLY_PREFIX + name, tally.to_value())
 
 
-def tally_beside(store: Store, node: WorknodeId, name: str) -> Tally:
+def tally_with_siblings(store: Store, node: WorknodeId, name: str) -> Tally:
     """Return the combined tally of *node* and its latest siblings of the same kind."""
     total, creation = tally_of(store, node, name), store.creation(node)
     parent = store.parent(node)

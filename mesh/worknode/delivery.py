@@ -16,7 +16,7 @@ from crdt.cells import REGISTER, Dot, RegisterCell
 from crdt.classes import frozen
 from mesh.worknode.record import Worknode
 from mesh.worknode.stage import Stage
-from mesh.worknode.task_state import FREE, TaskState, is_word
+from mesh.worknode.task_state import FREE, TaskState, is_status_change
 from mesh.worknode.text import Json, to_json
 
 #: Plain registers: the delivery, its result, the landing target, and the merge that landed it.
@@ -112,7 +112,9 @@ def reopened_hlc(task_state: TaskState) -> int:
 
 
 def _requeued_hlc(record: Worknode, task_state: TaskState) -> int:
-    requeues = (step.hlc for step in record.steps if is_word(step) and (step.value or "") in FREE)
+    requeues = (
+        step.hlc for step in record.steps if is_status_change(step) and (step.value or "") in FREE
+    )
     return max((reopened_hlc(task_state), *requeues))
 
 

@@ -29,7 +29,7 @@ class Duplication(StrEnum):
 
 def duplication(record: Worknode, task_state: TaskState) -> Duplication | None:
     """Return why the task is thought to have run more than once; None for plain retries."""
-    outcomes = task_state.fates
+    outcomes = task_state.outcomes
     if ALTERNATE in outcomes.values():
         return Duplication.FINISHED_TWICE
     for claim in task_state.claims.values():

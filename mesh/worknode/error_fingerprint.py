@@ -22,7 +22,7 @@ WORDS_MAX: Final = 64
 #: The similarity from which two messages are the same error, and share their fixes.
 SAME: Final = 0.85
 #: The similarity from which a message is a search result. Both are guesses, checked by examples.
-ALIKE: Final = 0.5
+SIMILAR: Final = 0.5
 
 _COLOUR: Final = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
 _WORD: Final = re.compile(r"\w+")
@@ -90,7 +90,7 @@ def _with_detail(lines: list[str], line: str) -> str:
     return " ".join([line, *detail])
 
 
-def words_of(text: str) -> dict[str, float]:
+def fingerprint_of(text: str) -> dict[str, float]:
     """Return the fingerprint of the error in *text*: its words, each with a weight."""
     weights: dict[str, float] = {}
     for token in _message(headline(text).split()):
@@ -130,15 +130,15 @@ def _weight(word: str, *, is_quoted: bool) -> float:
     return 2.0 if (is_code and len(word) > 2) or is_quoted else 1.0
 
 
-def likeness(first: Mapping[str, float], second: Mapping[str, float]) -> float:
+def fingerprint_similarity(first: Mapping[str, float], second: Mapping[str, float]) -> float:
     """Return the similarity of two fingerprints, from 0 to 1."""
     shared = sum(weight for word, weight in first.items() if word in second)
     norm = sqrt(sum(first.values()) * sum(second.values()))
     similarity = min(shared / norm, 1.0) if norm else 0.0
     # Two messages that only say that something went wrong could be about anything.
-    return similarity if is_telling(first) and is_telling(second) else min(similarity, ALIKE)
+    return similarity if is_specific(first) and is_specific(second) else min(similarity, SIMILAR)
 
 
-def is_telling(words: Mapping[str, float]) -> bool:
+def is_specific(words: Mapping[str, float]) -> bool:
     """Return whether a fingerprint is specific enough to recognize an error."""
     return any(weight >= 1 for weight in words.values())

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from capability.ids import ID_BYTES, WORKNODE_BYTES, WorknodeId
 from crdt.classes import define, field
-from crdt.codec import Value, encode_own, unpack
+from crdt.codec import Value, encode_trusted, unpack
 from crdt.errors import CodecError
 from mesh.core.errors import DamagedRecord
 from mesh.worknode.page_store import PageStore
@@ -102,7 +102,7 @@ class FinishedTasks:
         """Store packed records as one page, with their leaf hashes."""
         page = Page.of(rows, leaves)
         fields = (b"".join(page.nodes), page.leaves, page.marks, page.data)
-        number = self.pages.add(encode_own(fields))
+        number = self.pages.add(encode_trusted(fields))
         self._latest[number] = latest_hlc
         for node in page.nodes:
             bucket, row = _bucket_of(node), node + number.to_bytes(_NUMBER_BYTES, "big")

@@ -196,7 +196,7 @@ def _built_in(name: str, help_: str, fields: tuple[Field, ...]) -> Kind:
     return Kind(name, 1, _with_common(fields), help=help_)
 
 
-SHIPPED: Final[Mapping[str, Kind]] = {
+BUILT_IN_KINDS: Final[Mapping[str, Kind]] = {
     kind.name: kind
     for kind in (
         _built_in("container", "a group of items", _CONTAINER),
@@ -230,13 +230,13 @@ SHIPPED: Final[Mapping[str, Kind]] = {
 class KindRegistry:
     """The kinds that this node knows. `damaged` names the unreadable definitions."""
 
-    kinds: Mapping[str, Kind] = attribute(default=SHIPPED)
+    kinds: Mapping[str, Kind] = attribute(default=BUILT_IN_KINDS)
     damaged: Mapping[str, str] = attribute(factory=dict)
 
     @classmethod
     def from_config(cls, config: Mapping[str, Value]) -> KindRegistry:
         """Combine the built-in kinds with stored definitions, given by name. Never raises."""
-        kinds, damaged = dict(SHIPPED), {}
+        kinds, damaged = dict(BUILT_IN_KINDS), {}
         for name in sorted(config):
             try:
                 defined = Kind.from_value(name, config[name])
@@ -265,7 +265,7 @@ class KindRegistry:
         """Return a kind by name. An undefined one is open, and has the common fields."""
         return self.kinds.get(name) or Kind(name, 1, COMMON)
 
-    def meant(self, name: str) -> str:
+    def canonical_name(self, name: str) -> str:
         """Return the known kind that matches *name* ignoring case, else *name*."""
         if name in self.kinds:
             return name
@@ -279,7 +279,7 @@ class KindRegistry:
         Raises:
             UsageError: It is not defined.
         """
-        kind = self.kinds.get(self.meant(name))
+        kind = self.kinds.get(self.canonical_name(name))
         if kind is None:
             known = alternatives(name, sorted(self.kinds))
             raise UsageError(

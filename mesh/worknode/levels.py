@@ -14,7 +14,7 @@ from heapq import nlargest
 from operator import itemgetter
 from typing import Final, Literal, TypeAlias, get_args
 
-from capability.decision import Decision, checked
+from capability.decision import Decision, verify_decision
 from capability.errors import FormError
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_CONFIG, NS_PLAIN
@@ -30,7 +30,7 @@ from mesh.worknode.store import Store
 LevelName: TypeAlias = Literal["local", "eventual", "consensus", "auto"]
 LEVELS: Final[tuple[LevelName, ...]] = get_args(LevelName)
 #: The level of a field that has no setting.
-USUAL: Final[LevelName] = "eventual"
+DEFAULT_LEVEL: Final[LevelName] = "eventual"
 
 #: The prefix of the registers that set levels.
 LEVEL_PREFIX: Final = "level:"
@@ -135,13 +135,15 @@ def level_of(store: Store, node: WorknodeId, name: str, *, kind: str | None = No
     return None
 
 
-def standing(store: Store, node: WorknodeId, level: Level, ns: int, name: str) -> Decision | None:
+def latest_decision(
+    store: Store, node: WorknodeId, level: Level, ns: int, name: str
+) -> Decision | None:
     """Return the latest decision about a field that a majority of its voters has signed."""
     latest = _latest_decision(store, node, level, ns, name)
     return None if latest is None else latest[1]
 
 
-def seen(store: Store, node: WorknodeId, level: Level, ns: int, name: str) -> int:
+def latest_index(store: Store, node: WorknodeId, level: Level, ns: int, name: str) -> int:
     """Return the index of the current voters' latest decision known here; 0 if none."""
     latest = _latest_decision(store, node, level, ns, name)
     return latest[1].index if latest is not None and latest[0] == len(level.groups) - 1 else 0
@@ -151,9 +153,9 @@ def _latest_decision(
     store: Store, node: WorknodeId, level: Level, ns: int, name: str
 ) -> tuple[int, Decision] | None:
     best: tuple[int, Decision] | None = None
-    for data in signed(store, node, (ns, name)):
+    for data in stored_decisions(store, node, (ns, name)):
         for number, group in enumerate(level.groups):
-            verified = checked(group, node, data)
+            verified = verify_decision(group, node, data)
             if verified is not None and (
                 best is None or (number, verified.index) > (best[0], best[1].index)
             ):
@@ -161,7 +163,9 @@ def _latest_decision(
     return best
 
 
-def signed(store: Store, node: WorknodeId, field: tuple[int, str] | None = None) -> list[bytes]:
+def stored_decisions(
+    store: Store, node: WorknodeId, field: tuple[int, str] | None = None
+) -> list[bytes]:
     """Return the voters' stored decisions about all fields or one, valid or not."""
     record = store.worknodes.get(node)
     cell = None if record is None else record.cells.get(DECISIONS)
@@ -173,28 +177,28 @@ def signed(store: Store, node: WorknodeId, field: tuple[int, str] | None = None)
     return decisions if field is None else [data for data in decisions if _field_of(data) == field]
 
 
-def published(store: Store, node: WorknodeId, level: Level, data: bytes) -> list[Write]:
+def publish_writes(store: Store, node: WorknodeId, level: Level, data: bytes) -> list[Write]:
     """Return the writes that publish a decision; none if it is already known here."""
     decision, (ns, name, _) = Decision.decode(data), DECISIONS
     field = decision.ns, decision.name
-    if seen(store, node, level, *field) >= decision.index:
+    if latest_index(store, node, level, *field) >= decision.index:
         return []
     return [
         # Versions without consensus show this register.
         SetRegister(node, *field, decision.value),
         AddToSet(node, ns, name, data),
-        *(RemoveFromSet(node, ns, name, before) for before in signed(store, node, field)),
+        *(RemoveFromSet(node, ns, name, before) for before in stored_decisions(store, node, field)),
     ]
 
 
 def decided_values(store: Store, node: WorknodeId) -> Mapping[tuple[int, str], Value]:
     """Return the decided values of the fields of *node* that voters still control."""
     values: dict[tuple[int, str], Value] = {}
-    for field in {_field_of(data) for data in signed(store, node)} - {None}:
+    for field in {_field_of(data) for data in stored_decisions(store, node)} - {None}:
         assert field is not None, "those are left out"
         level = level_of(store, node, field[1])
         if level is not None and level.name == "consensus":
-            decision = standing(store, node, level, *field)
+            decision = latest_decision(store, node, level, *field)
             if decision is not None:
                 values[field] = decision.value
     return values

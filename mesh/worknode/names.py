@@ -26,7 +26,7 @@ NAME_CHARACTERS_MAX: Final = 80
 #: Names in one path: the depth to which a node creates Worknodes.
 PATH_NAMES_MAX: Final = TREE_DEPTH_MAX
 #: Replaces the start of a longer path.
-_CUT: Final = "…"
+_ELLIPSIS: Final = "…"
 _BITS: Final = 8 * WORKNODE_BYTES
 _CHARACTER_BITS: Final = 5
 #: Up to this many new ids are inserted one by one; sorting compares every known id.
@@ -131,7 +131,7 @@ def name_of(replica: Readable, node: WorknodeId, reader: FieldReader | None = No
     return safe_name(title_of(replica, node, reader)) or short_id(replica, node)
 
 
-def above(store: Store, node: WorknodeId) -> Iterator[WorknodeId]:
+def ancestors_of(store: Store, node: WorknodeId) -> Iterator[WorknodeId]:
     """Yield the ancestors, from the parent up to the root, the trash or an unknown Worknode."""
     parent = store.parent(node)
     while parent is not None:
@@ -141,11 +141,11 @@ def above(store: Store, node: WorknodeId) -> Iterator[WorknodeId]:
 
 def is_archived(store: Store, node: WorknodeId) -> bool:
     """Return whether the Worknode is in the trash, directly or through an ancestor."""
-    return any(parent == TRASH for parent in above(store, node))
+    return any(parent == TRASH for parent in ancestors_of(store, node))
 
 
 @frozen
-class Place:
+class PathInfo:
     """
     A Worknode's path, whether it starts at the trash, and its number of components.
 
@@ -157,30 +157,30 @@ class Place:
     archived: bool
     names: int
 
-    def below(self, name: str) -> Place:
+    def below(self, name: str) -> PathInfo:
         """Return the path of the child called *name*. Cost: O(path)."""
         begun = self.names % PATH_NAMES_MAX == 0 and self.names > 0
-        path = f"/{_CUT}/{name}" if begun else f"{self.path}/{name}"
-        return Place(path, self.archived, self.names + 1)
+        path = f"/{_ELLIPSIS}/{name}" if begun else f"{self.path}/{name}"
+        return PathInfo(path, self.archived, self.names + 1)
 
 
-def place_of(replica: Readable, node: WorknodeId) -> Place:
+def path_info(replica: Readable, node: WorknodeId) -> PathInfo:
     """Compute a Worknode's path. Cost: O(depth)."""
-    lineage = [node, *above(replica.store, node)]
+    lineage = [node, *ancestors_of(replica.store, node)]
     top, depth = lineage[-1], len(lineage) - 1
     before = max(0, depth - 1) // PATH_NAMES_MAX * PATH_NAMES_MAX
     names = [name_of(replica, step) for step in lineage[: depth - before]]
     if before:
-        names.append(_CUT)
+        names.append(_ELLIPSIS)
     elif top == TRASH:
         names.append(TRASH_NAME)
     elif top == replica.store.root:
         names.append(name_of(replica, top))
     else:
         names += [short_id(replica, top), "?"]
-    return Place("/" + "/".join(reversed(names)), top == TRASH, depth)
+    return PathInfo("/" + "/".join(reversed(names)), top == TRASH, depth)
 
 
 def path_of(replica: Readable, node: WorknodeId) -> str:
     """Return the path as text: `/.trash/…` if archived, `/?/…` if an ancestor is unknown."""
-    return place_of(replica, node).path
+    return path_info(replica, node).path

@@ -33,18 +33,18 @@ def folder_of(root: WorknodeId) -> WorknodeId:
 
 
 @lru_cache(maxsize=_PROFILES_MAX)
-def card_of(root: WorknodeId, author: NodeKey) -> WorknodeId:
+def profile_id(root: WorknodeId, author: NodeKey) -> WorknodeId:
     """Return the id of a node's profile, whether or not it exists."""
     return worknode_id(folder_of(root), CLASS_OWN, own_key(author, NO_SESSION))
 
 
-def name_on_card(store: Store, author: NodeKey) -> str:
+def profile_name(store: Store, author: NodeKey) -> str:
     """Return the name that a node has given itself since it joined; empty if none."""
-    cell = store.cell(card_of(store.root, author), (NS_SELF, NAME, REGISTER))
+    cell = store.cell(profile_id(store.root, author), (NS_SELF, NAME, REGISTER))
     return cell.value if isinstance(cell, RegisterCell) and isinstance(cell.value, str) else ""
 
 
 def has_left(store: Store, author: NodeKey) -> bool:
     """Return whether a node has announced that it permanently leaves."""
-    cell = store.cell(card_of(store.root, author), (NS_SELF, LEFT, REGISTER))
+    cell = store.cell(profile_id(store.root, author), (NS_SELF, LEFT, REGISTER))
     return isinstance(cell, RegisterCell) and cell.value is not None

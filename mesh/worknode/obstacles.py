@@ -13,7 +13,7 @@ from typing import Final, Literal, Protocol, TypeAlias
 
 from capability.ids import WorknodeId
 from crdt.classes import frozen
-from mesh.worknode.task_state import ENDED, FREE, MARKS
+from mesh.worknode.task_state import ENDED, FREE, STARTED
 
 #: Worknodes that a search of the dependency graph visits. A guess: more than people link by hand.
 SEARCH_MAX: Final = 4_096
@@ -77,7 +77,7 @@ _ADVISORY: Final = frozenset(
 
 
 @frozen
-class Waits:
+class Obstacle:
     """
     The obstacle that keeps a task from being offered.
 
@@ -103,32 +103,34 @@ class Waits:
 
 def own_obstacle(
     status: str, *, is_claimed: bool, expires_ms: int | None, retry_ms: int, now_ms: int
-) -> Waits | None:
+) -> Obstacle | None:
     """Return the obstacle that lies in the task itself, if any."""
     if status in ENDED:
-        return Waits(WaitReason.ENDED, f"is {status}")
+        return Obstacle(WaitReason.ENDED, f"is {status}")
     if is_claimed:
-        return Waits(WaitReason.CLAIMED, "is claimed")
+        return Obstacle(WaitReason.CLAIMED, "is claimed")
     if status not in FREE:
-        return Waits(WaitReason.MARKED if status in MARKS else WaitReason.STATUS, f"is {status}")
+        return Obstacle(
+            WaitReason.MARKED if status in STARTED else WaitReason.STATUS, f"is {status}"
+        )
     if expires_ms is not None and expires_ms <= now_ms:
-        return Waits(WaitReason.EXPIRED, "is expired")
+        return Obstacle(WaitReason.EXPIRED, "is expired")
     if retry_ms > now_ms:
-        return Waits(WaitReason.DEFERRED, f"is deferred for {_span(retry_ms - now_ms)}")
+        return Obstacle(WaitReason.DEFERRED, f"is deferred for {_span(retry_ms - now_ms)}")
     return None
 
 
 def inherited_obstacle(
     ancestor: WorknodeId, status: str, *, is_paused: bool, not_before_ms: int, now_ms: int
-) -> Waits | None:
+) -> Obstacle | None:
     """Return the obstacle that an ancestor puts on its subtree, apart from its dependencies."""
     if status == "cancelled":
-        return Waits(WaitReason.ANCESTOR, "is part of cancelled work:", (ancestor,))
+        return Obstacle(WaitReason.ANCESTOR, "is part of cancelled work:", (ancestor,))
     if is_paused:
-        return Waits(WaitReason.PAUSED, "is paused with", (ancestor,))
+        return Obstacle(WaitReason.PAUSED, "is paused with", (ancestor,))
     if not_before_ms > now_ms:
         why = f"is deferred for {_span(not_before_ms - now_ms)} with"
-        return Waits(WaitReason.DEFERRED, why, (ancestor,))
+        return Obstacle(WaitReason.DEFERRED, why, (ancestor,))
     return None
 
 
@@ -139,7 +141,7 @@ def _span(ms: int) -> str:
     return f"{ms / 1000:.0f} s"
 
 
-def column_of(obstacle: Waits | None) -> Column:
+def column_of(obstacle: Obstacle | None) -> Column:
     """
     Classify an open task by its obstacle.
 
@@ -161,9 +163,9 @@ class TaskGraph(Protocol):
     def subtree(self, node: WorknodeId) -> Iterable[WorknodeId]: ...
 
 
-def inherited_needs(
+def inherited_dependencies(
     graph: TaskGraph, task: WorknodeId, ancestor: WorknodeId, needs: Iterable[WorknodeId]
-) -> Waits | None:
+) -> Obstacle | None:
     """
     Return the obstacle that an ancestor's open dependencies put on *task*.
 
@@ -185,7 +187,9 @@ def inherited_needs(
                 descendant for dependant in dependants for descendant in graph.subtree(dependant)
             ]
     blocking = tuple(need for need in outside if need not in waiters)
-    return Waits(WaitReason.ANCESTOR, "has a parent that waits for", blocking) if blocking else None
+    return (
+        Obstacle(WaitReason.ANCESTOR, "has a parent that waits for", blocking) if blocking else None
+    )
 
 
 def _is_below(graph: TaskGraph, node: WorknodeId, ancestor: WorknodeId) -> bool:

@@ -1,5 +1,5 @@
 """
-The origin index: all origins (`Birth`) that a store knows, in the order it learned them.
+The origin index: all origins (`Origin`) that a store knows, in the order it learned them.
 
 Full pages of origins are kept in the page store and read on demand, so a start decodes none.
 """
@@ -12,15 +12,15 @@ from typing import Any, Final, TypeAlias, TypeVar, overload
 
 from capability.ids import WorknodeId
 from crdt.classes import define
-from crdt.codec import encode_own, unpack
+from crdt.codec import encode_trusted, unpack
 from crdt.errors import CodecError
-from mesh.core.compression import expand, squeeze
+from mesh.core.compression import compress, decompress
 from mesh.core.errors import DamagedRecord
-from mesh.worknode.origins import Birth
+from mesh.worknode.origins import Origin
 from mesh.worknode.page_store import PageStore
 
 #: Origins per page. Reading one decodes the whole page, which takes 0.1 ms.
-PAGE_BIRTHS: Final = 512
+PAGE_ORIGINS: Final = 512
 #: Cached origins and decoded pages: about 1 MB each.
 _RECENT_MAX: Final = 4_096
 _DECODED_PAGES_MAX: Final = 16
@@ -34,7 +34,7 @@ Other = TypeVar("Other")
 
 
 @define(eq=False)
-class BirthPage:
+class OriginPage:
     """The origins of *nodes*."""
 
     nodes: Sequence[WorknodeId]
@@ -44,10 +44,10 @@ class BirthPage:
     data: bytes | int
 
     @classmethod
-    def of(cls, nodes: Sequence[WorknodeId], births: Iterable[Birth]) -> BirthPage:
+    def of(cls, nodes: Sequence[WorknodeId], births: Iterable[Origin]) -> OriginPage:
         parents, classes, keys = zip(*births, strict=True)
         runs = ((parent, len(list(run))) for parent, run in groupby(parents))
-        return cls(nodes, interned(runs, {}), squeeze(encode_own((classes, keys))))
+        return cls(nodes, interned(runs, {}), compress(encode_trusted((classes, keys))))
 
     def families(self) -> Iterator[tuple[WorknodeId, Sequence[WorknodeId]]]:
         """Yield each parent with its children. Raises ValueError if the counts are wrong."""
@@ -63,8 +63,10 @@ class BirthPage:
     def columns(self, pages: PageStore) -> Columns:
         """Decode the page. Raises DamagedRecord, since the bytes may come from a peer."""
         try:
-            plain = expand(pages.get(self.data) if isinstance(self.data, int) else self.data)
-            found: Any = unpack(plain, size_max=len(plain), depth_max=2, length_max=PAGE_BIRTHS + 1)
+            plain = decompress(pages.get(self.data) if isinstance(self.data, int) else self.data)
+            found: Any = unpack(
+                plain, size_max=len(plain), depth_max=2, length_max=PAGE_ORIGINS + 1
+            )
             classes, keys = found
             parents = [*chain.from_iterable(starmap(repeat, self.parents))]
             if not len(parents) == len(classes) == len(keys) == len(self.nodes):
@@ -79,38 +81,38 @@ def interned(runs: Iterable[Run], known: dict[Run, Run]) -> tuple[Run, ...]:
     return tuple(known.setdefault(run, run) for run in runs)
 
 
-class OriginIndex(MutableMapping[WorknodeId, Birth]):
+class OriginIndex(MutableMapping[WorknodeId, Origin]):
     """Origins by Worknode. A known origin never changes, but it can be forgotten."""
 
     __slots__ = ("_decoded", "_full", "_known", "_pages", "_recent")
 
     def __init__(self, pages: PageStore) -> None:
         self._pages = pages
-        self._recent: dict[WorknodeId, Birth] = {}
-        self._decoded: dict[BirthPage, Columns] = {}
-        self._known: dict[WorknodeId, Birth | BirthPage] = {}
+        self._recent: dict[WorknodeId, Origin] = {}
+        self._decoded: dict[OriginPage, Columns] = {}
+        self._known: dict[WorknodeId, Origin | OriginPage] = {}
         # The full pages, which the next snapshot reuses.
-        self._full: list[BirthPage] = []
+        self._full: list[OriginPage] = []
 
     @overload
-    def get(self, node: WorknodeId, /) -> Birth | None: ...
+    def get(self, node: WorknodeId, /) -> Origin | None: ...
 
     @overload
-    def get(self, node: WorknodeId, /, default: Other) -> Birth | Other: ...
+    def get(self, node: WorknodeId, /, default: Other) -> Origin | Other: ...
 
     def get(self, node: WorknodeId, /, default: Any = None) -> Any:
         found = self._known.get(node, default)
-        if type(found) is not BirthPage:
+        if type(found) is not OriginPage:
             return found
         birth = self._recent.get(node)
         if birth is None:
             if len(self._recent) >= _RECENT_MAX:
                 self._recent.clear()
             row = found.nodes.index(node)
-            birth = self._recent[node] = Birth(*(column[row] for column in self._columns(found)))
+            birth = self._recent[node] = Origin(*(column[row] for column in self._columns(found)))
         return birth
 
-    def _columns(self, page: BirthPage) -> Columns:
+    def _columns(self, page: OriginPage) -> Columns:
         columns = self._decoded.get(page)
         if columns is None:
             if len(self._decoded) >= _DECODED_PAGES_MAX:
@@ -122,13 +124,13 @@ class OriginIndex(MutableMapping[WorknodeId, Birth]):
         """Return the ids of the last *count* origins that were learned, oldest first."""
         return [*islice(reversed(self._known), count)][::-1]
 
-    def __getitem__(self, node: WorknodeId) -> Birth:
+    def __getitem__(self, node: WorknodeId) -> Origin:
         found = self.get(node)
         if found is None:
             raise KeyError(node)
         return found
 
-    def __setitem__(self, node: WorknodeId, birth: Birth) -> None:
+    def __setitem__(self, node: WorknodeId, birth: Origin) -> None:
         self._known[node] = birth
 
     def __delitem__(self, node: WorknodeId) -> None:
@@ -144,24 +146,24 @@ class OriginIndex(MutableMapping[WorknodeId, Birth]):
     def __len__(self) -> int:
         return len(self._known)
 
-    def restore(self, pages: Sequence[BirthPage]) -> None:
+    def restore(self, pages: Sequence[OriginPage]) -> None:
         """Start from the result of `pages`. Raises ValueError if it is invalid."""
         for page in pages:
             self._known.update(dict.fromkeys(page.nodes, page))
-        self._full = list(pages[: len(self) // PAGE_BIRTHS])
-        is_even = all(len(page.nodes) == PAGE_BIRTHS for page in self._full)
+        self._full = list(pages[: len(self) // PAGE_ORIGINS])
+        is_even = all(len(page.nodes) == PAGE_ORIGINS for page in self._full)
         if not is_even or len(self) != sum(len(page.nodes) for page in pages):
             raise ValueError(f"{len(self)} births do not stand once each in {len(pages)} pages")
 
-    def pages(self) -> list[BirthPage]:
+    def pages(self) -> list[OriginPage]:
         """Return all origins in pages. Cost: O(new origins), unless one was forgotten."""
         found = list(self._full)
-        left = iter(self.newest(len(self) - len(found) * PAGE_BIRTHS))
-        while nodes := tuple(islice(left, PAGE_BIRTHS)):
-            found.append(page := BirthPage.of(nodes, map(self.__getitem__, nodes)))
-            if len(nodes) == PAGE_BIRTHS:
+        left = iter(self.newest(len(self) - len(found) * PAGE_ORIGINS))
+        while nodes := tuple(islice(left, PAGE_ORIGINS)):
+            found.append(page := OriginPage.of(nodes, map(self.__getitem__, nodes)))
+            if len(nodes) == PAGE_ORIGINS:
                 self._known.update(dict.fromkeys(nodes, page))
-        self._full = found[: len(self) // PAGE_BIRTHS]
+        self._full = found[: len(self) // PAGE_ORIGINS]
         for page in self._full:
             if isinstance(page.data, bytes):
                 page.data = self._pages.add(page.data)

@@ -14,7 +14,7 @@ from capability.ids import NodeKey, WorknodeId, names_author
 from capability.limits import CHAIN_DEPTH_MAX, STEPS_MAX
 from crdt.classes import define, field
 
-__all__ = ["Birth", "Births", "Stops"]
+__all__ = ["Origin", "Origins", "Stops"]
 
 #: Steps of an origin path that are walked without caching; honest trees are shallower. Then the
 #: cached path ends per cache, about 40 MB. A chain needs at most two for every `_UNCACHED_STEPS`
@@ -27,7 +27,7 @@ _SCOPE_DEPTH_MAX: Final = CHAIN_DEPTH_MAX * STEPS_MAX
 _ENDS_OF_SET: Final = 4
 
 
-class Birth(NamedTuple):
+class Origin(NamedTuple):
     """
     A Worknode's origin: the parent and key with which it was created.
 
@@ -51,7 +51,7 @@ class Stops:
     nodes: set[WorknodeId]
     ends: dict[WorknodeId, WorknodeId] = field(factory=dict, repr=False)
 
-    def add(self, nodes: Iterable[WorknodeId], origins: Births) -> None:
+    def add(self, nodes: Iterable[WorknodeId], origins: Origins) -> None:
         """Add stops. Cost: O(these); the cache is dropped if the origin of one is known."""
         fresh = [node for node in nodes if node not in self.nodes]
         self.nodes.update(fresh)
@@ -59,13 +59,15 @@ class Stops:
         if any(map(origins.knows, fresh)):
             self.ends.clear()
 
-    def missing_ancestor(self, node: WorknodeId, origins: Births) -> tuple[bool, WorknodeId | None]:
-        """Run `Births.missing_ancestor` with the current stops."""
+    def missing_ancestor(
+        self, node: WorknodeId, origins: Origins
+    ) -> tuple[bool, WorknodeId | None]:
+        """Run `Origins.missing_ancestor` with the current stops."""
         return origins.missing_ancestor(node, self.nodes, self.ends)
 
 
 @define
-class Births:
+class Origins:
     """
     The origins of all Worknodes. They cannot conflict, since ids commit to them.
 
@@ -74,8 +76,8 @@ class Births:
     """
 
     root: WorknodeId
-    of: Mapping[WorknodeId, Birth]
-    ahead: Mapping[WorknodeId, Birth] = field(factory=dict)
+    of: Mapping[WorknodeId, Origin]
+    ahead: Mapping[WorknodeId, Origin] = field(factory=dict)
     #: The ends of long walks, by their set of stops: each is a distant ancestor.
     _ends: dict[frozenset[WorknodeId], dict[WorknodeId, WorknodeId]] = field(
         factory=dict, repr=False
@@ -84,7 +86,7 @@ class Births:
     #: Shortcuts from far below any possible scope: an ancestor that is still below all scopes.
     _shortcuts: dict[WorknodeId, WorknodeId] = field(factory=dict, repr=False)
 
-    def get(self, node: WorknodeId) -> Birth | None:
+    def get(self, node: WorknodeId) -> Origin | None:
         return self.of.get(node) or self.ahead.get(node)
 
     def knows(self, node: WorknodeId) -> bool:

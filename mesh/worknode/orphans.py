@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from capability.ids import TRASH, NodeKey, WorknodeId
 from crdt.cells import dot_entry
 from crdt.classes import define, field
-from mesh.worknode.names import above
+from mesh.worknode.names import ancestors_of
 from mesh.worknode.store import Store
 
 
@@ -51,7 +51,7 @@ class OrphanIndex:
 
     def _is_orphan(self, node: WorknodeId) -> bool:
         store = self.store
-        lineage = [node, *above(store, node)]
+        lineage = [node, *ancestors_of(store, node)]
         if len(lineage) < 3 or lineage[-1] != TRASH or not store.exists(node):
             return False
         archived_root = lineage[-2]

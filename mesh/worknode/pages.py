@@ -15,12 +15,12 @@ from typing import Final, TypeVar
 from capability.ids import ID_BYTES, WORKNODE_BYTES, ZERO_ID, WorknodeId
 from crdt.classes import define, field
 from crdt.codec import encode_bytes, unpack
-from mesh.core.compression import expand, squeeze
+from mesh.core.compression import compress, decompress
 
 #: Records per page. Reading one decodes the whole page, which takes 0.5 ms.
 PAGE_RECORDS: Final = 256
 #: The limit for pages of any kind, including those that a peer sends.
-_APART_MAX: Final = 4_096
+_SPLIT_MAX: Final = 4_096
 _HEAD: Final = itemgetter(0)
 _Id = TypeVar("_Id", bound=bytes)
 
@@ -35,7 +35,7 @@ class Page:
     marks: bytes
     data: bytes
     #: Whether one of its records has been superseded.
-    is_torn: bool = False
+    is_stale: bool = False
     _records: dict[WorknodeId, bytes] = field(factory=dict, repr=False)
 
     @classmethod
@@ -50,12 +50,12 @@ class Page:
         nodes, records = zip(*rows, strict=True)
         data = encode_bytes(*records)
         found = b"".join(leaves.get(node, ZERO_ID) for node in nodes)
-        return cls(nodes, found, bytes(map(_HEAD, records)), squeeze(data) if is_kept else data)
+        return cls(nodes, found, bytes(map(_HEAD, records)), compress(data) if is_kept else data)
 
     @classmethod
     def checked(cls, joined_ids: bytes, leaves: bytes, marks: bytes, data: bytes) -> Page:
         """Build a page from stored fields. Raises TypeError or ValueError if they do not match."""
-        nodes: tuple[WorknodeId, ...] = apart(joined_ids, WORKNODE_BYTES)
+        nodes: tuple[WorknodeId, ...] = split_joined(joined_ids, WORKNODE_BYTES)
         is_even = len(nodes) == len(marks) == len(leaves) / ID_BYTES
         if not is_even or {type(leaves), type(marks), type(data)} != {bytes}:
             raise ValueError(f"{len(marks)} flags for {len(nodes)} records")
@@ -74,7 +74,7 @@ class Page:
                 index.
         """
         if not self._records:
-            plain = expand(self.data)
+            plain = decompress(self.data)
             # The bytes may come from a peer.
             rows = unpack(plain, size_max=len(plain), depth_max=1, length_max=len(self.nodes))
             if not isinstance(rows, tuple) or set(map(type, rows)) != {bytes}:
@@ -89,10 +89,10 @@ class Page:
         return self._records[node][0] if self._records else self.marks[self.nodes.index(node)]
 
 
-def apart(joined: bytes, size: int) -> tuple[_Id, ...]:
+def split_joined(joined: bytes, size: int) -> tuple[_Id, ...]:
     """Split joined ids or hashes of *size* bytes. Raises ValueError if the length is wrong."""
     count, rest = divmod(len(joined), size)
-    if rest or count > _APART_MAX:
+    if rest or count > _SPLIT_MAX:
         raise ValueError(f"{len(joined)} bytes are no page of {size} each")
     return struct.unpack(f"{size}s" * count, joined)
 

@@ -70,7 +70,7 @@ _VIEW_FIELDS: Final = {name: (get, Field(name, value=value)) for name, get, valu
 
 
 @frozen
-class Named:
+class FieldRef:
     """A field that a condition or a sort order refers to."""
 
     name: str
@@ -78,7 +78,7 @@ class Named:
     schema: Field | None
 
 
-def named(name: str, parsing: ParseContext) -> Named:
+def resolve_field(name: str, parsing: ParseContext) -> FieldRef:
     """
     Resolve a field name, across all kinds.
 
@@ -86,9 +86,9 @@ def named(name: str, parsing: ParseContext) -> Named:
         UsageError: No kind has it, and it looks like a typo. `new:NAME` accepts it anyway.
     """
     if name in _VIEW_FIELDS:
-        return Named(name, *_VIEW_FIELDS[name])
+        return FieldRef(name, *_VIEW_FIELDS[name])
     if name == "status":
-        return Named(name, lambda view: view["status"], None)
+        return FieldRef(name, lambda view: view["status"], None)
     known = {
         declared.name: declared
         for kind in parsing.registry.kinds.values()
@@ -96,7 +96,7 @@ def named(name: str, parsing: ParseContext) -> Named:
     }
     if name == "stage" and name not in known:
         # A user's own field of this name comes first.
-        return Named(name, lambda view: view["fields"].get(name) or view.get(name), Field(name))
+        return FieldRef(name, lambda view: view["fields"].get(name) or view.get(name), Field(name))
     name = name if name in known else FIELD_ALIASES.get(as_choice(name), name)
     if name not in known and not name.startswith(NEW):
         all_names = sorted({*known, *_VIEW_FIELDS})
@@ -106,7 +106,7 @@ def named(name: str, parsing: ParseContext) -> Named:
                 hint=f"did you mean {suggestion}? For a custom field, write {NEW}{name}",
             )
     plain = name.removeprefix(NEW)
-    return Named(plain, lambda view: view["fields"].get(plain), known.get(plain))
+    return FieldRef(plain, lambda view: view["fields"].get(plain), known.get(plain))
 
 
 def quoted(text: str) -> str:
@@ -193,7 +193,7 @@ class Predicate:
                 f"expected a field name, not {name!r}" if name else "it is incomplete"
             )
         self._tokens.pop()
-        field_ref = named(name, self.parsing)
+        field_ref = resolve_field(name, self.parsing)
         self.names.add(field_ref.name)
         if field_ref.schema is None and field_ref.name == name != "status":
             self.unknown.append(name)
@@ -208,7 +208,7 @@ class Predicate:
         self._tokens.pop()
         return self._compared(field_ref, sign, self._value())
 
-    def _membership(self, field_ref: Named) -> Test:
+    def _membership(self, field_ref: FieldRef) -> Test:
         tests = []
         if self._next() != ("sign", "("):
             raise self._syntax_error("`in` needs brackets")
@@ -235,7 +235,7 @@ class Predicate:
 
     # -- comparing --------------------------------------------------------------------------------
 
-    def _compared(self, field_ref: Named, sign: str, text: str) -> Test:
+    def _compared(self, field_ref: FieldRef, sign: str, text: str) -> Test:
         get = field_ref.get
         if sign in {"~", "!~"}:
             needle = searchable(text)
@@ -255,7 +255,7 @@ class Predicate:
         choices = self.parsing.registry.statuses(view["kind"])
         return as_choice(str(view["status"] or "")) == as_choice(choice_of(text, choices) or text)
 
-    def _read(self, field_ref: Named, text: str) -> Json:
+    def _read(self, field_ref: FieldRef, text: str) -> Json:
         """Parse a value into the form that views use."""
         schema = field_ref.schema
         if schema is None or schema.value in {"comment", "any"}:

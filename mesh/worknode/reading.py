@@ -189,7 +189,7 @@ def read_fields(replica: Readable, node: WorknodeId) -> FieldReader:
     rows = replica.pending.of_node(node)
     if record is None:
         return FieldReader(_NO_CELLS, rows)
-    task_state = record.course(replica.store.order)
+    task_state = record.task_state(replica.store.order)
     status = status_of(record, task_state) if task_state.top else None
     if task_state.holder is not None and replica.store.reported:
         author = replica.table.authors[dot_entry(task_state.holder.at)]

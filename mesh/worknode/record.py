@@ -21,7 +21,7 @@ from crdt.cells import (
     dot_entry,
 )
 from crdt.classes import define, field, frozen
-from crdt.codec import INT_MAX, Value, encode, first, own, unpack
+from crdt.codec import INT_MAX, Value, decode_first, decode_trusted, encode, unpack
 from crdt.tree import Move
 from mesh.worknode.task_state import COMPLETED, EntryOrder, Step, TaskState
 
@@ -33,11 +33,11 @@ _UNCHECKED_BYTES_MAX: Final = 4_096
 _CREATED: Final = 1
 _CLAIMED: Final = 4
 #: The task is finished and affects no other. A finished record does not always have this flag.
-_OVER: Final = 8
-#: Like `_OVER`, but the task has dependencies, which indexes must know until it is evicted.
+_FINISHED: Final = 8
+#: Like `_FINISHED`, but the task has dependencies, which indexes must know until it is evicted.
 _OVER_LINKED: Final = 16
 #: The flags reported for a finished task that is on disk; it may not have been claimed.
-EVICTED_MARK: Final = _CREATED | _CLAIMED | _OVER
+EVICTED_MARK: Final = _CREATED | _CLAIMED | _FINISHED
 
 
 #: An exclusive task's voters, which only its creator can write, and their quorum certificates.
@@ -79,34 +79,38 @@ class Worknode:
     updated: tuple[int, int] = (0, 0)
     #: Its task operations. Most Worknodes have one manual status change, or none.
     steps: list[Step] = field(factory=list)
-    _course: TaskState | None = field(default=None, eq=False, repr=False)
+    _task_state: TaskState | None = field(default=None, eq=False, repr=False)
     #: What the cached state of an exclusive task was computed from: steps, certificates and voters.
-    _made_of: tuple[object, ...] = field(default=(), eq=False, repr=False)
+    _state_inputs: tuple[object, ...] = field(default=(), eq=False, repr=False)
 
     def step(self, step: Step) -> None:
         """Add a step. The state is replayed only if the step sorts before others."""
         self.steps.append(step)
-        if self._course is not None and not self._made_of and self._course.follows(step):
-            self._course.take(step)
+        if (
+            self._task_state is not None
+            and not self._state_inputs
+            and self._task_state.follows(step)
+        ):
+            self._task_state.take(step)
         else:
-            self._course = None
+            self._task_state = None
 
-    def course(self, order: EntryOrder) -> TaskState:
+    def task_state(self, order: EntryOrder) -> TaskState:
         """Return the task state. Cost: O(1), unless a step has arrived out of order."""
         if self.is_exclusive:
             # A certificate can appear or disappear without a new step.
             made_of = len(self.steps), tuple(self._permits), self.seats
-            if self._course is None or self._made_of != made_of:
+            if self._task_state is None or self._state_inputs != made_of:
                 steps = [step for step in self.steps if self._is_allowed(step, order)]
-                self._course = TaskState.replay(steps, order, skipped_max=INT_MAX)
-                self._made_of = made_of
-            return self._course
+                self._task_state = TaskState.replay(steps, order, skipped_max=INT_MAX)
+                self._state_inputs = made_of
+            return self._task_state
         if not self.steps:
             # Do not cache it: most Worknodes have no steps, and it would add half to their size.
             return TaskState(order)
-        if self._course is None or self._made_of:
-            self._course, self._made_of = TaskState.replay(self.steps, order), ()
-        return self._course
+        if self._task_state is None or self._state_inputs:
+            self._task_state, self._state_inputs = TaskState.replay(self.steps, order), ()
+        return self._task_state
 
     @property
     def is_exclusive(self) -> bool:
@@ -157,15 +161,15 @@ def pack_record(record: Worknode, order: EntryOrder | None = None) -> bytes:
     moves = tuple((m.key, m.child, m.parent, m.meta) for m in record.moves.values())
     rows = (creates, cells, moves, record.updated, tuple(map(tuple, record.steps)))
     data = encode(rows, depth_max=_DEPTH_MAX)
-    return bytes((_marks(record, order),)) + data
+    return bytes((_flags(record, order),)) + data
 
 
-def _marks(record: Worknode, order: EntryOrder | None) -> int:
+def _flags(record: Worknode, order: EntryOrder | None) -> int:
     has_claims = any(step.code == OP_CLAIM for step in record.steps)
     marks = _CREATED * bool(record.creates) | _CLAIMED * has_claims
     if order is None or not is_finished(record, order):
         return marks
-    return marks | (_OVER_LINKED if has_links(record) else _OVER)
+    return marks | (_OVER_LINKED if has_links(record) else _FINISHED)
 
 
 def has_links(record: Worknode) -> bool:
@@ -180,21 +184,21 @@ def is_finished(record: Worknode, order: EntryOrder) -> bool:
         return False
     if any(one.kind not in CLAIMABLE for one in record.creates.values()):
         return False
-    course, status = record.course(order), record.cells.get(_STATUS)
+    course, status = record.task_state(order), record.cells.get(_STATUS)
     found = course.status if course.top or status is None else getattr(status, "value", None)
     return found in CLOSED
 
 
-def marked(packed: bytes, record: Worknode, order: EntryOrder) -> bytes:
+def with_finished_flag(packed: bytes, record: Worknode, order: EntryOrder) -> bytes:
     """Return a packed record, with its flag set if the task is finished."""
-    marks = _marks(record, order)
+    marks = _flags(record, order)
     return packed if packed[0] == marks else bytes((marks,)) + packed[1:]
 
 
-def is_marked_rightly(packed: bytes, record: Worknode, order: EntryOrder) -> bool:
+def has_correct_flags(packed: bytes, record: Worknode, order: EntryOrder) -> bool:
     """Return whether the flags of *packed* are true of the record."""
-    marks = _marks(record, order)
-    return packed[0] in {marks, marks & ~(_OVER | _OVER_LINKED)}
+    marks = _flags(record, order)
+    return packed[0] in {marks, marks & ~(_FINISHED | _OVER_LINKED)}
 
 
 def _cell(cell: Cell) -> tuple[Value, ...]:
@@ -213,7 +217,9 @@ def unpack_record(packed: bytes) -> Worknode:
     data = packed[1:]
     # This few bytes cannot exhaust memory, even if they come from a peer's state transfer.
     is_short = len(data) <= _UNCHECKED_BYTES_MAX
-    fields: Any = own(data) if is_short else unpack(data, size_max=len(data), depth_max=_DEPTH_MAX)
+    fields: Any = (
+        decode_trusted(data) if is_short else unpack(data, size_max=len(data), depth_max=_DEPTH_MAX)
+    )
     creates, cells, moves, updated, steps = fields
     record = Worknode(updated=updated, steps=[Step(*step) for step in steps])
     for at, *creation in creates:
@@ -234,7 +240,7 @@ def unpack_record(packed: bytes) -> Worknode:
 def unpack_creates(packed: bytes) -> dict[Dot, Creation]:
     """Decode only the `creates` of a packed record, for a tenth of the cost."""
     # They are the first item.
-    creates: Any = first(packed[1:])
+    creates: Any = decode_first(packed[1:])
     return {at: Creation(*creation) for at, *creation in creates}
 
 
@@ -255,12 +261,12 @@ def is_created(mark: int) -> bool:
 
 def is_over(mark: int) -> bool:
     """Return whether a packed record is flagged as a finished task."""
-    return bool(mark & _OVER)
+    return bool(mark & _FINISHED)
 
 
 def is_evictable(mark: int) -> bool:
     """Return whether a packed record may be evicted from memory."""
-    return is_created(mark) and bool(mark & (_OVER | _OVER_LINKED))
+    return is_created(mark) and bool(mark & (_FINISHED | _OVER_LINKED))
 
 
 def is_claimed(mark: int) -> bool:

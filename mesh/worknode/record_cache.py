@@ -26,7 +26,14 @@ Part = TypeVar("Part")
 Packed = TypeVar("Packed", bytes, Page)
 
 #: The exceptions that decoding a damaged record can raise.
-_DISORDER: Final = (CrdtError, AttributeError, LookupError, OverflowError, TypeError, ValueError)
+_DECODE_ERRORS: Final = (
+    CrdtError,
+    AttributeError,
+    LookupError,
+    OverflowError,
+    TypeError,
+    ValueError,
+)
 
 #: Records that are kept unpacked: about a busy day's work, and at most 50 MB.
 HOT_MAX: Final = 16_384
@@ -85,11 +92,11 @@ class RecordCache(Generic[Record]):
             if packed is None:
                 return None
             record = self._hot[node] = self._open(node, packed)
-            self._take_out(node)
+            self._discard_packed(node)
             self._recent.pop(node, None)
         return record
 
-    def glance(self, node: WorknodeId, part: Callable[[bytes], Part]) -> Part | None:
+    def peek(self, node: WorknodeId, part: Callable[[bytes], Part]) -> Part | None:
         """Return what *part* decodes from a packed record; None if it is not packed."""
         packed = self.packed(node)
         return None if packed is None else self._read(node, packed, part)
@@ -100,7 +107,7 @@ class RecordCache(Generic[Record]):
     def _read(self, node: WorknodeId, packed: Packed, read: Callable[[Packed], Part]) -> Part:
         try:
             return read(packed)
-        except _DISORDER as error:
+        except _DECODE_ERRORS as error:
             raise DamagedRecord.of(f"the Worknode {node.hex()}", error) from error
 
     def packed(self, node: WorknodeId) -> bytes | None:
@@ -119,14 +126,14 @@ class RecordCache(Generic[Record]):
             return packed[0]
         return EVICTED_MARK if node not in self._hot and node in self.finished else None
 
-    def _take_out(self, node: WorknodeId) -> None:
+    def _discard_packed(self, node: WorknodeId) -> None:
         self._loose.pop(node, None)
         if (page := self._paged.pop(node, None)) is not None:
-            page.is_torn = True
+            page.is_stale = True
         self.finished.discard(node)
 
     def __setitem__(self, node: WorknodeId, record: Record) -> None:
-        self._take_out(node)
+        self._discard_packed(node)
         self._recent.pop(node, None)
         self._hot[node] = record
 
@@ -155,13 +162,13 @@ class RecordCache(Generic[Record]):
         """Return the unpacked records. Do not change the cache while iterating."""
         return self._hot
 
-    def resting(self, is_wanted: Callable[[int], bool]) -> list[WorknodeId]:
+    def packed_matching(self, is_wanted: Callable[[int], bool]) -> list[WorknodeId]:
         """Return the packed records in memory whose first byte *is_wanted*. Cost: 20 ns each."""
         wanted = bytes(map(is_wanted, range(256)))
         found = [node for node, packed in self._loose.items() if wanted[packed[0]]]
         for page in self._pages:
             some = compress(page.nodes, page.marks.translate(wanted))
-            found += (n for n in some if self._paged.get(n) is page) if page.is_torn else some
+            found += (n for n in some if self._paged.get(n) is page) if page.is_stale else some
         return found
 
     def restore(self, pages: Iterable[Page]) -> None:
@@ -172,12 +179,12 @@ class RecordCache(Generic[Record]):
 
     def put_packed(self, node: WorknodeId, packed: bytes) -> None:
         """Replace the bytes of a packed record."""
-        self._take_out(node)
+        self._discard_packed(node)
         self._loose[node] = packed
 
     def unpaged(self) -> list[WorknodeId]:
         """Return the records in memory that are outside pages, or in a page that has changed."""
-        torn = (page for page in self._pages if page.is_torn)
+        torn = (page for page in self._pages if page.is_stale)
         left = [node for page in torn for node in page.nodes if self._paged.get(node) is page]
         return [*left, *self._loose, *self._hot]
 
@@ -189,7 +196,7 @@ class RecordCache(Generic[Record]):
     def _take_rows(self, nodes: Iterable[WorknodeId]) -> list[tuple[WorknodeId, bytes]]:
         rows = [(node, self.packed(node) or self._pack(self._hot.pop(node))) for node in nodes]
         for node, _ in rows:
-            self._take_out(node)
+            self._discard_packed(node)
             self._recent.pop(node, None)
         return rows
 
@@ -202,8 +209,8 @@ class RecordCache(Generic[Record]):
         """
         if len(self._hot) >= PAGE_RECORDS:
             self._rest(len(self._hot))
-        torn = [page for page in self._pages if page.is_torn]
-        short = [page for page in self._pages if not page.is_torn and not page.is_full]
+        torn = [page for page in self._pages if page.is_stale]
+        short = [page for page in self._pages if not page.is_stale and not page.is_full]
         if len(short) > _SHORT_PAGES_MAX:
             torn += short
         left = [node for page in torn for node in page.nodes if self._paged.get(node) is page]

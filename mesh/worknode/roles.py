@@ -30,7 +30,7 @@ class Role:
     name: str
     perms: int
     help: str = ""
-    is_shipped: bool = True
+    is_built_in: bool = True
     #: The model that agents in this role use, if one was set.
     model: str = ""
 
@@ -65,7 +65,7 @@ _VALIDATION: Final = p.READ | p.COMMENT | p.CREATE | p.CLAIM | p.APPROVE | p.OWN
 _COORDINATOR: Final = _WORKER | p.APPROVE | p.DELEGATE | p.PLAN | p.ARCHIVE
 
 #: The built-in roles: the default, `member`, and then by decreasing permissions.
-SHIPPED: Final[Mapping[str, Role]] = {
+BUILT_IN_ROLES: Final[Mapping[str, Role]] = {
     role.name: role
     for role in (
         Role("member", p.MEMBER, "works on everything, and may invite others"),
@@ -86,7 +86,7 @@ SHIPPED: Final[Mapping[str, Role]] = {
 
 def roles_of(store: Store) -> dict[str, Role]:
     """Return the built-in roles, with this mesh's changes and additions."""
-    roles = dict(SHIPPED)
+    roles = dict(BUILT_IN_ROLES)
     record = store.worknodes.get(store.root)
     for (ns, name, type_code), cell in sorted((record.cells if record else {}).items()):
         if ns == NS_CONFIG and type_code == REGISTER and name.startswith(ROLE_PREFIX):

@@ -22,7 +22,7 @@ KEPT_MIN: Final = 16
 #: If more than one child in this many has changed, a full sort is cheaper.
 _RESORT_SHARE: Final = 16
 
-Place = Callable[[WorknodeId], Any]
+SortKey = Callable[[WorknodeId], Any]
 
 
 @define
@@ -45,7 +45,7 @@ class Siblings:
         self,
         parent: WorknodeId,
         children: AbstractSet[WorknodeId],
-        place: Place,
+        place: SortKey,
         presort: Callable[[Iterable[WorknodeId]], list[WorknodeId]] = list,
     ) -> list[WorknodeId]:
         """

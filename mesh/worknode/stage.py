@@ -12,7 +12,7 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Final
 
-from mesh.worknode.obstacles import WaitReason, Waits
+from mesh.worknode.obstacles import Obstacle, WaitReason
 
 
 class Stage(StrEnum):
@@ -44,6 +44,6 @@ _BY_REASON: Final = {
 }
 
 
-def stage_by_obstacle(obstacle: Waits | None) -> Stage:
+def stage_by_obstacle(obstacle: Obstacle | None) -> Stage:
     """Return the lifecycle stage of an open task that has no claim and no submitted result."""
     return Stage.READY if obstacle is None else _BY_REASON.get(obstacle.reason, Stage.WAITING)

@@ -19,7 +19,7 @@ from capability.ids import DOMAIN_STATE, ZERO_ID, WorknodeId, digest
 from crdt.cells import CounterCell, DotCell, RegisterCell
 from crdt.classes import define, field
 from crdt.codec import INT_MAX, Value, encode
-from mesh.worknode.pages import apart
+from mesh.worknode.pages import split_joined
 from mesh.worknode.store import Store, Worknode
 
 _MODULUS = 1 << 256
@@ -88,7 +88,7 @@ class StateHash:
     def _add_found(self) -> None:
         found, self._found = self._found, []
         for nodes, joined in found:
-            leaves: tuple[bytes, ...] = apart(joined, len(ZERO_ID))
+            leaves: tuple[bytes, ...] = split_joined(joined, len(ZERO_ID))
             self._leaves.update(
                 compress(zip(nodes, leaves, strict=True), map(ZERO_ID.__ne__, leaves))
             )

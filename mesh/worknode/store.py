@@ -37,23 +37,23 @@ from crdt.classes import define, field
 from crdt.codec import Value
 from crdt.tree import MovableTree, Move
 from mesh.worknode.origin_index import OriginIndex
-from mesh.worknode.origins import Birth, Births
+from mesh.worknode.origins import Origin, Origins
 from mesh.worknode.page_store import PageStore
 from mesh.worknode.record import (
     Creation,
     Worknode,
     is_created,
     is_over,
-    marked,
     pack_record,
     unpack_creates,
     unpack_record,
+    with_finished_flag,
 )
 from mesh.worknode.record_cache import RecordCache
 from mesh.worknode.siblings import Siblings
 from mesh.worknode.task_state import EntryOrder, Step, TaskState
 
-__all__ = ["Birth", "Births", "Creation", "Store", "Worknode"]
+__all__ = ["Creation", "Origin", "Origins", "Store", "Worknode"]
 
 #: Cell keys and parents that are interned. They come from peers, so there must be a limit. A guess.
 _KEYS_MAX: Final = 4_096
@@ -106,8 +106,8 @@ class Store:
     _eviction_followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
     _parents: dict[WorknodeId, WorknodeId] = field(factory=dict, repr=False, eq=False)
     _keys: dict[CellKey, CellKey] = field(factory=dict, repr=False)
-    _births_due: list[tuple[WorknodeId, WorknodeId]] = field(factory=list, repr=False)
-    _moves_due: list[Move[WorknodeId]] = field(factory=list, repr=False)
+    _queued_origins: list[tuple[WorknodeId, WorknodeId]] = field(factory=list, repr=False)
+    _queued_moves: list[Move[WorknodeId]] = field(factory=list, repr=False)
     _siblings: Siblings = field(factory=Siblings, repr=False, eq=False)
     #: The moves applied since the last call of `displaced`.
     _joined: list[Move[WorknodeId]] = field(factory=list, repr=False, eq=False)
@@ -129,9 +129,9 @@ class Store:
         A move with an old timestamp undoes and redoes all later ones, and any member can write one.
         Moves are therefore queued until the tree is read, and cost one redo together.
         """
-        if self._births_due or self._moves_due:
-            births, self._births_due = self._births_due, []
-            moves, self._moves_due = self._moves_due, []
+        if self._queued_origins or self._queued_moves:
+            births, self._queued_origins = self._queued_origins, []
+            moves, self._queued_moves = self._queued_moves, []
             self._moved((*self._tree.births(births), *self._tree.apply(moves)))
         return self._tree
 
@@ -141,13 +141,13 @@ class Store:
             self.touch(node)
             self._siblings.touch(self._tree.parent(node), node)
 
-    def _spare_tree(self) -> None:
-        if len(self._births_due) + len(self._moves_due) >= _TREE_WAITING_MAX:
+    def _limit_tree_queue(self) -> None:
+        if len(self._queued_origins) + len(self._queued_moves) >= _TREE_WAITING_MAX:
             self.tree  # noqa: B018 - looking at it is what brings it up to date
 
     # -- births ---------------------------------------------------------------------------------
 
-    def birth(self, node: WorknodeId, birth: Birth) -> bool:
+    def birth(self, node: WorknodeId, birth: Origin) -> bool:
         """Learn an origin and return whether it was new. The caller has verified the id."""
         if node in self.births:
             return False
@@ -155,12 +155,12 @@ class Store:
         if len(self._parents) >= _KEYS_MAX:
             self._parents.clear()
         parent = self._parents.setdefault(birth.parent, birth.parent)
-        self.births[node] = Birth(parent, birth.key_class, birth.key)
-        self._births_due.append((node, parent))
-        self._spare_tree()
+        self.births[node] = Origin(parent, birth.key_class, birth.key)
+        self._queued_origins.append((node, parent))
+        self._limit_tree_queue()
         return True
 
-    def forget_births(self, gone: set[WorknodeId]) -> set[WorknodeId]:
+    def forget_origins(self, gone: set[WorknodeId]) -> set[WorknodeId]:
         """
         Forget origins, and return the Worknodes whose operations may have relied on them.
 
@@ -174,9 +174,9 @@ class Store:
         self._moved(self._tree.forget(gone))
         return below | {move.child for move in self._tree.moves() if move.parent in below}
 
-    def judging_births(self, ahead: Mapping[WorknodeId, Birth] | None = None) -> Births:
+    def authorization_origins(self, ahead: Mapping[WorknodeId, Origin] | None = None) -> Origins:
         """Return the origins for authorization, including those of planned creates (*ahead*)."""
-        return Births(self.root, self.births, ahead or {})
+        return Origins(self.root, self.births, ahead or {})
 
     # -- joins ----------------------------------------------------------------------------------
 
@@ -284,10 +284,10 @@ class Store:
         """Apply a task operation."""
         self._stamp(node, step.hlc, step.at).step(step)
 
-    def course(self, node: WorknodeId) -> TaskState:
+    def task_state(self, node: WorknodeId) -> TaskState:
         """Return a task's state for reading. While `top` is 0, the status register alone counts."""
         record = self.worknodes.get(node)
-        return TaskState(self.order) if record is None else record.course(self.order)
+        return TaskState(self.order) if record is None else record.task_state(self.order)
 
     def key(self, key: CellKey) -> CellKey:
         """Intern a cell key: a million fields share about a hundred keys."""
@@ -325,9 +325,9 @@ class Store:
         """Apply moves, each with its timestamp and dot."""
         for item, hlc, at in moves:
             self._stamp(item.child, hlc, at).moves[item.key] = item
-            self._moves_due.append(item)
+            self._queued_moves.append(item)
             self._joined.append(item)
-        self._spare_tree()
+        self._limit_tree_queue()
 
     # -- folding again --------------------------------------------------------------------------
 
@@ -383,7 +383,7 @@ class Store:
         record = self.worknodes.seen(node)
         if record is not None:
             return record.creates
-        return self.worknodes.glance(node, unpack_creates) or {}
+        return self.worknodes.peek(node, unpack_creates) or {}
 
     def parent(self, node: WorknodeId) -> WorknodeId | None:
         """Return the current parent; None for the root and for an unknown Worknode."""
@@ -397,7 +397,7 @@ class Store:
     @property
     def move_count(self) -> int:
         """How many moves the next read of the tree may have to redo."""
-        return self._tree.move_count + len(self._moves_due)
+        return self._tree.move_count + len(self._queued_moves)
 
     def displaced(self) -> list[WorknodeId]:
         """
@@ -444,24 +444,24 @@ class Store:
 
     def unfinished(self) -> list[WorknodeId]:
         """Return all Worknodes except tasks flagged as finished, without unpacking any."""
-        packed = self.worknodes.resting(lambda mark: not is_over(mark))
+        packed = self.worknodes.packed_matching(lambda mark: not is_over(mark))
         return list(dict.fromkeys((*packed, *self.worknodes.hot(), *sorted(self.maybe_unapproved))))
 
     def is_flagged_finished(self, node: WorknodeId) -> bool:
         """Return whether a Worknode is a packed or evicted task that is known to be finished."""
         return is_over(self.worknodes.mark(node) or 0)
 
-    def note_over(self, node: WorknodeId) -> None:
+    def flag_if_finished(self, node: WorknodeId) -> None:
         """Flag a packed record that was just read, if its task is finished."""
         if self.is_flagged_finished(node):
             return
         packed, record = self.worknodes.packed(node), self.worknodes.seen(node)
         if packed is not None and record is not None:
-            known = marked(packed, record, self.order)
+            known = with_finished_flag(packed, record, self.order)
             if known is not packed:
                 self.worknodes.put_packed(node, known)
 
     def count(self) -> int:
         """Count the Worknodes besides the root. Cost: O(those in memory), without unpacking any."""
         warm = sum(bool(record.creates) for record in self.worknodes.hot().values())
-        return len(self.worknodes.resting(is_created)) + warm + len(self.worknodes.finished)
+        return len(self.worknodes.packed_matching(is_created)) + warm + len(self.worknodes.finished)

@@ -103,7 +103,7 @@ class Row:
     expires_ms: int | None
     ended_ms: int
     #: For a swarm: how many tasks below it may be claimed at once.
-    held_max: int | None
+    claims_max: int | None
     #: Of a swarm: a second limit of that kind, and the default `expires_after` of its tasks.
     capacity: int | None
     task_lifetime_s: int | None
@@ -129,9 +129,9 @@ class Row:
     @property
     def slots(self) -> int | None:
         """How many tasks below it may be claimed at once; None for no limit."""
-        if self.capacity is None or self.held_max is None:
-            return self.held_max if self.capacity is None else self.capacity
-        return min(self.capacity, self.held_max)
+        if self.capacity is None or self.claims_max is None:
+            return self.claims_max if self.capacity is None else self.capacity
+        return min(self.capacity, self.claims_max)
 
     def urgency(self, now_ms: int) -> int:
         """Return its own sort key, in `ORDER_BITS` bits: the urgency, then the order in the log."""
@@ -146,7 +146,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         return None
     dot, hlc, kind = (creation[0], creation[1].hlc, creation[1].kind) if creation else (0, 0, "")
     cells = record.cells
-    task_state = record.course(store.order) if record.steps else _INITIAL_STATE
+    task_state = record.task_state(store.order) if record.steps else _INITIAL_STATE
     created_ms = _instant(cells, "created_at") or milliseconds(hlc)
     status = cells.get((*STATUS, REGISTER))
     ended_ms = milliseconds(status.hlc) if isinstance(status, RegisterCell) else 0
@@ -172,7 +172,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         retry_ms=max(retry_ms(task_state), _in_transit_ms(status, task_state), not_before_ms),
         expires_ms=None if life_ms is None else created_ms + 1000 * life_ms,
         ended_ms=ended_ms,
-        held_max=held_max,
+        claims_max=held_max,
         capacity=_number(cells, "capacity") if kind == "swarm" else None,
         task_lifetime_s=_duration(cells, "expires_after") if kind == "swarm" else None,
         creation=hlc << DOT_INDEX_BITS | dot_index(dot),

@@ -24,7 +24,7 @@ from crdt.codec import Value
 FREE: Final = frozenset({"", "pending", "ready"})
 ENDED: Final = frozenset({"completed", "failed", "cancelled", "expired"})
 #: Statuses that mean work has started. Setting one by hand does not claim the task.
-MARKS: Final = frozenset({"claimed", "in_progress"})
+STARTED: Final = frozenset({"claimed", "in_progress"})
 #: How many attempt numbers a claim may skip. Gaps arise when claims are revoked, but nobody may
 #: exhaust the numbers.
 ATTEMPTS_SKIPPED_MAX: Final = 1_000
@@ -88,7 +88,7 @@ class TaskState:
     #: Takeovers since the task was last requeued by hand. Each doubles the next lease.
     lapses: int = 0
     claims: dict[tuple[NodeKey, int], Step] = field(factory=dict)
-    fates: dict[Dot, str] = field(factory=dict)
+    outcomes: dict[Dot, str] = field(factory=dict)
     #: Claims that arrived after the task had ended, and so never held it.
     late: list[Dot] = field(factory=list)
     last: tuple[object, ...] = ()
@@ -100,7 +100,7 @@ class TaskState:
         """Return the state that *steps* lead to, whatever their order."""
         state, steps = cls(order, skipped_max), list(steps)
         if len(steps) > 1:
-            steps.sort(key=lambda step: place(step, order))
+            steps.sort(key=lambda step: sort_key(step, order))
         for step in steps:
             state.take(step)
         return state
@@ -111,14 +111,14 @@ class TaskState:
 
     def follows(self, step: Step) -> bool:
         """Return whether *step* sorts after all applied steps, so that no replay is needed."""
-        return place(step, self.order) > self.last
+        return sort_key(step, self.order) > self.last
 
     def take(self, step: Step) -> None:
         """Apply the next step in the total order."""
-        self.last = place(step, self.order)
-        self.fates[step.at] = COUNTS
+        self.last = sort_key(step, self.order)
+        self.outcomes[step.at] = COUNTS
         if step.code == OP_CLAIM:
-            self.fates[step.at] = self._claim(step)
+            self.outcomes[step.at] = self._claim(step)
         elif step.code == OP_RELEASE:
             self._release(step)
         elif step.code == OP_RESULT:
@@ -132,7 +132,7 @@ class TaskState:
     def _end_claim(self, outcome: str) -> None:
         """End the current claim, if any, with the outcome *outcome*."""
         if self.holder is not None:
-            self.fates[self.holder.at] = outcome
+            self.outcomes[self.holder.at] = outcome
             self.holder = None
 
     def _free(self, outcome: str) -> None:
@@ -170,10 +170,10 @@ class TaskState:
                 self.failures, self.failed_hlc = self.failures + 1, step.hlc
                 self._free(FAILED)
         elif claim is None:
-            self.fates[step.at] = REFUSED
+            self.outcomes[step.at] = REFUSED
         elif self.result is not None or not self._is_new(step):
             self.alternates.append(step)
-            self.fates[step.at] = ALTERNATE
+            self.outcomes[step.at] = ALTERNATE
         else:
             self._end_claim(COMPLETED)
             self.result, self.status = step, "completed"
@@ -182,14 +182,14 @@ class TaskState:
         if self.result is not None:
             known = [self.result, *filter(self._is_new, self.alternates)]
             if status == "completed" or not self._cites(step, known):
-                self.fates[step.at] = COMPLETED_MEANWHILE
+                self.outcomes[step.at] = COMPLETED_MEANWHILE
                 return
             self.alternates.append(self.result)
             self.result, self.reopened = None, self.last
-            self.fates[step.at] = REOPENED
+            self.outcomes[step.at] = REOPENED
         if status in FREE:
             if self.holder is not None and not self._cites(step, (self.holder,)):
-                self.fates[step.at] = CLAIMED_MEANWHILE
+                self.outcomes[step.at] = CLAIMED_MEANWHILE
                 return
             self._end_claim(FREED)
             self.failures = self.lapses = 0
@@ -200,7 +200,7 @@ class TaskState:
     def _is_new(self, result: Step) -> bool:
         """Return whether a result's work was claimed after the task was last reopened."""
         claim = self.claims[self._author(result), result.attempt]
-        return place(claim, self.order) > self.reopened
+        return sort_key(claim, self.order) > self.reopened
 
     def _cites(self, step: Step, targets: Sequence[Step]) -> bool:
         """Return whether *step* cites one of *targets*."""
@@ -214,7 +214,7 @@ class TaskState:
         return entry_id + dot_index(step.at).to_bytes(2, "big") if entry_id else b""
 
 
-def place(step: Step, order: EntryOrder) -> tuple[object, ...]:
+def sort_key(step: Step, order: EntryOrder) -> tuple[object, ...]:
     """Return a step's position in the total order."""
     return step.hlc, *order(dot_entry(step.at)), dot_index(step.at)
 
@@ -224,7 +224,7 @@ def is_ok(step: Step) -> bool:
     return isinstance(step.value, tuple) and step.value[0] is True
 
 
-def is_word(step: Step) -> bool:
+def is_status_change(step: Step) -> bool:
     """Return whether a step is a manual status change."""
     return step.code == OP_REGISTER
 

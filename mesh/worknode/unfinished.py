@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 
 from capability.ids import WorknodeId
 from crdt.cells import dot_entry, dot_index
-from mesh.worknode.names import above
+from mesh.worknode.names import ancestors_of
 from mesh.worknode.store import Store
 
 
@@ -16,7 +16,7 @@ def unfinished_below(store: Store, root: WorknodeId) -> Iterator[WorknodeId]:
 
     Cost: O(unfinished Worknodes of the mesh).
     """
-    return (n for n in store.unfinished() if root in above(store, n) and store.exists(n))
+    return (n for n in store.unfinished() if root in ancestors_of(store, n) and store.exists(n))
 
 
 def find_below(
@@ -25,7 +25,7 @@ def find_below(
     """Return those of `unfinished_below` that are wanted, in the order of `walk`."""
 
     def path(node: WorknodeId) -> list[bytes]:
-        return [sibling_key(store, step) for step in (node, *above(store, node))][::-1]
+        return [sibling_key(store, step) for step in (node, *ancestors_of(store, node))][::-1]
 
     return sorted(set(filter(is_wanted, unfinished_below(store, root))), key=path)
 

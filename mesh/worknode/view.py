@@ -21,7 +21,7 @@ from crdt.classes import define, field
 from crdt.codec import encode
 from crdt.hlc import milliseconds
 from mesh.worknode.kinds import ROOT_KIND, KindRegistry
-from mesh.worknode.names import Place, name_of, place_of, short_id, title_of
+from mesh.worknode.names import PathInfo, name_of, path_info, short_id, title_of
 from mesh.worknode.reading import FieldReader, Gossiped, Readable, log, read_fields
 from mesh.worknode.redaction import replace_secrets, secrets_of
 from mesh.worknode.schema import NAMESPACE_NAMES, TYPE_NAMES, Kind
@@ -128,7 +128,7 @@ class Views:
     _declared_cells: dict[str, frozenset[CellKey]] = field(factory=dict, init=False)
     _renamed: dict[str, dict[CellKey, str]] = field(factory=dict, init=False)
     #: The paths of the Worknodes viewed so far, and of their ancestors.
-    _places: dict[WorknodeId, Place] = field(factory=dict, init=False)
+    _places: dict[WorknodeId, PathInfo] = field(factory=dict, init=False)
 
     def __attrs_post_init__(self) -> None:
         self.kinds = self.registry or KindRegistry.from_store(self.replica.store)
@@ -136,7 +136,7 @@ class Views:
 
     def view(self, node: WorknodeId) -> WorknodeView:
         """Return the whole document of one Worknode."""
-        return LazyView(self, node).whole()
+        return LazyView(self, node).as_dict()
 
     def brief(self, node: WorknodeId) -> WorknodeSummary:
         """Return the keys that identify a Worknode, for a fifth of the cost of a view."""
@@ -150,15 +150,15 @@ class Views:
             "status": status_of(reader, self.kinds.get(name)),
         }
 
-    def place(self, node: WorknodeId, name: str) -> Place:
+    def place(self, node: WorknodeId, name: str) -> PathInfo:
         """Return the path of *node*. Each ancestor is looked up only once."""
         parent = self.replica.store.parent(node)
         if parent is None:
             # The trash itself is not archived.
-            return evolve(place_of(self.replica, node), archived=False)
+            return evolve(path_info(self.replica, node), archived=False)
         above = self._places.get(parent)
         if above is None:
-            above = self._places[parent] = place_of(self.replica, parent)
+            above = self._places[parent] = path_info(self.replica, parent)
         place = self._places[node] = above.below(name)
         return place
 
@@ -276,7 +276,7 @@ class LazyView(Mapping[str, Json]):
         self.reader = read_fields(views.replica, node)
         self.kind = views.kinds.get(kind_of(views.replica.store, node))
         self._computed: dict[str, Json] = {}
-        self._place: Place | None = None
+        self._place: PathInfo | None = None
 
     def __getitem__(self, name: str) -> Json:
         if name not in self._computed:
@@ -289,12 +289,12 @@ class LazyView(Mapping[str, Json]):
     def __len__(self) -> int:
         return sum(1 for _ in self)
 
-    def whole(self) -> WorknodeView:
+    def as_dict(self) -> WorknodeView:
         """Return all keys, as a plain document."""
         return cast("WorknodeView", {name: self[name] for name in self})
 
     @property
-    def place(self) -> Place:
+    def place(self) -> PathInfo:
         """The Worknode's path."""
         if self._place is None:
             name = name_of(self.views.replica, self.node, self.reader)

@@ -15,18 +15,18 @@ FIELD: Final = "voters"
 _CELL: Final[CellKey] = (NS_CONFIG, FIELD, REGISTER)
 
 
-def named(store: Store, node: WorknodeId) -> tuple[WorknodeId, tuple[NodeKey, ...]]:
+def nearest_voters(store: Store, node: WorknodeId) -> tuple[WorknodeId, tuple[NodeKey, ...]]:
     """Return the nearest Worknode at or above *node* that lists voters, and their keys."""
     ancestor: WorknodeId | None = node
     while ancestor is not None:
-        keys = named_at(store, ancestor)
+        keys = voters_at(store, ancestor)
         if keys:
             return ancestor, keys
         ancestor = store.parent(ancestor)
     return store.root, ()
 
 
-def named_at(store: Store, node: WorknodeId) -> tuple[NodeKey, ...]:
+def voters_at(store: Store, node: WorknodeId) -> tuple[NodeKey, ...]:
     """Return the voters that *node* itself lists."""
     record = store.worknodes.get(node)
     cell = None if record is None else record.cells.get(_CELL)

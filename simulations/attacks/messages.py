@@ -13,7 +13,7 @@ from capability.keys import PUBLIC_BYTES, SIGNATURE_BYTES
 from mesh.core.errors import ProtocolViolation
 from mesh.core.limits import MESSAGE_BYTES_MAX
 from mesh.engine.wire import Message, Unknown, encode_message
-from mesh.gossip.messages import Goodbye, Have, Held, Hello, Roots, RootsReply, Rows
+from mesh.gossip.messages import Goodbye, Have, HaveItem, Hello, Roots, RootsReply, Rows
 
 if TYPE_CHECKING:
     from simulations.byzantine import Attacker
@@ -92,7 +92,7 @@ def announce_missing(attacker: Attacker) -> None:
             for author, seq in zip(authors, seqs, strict=True)
         )
         attacker.inject(end, Rows(random.randrange(_NUMBERS), b"", 0, True, rows))
-        held = tuple(Held(n, LANE_DATA, seq, 1) for n, seq in enumerate(seqs))
+        held = tuple(HaveItem(n, LANE_DATA, seq, 1) for n, seq in enumerate(seqs))
         attacker.inject(end, Have(0, tuple(authors), held))
         victim = attacker.victim()
         if victim.is_up:

@@ -16,10 +16,10 @@ from mesh.gossip.messages import (
     GetById,
     GetHeaders,
     Graft,
+    GraftItem,
     Have,
-    Held,
+    HaveItem,
     Message,
-    Missed,
     Push,
     Range,
     Roots,
@@ -72,7 +72,7 @@ def _rows(attacker: Attacker) -> Rows:
 def _haves(attacker: Attacker) -> Have:
     authors = tuple(NodeKey(attacker.random.randbytes(PUBLIC_BYTES)) for _ in range(FLOOD_ROWS))
     held = tuple(
-        Held(n, LANE_DATA, attacker.random.randint(1, 1_000), 1) for n in range(FLOOD_ROWS)
+        HaveItem(n, LANE_DATA, attacker.random.randint(1, 1_000), 1) for n in range(FLOOD_ROWS)
     )
     return Have(0, authors, held)
 
@@ -82,7 +82,9 @@ def _known(attacker: Attacker) -> list[NodeKey]:
 
 
 def _graft(attacker: Attacker) -> Graft:
-    return Graft(tuple(Missed(author, LANE_DATA, 0) for author in dict.fromkeys(_known(attacker))))
+    return Graft(
+        tuple(GraftItem(author, LANE_DATA, 0) for author in dict.fromkeys(_known(attacker)))
+    )
 
 
 def _get(attacker: Attacker) -> Get:

@@ -28,7 +28,7 @@ from mesh.core.writes import (
     SetRegister,
     Write,
 )
-from mesh.replica.repair.recovery import META_KEPT, decode_kept
+from mesh.replica.repair.recovery import META_SET_ASIDE, decode_set_aside
 from mesh.replica.write.pending import decode_row
 from mesh.replica.write.writer import Submitted
 from mesh.worknode.store import STATUS
@@ -189,7 +189,10 @@ class Acknowledgements(Watcher):
         self.restored.add(host.number)
         kept = HostWrites()
         if not is_older:
-            own |= {entry.id: entry for entry in decode_kept(store.meta(META_KEPT) or encode(()))}
+            own |= {
+                entry.id: entry
+                for entry in decode_set_aside(store.meta(META_SET_ASIDE) or encode(()))
+            }
             others |= own
             for write in (decode_row(data).write for _, data in store.pending()):
                 kept.add(write, write.node)

@@ -75,7 +75,11 @@ _ENGINE: Final[tuple[tuple[str, int, _Read], ...]] = (
     ("known lanes", gossip.KNOWN_LANES_MAX, lambda e: _pushes(e, lambda p: len(p.known))),
     ("eager or lazy", gossip.TREES_MAX, lambda e: _pushes(e, lambda p: len(p.eager))),
     ("refused", gossip.TREES_MAX, lambda e: _pushes(e, lambda p: len(p.refused))),
-    ("numbered", gossip.HAVE_AUTHORS_MAX, lambda e: _pushes(e, lambda p: len(p.numbered))),
+    (
+        "authors_by_number",
+        gossip.HAVE_AUTHORS_MAX,
+        lambda e: _pushes(e, lambda p: len(p.authors_by_number)),
+    ),
     ("announced", gossip.ANNOUNCED_MAX, lambda e: _pushes(e, _announced)),
     ("awaited", gossip.AWAITED_MAX * limits.LINKS_MAX, lambda e: len(e.broadcast._awaited)),
     ("events", limits.EVENTS_KEPT_MAX, _events),

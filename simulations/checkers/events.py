@@ -61,7 +61,10 @@ class Events(Checker):
         for host in self.world.honest:
             # Events for applied entries follow the commit, and those for displaced nodes soon
             # after.
-            if host.is_committing or host.running.replica.held.places_due_ms is not None:
+            if (
+                host.is_committing
+                or host.running.replica.entry_store.displacement_due_ms is not None
+            ):
                 continue
             hashes = self._subscribers[host.number].hashes
             for node, digest in _hash_all(host.running.replica.store).items():

@@ -47,7 +47,7 @@ class FreshProgress(Checker):
             if component.get(other.number) != component[host.number]:
                 continue
             replica = other.running.replica
-            claim = replica.store.course(task).holder
+            claim = replica.store.task_state(task).holder
             if claim and replica.store.order(dot_entry(claim.at))[0] == host.signer.public:
                 shown = register(replica, task, *PROGRESS)
                 self.require(other, f"shows {shown!r} % for {percent} %", that=shown == percent)

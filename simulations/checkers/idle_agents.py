@@ -61,7 +61,7 @@ class NoIdleAgents(Checker):
             if component[n] == component[host.number]
         }
         for task in backlog.open():
-            state = store.course(task)
+            state = store.task_state(task)
             if state.is_ended:
                 continue
             if state.holder is None:

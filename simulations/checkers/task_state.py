@@ -72,7 +72,7 @@ def view_task(host: Host, node: WorknodeId) -> TaskView | None:
     record = store.worknodes.get(node)
     if record is None or not record.steps:
         return None
-    global_id, state = store.dot_id, store.course(node)
+    global_id, state = store.dot_id, store.task_state(node)
 
     def name_of(step: Step | None) -> bytes:
         return b"" if step is None else global_id(step.at)
@@ -89,7 +89,7 @@ def view_task(host: Host, node: WorknodeId) -> TaskView | None:
         holder=name_of(state.holder),
         result=name_of(state.result),
         alternates=frozenset(map(name_of, state.alternates)),
-        outcomes=frozenset((global_id(at), outcome) for at, outcome in state.fates.items()),
+        outcomes=frozenset((global_id(at), outcome) for at, outcome in state.outcomes.items()),
     )
 
 
@@ -161,7 +161,7 @@ class SameState(_TaskChecker):
         expected = (other.status, other.holder, other.result, other.alternates, other.outcomes)
         what = f"{node.hex()[:8]} is {actual[:2]}, but the same steps elsewhere give {expected[:2]}"
         self.require(host, what, that=actual == expected)
-        if all(rules.is_word(step) for step in now.steps.values()):
+        if all(rules.is_status_change(step) for step in now.steps.values()):
             cell = host.running.replica.store.cell(node, (*STATUS, REGISTER))
             shown = cell.value if isinstance(cell, RegisterCell) else None
             what = f"{node.hex()[:8]} is {now.status}, and its register says {shown!r}"
@@ -180,7 +180,7 @@ class Reopened(_TaskChecker):
             return
         added, done = now.steps.keys() - before.steps.keys(), now.successes()
         cites_result = any(
-            rules.is_word(now.steps[global_id]) and now.cites[global_id] & done
+            rules.is_status_change(now.steps[global_id]) and now.cites[global_id] & done
             for global_id in added
         )
         what = f"{node.hex()[:8]} was completed, and is {now.status} without a reopening"
@@ -197,13 +197,13 @@ class NewWork(_TaskChecker):
         if not now.result:
             return
         store = host.running.replica.store
-        state, result = store.course(node), now.steps[now.result]
+        state, result = store.task_state(node), now.steps[now.result]
         claim = state.claims[now.authors[now.result], result.attempt]
         reopened = [
             now.steps[global_id] for global_id, outcome in now.outcomes if outcome == rules.REOPENED
         ]
         is_new = all(
-            rules.place(reopening, store.order) < rules.place(claim, store.order)
+            rules.sort_key(reopening, store.order) < rules.sort_key(claim, store.order)
             for reopening in reopened
         )
         self.require(host, f"old work completes {node.hex()[:8]} again", that=is_new)
@@ -230,13 +230,13 @@ class Claimable(_TaskChecker):
     NAME: ClassVar[str] = "claimable"
 
     def check(self, host: Host, node: WorknodeId, before: TaskView | None, now: TaskView) -> None:
-        state = host.running.replica.store.course(node)
+        state = host.running.replica.store.task_state(node)
         if state.is_ended:
             return
         # Attribute it to the first entry; the author does not matter.
         claim = Step(_LAST_HLC, dot(1, 0), OP_CLAIM, b"", state.top + 1, 0, ())
         trial: TaskState = evolve(
-            state, claims=dict(state.claims), fates=dict(state.fates), alternates=[]
+            state, claims=dict(state.claims), outcomes=dict(state.outcomes), alternates=[]
         )
         trial.take(claim)
         self.require(host, f"cannot claim {node.hex()[:8]}", that=trial.holder is claim)
@@ -250,7 +250,7 @@ class Tokens(_TaskChecker):
 
     def check(self, host: Host, node: WorknodeId, before: TaskView | None, now: TaskView) -> None:
         store = host.running.replica.store
-        state = store.course(node)
+        state = store.task_state(node)
         if state.holder is None:
             return
         token = rules.token_of(state.holder, store.order)
@@ -290,7 +290,7 @@ class LostClaimsStayLost(_TaskChecker):
         writable = {
             host.signer.public
             for host in self.world.honest
-            if not host.running.replica.writer.bar() and host.number not in copies
+            if not host.running.replica.writer.write_barrier() and host.number not in copies
         }
         for host in self.world.honest:
             for node, view in TaskViews.of(self.world).views.get(host.number, {}).items():

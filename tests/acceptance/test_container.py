@@ -16,14 +16,14 @@ import pytest
 from cli.client.socket import is_served
 from mesh.storage.home import Home
 from tests.acceptance.systemd import skip_reason
-from tests.cli.machine import APART, ROOT, Machine
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
 
 @contextmanager
 def container(home: Path, name: str) -> Iterator[int]:
     """Run a node as PID 1 of a machine called *name*; yield its pid outside the container."""
     isolated = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "--uts", "sh", "-c"]
-    program = [sys.executable, "-m", "cli", "up", "--foreground", *APART]
+    program = [sys.executable, "-m", "cli", "up", "--foreground", *LOOPBACK_ONLY]
     process = subprocess.Popen(
         [*isolated, 'hostname "$0"; exec "$@"', name, *program],
         cwd=ROOT,

@@ -22,7 +22,7 @@ import pytest
 from cli.worker.agents.driver import PROFILES
 from tests.agents import programs
 from tests.agents.model import INPUT_TOKENS, OUTPUT_TOKENS, Model, Text, serving
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 INSTALLED = os.environ.get("AGENTS_DIR")
 pytestmark = [
@@ -98,7 +98,7 @@ def sandbox(tmp_path: Path) -> Iterator[Sandbox]:
     ):
         subprocess.run(["git", *arguments.split()], cwd=repository, check=True)
     machine.ok("init", "--name", "shop")
-    machine.ok("up", *APART)
+    machine.ok("up", *LOOPBACK_ONLY)
     try:
         task = machine.ok("create", "Greet the user", "--set", "max_retries=0")["id"]
         with serving() as model:

@@ -26,13 +26,13 @@ from mesh.engine.wire import encode_message
 from mesh.gossip.messages import Get, Hello, Push, Range, Roots, Rows
 from mesh.node.clock import wall_ms
 from mesh.node.driver import Driver
-from mesh.node.handshake import ChannelKeys, shake_hands
+from mesh.node.handshake import ChannelKeys, run_handshake
 from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
 from mesh.storage import Home
 from mesh.transport import tcp
 from tests.mesh.node.test_node import LOOPBACK, converge, founded, ticket_from
-from tests.mesh.replica.hand import Hand, put
+from tests.mesh.replica.raw_writer import RawWriter, put
 from tests.mesh.replica.world import Mesh
 
 #: Local writes made during the attack.
@@ -61,7 +61,7 @@ async def garbage(address: Address) -> None:
 
 def messages(signer: SeedSigner, mesh: Mesh, leaf: bytes, victim: bytes) -> list[bytes]:
     """Return well-formed abuse: invalid, deferred and future entries, and costly requests."""
-    writer = Hand(signer, mesh, leaf)
+    writer = RawWriter(signer, mesh, leaf)
     twin = writer.twin()
     unknown = [put(os.urandom(16), "f", n) for n in range(200)]
     entries = [writer.data(*unknown, hlc=pack(wall_ms(), n)).encode() for n in range(20)]
@@ -88,7 +88,7 @@ async def flood(address: Address, keys: ChannelKeys, hello: bytes, payloads: lis
         try:
             stream = await tcp.dial(address)
             channel = keys.channel(outbound=True)
-            await shake_hands(stream, channel, keys, expected=None)
+            await run_handshake(stream, channel, keys, expected=None)
             for data in (hello, *payloads, *payloads):
                 channel.send(data)
                 channel.ping(os.urandom(8))
@@ -106,7 +106,7 @@ async def flood(address: Address, keys: ChannelKeys, hello: bytes, payloads: lis
 
 
 def stored_count(node: Node, author: bytes) -> int:
-    lane = node.replica.held.ledger.lane(author, LANE_DATA)
+    lane = node.replica.entry_store.ledger.lane(author, LANE_DATA)
     return 0 if lane is None else len(lane)
 
 
@@ -139,11 +139,11 @@ async def test_a_node_under_one_bad_peers_load_keeps_working(
         # Mal joins normally; then an attacker obtains its key.
         async with open_node(tmp_path / "mal", listen=LOOPBACK, mdns=False) as mal:
             signer = SeedSigner(Home(tmp_path / "mal").seed())
-            while not alpha.replica.held.ledger.grants_to(signer.public):  # noqa: ASYNC110
+            while not alpha.replica.entry_store.ledger.grants_to(signer.public):  # noqa: ASYNC110
                 await trio.sleep(0.01)
-            leaf = alpha.replica.held.ledger.grants_to(signer.public)[0][0]
+            leaf = alpha.replica.entry_store.ledger.grants_to(signer.public)[0][0]
             await converge(alpha, mal)
-        genesis = alpha.replica.held.read(1)
+        genesis = alpha.replica.entry_store.read(1)
         mesh = Mesh(signer, genesis)
         keys = ChannelKeys.create(signer, alpha.mesh_id)
         hello = _hello(alpha)

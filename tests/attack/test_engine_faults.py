@@ -10,7 +10,7 @@ from capability.keys import SeedSigner
 from capability.limits import NEVER_MS
 from mesh.core.inputs import IssueGrant
 from mesh.gossip.messages import ForkProof, GoodbyeCode, Join
-from tests.mesh.replica.hand import Hand
+from tests.mesh.replica.raw_writer import RawWriter
 from tests.mesh.replica.world import seed
 from tests.mesh.swarm import check
 from tests.mesh.swarm.caller import Caller
@@ -28,7 +28,7 @@ def test_member_that_presents_no_grant_chain_loses_its_membership(presented: str
     request = IssueGrant(ann.next_request(), lead.public, MEMBER, (root,), perms, 8, NEVER_MS)
     leaf = ann.ask(request).value
     assert isinstance(leaf, bytes)
-    writer = Hand(lead, world.mesh, leaf)
+    writer = RawWriter(lead, world.mesh, leaf)
     twin = writer.twin()
     grant, other = writer.grant(mal.public), twin.grant(SeedSigner(seed("other")).public)
     chain = (*ann.engine.replica.port.chain_of(leaf), grant.encode())

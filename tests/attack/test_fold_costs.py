@@ -11,16 +11,16 @@ from capability.data_body import Data
 from capability.entry import LANE_DATA, Entry, Header
 from capability.ids import CLASS_SHARED, worknode_id
 from capability.ledger import Ledger
-from capability.notary import data_of
 from capability.ops import Op
+from capability.verifier import data_of
 from crdt.hlc import pack
 from crdt.tree import MovableTree, Move
-from mesh.replica.state.authorize import judge as real_judge
+from mesh.replica.state.authorize import authorize_op as real_judge
 from mesh.replica.state.fold import Fold
-from mesh.worknode.store import Birth, Births, Store
+from mesh.worknode.store import Origin, Origins, Store
 from tests.mesh.replica.checks import observer
-from tests.mesh.replica.hand import create, hand, move, put, root_hand
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.raw_writer import create, move, put, raw_writer, root_writer
+from tests.mesh.replica.scenario import Scenario
 from tests.mesh.replica.world import TODAY_MS, new_mesh
 from tests.work import counted
 
@@ -36,7 +36,7 @@ def chain(parent: bytes, depth: int) -> list[Op]:
 
 
 def test_deep_creation_chain_is_walked_once() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     creates = chain(scenario.task, DEPTH)
     deep = [create(creates[-1].node, shared=b"x%d" % n) for n in range(1_000)]
     entries = [scenario.bob.data(*creates[at : at + 1_000]) for at in range(0, DEPTH, 1_000)]
@@ -52,7 +52,7 @@ def test_deep_creation_chain_is_walked_once() -> None:
 def test_pending_operations_are_not_revalidated_on_each_creation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    scenario = Stage()
+    scenario = Scenario()
     creates = chain(scenario.task, 1_000)
     wait = scenario.bob.data(*(put(creates[-1].node, "f", n) for n in range(1_000)))
     scenario.node.receive([wait])
@@ -63,11 +63,11 @@ def test_pending_operations_are_not_revalidated_on_each_creation(
         validations += 1
         return real_judge(*args, **options)  # type: ignore[arg-type]
 
-    monkeypatch.setattr("mesh.replica.state.fold.judge", judge)
+    monkeypatch.setattr("mesh.replica.state.fold.authorize_op", judge)
     for creation in reversed(creates):
         scenario.node.receive([scenario.bob.data(creation)])
     assert scenario.node.replica.store.exists(creates[-1].node)
-    assert scenario.node.replica.held.fold.undecided == 0
+    assert scenario.node.replica.entry_store.fold.undecided == 0
     assert validations < 10_000
 
 
@@ -75,29 +75,29 @@ def test_pending_operations_below_a_chain_do_not_rewalk_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Regression: 4,000 operations below a chain of 4,000 items took 2.2 s once it arrived."""
-    scenario = Stage()
+    scenario = Scenario()
     first, *rest = chain(scenario.task, 1_000)
     scenario.node.receive([scenario.bob.data(*rest)])
     leaves = [create(rest[-1].node, shared=b"end%d" % n) for n in range(500)]
     scenario.node.receive([scenario.bob.data(*(put(end.node, "f", 1) for end in leaves))])
     looked_up = 0
-    real = Births.get
+    real = Origins.get
 
-    def get(self: Births, node: bytes) -> Birth | None:
+    def get(self: Origins, node: bytes) -> Origin | None:
         nonlocal looked_up
         looked_up += 1
         return real(self, node)
 
-    monkeypatch.setattr(Births, "get", get)
+    monkeypatch.setattr(Origins, "get", get)
     scenario.node.receive([scenario.bob.data(*leaves)])
     assert looked_up < 200 * len(leaves)
     scenario.node.receive([scenario.bob.data(first)])
-    assert scenario.node.replica.held.fold.undecided == 0
+    assert scenario.node.replica.entry_store.fold.undecided == 0
 
 
 def test_pending_operations_under_many_grants_leave_no_stale_stops() -> None:
     """Regression: every earlier set of stops was kept, so 1 MB of entries used 243 MB."""
-    scenario, grants = Stage(), 20
+    scenario, grants = Scenario(), 20
     creates = chain(scenario.task, 40)
     scenario.node.receive([scenario.bob.data(*creates[1:])])
     behind: list[Op] = []
@@ -112,7 +112,7 @@ def test_pending_operations_under_many_grants_leave_no_stale_stops() -> None:
             [grant, scenario.bob.data(put(deep.node, "f", 1), *behind, leaf=grant.id)]
         )
         behind = [deep]
-    fold = scenario.node.replica.held.fold
+    fold = scenario.node.replica.entry_store.fold
     assert max(map(len, fold.births._ends)) <= 64
     assert len(fold.births._ends) <= grants + 1
     assert fold._stops is not None and len(fold._stops.nodes) > 64 * (grants - 1)
@@ -120,14 +120,14 @@ def test_pending_operations_under_many_grants_leave_no_stale_stops() -> None:
 
 def test_lane_no_longer_required_is_decoded_entry_by_entry() -> None:
     """Regression: decoding the whole log at once took 17 times its size, 108 MB for 6 MB."""
-    scenario, held_max, decoded = Stage(), 0, list[ref[Data]]()
-    carol, twin = hand(scenario.mesh, "carol"), scenario.bob.twin()
+    scenario, held_max, decoded = Scenario(), 0, list[ref[Data]]()
+    carol, twin = raw_writer(scenario.mesh, "carol"), scenario.bob.twin()
     scenario.node.receive([scenario.bob.grant(carol)])
     node = create(scenario.task, shared=b"lost")
     scenario.node.receive(
         [carol.data(node), *(carol.data(put(node.node, "f", n)) for n in range(50))]
     )
-    entry_store = scenario.node.replica.held
+    entry_store = scenario.node.replica.entry_store
 
     def read(entry: Entry) -> Data | None:
         nonlocal held_max
@@ -170,7 +170,7 @@ def test_creating_parents_of_existing_children_walks_a_chain_once_per_batch() ->
 
 
 def test_backdated_moves_replay_the_log_once_per_batch(monkeypatch: pytest.MonkeyPatch) -> None:
-    scenario = Stage()
+    scenario = Scenario()
     nodes = [create(scenario.task, shared=b"%d" % n) for n in range(40)]
     scenario.node.receive([scenario.bob.data(*nodes)])
     moved = [
@@ -186,7 +186,7 @@ def test_backdated_moves_replay_the_log_once_per_batch(monkeypatch: pytest.Monke
         redone += len(moves)
         real(self, moves, before)
 
-    mal = hand(scenario.mesh, "mal")
+    mal = raw_writer(scenario.mesh, "mal")
     scenario.node.receive([scenario.root.grant(mal)])
     monkeypatch.setattr(MovableTree, "_redo", redo)
     backdated = [mal.data(move(nodes[0].node, nodes[n % 39 + 1].node)) for n in range(100)]
@@ -206,17 +206,17 @@ def test_repeatedly_invalidated_creations_add_no_cost_to_others(others: int) -> 
     """
     parent = bytes(16)
     store = Store(parent, lambda at: (b"", at, b""), lambda at: at.to_bytes(8, "big"))
-    known = Birth(parent, 0, b"")
+    known = Origin(parent, 0, b"")
     for number in range(1, others):
         store.birth(number.to_bytes(16, "big"), known)
     own_item, below = b"m" * 16, b"n" * 16
-    store.birth(below, Birth(own_item, 0, b""))
+    store.birth(below, Origin(own_item, 0, b""))
     store.move([(Move((1,), (1).to_bytes(16, "big"), own_item, b""), 0, 1)])
     with counted() as profile:
         for _ in range(200):
             store.birth(own_item, known)
             assert store.tree.parent(own_item) == parent
-            assert store.forget_births({own_item}) == {own_item, below, (1).to_bytes(16, "big")}
+            assert store.forget_origins({own_item}) == {own_item, below, (1).to_bytes(16, "big")}
             assert store.tree.parent(own_item) is None
     # 400 steps per round, plus one tree build. Rebuilding it in each round would take 12 million.
     assert profile.calls < 400_000
@@ -232,7 +232,7 @@ def test_moving_a_lane_end_revalidates_only_the_affected_range(
     """
     length, forks, dead_max = 600, 20, 5
     mesh = new_mesh(limits=((LIMIT_VOID_SUFFIX, dead_max),))
-    root, issuer, sub = root_hand(mesh), hand(mesh, "door"), hand(mesh, "sub")
+    root, issuer, sub = root_writer(mesh), raw_writer(mesh, "door"), raw_writer(mesh, "sub")
     entries, twins = [root.grant(issuer), root.grant(sub)], []
     for _ in range(forks):
         twins.append(issuer.twin())
@@ -255,7 +255,7 @@ def test_moving_a_lane_end_revalidates_only_the_affected_range(
     monkeypatch.setattr(Ledger, "judge", judge)
     rivals = [twin.grant(bytes([1]) * 32) for twin in reversed(twins)]
     node.receive(rivals)
-    ledger = node.replica.held.ledger
+    ledger = node.replica.entry_store.ledger
     assert ledger.end(sub.author, LANE_DATA) == (dead_max - 1) * length // forks + 1
     assert validations < length + forks * (forks + 10)
     before = node.replica.state_hash()
@@ -267,8 +267,8 @@ def test_forks_in_one_message_rebuild_a_busy_worknode_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Regression: each fork rebuilt it: with 4,000 entries, 0.11 s per fork, 20 s per message."""
-    scenario, busy, forks = Stage(), 300, 50
-    mal, twins = hand(scenario.mesh, "mal"), []
+    scenario, busy, forks = Scenario(), 300, 50
+    mal, twins = raw_writer(scenario.mesh, "mal"), []
     scenario.node.receive([scenario.root.grant(mal)])
     scenario.node.receive([scenario.bob.data(put(scenario.task, "f", n)) for n in range(busy)])
     for number in range(forks):

@@ -7,31 +7,31 @@ from unittest import mock
 import pytest
 
 from capability.entry import Entry
-from tests.mesh.replica.hand import hand, inc
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.raw_writer import inc, raw_writer
+from tests.mesh.replica.scenario import Scenario
 
 BUFFER_ENTRIES = 20
 
 
 @pytest.fixture
-def scenario() -> Stage:
+def scenario() -> Scenario:
     with (
         mock.patch("mesh.replica.admission.DEFERRED_ENTRIES_MAX", BUFFER_ENTRIES),
         mock.patch("mesh.replica.admission.WAITING_ENTRIES_MAX", BUFFER_ENTRIES),
     ):
-        return Stage()
+        return Scenario()
 
 
-def lane(scenario: Stage, name: str, *, granted: bool) -> list[Entry]:
+def lane(scenario: Scenario, name: str, *, granted: bool) -> list[Entry]:
     """Return three entries of a new author, with or without a grant that introduces it."""
-    by = hand(scenario.mesh, name)
+    by = raw_writer(scenario.mesh, name)
     grant = scenario.root.grant(by)
     if granted:
         scenario.node.receive([grant])
     return [grant, *(by.data(inc(scenario.task, name, 1)) for _ in range(3))]
 
 
-def test_entries_evicted_by_subkeys_arrive_in_order(scenario: Stage) -> None:
+def test_entries_evicted_by_subkeys_arrive_in_order(scenario: Scenario) -> None:
     """Each key costs a grant, and each has more buffered entries than the honest author."""
     admission = scenario.node.replica.admission
     _, first, *later = lane(scenario, "ann", granted=True)
@@ -45,7 +45,7 @@ def test_entries_evicted_by_subkeys_arrive_in_order(scenario: Stage) -> None:
     assert all(entry.id in scenario.node.replica.table.number for entry in later)
 
 
-def test_entries_evicted_by_unknown_keys_arrive_with_their_grant(scenario: Stage) -> None:
+def test_entries_evicted_by_unknown_keys_arrive_with_their_grant(scenario: Scenario) -> None:
     admission = scenario.node.replica.admission
     grant, *entries = lane(scenario, "ann", granted=False)
     scenario.node.receive(entries[:1])

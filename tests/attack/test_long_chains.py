@@ -8,7 +8,7 @@ from capability.bodies import Scope
 from capability.ids import CLASS_SHARED, root_worknode, worknode_id
 from capability.keys import SeedSigner
 from capability.limits import NEVER_MS
-from mesh.engine.hello import Caller, EngineConfig, read_chain, say
+from mesh.engine.hello import EngineConfig, RemotePeer, build_hello, read_chain
 from mesh.engine.wire import encode_message
 from mesh.gossip.limits import HELLO_BYTES_MAX
 from mesh.storage import MemoryStore
@@ -39,10 +39,10 @@ def test_member_does_not_present_an_oversized_grant_chain(*, own_first: bool) ->
         else:
             grants.append(admit(mesh, own_signer.public, scopes=long_scopes(mesh), exp_ms=NEVER_MS))
     node = node_of(mesh, own_signer, grants)
-    hello = say(
+    hello = build_hello(
         node.replica,
         MemoryStore(),
-        caller=Caller(stranger.public, bytes(32)),
+        caller=RemotePeer(stranger.public, bytes(32)),
         config=EngineConfig("me"),
         now=node.now,
     )

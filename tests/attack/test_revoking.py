@@ -12,13 +12,13 @@ import pytest
 
 from capability import permissions
 from capability.entry import LANE_DATA, Entry
-from capability.lane import Place
+from capability.lane import Placement
 from capability.ledger import Change, Ledger
-from capability.notary import ED25519, Notary
 from capability.verdict import Reason
+from capability.verifier import ED25519, Verifier
 from tests.capability.story import COUNTS, Log, Mesh, deliver, judged, void
-from tests.mesh.replica.hand import hand, put
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.raw_writer import put, raw_writer
+from tests.mesh.replica.scenario import Scenario
 
 LATER_MS = 1_000
 
@@ -149,7 +149,7 @@ def test_a_key_that_forks_itself_to_erase_what_it_wrote(mesh: Mesh) -> None:
 
 def test_an_entry_replayed_in_another_mesh() -> None:
     """A member of two meshes wrote the entry in one of them, and the signature names that mesh."""
-    scenario = Stage()
+    scenario = Scenario()
     entry = scenario.bob.twin().data(put(scenario.task, "f", "meant for others"), mesh_id=bytes(32))
     scenario.assert_violation(entry.encode())
     before = scenario.node.replica.state_hash()
@@ -163,15 +163,15 @@ def test_an_entry_replayed_in_its_own_mesh(mesh: Mesh) -> None:
     ledger = mesh.ledger()
     before = ledger.covered(carl.author, LANE_DATA)
     for entry in Random(1).choices(mesh.entries, k=30):
-        assert ledger.place(entry.header, entry.id) is Place.HELD
+        assert ledger.place(entry.header, entry.id) is Placement.HELD
     assert ledger.covered(carl.author, LANE_DATA) == before
     assert before is not None and before[:2] == (3, entries[-1].id)
 
 
 def test_confused_deputy() -> None:
     """An entry cites one grant; permissions from its author's other grants do not apply."""
-    scenario = Stage()
-    carol = hand(scenario.mesh, "carol")
+    scenario = Scenario()
+    carol = raw_writer(scenario.mesh, "carol")
     may_read = scenario.root.grant(carol, perms=permissions.READ)
     may_write = scenario.root.grant(carol, perms=permissions.READ | permissions.WRITE)
     scenario.node.receive([may_read, may_write])
@@ -241,7 +241,7 @@ def test_a_flood_of_revocations(mesh: Mesh) -> None:
     ben.data("honest")
     ledger = mesh.ledger()
     stranger = eve.cut(grant_to(mesh, ben))
-    assert ledger.place(stranger.header, stranger.id) is Place.UNINTRODUCED
+    assert ledger.place(stranger.header, stranger.id) is Placement.UNINTRODUCED
     changes = deliver(ledger, [anna.cut(grant_to(mesh, ben)) for _ in range(300)])
     assert len(changes) == 300 and set(changes) == {Change()}
 
@@ -265,16 +265,16 @@ def test_expired_grant_does_not_restore_access(mesh: Mesh) -> None:
 
 @pytest.mark.parametrize("depth", [1, 3, 7])
 def test_each_entry_costs_one_signature_check_regardless_of_chain_length(depth: int) -> None:
-    scenario, checked = Stage(), []
+    scenario, checked = Scenario(), []
 
     def verify(public: bytes, data: bytes, signature: bytes) -> bool:
         checked.append(public)
         return ED25519.verify(public, data, signature)
 
-    scenario.node.replica.admission.notary = Notary(verify=verify)
+    scenario.node.replica.admission.notary = Verifier(verify=verify)
     links, last = [], scenario.root
     for at in range(depth):
-        member = hand(scenario.mesh, f"member {at}")
+        member = raw_writer(scenario.mesh, f"member {at}")
         links.append(last.grant(member, perms=permissions.ALL))
         last = member
     scenario.node.receive(links)

@@ -12,8 +12,8 @@ from mesh.core.inputs import DialFailed, LinkClosed, LinkOpened, Now, Tick
 from mesh.core.limits import LINKS_MAX, SKEW_MS_MAX
 from mesh.gossip.membership import Membership
 from mesh.gossip.targets import Target
-from tests.mesh.replica.hand import inc
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.raw_writer import inc
+from tests.mesh.replica.scenario import Scenario
 from tests.mesh.replica.world import TODAY_MS, seed
 from tests.mesh.swarm.caller import Caller
 from tests.mesh.swarm.scenes import pair
@@ -84,13 +84,13 @@ def test_members_are_never_evicted() -> None:
 
 
 def test_deferred_entries_are_not_scanned_for_each_deadline() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     ahead = TODAY_MS + 2 * SKEW_MS_MAX
     parked = [
         scenario.bob.data(inc(scenario.task, "n", 1), hlc=pack(ahead + n, 0)) for n in range(1_000)
     ]
     scenario.node.receive(parked)
-    entry_store = scenario.node.replica.held
+    entry_store = scenario.node.replica.entry_store
     assert len(entry_store.table.parked) == len(parked)
     with counted() as profile:
         for _ in range(100):

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from capability import forks, judging
+from capability import forks, validation
 from capability.authority import Authority
 from capability.bodies import JOIN
 from capability.entry import LANE_DATA, Entry
-from capability.judging import Judging
 from capability.ledger import Ledger
 from capability.limits import VOID_SUFFIX_MAX
-from capability.links import Act, Links
+from capability.links import AuthorityEntry, Links
 from capability.permissions import ALL, COMMENT, MEMBER
+from capability.validation import Validator
 from capability.verdict import Verdict
 from tests.capability.story import Log, Mesh, deliver
 
@@ -29,13 +29,13 @@ def mesh() -> Mesh:
 def validations(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """Record each validation of a grant or pin."""
     count: list[int] = []
-    real = Judging.judge_act
+    real = Validator.validate_act
 
-    def judge(self: Judging, act: Act) -> bool:
+    def judge(self: Validator, act: AuthorityEntry) -> bool:
         count.append(1)
         return real(self, act)
 
-    monkeypatch.setattr(Judging, "judge_act", judge)
+    monkeypatch.setattr(Validator, "validate_act", judge)
     return count
 
 
@@ -43,13 +43,13 @@ def validations(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 def grant_lookups(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """Record each lookup of the grant that an entry cites."""
     count: list[int] = []
-    real = Judging.granted
+    real = Validator.granted
 
-    def granted(self: Judging, author: bytes, hlc: int, leaf: bytes) -> object:
+    def granted(self: Validator, author: bytes, hlc: int, leaf: bytes) -> object:
         count.append(hlc)
         return real(self, author, hlc, leaf)
 
-    monkeypatch.setattr(Judging, "granted", granted)
+    monkeypatch.setattr(Validator, "granted", granted)
     return count
 
 
@@ -163,11 +163,11 @@ def grant_checks(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     count: list[int] = []
     held_by, effective = Links.held_by, forks.is_effective
 
-    def counted_held_by(self: Links, author: bytes) -> list[tuple[Act, Authority]]:
+    def counted_held_by(self: Links, author: bytes) -> list[tuple[AuthorityEntry, Authority]]:
         count.append(1)
         return held_by(self, author)
 
-    def counted_effective(pin: Act, target: Authority) -> bool:
+    def counted_effective(pin: AuthorityEntry, target: Authority) -> bool:
         count.append(1)
         return effective(pin, target)
 
@@ -223,13 +223,13 @@ def test_pins_under_many_grants_are_not_checked_against_every_grant(
 def selections(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """Record each time that a fork's winning branch is selected from all pins."""
     count: list[int] = []
-    real = judging.choose
+    real = validation.choose
 
     def choose(*arguments: object) -> object:
         count.append(1)
         return real(*arguments)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(judging, "choose", choose)
+    monkeypatch.setattr(validation, "choose", choose)
     return count
 
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from statistics import median
 
 import mesh
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.released.release import RELEASE, ReleasedMachine, release_python
 
 ROUNDS = 7
@@ -83,7 +83,7 @@ def main(tasks):
             measures[f"mesh {' '.join(words)}"] = lambda one, words=words: command_ms(one, words)
         try:
             for machine in (old, new):
-                machine.ok("up", *APART)
+                machine.ok("up", *LOOPBACK_ONLY)
                 wait_until_idle(machine)
             for name, measure in measures.items():
                 rounds = [(measure(old), measure(new)) for _ in range(ROUNDS)]

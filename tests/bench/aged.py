@@ -71,7 +71,7 @@ class Member:
         self._answer = next(effect for effect in made if isinstance(effect, Reply)).value
         assert not isinstance(self._answer, Exception), self._answer
         self.effects += made
-        return [entry.encode() for entry in self.replica.take_fresh()]
+        return [entry.encode() for entry in self.replica.take_new_entries()]
 
     def hear(self, entries: list[bytes], now: Now) -> None:
         _, effects, offence = self.replica.receive(entries, now)
@@ -81,7 +81,7 @@ class Member:
     def commit(self) -> None:
         effects, self.effects = self.effects, []
         self.store.commit([r for e in effects if isinstance(e, Persist) for r in e.records])
-        self.replica.held.committed()
+        self.replica.entry_store.committed()
 
 
 def _work(node: bytes, i: int) -> list[Write]:

@@ -65,7 +65,7 @@ def _titles() -> Iterator[tuple[str, int]]:
 def on_a_file(folder: Path) -> Iterator[Backend]:
     """Create a SQLite task file."""
     from mesh.api.sdk.sqlite.schema import TaskFile
-    from mesh.api.sdk.sqlite.views import Desk
+    from mesh.api.sdk.sqlite.views import Transaction
     from mesh.api.sdk.sqlite.worknodes import create
     from mesh.operations.arguments import check
     from mesh.operations.specs import OPERATIONS
@@ -76,7 +76,7 @@ def on_a_file(folder: Path) -> Iterator[Backend]:
         for title, priority in _titles():
             wanted = {"title": title, "priority": str(priority)}
             args = check(OPERATIONS["create"].arguments, wanted)
-            create(Desk.of(database, args, "bench"), args)
+            create(Transaction.of(database, args, "bench"), args)
     file.close()
     yield Backend([f"sqlite:{path}"])
 
@@ -113,7 +113,7 @@ def _client(backend: str, session: str) -> Ask:
     if backend.startswith("sqlite:"):
         from mesh.api.sdk.sqlite.schema import TaskFile
         from mesh.api.sdk.sqlite.session import HANDLERS
-        from mesh.api.sdk.sqlite.views import Desk
+        from mesh.api.sdk.sqlite.views import Transaction
         from mesh.operations.arguments import check
         from mesh.operations.specs import OPERATIONS
 
@@ -122,7 +122,7 @@ def _client(backend: str, session: str) -> Ask:
         def ask_file(name: str, arguments: dict[str, Any]) -> Any:
             args = check(OPERATIONS[name].arguments, {"session": session, **arguments})
             with file.writing() as database:
-                return HANDLERS[name](Desk.of(database, args, "bench"), args)
+                return HANDLERS[name](Transaction.of(database, args, "bench"), args)
 
         return ask_file
     from cli.client import socket as client

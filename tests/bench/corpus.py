@@ -19,7 +19,7 @@ from mesh.core.inputs import Now
 from mesh.core.records import PutEntry, PutMeta
 from mesh.replica.replica import Replica
 from mesh.storage import SqliteStore
-from tests.mesh.replica.hand import Hand, create, hand, put, root_hand
+from tests.mesh.replica.raw_writer import RawWriter, create, put, raw_writer, root_writer
 from tests.mesh.replica.world import TODAY_MS, Mesh, new_mesh, seed
 
 #: The same workload as for the CRDT libraries: keys are tasks, and values are short words.
@@ -48,13 +48,13 @@ class Writer:
     """A member whose entries are built directly, as a peer would send them."""
 
     mesh: Mesh
-    root: Hand
-    author: Hand
+    root: RawWriter
+    author: RawWriter
 
     @classmethod
     def make(cls) -> Writer:
         mesh = new_mesh("bench")
-        root, author = root_hand(mesh), hand(mesh, "bench author")
+        root, author = root_writer(mesh), raw_writer(mesh, "bench author")
         mesh.grants.append(root.grant(author))
         return cls(mesh, root, author)
 
@@ -134,7 +134,7 @@ class Disk:
         """Commit all records in one transaction."""
         records = [r for e in effects if isinstance(e, Persist) for r in e.records]
         self.store.commit(records)
-        self.replica.held.committed()
+        self.replica.entry_store.committed()
 
     def receive(self, entries: Sequence[bytes]) -> None:
         """Apply and commit a peer's entries, one anti-entropy batch at a time."""

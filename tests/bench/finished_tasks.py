@@ -68,8 +68,8 @@ def build(home: Path, count: int) -> None:
             if number % _TASKS_PER_COMMIT == 0 or number == count:
                 effects += replica.snapshot(least=1 if number == count else 30_000)
                 store.commit([r for e in effects if isinstance(e, Persist) for r in e.records])
-                replica.held.committed()
-                replica.take_fresh()
+                replica.entry_store.committed()
+                replica.take_new_entries()
                 effects = []
                 print(f"\r  {number:,} of {count:,} tasks", end="", file=sys.stderr)
 

@@ -37,7 +37,7 @@ from tests.bench.corpus import KEYS, UPDATES
 from tests.bench.measure import best, machine, rss_bytes, timed, version_of
 from tests.bench.members import LOOPBACK, founded
 from tests.cli.git.projects import ENVIRONMENT
-from tests.cli.machine import APART
+from tests.cli.machine import LOOPBACK_ONLY
 
 #: Scales a size down for `--quick`.
 Size = Callable[[int], int]
@@ -118,7 +118,7 @@ def _commands(folder: Path, size: Size) -> Iterator[Line]:
     run_python(home, (*MESH, "init", "--name", "bench"))
     run_python(home, (*MESH, "create", "first"))
     yield Line("`mesh list` without a node", "ms", least_ms(*MESH, "list"), python)
-    run_python(home, (*MESH, "up", *APART))
+    run_python(home, (*MESH, "up", *LOOPBACK_ONLY))
     try:
         yield Line("`mesh list` with a running node", "ms", least_ms(*MESH, "list"), python)
         memory = rss_bytes(int((home / "node.lock").read_text()))

@@ -17,7 +17,7 @@ from mesh.observe.processes import identity
 from mesh.storage.home import Home
 from tests.bench.measure import Answer, Row, timed
 from tests.cli.git.projects import ENVIRONMENT, Worker, clone, make_origin, sh
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 LANDINGS: Final = 9
 FILES: Final = (10, 1_000)
@@ -57,7 +57,7 @@ def measure(folder: Path, files: int, landings: int = LANDINGS) -> dict[str, lis
     times: dict[str, list[float]] = {"mesh": [], "git": []}
     machine.ok("init", "--name", "bench")
     try:
-        machine.ok("up", *APART)
+        machine.ok("up", *LOOPBACK_ONLY)
         client = Connection(
             Home(machine.home), identity(os.getpid()), "bench", threading.Event(), len, len
         )

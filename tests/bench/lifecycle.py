@@ -21,7 +21,7 @@ from mesh.storage import Home
 from tests.bench.capacity.sqlite_file import TaskTable
 from tests.bench.capacity.workload import RESULT_BYTES, TITLE_BYTES, session, text
 from tests.bench.measure import Answer, Row, cpu_s, timed
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 AGENTS: Final = 50
 ROUNDS: Final = 30
@@ -84,8 +84,8 @@ def measure(rounds: int = ROUNDS) -> tuple[float, float, float]:
         stack.callback(origin.end)
         stack.callback(replica.end)
         origin.ok("init", "--name", "bench")
-        origin.ok("up", *APART)
-        replica.ok("join", origin.ok("invite")["ticket"], *APART)
+        origin.ok("up", *LOOPBACK_ONLY)
+        replica.ok("join", origin.ok("invite")["ticket"], *LOOPBACK_ONLY)
         agents = _Agents(origin.home, stack)
         table = stack.enter_context(closing(TaskTable(folder / "tasks.db")))
         # The first round registers the agents and imports the handlers.

@@ -16,7 +16,7 @@ from capability.ops import NS_PLAIN, OP_REGISTER
 from mesh.replica.replica import Replica
 from tests.bench.corpus import Writer, disk, filled, tasks
 from tests.bench.measure import SEED, Answer, Curve, Row, Timing, timed
-from tests.mesh.replica.hand import hand, put
+from tests.mesh.replica.raw_writer import put, raw_writer
 
 #: The operations of the agent, and of all authors.
 WRITTEN = 10_000
@@ -30,7 +30,7 @@ def revoke_once(total: int, written: int) -> Timing:
     creates, nodes = tasks(writer, total // FIELDS_EACH)
     listed = [op for i, made in enumerate(creates) for op in (made, *filled(nodes[i], i)[1:])]
     others = writer.entries(listed, FIELDS_EACH)
-    agent = hand(writer.mesh, "agent")
+    agent = raw_writer(writer.mesh, "agent")
     grant = writer.root.grant(agent)
     # The agent writes last, so that its values win.
     agent.tips[LANE_DATA] = (0, writer.mesh.id, writer.author.tips[LANE_DATA][2])

@@ -17,7 +17,7 @@ from typing import Any
 from cli.client import socket as client
 from mesh.storage.home import Home
 from tests.bench.measure import Answer, Row, percentile, rss_bytes
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 MEGABYTES = 200
 IDLE_S = 3.0
@@ -94,8 +94,10 @@ def answer() -> Answer:
         sender, receiver = (Machine(Path(folder) / name) for name in ("sender", "receiver"))
         try:
             sender.ok("init")
-            sender.ok("up", *APART)
-            receiver.ok("join", sender.ok("invite")["tickets"][0], "--name", "receiver", *APART)
+            sender.ok("up", *LOOPBACK_ONLY)
+            receiver.ok(
+                "join", sender.ok("invite")["tickets"][0], "--name", "receiver", *LOOPBACK_ONLY
+            )
             return _measure(sender, receiver)
         finally:
             sender.end()

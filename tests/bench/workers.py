@@ -21,7 +21,7 @@ from mesh.observe.processes import usage
 from mesh.storage import Home
 from tests.acceptance.machine import Caller
 from tests.bench.measure import Answer, Row
-from tests.cli.machine import APART, ROOT, Machine
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 from tests.released.release import RELEASE, ReleasedMachine, release_environment
 
 PROCESSES, JOBS = 4, 25
@@ -70,7 +70,7 @@ def _peak_mib(machine: Machine, megabytes: int) -> float:
 
 def _measure(machine: Machine, name: str) -> Iterator[Row]:
     machine.ok("init", "--name", "bench")
-    machine.ok("up", *APART)
+    machine.ok("up", *LOOPBACK_ONLY)
     task = machine.ok("create", "held")["id"]
     machine.ok("--session", "holder", "claim", task)
     yield Row("node CPU per edit", name, "no workers", _cpu_per_edit_ms(machine, task), "ms")

@@ -38,7 +38,7 @@ from capability.ids import (
     root_worknode,
     worknode_id,
 )
-from capability.lane import Place
+from capability.lane import Placement
 from capability.ledger import Change, Ledger
 from capability.limits import CHAIN_DEPTH_MAX, NEVER_MS
 from capability.permissions import ALL
@@ -217,9 +217,9 @@ def deliver(ledger: Ledger, entries: Sequence[Entry]) -> list[Change]:
         left = []
         for entry in waiting:
             place = ledger.place(entry.header, entry.id)
-            if place in (Place.NEXT, Place.BRANCH):
+            if place in (Placement.NEXT, Placement.BRANCH):
                 changes.append(ledger.add(entry))
-            elif place is not Place.HELD:
+            elif place is not Placement.HELD:
                 left.append(entry)
         if len(left) == len(waiting):
             break

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from capability.decision import Decision, checked, register_id, statement
+from capability.decision import Decision, register_id, statement, verify_decision
 from capability.errors import FormError
 from capability.keys import SeedSigner
 from capability.permit import Voters
@@ -24,7 +24,7 @@ def decision(*signers: SeedSigner, name: str = "live", lot: bytes = LOT, index: 
 
 
 def test_a_majority_is_enough() -> None:
-    found = checked(GROUP, NODE, decision(*SIGNERS[:2]))
+    found = verify_decision(GROUP, NODE, decision(*SIGNERS[:2]))
     assert found is not None and (found.value, found.index) == ("2.0", 7)
 
 
@@ -42,18 +42,18 @@ def test_a_majority_is_enough() -> None:
     ],
 )
 def test_anything_less_than_a_majority_is_invalid(forged: bytes) -> None:
-    assert checked(GROUP, NODE, forged) is None
+    assert verify_decision(GROUP, NODE, forged) is None
 
 
 @given(st.integers(0, 2**16), st.integers(1, 255))
 def test_flipped_byte_invalidates_the_decision(at: int, change: int) -> None:
     data = bytearray(decision(*SIGNERS[:2]))
     data[at % len(data)] ^= change
-    assert checked(GROUP, NODE, bytes(data)) is None
+    assert verify_decision(GROUP, NODE, bytes(data)) is None
 
 
 def test_decision_does_not_apply_to_another_worknode() -> None:
-    assert checked(GROUP, b"m" * 16, decision(*SIGNERS[:2])) is None
+    assert verify_decision(GROUP, b"m" * 16, decision(*SIGNERS[:2])) is None
 
 
 def test_invalid_values_are_refused() -> None:

@@ -9,7 +9,7 @@ from capability import bodies
 from capability.bodies import JOIN
 from capability.entry import KIND_REVOKE, Entry
 from capability.errors import FormError
-from capability.lane import Place
+from capability.lane import Placement
 from capability.ledger import Change, Ledger
 from capability.permissions import ALL, DELEGATE, REVOKE, WRITE
 from capability.verdict import Reason
@@ -57,19 +57,19 @@ def test_members_and_grants_include_only_valid_ones(mesh: Mesh) -> None:
 def test_another_mesh_with_the_same_root_is_foreign_and_not_a_fork(mesh: Mesh) -> None:
     other = Mesh("other")
     ledger = mesh.ledger()
-    assert ledger.place(other.genesis.header, other.genesis.id) is Place.FOREIGN
+    assert ledger.place(other.genesis.header, other.genesis.id) is Placement.FOREIGN
     assert ledger.add_proof(mesh.genesis.signed_header, other.genesis.signed_header) is None
     entry = other.root.data()
-    assert ledger.place(entry.header, entry.id) is Place.MISMATCH
+    assert ledger.place(entry.header, entry.id) is Placement.MISMATCH
     assert judged(mesh, mesh.genesis) == COUNTS
 
 
 @pytest.mark.parametrize("change", [{"seq": 2}, {"prev": b"\1" * 32}])
 def test_a_genesis_needs_no_predecessor(mesh: Mesh, change: dict[str, int | bytes]) -> None:
     ledger = Ledger(mesh.id)
-    assert ledger.place(mesh.genesis.header, mesh.id) is Place.NEXT
+    assert ledger.place(mesh.genesis.header, mesh.id) is Placement.NEXT
     elsewhere = evolve(mesh.genesis.header, **change)
-    assert ledger.place(elsewhere, mesh.id) is Place.FOREIGN
+    assert ledger.place(elsewhere, mesh.id) is Placement.FOREIGN
 
 
 def test_a_malformed_genesis_changes_nothing() -> None:
@@ -80,14 +80,14 @@ def test_a_malformed_genesis_changes_nothing() -> None:
     ledger = Ledger(bad.id)
     with pytest.raises(FormError):
         ledger.add(bad)
-    assert ledger.place(bad.header, bad.id) is Place.NEXT
+    assert ledger.place(bad.header, bad.id) is Placement.NEXT
 
 
 def test_authority_lane_ends_at_the_genesis_limit() -> None:
     mesh = Mesh(limits=((bodies.LIMIT_AUTHORITY_SEQ, 2),))
     mesh.root.write(KIND_REVOKE, b"")
     beyond = mesh.root.write(KIND_REVOKE, b"")
-    assert mesh.ledger().place(beyond.header, beyond.id) is Place.FULL
+    assert mesh.ledger().place(beyond.header, beyond.id) is Placement.FULL
 
 
 # Forks and pins.
@@ -361,10 +361,10 @@ def test_a_forked_lane_limits_entries_off_the_selected_branch(mesh: Mesh) -> Non
     main = [ann.data(f"main {n}") for n in range(2)]
     branch = [twin.data(f"branch {n}") for n in range(4)]
     deliver(ledger, [*mesh.entries[:2], *main, branch[0]])
-    assert ledger.place(branch[1].header, branch[1].id) is Place.FULL
+    assert ledger.place(branch[1].header, branch[1].id) is Placement.FULL
     deliver(ledger, [mesh.root.pin(main[-1])])
     deliver(ledger, branch)
     held = [ledger.place(entry.header, entry.id) for entry in branch]
-    assert held == [Place.HELD] * 3 + [Place.FULL]
+    assert held == [Placement.HELD] * 3 + [Placement.FULL]
     after = ann.data("after")
-    assert ledger.place(after.header, after.id) is Place.FULL
+    assert ledger.place(after.header, after.id) is Placement.FULL

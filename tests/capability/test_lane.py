@@ -8,7 +8,7 @@ import pytest
 from attrs import evolve
 
 from capability.entry import Entry
-from capability.lane import PROOFS_WAITING_MAX, Lane, Place
+from capability.lane import PROOFS_WAITING_MAX, Lane, Placement
 from tests.capability.story import Log, Mesh
 
 
@@ -17,13 +17,13 @@ def mesh() -> Mesh:
     return Mesh()
 
 
-def place(lane: Lane, entry: Entry) -> Place:
+def place(lane: Lane, entry: Entry) -> Placement:
     return lane.place(entry.header, entry.id)
 
 
 def fill(lane: Lane, *entries: Entry) -> Lane:
     for entry in entries:
-        assert place(lane, entry) in (Place.NEXT, Place.BRANCH)
+        assert place(lane, entry) in (Placement.NEXT, Placement.BRANCH)
         lane.add(entry.header, entry.id)
     return lane
 
@@ -35,12 +35,12 @@ def chain(log: Log, text: str, count: int) -> list[Entry]:
 def test_entries_form_a_chain(mesh: Mesh) -> None:
     one, two, three = chain(mesh.log("ann"), "", 3)
     lane = fill(Lane(mesh.id), one)
-    assert place(lane, one) is Place.HELD
-    assert place(lane, two) is Place.NEXT
-    assert place(lane, three) is Place.GAP
+    assert place(lane, one) is Placement.HELD
+    assert place(lane, two) is Placement.NEXT
+    assert place(lane, three) is Placement.GAP
     fill(lane, two, three)
     assert lane.tip == (3, three.id)
-    assert list(lane.held_from(2)) == [(2, two.id), (3, three.id)]
+    assert list(lane.stored_from(2)) == [(2, two.id), (3, three.id)]
     assert lane.fork_seq is None
     assert lane.proof == ()
 
@@ -57,7 +57,7 @@ def test_held_from_yields_every_entry_from_the_first(mesh: Mesh) -> None:
     main, branch = chain(ann.twin(), "main", 2), chain(ann.twin(), "branch", 1)
     lane = fill(Lane(mesh.id), *main, *branch)
     everything = sorted((e.header.seq, e.id) for e in (*main, *branch))
-    assert list(lane.held_from(0)) == list(lane.held_from(1)) == everything
+    assert list(lane.stored_from(0)) == list(lane.stored_from(1)) == everything
 
 
 def test_the_facts_of_an_entry_are_its_stamp_and_its_leaf(mesh: Mesh) -> None:
@@ -83,12 +83,12 @@ def test_missing_prev_whose_position_holds_another_entry(mesh: Mesh) -> None:
     one, _ = first = chain(ann.twin(), "first", 2)
     other = chain(ann.twin(), "other", 2)
     lane = fill(Lane(mesh.id), one)
-    assert place(lane, other[1]) is Place.MISMATCH
-    assert place(lane, other[0]) is Place.BRANCH
-    assert place(fill(lane, other[0]), other[1]) is Place.BRANCH
-    assert place(lane, first[1]) is Place.NEXT
+    assert place(lane, other[1]) is Placement.MISMATCH
+    assert place(lane, other[0]) is Placement.BRANCH
+    assert place(fill(lane, other[0]), other[1]) is Placement.BRANCH
+    assert place(lane, first[1]) is Placement.NEXT
     abroad = mesh.log("ann").data("abroad", prev=bytes(32))
-    assert place(lane, abroad) is Place.MISMATCH
+    assert place(lane, abroad) is Placement.MISMATCH
 
 
 def test_the_height_is_that_of_the_longest_branch(mesh: Mesh) -> None:
@@ -97,7 +97,7 @@ def test_the_height_is_that_of_the_longest_branch(mesh: Mesh) -> None:
     lost = chain(ann.twin(), "lost", 4)
     for order in ([*short, *long], [*long, *short]):
         lane = fill(Lane(mesh.id), *order)
-        assert place(lane, lost[3]) is Place.MISMATCH
+        assert place(lane, lost[3]) is Placement.MISMATCH
         assert lane.height == 3
 
 
@@ -107,9 +107,13 @@ def test_an_entry_not_later_than_its_prev_is_stale(mesh: Mesh) -> None:
     lane = fill(Lane(mesh.id), one)
     twins = [ann.twin() for _ in range(3)]
     good, same, before = (t.data(ms=ms) for t, ms in zip(twins, (501, 500, 499), strict=True))
-    assert [place(lane, e) for e in (good, same, before)] == [Place.NEXT, Place.STALE, Place.STALE]
+    assert [place(lane, e) for e in (good, same, before)] == [
+        Placement.NEXT,
+        Placement.STALE,
+        Placement.STALE,
+    ]
     fill(lane, good)
-    assert place(lane, same) is Place.STALE
+    assert place(lane, same) is Placement.STALE
 
 
 def test_entries_after_the_fork_and_off_the_branch_are_stray(mesh: Mesh) -> None:
@@ -131,7 +135,7 @@ def test_fork_and_proof_do_not_depend_on_the_order(mesh: Mesh) -> None:
     for order in permutations(branches):
         lane = fill(Lane(mesh.id), start, *(entry for branch in order for entry in branch))
         assert (lane.fork_seq, lane.proof) == (2, expected)
-        assert sorted(lane.held_from(3)) == sorted((3, branch[1].id) for branch in branches)
+        assert sorted(lane.stored_from(3)) == sorted((3, branch[1].id) for branch in branches)
 
 
 def test_earliest_fork_takes_precedence(mesh: Mesh) -> None:
@@ -252,5 +256,5 @@ def test_only_the_genesis_can_begin_its_lane(mesh: Mesh) -> None:
     twin = Log(mesh, mesh.root.author)
     for prev in (mesh.id, bytes(32), b""):
         rival = twin.twin().pin(genesis, prev=prev or bytes(32))
-        assert place(lane, rival) is Place.MISMATCH
-    assert place(lane, mesh.root.pin(genesis)) is Place.NEXT
+        assert place(lane, rival) is Placement.MISMATCH
+    assert place(lane, mesh.root.pin(genesis)) is Placement.NEXT

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from capability.bodies import LIMIT_VOID_SUFFIX
 from capability.entry import LANE_DATA, Entry
 from capability.ids import ZERO_ID
-from capability.lane import Lane, Place
+from capability.lane import Lane, Placement
 from capability.lane_ends import LaneEnds
 from capability.ledger import Change, Ledger
 from capability.verdict import Reason, Verdict
@@ -43,8 +43,8 @@ def test_lane_accepts_dead_entries_up_to_the_limit() -> None:
     assert covered(ledger, ann) == len(live) + DEAD_MAX
     assert ledger.end(ann.author, 1) == len(live) + DEAD_MAX
     assert ledger.requires(dead[-1].header, dead[-1].id)
-    assert ledger.place(beyond.header, beyond.id) is Place.FULL
-    assert ledger.place(after.header, after.id) is Place.FULL
+    assert ledger.place(beyond.header, beyond.id) is Placement.FULL
+    assert ledger.place(after.header, after.id) is Placement.FULL
 
 
 def test_lane_continues_one_dead_entry_below_the_limit() -> None:
@@ -83,7 +83,7 @@ def test_conditions_that_make_an_entry_dead() -> None:
         last = ann.data(ms=7_000)
         ledger = mesh.ledger()
         assert ledger.end(ann.author, 1) == DEAD_MAX, kind
-        assert ledger.place(last.header, last.id) is Place.FULL, kind
+        assert ledger.place(last.header, last.id) is Placement.FULL, kind
 
 
 def test_zero_limit_ends_a_lane_before_its_first_dead_entry() -> None:
@@ -206,12 +206,12 @@ def test_branches_beyond_the_end_are_limited() -> None:
     ledger = Ledger(mesh.id, branch_entries_max=2)
     deliver(ledger, mesh.entries)
     asked_for, *branches, one_more = (ann.twin().data(str(n)) for n in range(4))
-    assert ledger.place(asked_for.header, asked_for.id) is Place.FULL
+    assert ledger.place(asked_for.header, asked_for.id) is Placement.FULL
     ledger.add(asked_for)
     for entry in branches:
-        assert ledger.place(entry.header, entry.id) is Place.BRANCH
+        assert ledger.place(entry.header, entry.id) is Placement.BRANCH
         ledger.add(entry)
-    assert ledger.place(one_more.header, one_more.id) is Place.FULL
+    assert ledger.place(one_more.header, one_more.id) is Placement.FULL
 
 
 @pytest.mark.parametrize("is_main", [True, False])

@@ -8,7 +8,7 @@ from capability import bodies
 from capability.bodies import JOIN, SESSION
 from capability.entry import KIND_RULES, LANE_AUTHORITY, LANE_DATA
 from capability.ids import root_worknode, session_id
-from capability.lane import Place
+from capability.lane import Placement
 from capability.ledger import Change, Ledger
 from capability.limits import CHAIN_DEPTH_MAX, NEVER_MS
 from capability.permissions import ALL, COMMENT, DELEGATE, MEMBER, READ, WRITE
@@ -42,7 +42,7 @@ def test_a_member_is_valid_through_its_chain(mesh: Mesh) -> None:
 
 def test_entry_signed_without_a_chain_is_not_stored(mesh: Mesh) -> None:
     entry = mesh.log("stranger").data()
-    assert mesh.ledger().place(entry.header, entry.id) is Place.UNINTRODUCED
+    assert mesh.ledger().place(entry.header, entry.id) is Placement.UNINTRODUCED
 
 
 def test_member_without_a_leaf_is_not_a_root(mesh: Mesh) -> None:

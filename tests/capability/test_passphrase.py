@@ -6,7 +6,13 @@ from io import BytesIO
 
 import pytest
 
-from capability.passphrase import CHUNK_BYTES, SEALED, WrongPassphrase, opened, sealed
+from capability.passphrase import (
+    CHUNK_BYTES,
+    ENCRYPTED_MAGIC,
+    WrongPassphrase,
+    decrypt_stream,
+    encrypt_stream,
+)
 
 SALT = b"s" * 16
 
@@ -18,11 +24,11 @@ def guesses_are_cheap(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def seal(data: bytes, passphrase: bytes = b"right") -> bytes:
-    return b"".join(sealed(BytesIO(data), passphrase, salt=SALT))
+    return b"".join(encrypt_stream(BytesIO(data), passphrase, salt=SALT))
 
 
 def open_(data: bytes, passphrase: bytes = b"right") -> bytes:
-    return b"".join(opened(BytesIO(data), passphrase))
+    return b"".join(decrypt_stream(BytesIO(data), passphrase))
 
 
 @pytest.mark.parametrize("size", [0, 1, CHUNK_BYTES, CHUNK_BYTES + 1, 2 * CHUNK_BYTES])
@@ -42,10 +48,10 @@ def test_wrong_passphrase_is_refused() -> None:
 def test_modified_reordered_or_missing_chunk_is_detected() -> None:
     data, part = seal(b"a" * CHUNK_BYTES + b"b" * CHUNK_BYTES + b"c"), CHUNK_BYTES + 16
     head, first, second, last = (
-        data[: len(SEALED) + 16],
-        data[len(SEALED) + 16 :][:part],
-        data[len(SEALED) + 16 + part :][:part],
-        data[len(SEALED) + 16 + 2 * part :],
+        data[: len(ENCRYPTED_MAGIC) + 16],
+        data[len(ENCRYPTED_MAGIC) + 16 :][:part],
+        data[len(ENCRYPTED_MAGIC) + 16 + part :][:part],
+        data[len(ENCRYPTED_MAGIC) + 16 + 2 * part :],
     )
     for bad in (
         head + second + first + last,

@@ -8,7 +8,7 @@ import pytest
 
 from capability.bodies import LIMIT_VOID_SUFFIX
 from capability.entry import Entry
-from capability.lane import Place
+from capability.lane import Placement
 from capability.ledger import Change, Ledger
 from capability.permissions import ALL, REVOKE
 from capability.verdict import Reason, Verdict
@@ -28,14 +28,14 @@ def validate_all(ledger: Ledger) -> None:
     validation = ledger._validator
     validation.choices.clear()
     for act in sorted(validation.links.acts.values(), key=lambda act: act.rank):
-        validation.judge_act(act)
+        validation.validate_act(act)
     validation.choices.clear()
 
 
 def offer(ledger: Ledger, item: Entry | Proof) -> bool:
     if isinstance(item, tuple):
         return ledger.add_proof(*item) is not None
-    if ledger.place(item.header, item.id) not in (Place.NEXT, Place.BRANCH):
+    if ledger.place(item.header, item.id) not in (Placement.NEXT, Placement.BRANCH):
         return False
     ledger.add(item)
     return True

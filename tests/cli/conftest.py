@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 
 @pytest.fixture
@@ -43,5 +43,5 @@ def founded(machine: Callable[[str], Machine], fresh: Path) -> Machine:
 @pytest.fixture
 def running(founded: Machine) -> Machine:
     """A mesh whose only node is running."""
-    founded.ok("up", *APART)
+    founded.ok("up", *LOOPBACK_ONLY)
     return founded

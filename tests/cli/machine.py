@@ -14,7 +14,7 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 #: Options for a node that uses only loopback, on a free port.
-APART = ("--listen", "127.0.0.1:0", "--no-mdns")
+LOOPBACK_ONLY = ("--listen", "127.0.0.1:0", "--no-mdns")
 RUN_S_MAX = 60
 
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from tests.cli.machine import APART, ROOT, Machine
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
 #: An agent that claims a task, records a decision, fails, records the fix, resumes, and hangs.
 WORKER = """
@@ -35,7 +35,7 @@ def test_another_machine_resumes_the_task_of_a_killed_agent(
     running: Machine, machine: Callable[[str], Machine], tmp_path: Path
 ) -> None:
     two = machine("two")
-    two.ok("join", running.ok("invite")["ticket"], "--name", "two", *APART)
+    two.ok("join", running.ok("invite")["ticket"], "--name", "two", *LOOPBACK_ONLY)
     running.ok("create", "Read the configuration")
     (tmp_path / "work" / ".git").mkdir(parents=True)
     (tmp_path / "work" / ".git" / "HEAD").write_text("ref: refs/heads/read-config\n")

@@ -20,7 +20,7 @@ from mesh.core import errors
 from mesh.core.errors import MeshError
 from mesh.operations.specs.worknodes import WORKNODES_MAX
 from mesh.operations.version import VERSION
-from tests.cli.machine import APART, ROOT, Machine
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
 NAMES = [name for section in COMMANDS.values() for name in section]
 
@@ -137,7 +137,7 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
     """A running node for commands that change nothing."""
     created = Machine(tmp_path_factory.mktemp("shared") / "one")
     created.ok("init", "--name", "acme")
-    created.ok("up", *APART)
+    created.ok("up", *LOOPBACK_ONLY)
     created.ok("create", "Something")
     yield created
     created.end()

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
     created = Machine(tmp_path_factory.mktemp("typed") / "one")
     created.ok("init", "--name", "acme")
-    created.ok("up", *APART, TZ="Europe/Berlin")
+    created.ok("up", *LOOPBACK_ONLY, TZ="Europe/Berlin")
     yield created
     created.end()
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.machine import APART, ROOT, RUN_S_MAX, Machine
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, RUN_S_MAX, Machine
 from tests.released.release import ReleasedMachine
 from tests.released.test_mixed_versions import converge
 
@@ -24,7 +24,7 @@ def author(tmp_path: Path) -> Iterator[Machine]:
     machine = Machine(tmp_path / "author")
     try:
         machine.ok("init", "--node-name", "author")
-        machine.ok("up", *APART)
+        machine.ok("up", *LOOPBACK_ONLY)
         yield machine
     finally:
         machine.end()
@@ -36,7 +36,7 @@ def join(author: Machine, tmp_path: Path) -> Iterator[Callable[..., Machine]]:
 
     def join(name: str, kind: type[Machine] = Machine) -> Machine:
         joined.append(kind(tmp_path / name))
-        joined[-1].ok("join", author.ok("invite")["tickets"][0], "--name", name, *APART)
+        joined[-1].ok("join", author.ok("invite")["tickets"][0], "--name", name, *LOOPBACK_ONLY)
         return joined[-1]
 
     yield join

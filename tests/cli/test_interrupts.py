@@ -17,7 +17,7 @@ import pytest
 from cli.daemon import spawn
 from cli.daemon.main import Options
 from mesh.core.errors import LocalError
-from tests.cli.machine import APART, ROOT, Machine
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
 #: The guaranteed time from Ctrl-C to exit.
 END_S_MAX = 1.0
@@ -57,7 +57,7 @@ def assert_prompt(attempt: Callable[[], float]) -> None:
 
 def test_interrupt_stops_a_foreground_node(founded: Machine) -> None:
     def attempt() -> float:
-        node = begin(founded.home, "up", "--foreground", *APART)
+        node = begin(founded.home, "up", "--foreground", *LOOPBACK_ONLY)
         assert node.stdout is not None
         assert " is up at " in node.stdout.readline()
         code, err, took_s = interrupt(node)
@@ -72,7 +72,7 @@ def test_interrupt_stops_a_foreground_node_with_a_watcher(founded: Machine) -> N
     """A stop must not wait for a stream, which never ends by itself."""
 
     def attempt() -> float:
-        node = begin(founded.home, "up", "--foreground", *APART)
+        node = begin(founded.home, "up", "--foreground", *LOOPBACK_ONLY)
         assert node.stdout is not None
         assert " is up at " in node.stdout.readline()
         watch = begin(founded.home, "watch", "--cursor", "0")
@@ -118,7 +118,7 @@ main()
 """
 
 
-@pytest.mark.parametrize("argv", [("up", "--foreground", *APART), ("watch",), ("list",)])
+@pytest.mark.parametrize("argv", [("up", "--foreground", *LOOPBACK_ONLY), ("watch",), ("list",)])
 def test_interrupt_during_command_loading(founded: Machine, argv: Sequence[str]) -> None:
     """After Python's own start-up, an interrupt prints at most our one line."""
     expected = [(0, ""), (1, "mesh: interrupted")]

@@ -6,7 +6,7 @@ import socket
 import stat
 from collections.abc import Callable
 
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 WORKNODE_KEYS = {
     *("id", "kind", "title", "parent", "path", "status", "priority", "fields"),
@@ -23,7 +23,7 @@ def test_init_up_create_show_down(machine: Callable[[str], Machine]) -> None:
     created = node.ok("init", "--name", "acme")
     assert set(created) >= {"mesh_id", "node_id", "name"} and created["name"] == "acme"
 
-    up = node.ok("up", *APART)
+    up = node.ok("up", *LOOPBACK_ONLY)
     assert up["node_id"] == created["node_id"]
     assert up["listen"][0].startswith("127.0.0.1:")
 
@@ -82,9 +82,9 @@ def test_socket_is_accessible_only_to_the_owner(running: Machine) -> None:
 
 
 def test_a_second_process_on_a_home_is_refused(running: Machine) -> None:
-    error = running.fails(4, "up", *APART)
+    error = running.fails(4, "up", *LOOPBACK_ONLY)
     assert error["code"] == "home_in_use" and "mesh down" in error["hint"]
-    assert running.fails(4, "up", "--foreground", *APART)["code"] == "home_in_use"
+    assert running.fails(4, "up", "--foreground", *LOOPBACK_ONLY)["code"] == "home_in_use"
     assert running.fails(4, "init")["code"] in {"conflict", "home_in_use"}
     assert running.ok("status")["running"] is True
 
@@ -94,7 +94,7 @@ def test_busy_port_is_reported_in_one_line(founded: Machine) -> None:
         listen = f"127.0.0.1:{taken.getsockname()[1]}"
         error = founded.fails(1, "up", "--no-mdns", "--listen", listen)
     assert error["code"] == "address_in_use" and listen in error["message"]
-    founded.ok("up", *APART)
+    founded.ok("up", *LOOPBACK_ONLY)
 
 
 def test_killed_node_restarts_despite_its_stale_socket(running: Machine) -> None:
@@ -105,7 +105,7 @@ def test_killed_node_restarts_despite_its_stale_socket(running: Machine) -> None
     assert running.pid is not None
     os.kill(running.pid, signal.SIGKILL)
     assert running.ok("show", task["id"])["title"] == "Kept"
-    running.ok("up", *APART)
+    running.ok("up", *LOOPBACK_ONLY)
     assert running.ok("status")["running"] is True
 
 
@@ -148,7 +148,7 @@ def test_down_ends_a_running_watch(running: Machine) -> None:
 
 
 def test_node_without_an_address_is_not_reported_as_stopped(founded: Machine) -> None:
-    founded.ok("up", *APART, "--advertise", "none")
+    founded.ok("up", *LOOPBACK_ONLY, "--advertise", "none")
     error = founded.fails(5, "invite")
     assert "advertises no address" in error["message"] and "--no-address" in error["hint"]
     assert founded.ok("invite", "--no-address")["ticket"]

@@ -9,7 +9,7 @@ from typing import Any
 
 from capability.ticket import decode_ticket
 from mesh.storage.home import Home
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 
 def lines_of(machine: Machine) -> list[dict[str, Any]]:
@@ -32,10 +32,10 @@ def test_logs_of_two_nodes_correlate_by_link_and_contain_no_secret(
     title = "what nobody but members may read"
     running.ok("create", title)
     ticket = running.ok("invite")["ticket"]
-    other.ok("join", ticket, *APART)
+    other.ok("join", ticket, *LOOPBACK_ONLY)
     other.wait_for_sync()
     # A reused ticket is refused, so that the logs contain error messages too.
-    machine("three").run("join", ticket, *APART)
+    machine("three").run("join", ticket, *LOOPBACK_ONLY)
     peer = running.ok("status")["peers"][0]
     for member in (other, running):
         member.ok("down")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.machine import APART
+from tests.cli.machine import LOOPBACK_ONLY
 from tests.cli.test_status_watch import until
 
 pytestmark = pytest.mark.integration
@@ -15,12 +15,12 @@ pytestmark = pytest.mark.integration
 
 def test_the_access_log_records_reads_without_their_texts(founded):
     log = founded.home / "access.log"
-    founded.ok("up", *APART)
+    founded.ok("up", *LOOPBACK_ONLY)
     task = founded.ok("create", "Payroll")["id"]
     founded.ok("config", "set", "access_log", "yes")
     founded.ok("down")
     assert not log.exists()
-    founded.ok("up", *APART)
+    founded.ok("up", *LOOPBACK_ONLY)
     founded.ok("show", task)
     founded.ok("comment", task, "Confidential", "--session", "ada")
     lines = [json.loads(line) for line in log.read_text().splitlines()]

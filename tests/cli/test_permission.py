@@ -12,13 +12,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.machine import APART, ROOT, Machine
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
 #: Root ignores file permissions unless it drops these capabilities.
 AS_USER = ("setpriv", "--bounding-set", "-dac_override,-dac_read_search") if not os.getuid() else ()
 COMMANDS = [
-    ("up", *APART),
-    ("up", "--foreground", *APART),
+    ("up", *LOOPBACK_ONLY),
+    ("up", "--foreground", *LOOPBACK_ONLY),
     ("init", "--name", "x"),
     ("join", "TICKET"),
     ("status",),
@@ -96,7 +96,7 @@ def test_unwritable_parent_folder_is_reported(
 def test_inaccessible_file_is_reported(founded: Machine, name: str) -> None:
     path = founded.home / name
     path.chmod(0o000)
-    for arguments in (("up", *APART), ("status",), ("create", "x")):
+    for arguments in (("up", *LOOPBACK_ONLY), ("status",), ("create", "x")):
         done = run(founded.home, arguments)
         assert done.returncode in (1, 5), done
         last = done.stderr.splitlines()[-1]

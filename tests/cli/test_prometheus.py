@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from tests.cli.commands.test_health import _free_port, _get
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 if shutil.which("prometheus") is None:
     pytest.skip(
@@ -42,7 +42,7 @@ def _query(port: int, query: str) -> dict[str, float]:
 def test_prometheus_scrapes_node_metrics(founded: Machine, tmp_path: Path) -> None:
     node_port, port = _free_port(), _free_port()
     founded.ok("config", "set", "metrics", f"127.0.0.1:{node_port}")
-    founded.ok("up", *APART)
+    founded.ok("up", *LOOPBACK_ONLY)
     founded.ok("create", "One")
     lines = _get(node_port, "/metrics")
     checked = subprocess.run(

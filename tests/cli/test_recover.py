@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 Named = Callable[[str], Machine]
 
@@ -18,12 +18,12 @@ def founded_by_anna(machine: Named) -> tuple[Machine, Machine, Machine, str]:
     """Anna, the founder, the members Ben and Carl, and the recovery code."""
     anna = machine("anna")
     code = anna.ok("init", "--name", "acme", "--node-name", "anna")["recovery_code"]
-    anna.ok("up", *APART)
+    anna.ok("up", *LOOPBACK_ONLY)
     others = []
     for name in ("ben", "carl"):
         others.append(machine(name))
         ticket = anna.ok("invite")["ticket"]
-        others[-1].ok("join", "--name", name, *APART, MESH_TICKET=ticket)
+        others[-1].ok("join", "--name", name, *LOOPBACK_ONLY, MESH_TICKET=ticket)
     return anna, *others, code  # type: ignore[return-value]
 
 
@@ -76,13 +76,13 @@ def test_member_joining_after_a_takeover_sees_the_same_state(
     anna.ok("down")
     ben.ok("recover", code, "--yes")
     dora = machine("dora")
-    dora.ok("join", "--name", "dora", *APART, MESH_TICKET=ben.ok("invite")["ticket"])
+    dora.ok("join", "--name", "dora", *LOOPBACK_ONLY, MESH_TICKET=ben.ok("invite")["ticket"])
     dora.ok("create", "By Dora")
     wait_for(lambda: titles(carl) == titles(ben) == titles(dora) == {"By Anna", "By Dora"})
     states = {item.ok("status")["state_hash"] for item in (ben, dora)}
     assert len(states) == 1
     ben.ok("down")
-    ben.ok("up", *APART)
+    ben.ok("up", *LOOPBACK_ONLY)
     assert ben.ok("status")["state_hash"] in states
 
 
@@ -97,7 +97,7 @@ def test_another_steward_continues_without_the_founder(
     assert ben.ok("revoke", "carl", "--yes")["done"]
     wait_for(lambda: carl.ok("status")["revoked"])
     dora = machine("dora")
-    dora.ok("join", "--name", "dora", *APART, MESH_TICKET=ben.ok("invite")["ticket"])
+    dora.ok("join", "--name", "dora", *LOOPBACK_ONLY, MESH_TICKET=ben.ok("invite")["ticket"])
 
 
 def test_late_writes_of_a_recovered_founder_are_reissued(
@@ -109,11 +109,11 @@ def test_late_writes_of_a_recovered_founder_are_reissued(
     anna.ok("down")
     anna.ok("create", "Off line")
     ben.ok("recover", code, "--yes")
-    anna.ok("up", *APART)
+    anna.ok("up", *LOOPBACK_ONLY)
     wait_for(lambda: anna.ok("status")["revoked"])
     assert titles(ben) == {"Before"}
     anna.ok("down")
     anna.ok("doctor", "--repair", "--ticket", ben.ok("invite")["ticket"])
-    anna.ok("up", *APART)
+    anna.ok("up", *LOOPBACK_ONLY)
     wait_for(lambda: titles(ben) == titles(carl) == {"Before", "Off line"}, 40.0)
     anna.ok("create", "Back")

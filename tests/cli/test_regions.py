@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 
 def test_the_region_is_remembered(tmp_path: Path) -> None:
@@ -13,7 +13,7 @@ def test_the_region_is_remembered(tmp_path: Path) -> None:
     machine.ok("init", "--name", "acme", "--region", "EU")
     try:
         for option in ((), ("--region", "us-east"), ()):
-            machine.ok("up", *APART, *option)
+            machine.ok("up", *LOOPBACK_ONLY, *option)
             found = [region["region"] for region in machine.ok("regions") if region["nodes"]]
             machine.ok("down")
             assert found == ["us-east" if option or found != ["eu"] else "eu"]

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.cli.machine import APART, ROOT, Machine
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
 
 @pytest.fixture
@@ -17,9 +17,9 @@ def two(machine: Callable[[str], Machine]) -> tuple[Machine, Machine]:
     """Anna, the founder, and Carl, a member."""
     anna, carl = machine("anna"), machine("carl")
     anna.ok("init", "--name", "acme", "--node-name", "anna")
-    anna.ok("up", *APART)
+    anna.ok("up", *LOOPBACK_ONLY)
     ticket = anna.ok("invite")["ticket"]
-    carl.ok("join", "--name", "carl", *APART, stdin=ticket, MESH_TICKET=ticket)
+    carl.ok("join", "--name", "carl", *LOOPBACK_ONLY, stdin=ticket, MESH_TICKET=ticket)
     return anna, carl
 
 

@@ -13,7 +13,7 @@ from cli.daemon import spawn
 from cli.main import main
 from mesh.storage import Home
 from mesh.storage.errors import HomeInUse
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 Make = Callable[[str], Machine]
 
@@ -35,12 +35,12 @@ def test_up_reuses_options_of_earlier_starts(founded: Machine) -> None:
     changed = started(founded, "--listen", "127.0.0.2:0", "--advertise", "host.example:1")
     assert changed["listen"][0].startswith("127.0.0.2:")  # type: ignore[index]
     assert (changed["advertised"], changed["mdns"]) == (["host.example:1"], "off")
-    reset = started(founded, "--reset", *APART)
+    reset = started(founded, "--reset", *LOOPBACK_ONLY)
     assert reset["advertised"] == reset["listen"] != changed["listen"]
 
 
 def test_options_of_a_failed_start_are_not_saved(founded: Machine) -> None:
-    started(founded, *APART)
+    started(founded, *LOOPBACK_ONLY)
     founded.fails(2, "up", "--listen", "192.0.2.77:0")
     assert started(founded)["listen"][0].startswith("127.0.0.1:")  # type: ignore[index]
 
@@ -49,7 +49,7 @@ def test_invalid_options_file_is_reported(founded: Machine) -> None:
     (founded.home / "up.json").write_text('{"listen": 5}')
     error = founded.fails(2, "up")
     assert "up.json" in error["message"] and "--reset" in error["hint"]
-    started(founded, "--reset", *APART)
+    started(founded, "--reset", *LOOPBACK_ONLY)
 
 
 @pytest.mark.parametrize("has_run", [False, True])
@@ -60,10 +60,10 @@ def test_join_replaces_a_mesh_that_is_still_empty(
     two = machine("two")
     two.ok("init", "--name", "mine")
     if has_run:
-        started(two, *APART)
+        started(two, *LOOPBACK_ONLY)
     used = running.ok("invite")["ticket"]
-    machine("three").ok("join", used, *APART)
-    run = two.run("join", running.ok("invite")["ticket"], *APART)
+    machine("three").ok("join", used, *LOOPBACK_ONLY)
+    run = two.run("join", running.ok("invite")["ticket"], *LOOPBACK_ONLY)
     assert run.returncode == 0
     assert "mine" in run.stderr and "replaced" in run.stderr
     assert two.ok("status")["mesh_id"] == running.ok("status")["mesh_id"]
@@ -72,13 +72,13 @@ def test_join_replaces_a_mesh_that_is_still_empty(
 def test_unusable_ticket_replaces_nothing(running: Machine, machine: Make) -> None:
     two = machine("two")
     before = two.ok("init", "--name", "mine")["mesh_id"]
-    two.fails(2, "join", running.ok("invite")["ticket"][:-3], *APART)
+    two.fails(2, "join", running.ok("invite")["ticket"][:-3], *LOOPBACK_ONLY)
     assert two.ok("status")["mesh_id"] == before
 
 
 def test_permanently_gone_peer_is_removed_from_the_list(running: Machine, machine: Make) -> None:
     two = machine("two")
-    two.ok("join", running.ok("invite")["ticket"], "--name", "old", *APART)
+    two.ok("join", running.ok("invite")["ticket"], "--name", "old", *LOOPBACK_ONLY)
     running.ok("sync", "--wait")
     assert "connected" in running.fails(5, "forget", "old")["message"]
     two.ok("down")
@@ -102,8 +102,8 @@ def test_of_several_tickets_in_a_file_a_free_one_is_used(
     file = running.home / "tickets"
     file.write_text(run.stdout + (run.stderr if form == "with standard error" else ""))
     for name in ("two", "three"):
-        machine(name).ok("join", "--ticket-file", str(file), *APART)
-    error = machine("four").fails(6, "join", "--ticket-file", str(file), *APART)
+        machine(name).ok("join", "--ticket-file", str(file), *LOOPBACK_ONLY)
+    error = machine("four").fails(6, "join", "--ticket-file", str(file), *LOOPBACK_ONLY)
     assert "used" in error["message"] and not machine("four").home.exists()
 
 

@@ -18,7 +18,7 @@ import pytest
 
 from cli.app import App
 from cli.repeating import _redraw
-from tests.cli.machine import APART, ROOT, Machine
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
 TIMEOUT_S = 30.0
 WATCH = ("status", "--watch", "--interval", "0.1")
@@ -50,7 +50,7 @@ def test_json_is_one_document_per_line_and_continues_across_a_stop(running: Mach
             line = until(out.readline, '"hint": ".*mesh up').splitlines()[-1]
             error = json.loads(line)["error"]
             assert (error["code"], error["retryable"]) == ("unavailable", True)
-            running.ok("up", *APART)
+            running.ok("up", *LOOPBACK_ONLY)
             line = until(out.readline, '"running": true').splitlines()[-1]
             assert json.loads(line)["data"]["running"] is True
         finally:

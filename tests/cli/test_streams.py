@@ -14,7 +14,7 @@ import pytest
 
 from cli import app
 from cli.output import render
-from tests.cli.machine import APART, ROOT, Machine
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
 needs_full = pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs Linux's /dev/full")
 
@@ -101,7 +101,7 @@ def test_node_stopped_in_a_terminal_reports_it_on_a_new_line(
     founded: Machine,
 ) -> None:
     near, far = pty.openpty()
-    arguments = ("--home", str(founded.home), "up", "--foreground", *APART)
+    arguments = ("--home", str(founded.home), "up", "--foreground", *LOOPBACK_ONLY)
     with subprocess.Popen(
         [sys.executable, "-m", "cli", *arguments], cwd=ROOT, stdin=far, stdout=far, stderr=far
     ) as node:

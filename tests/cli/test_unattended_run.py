@@ -17,7 +17,7 @@ from mesh.api.socket.server import bind_socket, serve
 from mesh.features.automation.runner import Runner
 from mesh.node.node import open_node
 from tests.cli.machine import ROOT
-from tests.mesh.features.automation.test_triggers import Clock, clock, look
+from tests.mesh.features.automation.test_triggers import Clock, clock, run_until_idle
 from tests.mesh.node.test_node import founded
 
 __all__ = ["clock"]
@@ -79,11 +79,11 @@ async def test_unattended_run_works_as_documented(tmp_path: Path, clock: Clock) 
                 async def agent_works(skill: str) -> None:
                     (line,) = (line for line, needed in agents.items() if needed == skill)
                     await terminal.type(line.replace("mesh work", "mesh work --until-empty"))
-                    await look(runner)
-                    await look(runner)
+                    await run_until_idle(runner)
+                    await run_until_idle(runner)
 
                 await terminal.type(once)
-                await look(runner)
+                await run_until_idle(runner)
                 assert await terminal.type("mesh list --kind task") == "nothing found\n"
 
                 listed = await terminal.type("mesh trigger list")
@@ -91,7 +91,7 @@ async def test_unattended_run_works_as_documented(tmp_path: Path, clock: Clock) 
                 assert found is not None, listed
                 due = datetime.fromisoformat(f"{found[1]}+00:00").timestamp()
                 clock.ahead_s = round(due - node.now().wall_ms / 1_000) + 60
-                await look(runner)
+                await run_until_idle(runner)
                 for skill in ("review", "build", "debug"):
                     await agent_works(skill)
                 query = "mesh list --kind task --fields title,status"

@@ -16,7 +16,7 @@ from cli.client.socket import NodeError
 from mesh.core import sessions
 from mesh.core.errors import MeshError
 from mesh.core.sessions import Process
-from mesh.observe.processes import Found
+from mesh.observe.processes import ProcessInfo
 from tests.cli.machine import ROOT
 
 _PROBE = "from cli.client.session import find_session as f; print(*f(), sep='|')"
@@ -55,11 +55,11 @@ def session_under(
     for name in (*session._IDS, *session._AGENT_MARKERS, "SUDO_USER"):
         monkeypatch.delenv(name, raising=False)
     chain = {
-        first - at: Found(Process(first - at, "1"), first - at - 1, tuple(command.split("_")))
+        first - at: ProcessInfo(Process(first - at, "1"), first - at - 1, tuple(command.split("_")))
         for at, command in enumerate(commands)
     }
     monkeypatch.setattr(session.os, "getppid", lambda: first)
-    monkeypatch.setattr(session, "look", chain.get)
+    monkeypatch.setattr(session, "inspect_process", chain.get)
     monkeypatch.setattr(session, "reads_terminal", lambda _: True)
     monkeypatch.setattr(session, "user_of", lambda _: user)
     return find_session()[0]

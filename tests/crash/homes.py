@@ -24,7 +24,7 @@ LOOPBACK = (("127.0.0.1", 0),)
 AGREE_S_MAX = 30.0
 
 
-def found(path: Path) -> Path:
+def found_mesh(path: Path) -> Path:
     """Create a home that founds a new mesh."""
     init_mesh(path, "acme", wall_ms(), node_name=path.name)
     return path
@@ -101,7 +101,7 @@ def _describe(node: Node) -> str:
     hashes = (replica.frontier_hash().hex()[:8], replica.state_hash().hex()[:8])
     rows = [
         (key[0].hex()[:8], key[1], replica.port.row(*key).seq)
-        for key in replica.held.ledger.lanes()
+        for key in replica.entry_store.ledger.lanes()
     ]
     status = node.status()
     names = ("writing", "blocked", "peers", "dials", "goodbyes", "refusals", "inputs_waiting")
@@ -110,7 +110,7 @@ def _describe(node: Node) -> str:
 
 
 @contextmanager
-def full(node: Node) -> Iterator[None]:
+def disk_full(node: Node) -> Iterator[None]:
     """Prevent SQLite from using any more pages, as on a full disk."""
     writer = node._parts.driver._store._writer
     writer.execute("PRAGMA wal_checkpoint(TRUNCATE)")

@@ -41,7 +41,7 @@ from tests.crash.homes import (
     AGREE_S_MAX,
     LOOPBACK,
     converge,
-    found,
+    found_mesh,
     invite,
     signer_of,
     wait_until_member,
@@ -323,7 +323,7 @@ async def crash_harness(folder: Path, *, storms: str) -> AsyncIterator[CrashHarn
 
     A member's first round begins before it has joined.
     """
-    home, other = found(folder / "founder"), folder / "member"
+    home, other = found_mesh(folder / "founder"), folder / "member"
     async with open_node(home, listen=LOOPBACK, mdns=False) as founder:
         await invite(founder, other)
         if storms == "member":

@@ -22,7 +22,7 @@ from mesh.core.writes import Append, Create, Increment, SetRegister
 from mesh.node.node import Node, open_node
 from mesh.replica.write.writer import Submitted
 from tests.crash.bench import LINK, Bench, running
-from tests.crash.homes import LOOPBACK, converge, found, full, invite, wait_until_member
+from tests.crash.homes import LOOPBACK, converge, disk_full, found_mesh, invite, wait_until_member
 from tests.crash.model import VisibleState
 from tests.mesh.replica.world import TODAY_MS, node_of, seed
 
@@ -168,7 +168,7 @@ async def burst(node: Node, outcomes: list[object], *, bytes_each: int) -> None:
 
 
 async def test_a_full_disk_loses_nothing_and_shows_peers_nothing(tmp_path: Path) -> None:
-    home = found(tmp_path / "a")
+    home = found_mesh(tmp_path / "a")
     options = {"listen": LOOPBACK, "mdns": False}
     async with open_node(home, **options) as alpha:
         await invite(alpha, tmp_path / "b")
@@ -180,7 +180,7 @@ async def test_a_full_disk_loses_nothing_and_shows_peers_nothing(tmp_path: Path)
             await alpha.seal()
             agreed = await converge(alpha, beta)
             cursor = alpha._parts.driver._store.last_cursor()
-            with full(alpha):
+            with disk_full(alpha):
                 engine, refused = alpha._parts.driver.engine, list[object]()
                 await burst(alpha, refused, bytes_each=30_000)
                 assert [type(item) for item in refused] == [StorageError] * 8

@@ -24,7 +24,7 @@ from mesh.engine.wire import encode_message
 from mesh.gossip.messages import Hello
 from mesh.node.node import Node, open_node
 from mesh.transport.tcp import text_of
-from tests.crash.homes import LOOPBACK, found, invite
+from tests.crash.homes import LOOPBACK, found_mesh, invite
 from tests.crash.rounds import ROOT
 from tests.mesh.replica.world import TODAY_MS, admit, new_mesh, node_of, seed
 from tests.mesh.replica.world import Node as World
@@ -91,7 +91,7 @@ async def write_often(node: Node, *, times: int) -> None:
 
 
 async def test_unresponsive_peers_delay_no_write(tmp_path: Path) -> None:
-    home = found(tmp_path / "a")
+    home = found_mesh(tmp_path / "a")
     # The kernel accepts connections that no process reads; nothing listens on the last port.
     holes = await trio.open_tcp_listeners(0, host="127.0.0.1", backlog=8)
     port = holes[0].socket.getsockname()[1]
@@ -126,7 +126,7 @@ async def frozen(home: Path, node: Node) -> AsyncIterator[None]:
 
 
 async def test_frozen_connected_peer_delays_no_write(tmp_path: Path) -> None:
-    home = found(tmp_path / "a")
+    home = found_mesh(tmp_path / "a")
     async with open_node(home, listen=LOOPBACK, mdns=False) as node:
         await invite(node, tmp_path / "b")
         async with frozen(tmp_path / "b", node):

@@ -21,7 +21,7 @@ import pytest
 from mesh.core.errors import Conflict, MeshError
 from mesh.node.repair import repair_home
 from mesh.node.setup import init_mesh
-from mesh.replica.repair.recovery import decode_kept, encode_set_aside
+from mesh.replica.repair.recovery import decode_set_aside, encode_set_aside
 from mesh.storage import Home, SqliteStore
 from tests.crash.homes import signer_of, ticket_of
 from tests.crash.power import Disk, Step, read_trace, traced
@@ -186,7 +186,8 @@ async def test_outage_during_rekey_leaves_the_old_or_the_new_home(tmp_path: Path
             assert store.check() == []
             stored_ids = {stored.entry.id for stored in store.entries()}
             set_aside = {
-                entry.id for entry in decode_kept(store.meta("stranded") or encode_set_aside(()))
+                entry.id
+                for entry in decode_set_aside(store.meta("stranded") or encode_set_aside(()))
             }
         assert key == new or not output, "it was answered"
         lost = set(own) - stored_ids - set_aside

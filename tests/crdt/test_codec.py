@@ -18,9 +18,9 @@ from crdt.codec import (
     _heads,
     _walk_headers,
     decode,
+    decode_first,
     encode,
     encode_bytes,
-    first,
 )
 from crdt.errors import CodecError
 from tests.crdt.strategies import BOUNDED, LONG, values
@@ -91,13 +91,13 @@ def test_lists_and_tuples_encode_alike_and_decode_as_tuples() -> None:
 
 @given(st.lists(values, min_size=1, max_size=4))
 def test_first_item_decodes_without_the_rest(items: list[Value]) -> None:
-    assert (first(encode(items)),) == decode(encode(items[:1]), size_max=SIZE_MAX)
+    assert (decode_first(encode(items)),) == decode(encode(items[:1]), size_max=SIZE_MAX)
 
 
 @pytest.mark.parametrize("data", [b"", b"\x90", b"\x01", b"\x92", b"\x91\xc1"])
 def test_data_without_a_first_item_is_refused(data: bytes) -> None:
     with pytest.raises(CodecError):
-        first(data)
+        decode_first(data)
 
 
 def test_the_contents_of_a_named_tuple_are_checked_too() -> None:

@@ -62,7 +62,7 @@ def _snapshot(data: bytes) -> None:
 
 
 def _snapshot_seeds() -> Iterator[bytes]:
-    yield snapshot.dump(_node().replica.held, rules=RULES_VERSION).data
+    yield snapshot.dump(_node().replica.entry_store, rules=RULES_VERSION).data
 
 
 # -- the database

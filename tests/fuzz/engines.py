@@ -32,12 +32,12 @@ from mesh.gossip.messages import (
     Goodbye,
     GoodbyeCode,
     Graft,
+    GraftItem,
     Have,
+    HaveItem,
     Headers,
-    Held,
     Join,
     Message,
-    Missed,
     NeedFull,
     Prune,
     Push,
@@ -220,15 +220,20 @@ def _messages() -> Iterator[Message]:
     yield Headers(1, lead, 1, (first.signed_header, second.signed_header, None))
     yield Goodbye(GoodbyeCode.SHUTTING_DOWN, "bye")
     yield from (_fork(*halves) for halves in here.forks)
-    held = (Held(0, 0, 900, 0), Held(0, 1, 3, 4), Held(1, 1, 1 << 40, 1), Held(9, 1, 1, 1))
+    held = (
+        HaveItem(0, 0, 900, 0),
+        HaveItem(0, 1, 3, 4),
+        HaveItem(1, 1, 1 << 40, 1),
+        HaveItem(9, 1, 1, 1),
+    )
     yield Have(0, (lead, mad), held)
     yield Have(0, (), held[1:3])
-    yield Graft(tuple(sorted((Missed(lead, 1, 0), Missed(mad, 1, 1 << 40)), key=_author_of)))
+    yield Graft(tuple(sorted((GraftItem(lead, 1, 0), GraftItem(mad, 1, 1 << 40)), key=_author_of)))
     yield Prune(tuple(sorted((lead, mad))), rest=True)
     yield Push(encoded[:1], 254)
 
 
-def _author_of(missed: Missed) -> bytes:
+def _author_of(missed: GraftItem) -> bytes:
     return missed.author
 
 

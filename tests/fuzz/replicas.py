@@ -15,7 +15,7 @@ from mesh.engine.wire import decode_message
 from tests.fuzz.packed import pack, unpack
 from tests.fuzz.resigning import Resigner
 from tests.fuzz.target import KIB, InvariantError, Target
-from tests.mesh.replica.checks import observer, situation
+from tests.mesh.replica.checks import observable_state, observer
 from tests.mesh.replica.histories import History, history
 from tests.mesh.replica.world import Node, seed
 
@@ -50,7 +50,7 @@ def _replica(data: bytes) -> None:
     one, two = observer(mesh), observer(mesh)
     before = _deliver_until_stable(one, items)
     one.reload()
-    if situation(one) != before:
+    if observable_state(one) != before:
         raise InvariantError("state differs after a restart")
     if _deliver_until_stable(two, items[::-1]) != before:
         raise InvariantError("state depends on the order of entries")
@@ -66,7 +66,7 @@ def _item(resigner: Resigner, step: Any) -> bytes | None:
 def _deliver_until_stable(node: Node, items: list[bytes]) -> object:
     """Deliver all *items* repeatedly until the replica's state stops changing."""
     before, rounds = None, 0
-    while before != (before := situation(node)):
+    while before != (before := observable_state(node)):
         rounds += 1
         if rounds > ROUNDS_MAX:
             raise InvariantError(f"not stable after {ROUNDS_MAX} rounds")

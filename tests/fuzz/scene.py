@@ -26,7 +26,7 @@ from mesh.engine.wire import Unknown, decode_message, encode_message
 from mesh.gossip.messages import Hello, Join, Roots
 from mesh.storage.memory import MemoryStore
 from tests.fuzz.target import InvariantError
-from tests.mesh.replica.hand import Hand, add, append, create, inc, move, multi, put, rem
+from tests.mesh.replica.raw_writer import RawWriter, add, append, create, inc, move, multi, put, rem
 from tests.mesh.replica.world import TODAY_MS, Mesh, seed
 from tests.mesh.swarm import check
 from tests.mesh.swarm.caller import HANDSHAKE
@@ -110,7 +110,9 @@ def _said(
     mesh: Mesh, leaves: tuple[bytes, bytes], node: bytes
 ) -> tuple[tuple[Entry, ...], tuple[tuple[Entry, Entry], ...]]:
     """Build unseen entries that cover every kind of entry and operation, and two forks."""
-    mad, lead = (Hand(KEYS[who], mesh, leaf) for who, leaf in zip((MAD, LEAD), leaves, strict=True))
+    mad, lead = (
+        RawWriter(KEYS[who], mesh, leaf) for who, leaf in zip((MAD, LEAD), leaves, strict=True)
+    )
     creation = create(node, own=(lead.author, 1))
     child = creation.node
     first = lead.data(

@@ -144,7 +144,7 @@ BREAKS: Final = (
     Break(
         "P3",
         "backdated writes survive a revocation",
-        "capability/judging.py",
+        "capability/validation.py",
         "header.seq > self._cutoff(cuts, authority, key, lane):",
         "header.hlc > cuts[0].header.hlc:",
         (_REVOKING,),
@@ -152,7 +152,7 @@ BREAKS: Final = (
     Break(
         "P3",
         "a replaced founder's key stays valid",
-        "capability/judging.py",
+        "capability/validation.py",
         "        if self.rotation.is_beyond(key, header.seq):\n",
         "        if False:\n",
         (_REVOKING,),
@@ -161,18 +161,18 @@ BREAKS: Final = (
         "P3",
         "a grant applies outside its scope",
         "mesh/replica/state/authorize.py",
-        '        return _void("outside the grant\'s scope")\n',
-        "        return COUNTS\n",
+        '        return _rejected("outside the grant\'s scope")\n',
+        "        return VALID\n",
         ("tests/mesh/replica/test_hostile.py",),
     ),
     Break(
         "P3",
         "a move changes which grants cover a Worknode",
         "mesh/worknode/store.py",
-        "            self._moves_due.append(item)\n",
-        "            self._moves_due.append(item)\n"
+        "            self._queued_moves.append(item)\n",
+        "            self._queued_moves.append(item)\n"
         "            old = self.births[item.child]\n"
-        "            self.births[item.child] = Birth(item.parent, old.key_class, old.key)\n",
+        "            self.births[item.child] = Origin(item.parent, old.key_class, old.key)\n",
         ("tests/mesh/replica/test_hostile.py",),
     ),
     Break(
@@ -310,8 +310,8 @@ BREAKS: Final = (
         "P7",
         "a state machine reads the clock",
         "mesh/replica/write/writer.py",
-        "            hlc = self.held.clock.tick(now.wall_ms)\n            slot",
-        "            hlc = self.held.clock.tick(__import__('time').time_ns() // 1_000_000)\n"
+        "            hlc = self.entry_store.clock.tick(now.wall_ms)\n            slot",
+        "            hlc = self.entry_store.clock.tick(__import__('time').time_ns() // 1_000_000)\n"
         "            slot",
         ("tests/mesh/node/test_recorder.py", "tests/replay"),
     ),

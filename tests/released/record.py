@@ -21,7 +21,7 @@ import tarfile
 import time
 from pathlib import Path
 
-from tests.cli.machine import APART
+from tests.cli.machine import LOOPBACK_ONLY
 from tests.released.home import IMPORTED, archived_file
 from tests.released.release import ReleasedMachine, release_python
 from tests.released.sample import AGENTS, RECORDED_IN, SAMPLES, write_launchers
@@ -173,7 +173,7 @@ def _add_members(laptop, ids):
         member = ReleasedMachine(RECORDED_IN.parent / name)
         ticket = laptop.ok("invite")["tickets"][0]
         try:
-            member.ok("join", ticket, "--name", name, "--advertise", "none", *APART)
+            member.ok("join", ticket, "--name", name, "--advertise", "none", *LOOPBACK_ONLY)
             ids[name] = member.ok("create", f"From {name}")["id"]
             member.ok("sync", "--wait")
             if name == "retired":
@@ -192,7 +192,7 @@ def _write_home():
     laptop, ids = ReleasedMachine(HOME), {}
     founded = laptop.ok("init", "--name", "acme", "--node-name", "laptop", "--region", "eu")
     try:
-        laptop.ok("up", *APART, "--http", "127.0.0.1:0")
+        laptop.ok("up", *LOOPBACK_ONLY, "--http", "127.0.0.1:0")
         _run_script(laptop, TREE, ids)
         Path("passphrase").write_text("sample passphrase\n")
         laptop.ok("backup", "encrypted.backup", "--passphrase-file", "passphrase")

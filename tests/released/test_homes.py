@@ -63,5 +63,5 @@ async def test_task_history_matches_the_expected_values(home: Path) -> None:
             cell = store.cell(task, (*STATUS, REGISTER))
             if isinstance(cell, RegisterCell):
                 histories.append(cell.value)
-                assert store.course(task).status == cell.value
+                assert store.task_state(task).status == cell.value
     assert set(histories) == {"completed", "pending"}

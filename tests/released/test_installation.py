@@ -15,7 +15,7 @@ import time
 import pytest
 
 from mesh.node.clock import OFFSET_VARIABLE
-from tests.cli.machine import APART, ROOT, RUN_S_MAX, Machine
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, RUN_S_MAX, Machine
 from tests.released.sample import AGENTS, unpack
 
 pytestmark = pytest.mark.integration
@@ -112,7 +112,7 @@ def test_ticket_and_recovery_code_are_accepted(laptop, tmp_path):
     [address] = laptop.ok("up")["listen"]
     member, environment = Machine(tmp_path / "member"), laptop.environment
     try:
-        member.ok("join", laptop.facts["ticket"], "--peer", address, *APART, **environment)
+        member.ok("join", laptop.facts["ticket"], "--peer", address, *LOOPBACK_ONLY, **environment)
         wait_until(lambda: member.ok("status")["state_hash"] == laptop.ok("status")["state_hash"])
         wait_until(lambda: not member.ok("status")["lent"])
         member.ok("recover", laptop.facts["recovery_code"], "--alone", "--yes", **environment)

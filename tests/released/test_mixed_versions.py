@@ -6,7 +6,7 @@ import time
 import pytest
 
 from mesh.core.version import VERSION
-from tests.cli.machine import APART, RUN_S_MAX, Machine
+from tests.cli.machine import LOOPBACK_ONLY, RUN_S_MAX, Machine
 from tests.released.release import RELEASE, ReleasedMachine
 
 pytestmark = pytest.mark.integration
@@ -22,7 +22,7 @@ def machines(request, tmp_path):
     ]
     try:
         founder.ok("init", "--name", "acme", "--node-name", "founder")
-        founder.ok("up", *APART)
+        founder.ok("up", *LOOPBACK_ONLY)
         yield founder, other
     finally:
         founder.end()
@@ -44,7 +44,7 @@ def converge(first, second):
 def test_old_and_new_node_share_a_backlog(machines):
     founder, member = machines
     design = founder.ok("create", "Design")["id"]
-    member.ok("join", founder.ok("invite")["tickets"][0], "--name", "member", *APART)
+    member.ok("join", founder.ok("invite")["tickets"][0], "--name", "member", *LOOPBACK_ONLY)
     for machine, peer in (machines, reversed(machines)):
         [row] = json.loads(machine.run("--json", "upgrade", "--check").stdout)["data"]["members"]
         assert row["version"] == VERSIONS[type(peer)]
@@ -73,7 +73,7 @@ def test_old_and_new_node_share_a_backlog(machines):
         label = machine.home.name
         machine.ok("update", build, "--set", f"title={label}", "--add", f"labels={label}")
     founder.ok("done", build, "--session", "builder")
-    member.ok("up", *APART)
+    member.ok("up", *LOOPBACK_ONLY)
     converge(member, founder)
     for machine in machines:
         assert sorted(machine.ok("show", build)["fields"]["labels"]) == ["new", "old"]
@@ -102,7 +102,7 @@ def test_new_stages_are_not_offered_by_an_old_node_and_its_bypass_stays_in_revie
     new, old = Machine(tmp_path / "new"), ReleasedMachine(tmp_path / "old")
     try:
         new.ok("init", "--name", "acme")
-        new.ok("up", *APART)
+        new.ok("up", *LOOPBACK_ONLY)
         new.ok("gate", "add", "read", "--human")
         delivered, bypassed = (new.ok("create", title)["id"] for title in ("Delivered", "Bypassed"))
         new.ok("create", "Dependant", "--after", bypassed)
@@ -111,7 +111,7 @@ def test_new_stages_are_not_offered_by_an_old_node_and_its_bypass_stays_in_revie
         new.ok("pause", swarm)
         new.ok("claim", delivered, "--session", "ada")
         new.ok("done", delivered, "--session", "ada")
-        old.ok("join", new.ok("invite")["tickets"][0], "--name", "old", *APART)
+        old.ok("join", new.ok("invite")["tickets"][0], "--name", "old", *LOOPBACK_ONLY)
         assert [task["title"] for task in old.ok("ready")] == ["Bypassed"]
 
         old.ok("update", bypassed, "--set", "status=completed")
@@ -130,7 +130,7 @@ def test_new_stages_are_not_offered_by_an_old_node_and_its_bypass_stays_in_revie
 
 def test_confirmed_claims_and_gossiped_progress_converge_with_an_old_node(machines):
     founder, member = machines
-    member.ok("join", founder.ok("invite")["tickets"][0], "--name", "member", *APART)
+    member.ok("join", founder.ok("invite")["tickets"][0], "--name", "member", *LOOPBACK_ONLY)
     for title in ("one", "two"):
         founder.ok("create", title)
     tasks = []
@@ -148,7 +148,7 @@ def test_an_old_node_cannot_redirect_a_spawn_trigger(machines):
     new, old = machines
     new.ok("config", "set", "programs", "/bin/true")
     trigger = new.ok("trigger", "add", "event", "title = go", "--spawn", "/bin/true")["id"]
-    old.ok("join", new.ok("invite")["tickets"][0], "--name", "member", *APART)
+    old.ok("join", new.ok("invite")["tickets"][0], "--name", "member", *LOOPBACK_ONLY)
     converge(old, new)
     old.ok("update", trigger, "--set", "condition=title = other", "--set", "status=disabled")
     converge(old, new)
@@ -161,12 +161,12 @@ def test_an_old_node_stores_questions_usage_and_budgets(tmp_path):
     try:
         new.ok("init", "--name", "acme")
         task = new.ok("create", "Login")["id"]
-        new.ok("up", *APART)
+        new.ok("up", *LOOPBACK_ONLY)
         new.ok("budget", "set", task, "--cost", "5")
         new.ok("claim", task, "--session", "bot")
         new.ok("usage", "record", task, "--cost", "1", "--session", "bot")
         new.ok("ask", task, "Are guests allowed?", "--session", "bot")
-        old.ok("join", new.ok("invite")["tickets"][0], "--name", "old", *APART)
+        old.ok("join", new.ok("invite")["tickets"][0], "--name", "old", *LOOPBACK_ONLY)
         converge(old, new)
         assert old.ok("ready") == []
         assert "Question: Are guests allowed?" in old.run("show", task).stdout

@@ -19,7 +19,15 @@ from mesh.node.parts import replay
 from mesh.node.recorder import DATABASE, INPUTS, frames
 from mesh.node.recording_codec import pack
 from mesh.node.replay import ReplayResult
-from tests.crash.homes import LOOPBACK, converge, found, full, invite, signer_of, wait_until_member
+from tests.crash.homes import (
+    LOOPBACK,
+    converge,
+    disk_full,
+    found_mesh,
+    invite,
+    signer_of,
+    wait_until_member,
+)
 
 Frame = tuple[object, ...]
 
@@ -63,7 +71,7 @@ async def run_together(folder: Path, *, nodes: int) -> list[tuple[Path, Path]]:
     """Write, partition, write again and reconnect; return (home, recording) for each run."""
     runs = [(folder / f"{i}", folder / f"rec{i}") for i in range(nodes)]
     runs.append((folder / "1", folder / "again"))
-    found(folder / "0")
+    found_mesh(folder / "0")
     async with AsyncExitStack() as stack:
         running = [await stack.enter_async_context(recorded(*runs[0]))]
         shared = worknode_id(root_worknode(running[0].mesh_id), 1, b"shared")
@@ -122,11 +130,11 @@ async def test_recorded_run_replays_identically(tmp_path: Path, nodes: int) -> N
 
 
 async def test_run_with_disk_errors_replays_identically(tmp_path: Path) -> None:
-    home, record = found(tmp_path / "0"), tmp_path / "rec"
+    home, record = found_mesh(tmp_path / "0"), tmp_path / "rec"
     async with recorded(home, record) as node:
         root = root_worknode(node.mesh_id)
         await node.submit([Create(root, "task", nonce=os.urandom(16))])
-        with full(node), pytest.raises(StorageError):
+        with disk_full(node), pytest.raises(StorageError):
             await node.submit([Append(root, 0, "notes", "x" * 50_000)])
         with trio.fail_after(20):
             while node.status()["writing"] != "ok":  # noqa: ASYNC110

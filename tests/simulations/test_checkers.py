@@ -11,7 +11,7 @@ from mesh.core.records import PutEntry, PutPending
 from mesh.core.writes import Create, Increment
 from mesh.engine.wire import encode_message
 from mesh.gossip.limits import HAVE_DELAY_MS, HAVE_LINKS_MAX
-from mesh.gossip.messages import Have, Held, Prune, Push, Roots
+from mesh.gossip.messages import Have, HaveItem, Prune, Push, Roots
 from mesh.replica.write.pending import Row
 from mesh.worknode import reading
 from simulations.checkers import writes
@@ -65,7 +65,7 @@ def test_an_entry_arriving_when_announcements_are_due_is_fully_announced(notifie
     )
     header = entry.header
     source = links.pop(header.author)
-    have = encode_message(Have(0, (header.author,), (Held(0, header.lane, header.seq, 2),)))
+    have = encode_message(Have(0, (header.author,), (HaveItem(0, header.lane, header.seq, 2),)))
     checker.stepped(
         host,
         [Received(source, encode_message(Push((entry.encode(),), 1))), Tick()],

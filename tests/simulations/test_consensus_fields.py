@@ -68,7 +68,7 @@ def test_field_is_linearizable_after_voters_forget_the_value(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     # All but the last few registers are dropped as soon as they are in the leader's log.
-    monkeypatch.setattr("mesh.consensus.group.FADING_FROM", 1)
+    monkeypatch.setattr("mesh.consensus.group.EVICTION_THRESHOLD", 1)
     monkeypatch.setattr("mesh.consensus.group.REGISTERS_MAX", 4)
     monkeypatch.setattr("mesh.consensus.registers.REGISTERS_MAX", 4)
     assert run_with_faults(5, hosts=4, nodes=4, for_s=10).succeeded > 20

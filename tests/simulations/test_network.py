@@ -15,7 +15,7 @@ from mesh.core.inputs import (
     OutboxFull,
     Received,
 )
-from mesh.core.limits import HEARTBEAT_MS, OUTBOX_BYTES_MAX, SILENCE_MS_MAX
+from mesh.core.limits import HEARTBEAT_MS, KEEPALIVE_TIMEOUT_MS, OUTBOX_BYTES_MAX
 from mesh.core.writes import Create, SetRegister
 from mesh.engine.hello import NO_HELLO
 from mesh.replica.write.writer import Submitted
@@ -27,7 +27,7 @@ from simulations.run import is_settled
 from simulations.watch import Watcher
 from simulations.world import World
 
-TIMEOUT_S = SILENCE_MS_MAX / 1000, (SILENCE_MS_MAX + HEARTBEAT_MS) / 1000
+TIMEOUT_S = KEEPALIVE_TIMEOUT_MS / 1000, (KEEPALIVE_TIMEOUT_MS + HEARTBEAT_MS) / 1000
 
 
 @define(eq=False)

@@ -36,7 +36,7 @@ def check(result: Result, revocations: Revocations) -> None:
     revoked = {world.hosts[number].signer.public for number in revocations.revoked}
     honest = {host.signer.public for host in world.honest}
     for host in world.honest:
-        members = set(host.running.replica.held.ledger.members())
+        members = set(host.running.replica.entry_store.ledger.members())
         assert honest <= members and not revoked & members, host.name
 
 

@@ -8,7 +8,7 @@ from crdt.cells import LOG
 from mesh.core.inputs import LOCAL
 from mesh.core.records import PutMeta
 from mesh.core.writes import Append, Create, Increment
-from mesh.replica.repair.startup_rows import META_FOUND
+from mesh.replica.repair.startup_rows import META_STARTUP_ROWS
 from mesh.replica.write.pending import META_EARLY
 from mesh.replica.write.writer import Submitted
 from mesh.worknode import reading
@@ -256,8 +256,8 @@ def test_unreadable_marker_holds_back_all_rows(marker: bytes) -> None:
     world.submit(host, Increment(node, 0, "spent", 3), level=LOCAL)
     world.run(until_s=11)
     host.die()
-    host.disk.store.commit([PutMeta(META_FOUND, marker)])
+    host.disk.store.commit([PutMeta(META_STARTUP_ROWS, marker)])
     host.start()
-    assert host.running.replica.pending.found_until == max(host.running.replica.pending.rows)
+    assert host.running.replica.pending.startup_until == max(host.running.replica.pending.rows)
     recover(world)
     assert reading.read_fields(host.running.replica, node).total(0, "spent") == 3

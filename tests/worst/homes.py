@@ -16,7 +16,7 @@ from mesh.core.writes import AddToSet, Append, Create, RemoveFromSet, SetRegiste
 from mesh.node.node import Node, open_node
 from mesh.replica.write.writer import Submitted
 from mesh.storage import Home, SqliteStore
-from tests.crash.homes import LOOPBACK, converge, found, invite, wait_until_member
+from tests.crash.homes import LOOPBACK, converge, found_mesh, invite, wait_until_member
 
 HEAL_S_MAX = 30.0
 
@@ -77,7 +77,7 @@ async def until(condition: Callable[[], bool], description: str) -> None:
 
 async def pair(tmp_path: Path, *names: str, count: int = 3) -> tuple[Path, ...]:
     """Return the homes of converged members, each of which has written *count* tokens."""
-    homes = [found(tmp_path / "a")]
+    homes = [found_mesh(tmp_path / "a")]
     async with up(homes[0]) as alpha:
         homes += [await invite(alpha, tmp_path / name) for name in names or ("b",)]
         for home in homes[1:]:

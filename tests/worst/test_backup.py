@@ -16,7 +16,7 @@ from mesh.node.node import Node
 from mesh.node.repair import repair_home
 from mesh.node.restore import RestoreResult, restore_home
 from mesh.storage import Home, HomeExists
-from tests.crash.homes import converge, found
+from tests.crash.homes import converge, found_mesh
 from tests.worst.homes import pair, tokens, until, up, write
 
 
@@ -77,7 +77,7 @@ async def test_restored_node_does_not_write_while_the_original_does(tmp_path: Pa
 
 
 async def test_backup_under_heavy_writes_is_a_consistent_snapshot(tmp_path: Path) -> None:
-    home = found(tmp_path / "a")
+    home = found_mesh(tmp_path / "a")
     async with up(home) as node:
         written: list[str] = []
 
@@ -109,7 +109,7 @@ async def test_backup_under_heavy_writes_is_a_consistent_snapshot(tmp_path: Path
 
 
 def test_corrupt_backup_is_refused_with_the_reason(tmp_path: Path) -> None:
-    file = backed_up(found(tmp_path / "a"), tmp_path / "a.backup")
+    file = backed_up(found_mesh(tmp_path / "a"), tmp_path / "a.backup")
     original = file.read_bytes()
     assert file.stat().st_mode & 0o077 == 0
     for bad in (
@@ -136,7 +136,7 @@ def _flipped(data: bytes, at: int) -> bytes:
 
 
 def test_nothing_is_overwritten(tmp_path: Path) -> None:
-    home = found(tmp_path / "a")
+    home = found_mesh(tmp_path / "a")
     file = backed_up(home, tmp_path / "a.backup")
     with pytest.raises(Conflict, match="exists"):
         backed_up(home, file)
@@ -145,7 +145,7 @@ def test_nothing_is_overwritten(tmp_path: Path) -> None:
 
 
 def test_killed_restore_can_be_restarted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    file = backed_up(found(tmp_path / "a"), tmp_path / "a.backup")
+    file = backed_up(found_mesh(tmp_path / "a"), tmp_path / "a.backup")
     with monkeypatch.context() as patch:
         patch.setattr("mesh.node.restore.sync_folder", _killed)
         with pytest.raises(KeyboardInterrupt):
@@ -164,7 +164,7 @@ def _killed(_: Path) -> None:
 
 
 def test_encrypted_backup_needs_its_passphrase(tmp_path: Path) -> None:
-    home, secret, wrong = found(tmp_path / "a"), tmp_path / "secret", tmp_path / "wrong"
+    home, secret, wrong = found_mesh(tmp_path / "a"), tmp_path / "secret", tmp_path / "wrong"
     secret.write_text("correct horse\n")
     wrong.write_text("battery staple")
     file = tmp_path / "a.backup"

@@ -22,9 +22,9 @@ from mesh.core.writes import SetRegister
 from mesh.node.node import Node
 from mesh.storage import Home
 from mesh.transport.tcp import text_of
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.crash.homes import converge
-from tests.mesh.replica.hand import Hand, put
+from tests.mesh.replica.raw_writer import RawWriter, put
 from tests.mesh.replica.world import admit, new_mesh, node_of, seed
 from tests.worst.homes import pair, tokens, until, up, write
 
@@ -45,7 +45,7 @@ def _flood(count: int) -> None:
     mesh, bob = new_mesh(), SeedSigner(seed("bob"))
     grant = admit(mesh, bob.public)
     node = node_of(mesh, mesh.root, [grant])
-    writer = Hand(bob, mesh, grant.id)
+    writer = RawWriter(bob, mesh, grant.id)
     root = node.replica.store.root
     log = [writer.data(put(root, "f", number)).encode() for number in range(count)]
     buffer = node.replica.admission.deferred
@@ -134,7 +134,7 @@ def test_home_whose_socket_path_is_too_long(tmp_path: Path, length: int) -> None
     machine.ok("init", "--name", "acme")
     assert len(bytes(folder / "run" / "node.sock")) > 103
     try:
-        machine.ok("up", *APART)
+        machine.ok("up", *LOOPBACK_ONLY)
         assert (folder / "run" / "node.sock").is_socket()
         machine.ok("create", "by the running node")
         assert machine.ok("status")["running"]

@@ -19,14 +19,14 @@ from mesh.core.records import PutMeta, PutPending, PutProof
 from mesh.core.writes import Increment
 from mesh.node.clock import wall_ms
 from mesh.node.rekey import rekey_home
-from mesh.node.repair import repair_home, why_damaged
-from mesh.replica.repair.recovery import META_KEPT, decode_kept
+from mesh.node.repair import describe_damage, repair_home
+from mesh.replica.repair.recovery import META_SET_ASIDE, decode_set_aside
 from mesh.replica.repair.reissue import META_REISSUED, META_STRANDED
 from mesh.replica.write.pending import Row
 from mesh.storage import Home, SqliteStore
 from mesh.storage.schema import repair_marker
 from tests.cli.machine import Machine
-from tests.crash.homes import converge, found, ticket_of
+from tests.crash.homes import converge, found_mesh, ticket_of
 from tests.worst.homes import checkpoint, labelled, pair, tokens, until, up, write
 
 PAGE = 4096
@@ -104,7 +104,7 @@ async def test_corruption_is_reported_and_replicated_data_is_recovered(
     path = checkpoint(b)
     flip(path, *LOCATIONS[location](path))
     damaged = path.read_bytes()
-    assert why_damaged(Home(b))
+    assert describe_damage(Home(b))
     findings = _doctor(Machine(b))
     assert any("mesh doctor --repair" in (row["remedy"] or "") for row in findings), findings
     if location not in ON_READ:
@@ -127,7 +127,7 @@ async def test_corruption_is_reported_and_replicated_data_is_recovered(
         assert tokens(beta) == sorted([*(f"{n}{i}" for n in "ab" for i in range(3)), "and on"])
         assert labelled(beta) == set(tokens(beta))
         assert alpha.replica.forked() == beta.replica.forked() == []
-    assert why_damaged(Home(b)) == ""
+    assert describe_damage(Home(b)) == ""
 
 
 def _doctor(machine: Machine) -> list[dict[str, Any]]:
@@ -209,7 +209,7 @@ async def test_interrupted_repair_resumes(tmp_path: Path) -> None:
 
 async def test_sole_founder_resumes_if_no_member_is_missing(tmp_path: Path) -> None:
     """A damaged home cannot tell whether there was ever another member, but the operator can."""
-    home = found(tmp_path / "a")
+    home = found_mesh(tmp_path / "a")
     async with up(home) as alpha:
         for number in range(3):
             await write(alpha, f"a{number}")
@@ -246,7 +246,7 @@ async def test_last_surviving_node_resumes(tmp_path: Path) -> None:
 def test_home_may_have_any_name(tmp_path: Path) -> None:
     """Characters that are special in a URI must not make `mesh doctor` open another file."""
     folder = tmp_path / "homes"
-    home = found(folder / "a#b?c%41")
+    home = found_mesh(folder / "a#b?c%41")
     path = checkpoint(home)
     flip(path, *LOCATIONS["the root of the log"](path))
     (integrity,) = [row for row in _doctor(Machine(home)) if row["check"] == "integrity"]
@@ -269,10 +269,10 @@ async def test_corrupt_schema_is_reported_and_repaired(tmp_path: Path) -> None:
             pass
     assert "--repair" in caught.value.hint
     assert repair_home(Home(b)).entries > 20
-    assert why_damaged(Home(b)) == ""
+    assert describe_damage(Home(b)) == ""
 
 
-@pytest.mark.parametrize("table", ["row", "proof", META_KEPT, META_STRANDED, META_REISSUED])
+@pytest.mark.parametrize("table", ["row", "proof", META_SET_ASIDE, META_STRANDED, META_REISSUED])
 async def test_auxiliary_tables_are_read_skipping_corrupt_data(tmp_path: Path, table: str) -> None:
     """None of this data has a hash, and a node does not start if any of it fails to decode."""
     a, b = await pair(tmp_path)
@@ -296,11 +296,11 @@ async def test_auxiliary_tables_are_read_skipping_corrupt_data(tmp_path: Path, t
             pass
     assert "doctor" in caught.value.hint
     assert repair_home(Home(b)).unreadable == 1
-    assert why_damaged(Home(b)) == ""
+    assert describe_damage(Home(b)) == ""
     with SqliteStore(path) as store:
         assert [data for _, data in store.pending()] == rows
         if table == META_STRANDED:
-            left = decode_kept(store.meta(META_STRANDED) or b"")
+            left = decode_set_aside(store.meta(META_STRANDED) or b"")
             assert [entry.id for entry in left] == [entries[0].id, entries[2].id]
     async with up(a) as alpha, up(b, alpha) as beta:
         await until(lambda: not beta.replica.writer.blocked, "it may write again")

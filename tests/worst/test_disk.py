@@ -23,7 +23,7 @@ from mesh.core.writes import Append, SetRegister
 from mesh.node.node import Node
 from mesh.storage import Home, SqliteStore
 from mesh.storage.wal import wal_of
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.crash.homes import converge
 from tests.worst.homes import copy_home, pair, tokens, until, up, write
 
@@ -126,7 +126,7 @@ def test_read_only_home_is_reported(tmp_path: Path, disk: Path) -> None:
     machine.ok("init", "--name", "acme")
     machine.ok("create", "first")
     _mount("-o", "remount,ro", str(disk))
-    for arguments in (["create", "x"], ["list"], ["up", *APART], ["doctor", "--repair"]):
+    for arguments in (["create", "x"], ["list"], ["up", *LOOPBACK_ONLY], ["doctor", "--repair"]):
         error = machine.fails(1, *arguments)
         assert "Read-only file system" in error["message"]
         assert f"check that you can write to {disk / 'a'}" in error["hint"]

@@ -26,7 +26,7 @@ from mesh.node.rekey import rekey_home
 from mesh.node.repair import repair_home
 from mesh.storage import Home
 from mesh.transport.tcp import text_of
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.crash.homes import converge, ticket_of, wait_until_member
 from tests.crash.rounds import ROOT
 from tests.worst.homes import copy_home, labelled, pair, tokens, until, up, write
@@ -213,7 +213,7 @@ async def test_future_dated_log_is_ended_and_reissued(
             assert "from the future" in labelled(alpha)
             assert total(alpha) == 7
             assert beta.status()["clock"]
-            assert beta.replica.held.clock.last >> 16 < wall_ms() + 60_000
+            assert beta.replica.entry_store.clock.last >> 16 < wall_ms() + 60_000
             await write(beta, "at its time")
             await converge(alpha, beta)
             assert tokens(alpha).count("at its time") == 1
@@ -314,12 +314,12 @@ def test_two_running_copies_end_as_two_members(tmp_path: Path) -> None:
     try:
         a.ok("init", "--name", "acme")
         a.ok("up", *network_options)
-        b.ok("join", a.ok("invite")["ticket"], "--name", "b", *APART)
+        b.ok("join", a.ok("invite")["ticket"], "--name", "b", *LOOPBACK_ONLY)
         b.ok("down")
         copy_home(b.home, copy.home)
         a.ok("down")
         for machine, title in ((b, "by b"), (copy, "by its copy")):
-            machine.ok("up", *APART)
+            machine.ok("up", *LOOPBACK_ONLY)
             machine.ok("create", title)
             machine.ok("update", machine.ok("list")[0]["id"], "--set", f"priority={len(title) % 5}")
         a.ok("up", *network_options)
@@ -335,7 +335,7 @@ def test_two_running_copies_end_as_two_members(tmp_path: Path) -> None:
         assert done["node_id"] != old and done["stranded"] >= 2
         assert Path(done["old_key"]).exists()
         assert "BAD  old key" in late.run("doctor").stdout
-        late.ok("up", *APART)
+        late.ok("up", *LOOPBACK_ONLY)
         _wait_for(lambda: _titles(a) == ["by b", "by its copy"])
         for machine in (a, b, copy):
             _wait_for(lambda: _titles(machine) == ["by b", "by its copy"])  # noqa: B023

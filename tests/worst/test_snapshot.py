@@ -13,7 +13,7 @@ from mesh.core.errors import DamagedRecord, MeshError
 from mesh.core.inputs import Now
 from mesh.core.records import PutSnapshot
 from mesh.core.writes import ClaimTask, SetRegister
-from mesh.features.tasks.claim_reaper import keep
+from mesh.features.tasks.claim_reaper import run_reaper
 from mesh.node.clock import wall_ms
 from mesh.node.node import Node
 from mesh.operations.context import Context
@@ -74,12 +74,12 @@ async def test_node_repairs_lost_entry_table_pages_automatically(
         before = beta.replica.state_hash()
     with SqliteStore(Home(b).database_path) as store:
         replica = Replica.load(store, signer=signer_of(b), now=Now(0, wall_ms()))
-        replica.held.claims.look()
-        replica.held.claims.open.clear()  # Otherwise start-up itself would detect it.
-        store.commit([evolve(dump(replica.held, rules=1), pages=())])
+        replica.entry_store.claims.look()
+        replica.entry_store.claims.open.clear()  # Otherwise start-up itself would detect it.
+        store.commit([evolve(dump(replica.entry_store, rules=1), pages=())])
     async with up(b) as beta, trio.open_nursery() as nursery:
         assert beta.replica.table.past.count
-        nursery.start_soon(keep, beta)
+        nursery.start_soon(run_reaper, beta)
         await until(lambda: not beta.replica.table.past.count, "it has read its log")
         assert beta.replica.state_hash() == before
         nursery.cancel_scope.cancel()

@@ -15,7 +15,7 @@ from mesh.node.clock import wall_ms
 from mesh.node.rekey import rekey_home
 from mesh.node.repair import repair_home
 from mesh.node.swap import PART, new_database, new_key, preserve_database
-from mesh.replica.repair.recovery import decode_kept, encode_set_aside
+from mesh.replica.repair.recovery import decode_set_aside, encode_set_aside
 from mesh.storage import Home, SqliteStore
 from mesh.storage.schema import repair_marker
 from tests.crash.homes import signer_of, ticket_of
@@ -38,7 +38,7 @@ def stored_or_set_aside(home: Path) -> set[bytes]:
     with SqliteStore(Home(home).database_path) as store:
         stored_ids = {stored.entry.id for stored in store.entries()}
         return stored_ids | {
-            e.id for e in decode_kept(store.meta("stranded") or encode_set_aside(()))
+            e.id for e in decode_set_aside(store.meta("stranded") or encode_set_aside(()))
         }
 
 

@@ -26,11 +26,11 @@ from mesh.api.bridge.rows import MESH_ROW_PREFIX, Source, Task, changed, digest
 from mesh.api.bridge.sharing import Divider, read_share, store_share
 from mesh.api.bridge.stores import NewTask, Outcome, Store
 from mesh.api.sdk.documents import Worknode
-from mesh.api.sdk.helpers import Helpers
+from mesh.api.sdk.helpers import BackgroundTasks
 from mesh.api.sdk.session import Session
 from mesh.core.errors import MeshError, NotFound, Unavailable, Unknown
 from mesh.features.imports.items import Item, pack
-from mesh.swarm.selection import HEARD_S
+from mesh.swarm.selection import PROPAGATION_S
 from mesh.worknode.compose import shared_key
 from mesh.worknode.task_state import ENDED, FREE
 from mesh.worknode.text import id_bytes, id_text
@@ -93,7 +93,7 @@ class Bridge:
 
     async def run(self) -> None:
         """Run until cancelled, waiting whenever either side is unavailable."""
-        async with Helpers() as helpers:
+        async with BackgroundTasks() as helpers:
             helpers.group.start_soon(self._listen)
             while True:
                 try:
@@ -350,7 +350,7 @@ class Bridge:
         claimed = [result["id"] for result in await self._call_each("claim", nodes, person=True)]
         if claimed:
             # Another machine may have claimed one concurrently.
-            await anyio.sleep(HEARD_S)
+            await anyio.sleep(PROPAGATION_S)
         confirmed = [result["id"] for result in await self._call_each("renew", claimed)]
         self._states.update((node, "claimed") for node in confirmed)
         return confirmed

@@ -95,8 +95,8 @@ async def confine_session(
         Conflict: The session has already worked without such a restriction.
         Denied: This node may not delegate in that subtree.
     """
-    standing, session_key = node.replica.writer.standing, session_id(session)
-    if standing.is_free(session_key):
+    standing, session_key = node.replica.writer.session_grants, session_id(session)
+    if standing.has_full_scope(session_key):
         raise Conflict(
             f"the session {session!r:.80} already has mesh-wide permissions, so its token cannot "
             "be confined to a subtree",

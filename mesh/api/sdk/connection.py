@@ -16,7 +16,7 @@ from anyio.from_thread import BlockingPortal, start_blocking_portal
 from crdt.classes import define
 from mesh.api.sdk.blocking import Blocking
 from mesh.api.sdk.errors import error_of, log_warning
-from mesh.api.sdk.helpers import Helpers
+from mesh.api.sdk.helpers import BackgroundTasks
 from mesh.api.sdk.lines import ConnectionLost, NotListening, Request
 from mesh.api.sdk.session import Caller, ConnectedSession, Session, SessionState
 from mesh.core.errors import Precondition, Unavailable, Unknown, UsageError
@@ -145,13 +145,13 @@ class Connection:
 
     def __init__(self, open_: Callable[[TaskGroup], ConnectedSession]) -> None:
         self._open = open_
-        self._background: Helpers
+        self._background: BackgroundTasks
         self._session: ConnectedSession
         self._portal: AbstractContextManager[BlockingPortal]
         self._context: AbstractContextManager[Session]
 
     async def __aenter__(self) -> Session:
-        self._background = Helpers()
+        self._background = BackgroundTasks()
         self._session = self._open(self._background.group)
         await self._session.check_available()
         await self._background.__aenter__()

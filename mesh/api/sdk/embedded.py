@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any, ParamSpec
 
 from capability.errors import CapabilityError
 from crdt.classes import frozen
-from mesh.api.background import lasting
+from mesh.api.background import run_with_restart
 from mesh.api.sdk.errors import log_warning
-from mesh.api.sdk.helpers import Helpers
+from mesh.api.sdk.helpers import BackgroundTasks
 from mesh.api.sdk.session import Caller, Session, SessionState
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.features.events.watch import EventStream
@@ -105,13 +105,13 @@ def _with_interface(
     @asynccontextmanager
     async def open_node(*args: _Options.args, **options: _Options.kwargs) -> AsyncIterator[Node]:
         async with open_plain(*args, **options) as running:
-            background = Helpers()
+            background = BackgroundTasks()
             node = Node(running._parts, background.group)  # noqa: SLF001 - it is the same node
             running.services.on_close(node.services.close)
             try:
                 async with background:
                     indexing = partial(keep_indexed, node, only_if_used=True)
-                    background.group.start_soon(lasting, node, "index", indexing)
+                    background.group.start_soon(run_with_restart, node, "index", indexing)
                     yield node
             finally:
                 await node.leave()

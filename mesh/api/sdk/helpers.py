@@ -8,7 +8,7 @@ from typing import Self
 import anyio
 
 
-class Helpers:
+class BackgroundTasks:
     """
     A task group that is cancelled when the block ends.
 

@@ -21,7 +21,7 @@ from mesh.api.sdk.verbs import Aliases
 from mesh.api.sdk.work import RELEASE_S_MAX, ClaimedTask, Task, Work
 from mesh.core import sessions
 from mesh.core.errors import Conflict, MeshError, NotFound, Unavailable
-from mesh.observe.processes import look
+from mesh.observe.processes import inspect_process
 from mesh.operations.specs import OPERATIONS
 
 if TYPE_CHECKING:
@@ -50,7 +50,7 @@ class Caller:
     @classmethod
     def of(cls, session: str) -> Caller:
         """Return the caller named *session*, or a new anonymous caller if the name is empty."""
-        info = look(os.getpid())
+        info = inspect_process(os.getpid())
         if session or info is None:
             return cls(session, "", "")
         name = sessions.of_process(f"{info.program}-{next(_numbers)}", info.process)

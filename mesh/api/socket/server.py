@@ -21,7 +21,7 @@ from typing import Any, Final
 import trio
 
 from crdt.classes import define, field
-from mesh.api.background import lasting
+from mesh.api.background import run_with_restart
 from mesh.api.calls import GRACE_S, Calls
 from mesh.api.http.listener import TcpForwarder
 from mesh.api.http.proxy import READ_BYTES, relay
@@ -98,7 +98,7 @@ async def serve(
                     "web": partial(_serve_http, connections, calls, web_socket, forwarder.guard),
                 }
                 for name, run in deferred.items():
-                    accepting.start_soon(lasting, node, name, run)
+                    accepting.start_soon(run_with_restart, node, name, run)
                 forwarder.open(web)
                 accepting.start_soon(
                     partial(trio.serve_listeners, server.open, [own], handler_nursery=connections)

@@ -13,9 +13,9 @@ import trio
 from capability.data_body import parse_op
 from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry
 from capability.ids import NodeKey
-from capability.links import Act
-from capability.notary import data_of
+from capability.links import AuthorityEntry
 from capability.verdict import Verdict
+from capability.verifier import data_of
 from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict, UsageError
 from mesh.features.access.audit_export import AuditEntry, AuditOperation, write_export
@@ -26,7 +26,7 @@ from mesh.features.agents.registry import session_label
 from mesh.operations.args import AuditArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.replica.state.authorize import judge
+from mesh.replica.state.authorize import authorize_op
 from mesh.replica.state.entry_store import EntryStore
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.resolve import resolve
@@ -95,7 +95,7 @@ async def _select_entries(
         )
     if matches:
         (target,) = matches
-        numbers = await _entries_by_author(replica.held, target, limit)
+        numbers = await _entries_by_author(replica.entry_store, target, limit)
         return target.what, target.name, sorted(numbers)
     if _ENTRY.fullmatch(reference.strip().lower()) and (entries := _by_id(replica, reference)):
         if len(entries) > 1:
@@ -105,7 +105,11 @@ async def _select_entries(
             )
         return "operation", replica.table.ids[entries[0]].hex(), entries
     worknode_id = resolve(replica, reference)
-    return "worknode", title_of(replica, worknode_id), replica.held.touching(worknode_id)[-limit:]
+    return (
+        "worknode",
+        title_of(replica, worknode_id),
+        replica.entry_store.touching(worknode_id)[-limit:],
+    )
 
 
 def _by_id(replica: Replica, reference: str) -> list[int]:
@@ -155,12 +159,12 @@ def _newest_first(store: EntryStore, author: NodeKey, lane: int) -> Iterator[int
 def _row(context: Context, n: int) -> AuditEntry:
     """Describe entry *n*: its author, its grant and which of its operations are valid."""
     replica = context.node.replica
-    entry, table = replica.held.read(n), replica.table
+    entry, table = replica.entry_store.read(n), replica.table
     views = Views(replica, label=context.labels())
     data, header = data_of(entry), entry.header
     is_valid = table.verdicts[n] == Verdict.COUNTS
     session = data.session if data is not None else b""
-    act = replica.held.ledger.links.acts.get(entry.id)
+    act = replica.entry_store.ledger.links.acts.get(entry.id)
     return {
         "entry": entry.id.hex(),
         "at": iso(milliseconds(header.hlc)),
@@ -186,12 +190,12 @@ def _note(n: int, replica: Replica) -> str | None:
     return "adopted" if n in replica.table.adopted else None
 
 
-def _authority_operations(context: Context, act: Act | None) -> list[AuditOperation]:
+def _authority_operations(context: Context, act: AuthorityEntry | None) -> list[AuditOperation]:
     """Describe an authority entry as a list of operations."""
     label = context.labels()
     if act is None:
         return []
-    acts = context.node.replica.held.ledger.links.acts
+    acts = context.node.replica.entry_store.ledger.links.acts
     subject: NodeKey | None
     verb, subject = "pin", None
     if act.grant is not None:
@@ -217,9 +221,9 @@ def _authority_operations(context: Context, act: Act | None) -> list[AuditOperat
 
 def _operations(replica: Replica, entry: Entry, n: int) -> list[AuditOperation]:
     """Describe each operation of a data entry, with the reason if it is invalid."""
-    data, ledger = data_of(entry), replica.held.ledger
+    data, ledger = data_of(entry), replica.entry_store.ledger
     assert data is not None
-    is_valid, births = replica.table.counts(n), replica.store.judging_births()
+    is_valid, births = replica.table.counts(n), replica.store.authorization_origins()
     authority = (
         ledger.adopter(entry.header, entry.id)
         if n in replica.table.adopted
@@ -242,7 +246,7 @@ def _operations(replica: Replica, entry: Entry, n: int) -> list[AuditOperation]:
             continue
         reason = None
         if is_valid and authority is not None:
-            validation = judge(
+            validation = authorize_op(
                 op,
                 authority=authority,
                 author=entry.header.author,

@@ -18,7 +18,7 @@ import trio
 
 from capability.entry import LANE_DATA
 from capability.ids import NodeKey, WorknodeId
-from capability.notary import data_of
+from capability.verifier import data_of
 from mesh.core.errors import Conflict, Precondition, StorageError
 from mesh.features.access.history import Change
 from mesh.features.access.references import WorknodeRef
@@ -89,12 +89,12 @@ async def write_export(
         "proofs": [_fork_proof(replica, author, lane) for author, lane in replica.forked()],
         "headers": [
             [signed.header_bytes.hex(), signed.signature.hex()]
-            for signed in (replica.held.read(n).signed_header for n in headers)
+            for signed in (replica.entry_store.read(n).signed_header for n in headers)
         ],
         "births": _origins(replica, requested),
         "entries": [
             {
-                "entry": replica.held.read(n).encode().hex(),
+                "entry": replica.entry_store.read(n).encode().hex(),
                 "counts": row["counts"],
                 "reason": row["reason"],
                 "operations": [operation["counts"] for operation in row["did"]],
@@ -107,14 +107,14 @@ async def write_export(
 
 async def _encoded(replica: Replica, numbers: Iterable[int]) -> AsyncIterator[bytes]:
     for index, n in enumerate(numbers):
-        yield replica.held.read(n).encode()
+        yield replica.entry_store.read(n).encode()
         if index % _CHECKPOINT_ENTRIES == _CHECKPOINT_ENTRIES - 1:
             await trio.lowlevel.checkpoint()
 
 
 def _supporting_headers(replica: Replica, requested: Sequence[int]) -> list[int]:
     """Return the other entries of revoked, forked or adopted logs, from the first requested on."""
-    table, ledger = replica.table, replica.held.ledger
+    table, ledger = replica.table, replica.entry_store.ledger
     first: dict[NodeKey, int] = {}
     for n in requested:
         if table.lanes[n] == LANE_DATA:
@@ -125,7 +125,7 @@ def _supporting_headers(replica: Replica, requested: Sequence[int]) -> list[int]
         assert log is not None, "an entry of this log is stored"
         is_revoked = any(ledger.cuts_of(act.id) for act in ledger.grants_held(author))
         if is_revoked or log.fork_seq is not None or not table.adopted.isdisjoint(requested):
-            numbers += [table.number[entry_id] for _, entry_id in log.held_from(seq)]
+            numbers += [table.number[entry_id] for _, entry_id in log.stored_from(seq)]
     return sorted(set(numbers) - set(requested))
 
 
@@ -145,7 +145,7 @@ def _origins(replica: Replica, requested: Sequence[int]) -> list[list[str | int]
             worknode_id = origin.parent
 
     for n in requested:
-        for touched in touched_by(data_of(replica.held.read(n))):
+        for touched in touched_by(data_of(replica.entry_store.read(n))):
             for worknode_id in path(touched):
                 origin = births[worknode_id]
                 origins[worknode_id] = [

@@ -43,10 +43,10 @@ async def order(context: Context, args: OrderArgs) -> OrderResult:
     relation: Order
     if first == second:
         relation = "same"
-    elif has_seen(replica.held, second, first):
+    elif has_seen(replica.entry_store, second, first):
         relation = "before"
     else:
-        relation = "after" if has_seen(replica.held, first, second) else "concurrent"
+        relation = "after" if has_seen(replica.entry_store, first, second) else "concurrent"
     views = Views(replica, label=context.labels())
     return {
         "order": relation,

@@ -6,7 +6,7 @@ from typing import Final, TypedDict
 
 from capability import bodies, ops, permissions
 from capability.limits import NEVER_MS
-from capability.links import Act
+from capability.links import AuthorityEntry
 from crdt.hlc import milliseconds
 from mesh.features.access.references import WorknodeRef
 from mesh.operations.context import Context
@@ -54,7 +54,7 @@ class ChainLink(GrantTerms):
 
 def chain_of(context: Context, leaf: bytes) -> list[ChainLink]:
     """Return the stored links of the chain from the founder to the grant *leaf*."""
-    acts = context.node.replica.held.ledger.links.acts
+    acts = context.node.replica.entry_store.ledger.links.acts
     links = []
     while leaf and (act := acts.get(leaf)) is not None:
         links.append(_link(context, act))
@@ -62,9 +62,9 @@ def chain_of(context: Context, leaf: bytes) -> list[ChainLink]:
     return links[::-1]
 
 
-def _link(context: Context, act: Act) -> ChainLink:
+def _link(context: Context, act: AuthorityEntry) -> ChainLink:
     replica, label = context.node.replica, context.labels()
-    ledger, grant = replica.held.ledger, act.grant
+    ledger, grant = replica.entry_store.ledger, act.grant
     link: ChainLink = {
         "grant": act.id.hex(),
         "at": iso(milliseconds(act.header.hlc)),

@@ -12,9 +12,9 @@ from capability.decision import Decision
 from capability.entry import Entry
 from capability.errors import FormError
 from capability.ids import TRASH, WorknodeId, session_id
-from capability.notary import data_of
 from capability.ops import Op
 from capability.verdict import Reason, Verdict
+from capability.verifier import data_of
 from crdt.hlc import milliseconds
 from mesh.core import sessions
 from mesh.features.agents.registry import session_label
@@ -70,7 +70,7 @@ async def history(context: Context, args: HistoryArgs) -> list[HistoryRow]:
     worknode_id = resolve(replica, args["node"])
     views, skipped = Views(replica, label=context.labels()), _skipped(replica.store, worknode_id)
     rows = _pending_rows(replica, views, worknode_id)
-    for count, n in enumerate(replica.held.touching(worknode_id)[-args["limit"] :]):
+    for count, n in enumerate(replica.entry_store.touching(worknode_id)[-args["limit"] :]):
         rows += _rows_of(replica, views, worknode_id, n, skipped)
         if count % _CHECKPOINT_ROWS == 0:
             await trio.lowlevel.checkpoint()
@@ -101,7 +101,7 @@ def _rows_of(
     skipped: frozenset[tuple[object, ...]],
 ) -> list[HistoryRow]:
     """Return one row per operation of entry *n* on *worknode_id*, each with its own timestamp."""
-    entry = replica.held.read(n)
+    entry = replica.entry_store.read(n)
     data = data_of(entry)
     if data is None:
         return []
@@ -132,7 +132,7 @@ def _rows_of(
 
 def invalid_reason(replica: Replica, views: Views, entry: Entry) -> str:
     """Return why an entry is invalid; for a revocation, include its author and reason."""
-    ledger = replica.held.ledger
+    ledger = replica.entry_store.ledger
     reason, leaf = ledger.judge(entry.header, entry.id)[1], entry.header.leaf
     while reason is Reason.GRANT_VOID and (act := ledger.links.acts.get(leaf)) is not None:
         reason, leaf = act.reason, act.header.leaf

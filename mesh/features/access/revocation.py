@@ -11,7 +11,7 @@ from attrs import evolve
 
 from capability.bodies import MEMBER
 from capability.ids import NodeKey, WorknodeId
-from capability.notary import data_of
+from capability.verifier import data_of
 from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.inputs import Adopt, Revoke
 from mesh.features.access.references import MemberRef, WorknodeRef, worknode_ref
@@ -19,8 +19,8 @@ from mesh.features.agents.principals import Target, issuer_names, node_of, targe
 from mesh.operations.args import AdoptArgs, RevokeArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
-from mesh.replica.authority.adopt import left_out, may_adopt
-from mesh.replica.authority.revoke import Plan, plan_of, revocable
+from mesh.replica.authority.adopt import adoptable_entries, may_adopt
+from mesh.replica.authority.revoke import RevocationPlan, plan_revocation, revocable
 from mesh.replica.replica import Replica
 from mesh.worknode.dates import parse_instant
 from mesh.worknode.names import title_of
@@ -97,7 +97,7 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
             "through other members",
             hint=f"ask {issuer_names(context, target.grants)} to revoke it",
         )
-    plans = [plan_of(replica.held, grant, since_ms) for grant in grants]
+    plans = [plan_revocation(replica.entry_store, grant, since_ms) for grant in grants]
     unrevocable = [
         grant for grant, leaves in revocable_grants.items() if not leaves and scope is None
     ]
@@ -131,14 +131,14 @@ async def adopt(context: Context, args: AdoptArgs) -> AdoptResult:
     author = member.node
     assert author is not None
     scope = resolve(replica, args["on"]) if args["on"] else None
-    entries = left_out(replica.held, author, scope)
+    entries = adoptable_entries(replica.entry_store, author, scope)
     if not entries:
         raise Precondition(
             f"nothing to restore: the writes of {member.name}{' there' if scope else ''} are all "
             "valid",
             hint="`mesh history` shows which writes are invalid, and why",
         )
-    if replica.held.ledger.retires(author):
+    if replica.entry_store.ledger.retires(author):
         raise Denied(
             f"cannot adopt the writes of {member.name}: it founded the mesh, so no member has "
             "authority over it",
@@ -173,7 +173,7 @@ def _outdated(context: Context) -> list[MemberRef]:
 
 def _scoped_to(replica: Replica, target: Target, worknode_id: WorknodeId) -> Target:
     """Return *target* with only the grants that are scoped to exactly this Worknode."""
-    links = replica.held.ledger.links
+    links = replica.entry_store.ledger.links
     authorities = ((leaf, links.acts[leaf].passes) for leaf in target.grants)
     scoped = tuple(
         leaf for leaf, authority in authorities if authority and authority.scopes == (worknode_id,)
@@ -203,9 +203,9 @@ def parse_since(text: str | None, now_ms: int) -> int | None:
     return since_ms
 
 
-def _removed_members(context: Context, plans: list[Plan]) -> list[MemberRef]:
+def _removed_members(context: Context, plans: list[RevocationPlan]) -> list[MemberRef]:
     """Return the members that would lose their membership, including those the target invited."""
-    ledger, label = context.node.replica.held.ledger, context.labels()
+    ledger, label = context.node.replica.entry_store.ledger, context.labels()
     revoked = {grant for plan in plans for grant in plan.grants}
     removed: list[MemberRef] = []
     for author in dict.fromkeys(author for plan in plans for author in plan.authors):
@@ -229,7 +229,7 @@ async def impact_of(context: Context, entries: Sequence[int]) -> Impact:
     nodes: dict[WorknodeId, None] = {}
     for index, n in enumerate(entries):
         by_author[replica.table.authors[n]] = by_author.get(replica.table.authors[n], 0) + 1
-        data = data_of(replica.held.read(n))
+        data = data_of(replica.entry_store.read(n))
         nodes.update(dict.fromkeys(data.nodes if data is not None else ()))
         if index % _CHECKPOINT_ENTRIES == _CHECKPOINT_ENTRIES - 1:
             await trio.lowlevel.checkpoint()

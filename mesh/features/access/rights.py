@@ -28,7 +28,7 @@ class ExpiringGrant(TypedDict):
 
 def grant_end_ms(replica: Replica, entry: int) -> int:
     """Return when the grant under which a log entry was written expires; 0 if it is revoked."""
-    ledger = replica.held.ledger
+    ledger = replica.entry_store.ledger
     author, leaf = replica.table.authors[entry], replica.table.leaves[entry]
     used = ledger.authority(leaf, author)
     return 0 if used is None or ledger.retires(author) or ledger.cuts_of(leaf) else used.exp_ms
@@ -43,7 +43,7 @@ def has_lost_permission(
     That is so if the grant that it wrote under is revoked or has expired by *at_ms*, and no other
     grant gives its node one of *perms* on the Worknode. A revoked session never regains it.
     """
-    ledger = replica.held.ledger
+    ledger = replica.entry_store.ledger
     author, leaf = replica.table.authors[entry], replica.table.leaves[entry]
     if at_ms < grant_end_ms(replica, entry):
         return False
@@ -53,7 +53,7 @@ def has_lost_permission(
     is_revoked = any(act.cut is not None and act.cut.target == leaf for act in ledger.cuts_of(leaf))
     if used is not None and used.akind == SESSION and is_revoked:
         return True
-    births = replica.store.judging_births()
+    births = replica.store.authorization_origins()
     return not ledger.leads(author) and not any(
         grant.perms & perms and births.missing_ancestor(worknode_id, frozenset(grant.scopes))[0]
         for grant in _grants(ledger, author, at_ms)
@@ -70,7 +70,7 @@ def _grants(ledger: Ledger, member: NodeKey, at_ms: int) -> Iterator[Authority]:
 def expiring_grants(context: Context) -> list[ExpiringGrant]:
     """Return the grants that this node holds or has issued and that expire soon."""
     replica, now_ms = context.node.replica, context.node.now().wall_ms
-    ledger, expiring = replica.held.ledger, []
+    ledger, expiring = replica.entry_store.ledger, []
     for member in ledger.members():
         grants = list(_grants(ledger, member, now_ms))
         for grant in grants:
@@ -91,7 +91,7 @@ def expiring_grants(context: Context) -> list[ExpiringGrant]:
 
 
 def _replaces(replica: Replica, other: Authority, grant: Authority) -> bool:
-    births, scopes = replica.store.judging_births(), frozenset(other.scopes)
+    births, scopes = replica.store.authorization_origins(), frozenset(other.scopes)
     return (
         other.exp_ms > grant.exp_ms
         and not grant.perms & ~other.perms

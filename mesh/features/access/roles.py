@@ -77,7 +77,7 @@ async def role(context: Context, args: RoleArgs) -> RoleView:
         args["about"] if args["about"] is not None else (existing.help if existing else "")
     )
     model = args["model"] if args["model"] is not None else (existing.model if existing else "")
-    defined = Role(name, perms, description, is_shipped=False, model=model)
+    defined = Role(name, perms, description, is_built_in=False, model=model)
     if defined != existing:
         write = SetRegister(store.root, NS_CONFIG, ROLE_PREFIX + name, defined.to_value())
         await context.submit([write])
@@ -89,7 +89,7 @@ def _role_view(role: Role) -> RoleView:
         "name": role.name,
         "help": role.help,
         "allows": [name.lower() for name in permissions.names(role.perms)],
-        "shipped": role.is_shipped,
+        "shipped": role.is_built_in,
         "model": role.model or None,
     }
 
@@ -98,7 +98,7 @@ async def restrict(context: Context, args: RestrictArgs) -> RoleView:
     """Restrict one agent session of this node to a role, by issuing it a narrower grant."""
     await context.node.settled()
     node, store = context.node, context.node.replica.store
-    requested, standing = role_of(store, args["role"]), node.replica.writer.standing
+    requested, standing = role_of(store, args["role"]), node.replica.writer.session_grants
     own = next(iter(standing.candidates(b"", node.now())), None)
     available = own.perms & ~permissions.DELEGATE if own else 0
     if own is None or not available & ~requested.perms:
@@ -128,7 +128,7 @@ async def grant(context: Context, args: GrantArgs) -> GrantResult:
     if not member.grants:
         raise Precondition(
             f"{member.name} founded this mesh and already has every permission"
-            if member.node in replica.held.ledger.links.roots
+            if member.node in replica.entry_store.ledger.links.roots
             else f"{member.name} is no longer a member",
             hint="to admit a node, use `mesh invite`",
         )
@@ -153,7 +153,7 @@ async def grant(context: Context, args: GrantArgs) -> GrantResult:
     )
     assert isinstance(grant_id, bytes)
     replica = node.replica
-    body = replica.held.ledger.grant(grant_id)
+    body = replica.entry_store.ledger.grant(grant_id)
     assert body is not None
     return {
         "name": member.name,

@@ -24,7 +24,7 @@ def ownership_filter(context: Context) -> Callable[[WorknodeId], bool]:
     names = names_of(context, caller)
 
     def is_mine(worknode_id: WorknodeId) -> bool:
-        holder = replica.store.course(worknode_id).holder
+        holder = replica.store.task_state(worknode_id).holder
         if holder is not None and caller.has_made(replica, holder):
             return True
         return any(searchable(name) in names for name in assignees(replica, worknode_id))

@@ -68,7 +68,7 @@ class Attempt(TypedDict):
 def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]) -> list[Attempt]:
     """Return the latest attempts on a task, oldest first; *questions* are those of the task."""
     replica = context.node.replica
-    state = replica.store.course(task_id)
+    state = replica.store.task_state(task_id)
     questions_by_attempt = {question["attempt"]: question["text"] for question in questions}
     attempts: list[Attempt] = []
     for run in runs_of(replica, task_id)[-ATTEMPTS_LISTED_MAX:]:
@@ -102,7 +102,7 @@ def _outcome(state: TaskState, run: Run) -> AttemptOutcome:
     if run.result is not None:
         if not is_ok(run.result):
             return "rejected"
-        return "duplicate" if state.fates[run.result.at] == task_state.ALTERNATE else "done"
+        return "duplicate" if state.outcomes[run.result.at] == task_state.ALTERNATE else "done"
     if run.is_delivered:
         return "delivered"
-    return _OUTCOMES.get(state.fates[run.claim.at], "lost")
+    return _OUTCOMES.get(state.outcomes[run.claim.at], "lost")

@@ -15,7 +15,7 @@ from mesh.replica.replica import Replica
 from mesh.swarm import offers
 from mesh.worknode.delivery import Delivery, delivery_of
 from mesh.worknode.names import short_id, title_of
-from mesh.worknode.obstacles import Waits
+from mesh.worknode.obstacles import Obstacle
 from mesh.worknode.reading import read_fields
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import HOLDS, Step, TaskState, is_ok, token_of
@@ -112,13 +112,13 @@ def actor_name(context: Context, author: NodeKey, session: bytes) -> str:
 def current_delivery(replica: Replica, task_id: WorknodeId) -> Delivery | None:
     """Return the task's submitted result (delivery), unless it was rejected or superseded."""
     record = replica.store.worknodes.get(task_id)
-    delivery = record and delivery_of(record, record.course(replica.store.order))
+    delivery = record and delivery_of(record, record.task_state(replica.store.order))
     return delivery if delivery and delivery.is_current else None
 
 
 def claim_for_result(replica: Replica, task_id: WorknodeId, result: Step) -> Step:
     """Return the claim under which a result's work was done: the agent's, not the reviewer's."""
-    state = replica.store.course(task_id)
+    state = replica.store.task_state(task_id)
     delivery = current_delivery(replica, task_id) if result is state.result else None
     delivered = delivery and state.claims.get((replica.author_of(delivery.dot), delivery.attempt))
     return delivered or state.claims[replica.author_of(result.at), result.attempt]
@@ -132,7 +132,7 @@ def claim_view(context: Context, task_id: WorknodeId, caller: Caller) -> ClaimVi
     means that the holder's node is unresponsive. `told` is how a finished claim ended.
     """
     replica = context.node.replica
-    state = replica.store.course(task_id)
+    state = replica.store.task_state(task_id)
     claim = state.holder or caller.last_claim(replica, state)
     if claim is None:
         return None
@@ -156,7 +156,7 @@ def claim_view(context: Context, task_id: WorknodeId, caller: Caller) -> ClaimVi
 
 def is_lease_expired(context: Context, task_id: WorknodeId) -> bool:
     """Return whether the holder's lease has expired, so that others are offered the task."""
-    return offers.is_silent(context.node.beats, context.node.replica.store, task_id)
+    return offers.is_holder_unresponsive(context.node.beats, context.node.replica.store, task_id)
 
 
 def is_unresponsive(context: Context, author: NodeKey) -> bool:
@@ -167,14 +167,14 @@ def is_unresponsive(context: Context, author: NodeKey) -> bool:
 
 def claim_outcome(state: TaskState, claim: Step) -> str | None:
     """Return how a claim has ended; None while it is valid."""
-    outcome = state.fates.get(claim.at, HOLDS)
+    outcome = state.outcomes.get(claim.at, HOLDS)
     return None if outcome == HOLDS else outcome
 
 
 def work_view(context: Context, task_id: WorknodeId) -> WorkView:
     """Return a task with its claim and results, as the caller sees them."""
     replica = context.node.replica
-    state = replica.store.course(task_id)
+    state = replica.store.task_state(task_id)
 
     def result_view(result: Step) -> ResultView:
         claim = claim_for_result(replica, task_id, result)
@@ -235,7 +235,7 @@ def next_step_hint(status: str, short: str) -> str:
             return "see what it waits for: mesh ready --explain"
 
 
-def describe_obstacle(replica: Replica, obstacle: Waits) -> str:
+def describe_obstacle(replica: Replica, obstacle: Obstacle) -> str:
     """Describe why a task cannot be claimed, with the short ids of the tasks that block it."""
     return f"{obstacle.why} {_id_list(replica, obstacle.on)}".rstrip()
 

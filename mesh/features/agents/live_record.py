@@ -5,9 +5,9 @@ from __future__ import annotations
 from capability.ids import NodeKey, WorknodeId
 from mesh.features.agents.claim_views import is_unresponsive
 from mesh.features.agents.registry import agent_of, folder, process_of
-from mesh.observe.processes import lives
+from mesh.observe.processes import is_running
 from mesh.operations.context import Context
-from mesh.worknode.names import above
+from mesh.worknode.names import ancestors_of
 from mesh.worknode.text import Json, id_text
 from mesh.worknode.view import WorknodeView, kind_of
 
@@ -22,16 +22,16 @@ def with_live_fields(context: Context, agent: WorknodeId, view: WorknodeView) ->
     claimed = [
         task
         for task in node.tasks.claimed([author])
-        if (claim := replica.store.course(task).holder)
+        if (claim := replica.store.task_state(task).holder)
         and agent_of(replica, author, claim.session) == agent
     ]
     process = process_of(replica, agent) if author == node.node_key else None
-    is_gone = is_unresponsive(context, author) or (process is not None and not lives(process))
+    is_gone = is_unresponsive(context, author) or (process is not None and not is_running(process))
     status = "disconnected" if is_gone else "active" if claimed else view["status"] or "idle"
     live: dict[str, Json] = {"status": status, "session_start": view["created"]["at"]}
     if claimed:
         live["current_task"] = id_text(claimed[0])
-        for ancestor in reversed(list(above(replica.store, claimed[0]))):
+        for ancestor in reversed(list(ancestors_of(replica.store, claimed[0]))):
             if kind_of(replica.store, ancestor) == "project":
                 live["current_project"] = id_text(ancestor)
     return {**view, "status": status, "fields": dict(sorted((view["fields"] | live).items()))}

@@ -52,7 +52,9 @@ def target_of(context: Context, reference: str) -> Target:
         raise Conflict(f"{reference!r:.80} is ambiguous: {names}", hint="use the id instead")
     (target,) = matches
     if not target.grants:
-        is_leader = target.node is not None and context.node.replica.held.ledger.leads(target.node)
+        is_leader = target.node is not None and context.node.replica.entry_store.ledger.leads(
+            target.node
+        )
         raise Precondition(
             _why_nothing_to_revoke(context, target),
             hint="if that key is lost or stolen, take the mesh over with its recovery code: "
@@ -65,7 +67,7 @@ def target_of(context: Context, reference: str) -> Target:
 
 def _why_nothing_to_revoke(context: Context, target: Target) -> str:
     """Return why the target has no grant to revoke."""
-    ledger = context.node.replica.held.ledger
+    ledger = context.node.replica.entry_store.ledger
     if target.what == "agent":
         return (
             f"{target.name} has no permissions of its own, but writes with those of its node: stop "
@@ -83,7 +85,7 @@ def _why_nothing_to_revoke(context: Context, target: Target) -> str:
 
 def _ticket(replica: Replica, reference: str) -> Target:
     ticket = decode_ticket(reference)
-    act = replica.held.ledger.links.acts.get(ticket.grant)
+    act = replica.entry_store.ledger.links.acts.get(ticket.grant)
     if act is None or act.grant is None:
         raise NotFound(
             "this node does not know that invitation ticket",
@@ -108,7 +110,7 @@ def node_of(context: Context, reference: str) -> Target:
 
 
 def nodes_of(context: Context, reference: str) -> list[Target]:
-    ledger, label = context.node.replica.held.ledger, context.labels()
+    ledger, label = context.node.replica.entry_store.ledger, context.labels()
     known = {a for a in ledger.links.audiences() if _is_node(context.node.replica, a)}
     known |= ledger.links.roots
     names = {peer_key: name for peer_key in known if (name := label(peer_key))}
@@ -121,13 +123,15 @@ def nodes_of(context: Context, reference: str) -> list[Target]:
     if len(keys) > 1:
         # A replaced key has the same name as its successor, and no grants left.
         keys = [
-            peer_key for peer_key in keys if membership_of(context.node.replica.held, peer_key)
+            peer_key
+            for peer_key in keys
+            if membership_of(context.node.replica.entry_store, peer_key)
         ] or keys
     return [
         Target(
             "node",
             display_name(context, peer_key),
-            tuple(membership_of(context.node.replica.held, peer_key)),
+            tuple(membership_of(context.node.replica.entry_store, peer_key)),
             peer_key,
         )
         for peer_key in sorted(keys)
@@ -135,7 +139,7 @@ def nodes_of(context: Context, reference: str) -> list[Target]:
 
 
 def _is_node(replica: Replica, author: NodeKey) -> bool:
-    granted = replica.held.ledger.grants_held(author)
+    granted = replica.entry_store.ledger.grants_held(author)
     return any(act.counts and act.grant and act.grant.akind == MEMBER for act in granted)
 
 
@@ -157,7 +161,7 @@ def agents_of(context: Context, reference: str) -> list[Target]:
         }
         if (is_named or is_id) and origin is not None:
             author, nonce = NodeKey(origin.key[:32]), origin.key[32:]
-            grants = session_grants_of(replica.held, author, nonce)
+            grants = session_grants_of(replica.entry_store, author, nonce)
             name = title or short_id(replica, agent)
             # The node's default session has a nonce of zeros.
             session = nonce if any(nonce) else b""
@@ -172,5 +176,5 @@ def display_name(context: Context, peer_key: NodeKey) -> str:
 
 def issuer_names(context: Context, grants: Iterable[bytes]) -> str:
     """Return the names of the members that issued these grants."""
-    acts = context.node.replica.held.ledger.links.acts
+    acts = context.node.replica.entry_store.ledger.links.acts
     return ", ".join(sorted({display_name(context, acts[g].header.author) for g in grants}))

@@ -14,7 +14,7 @@ from capability.ids import CLASS_OWN, NodeKey, WorknodeId, own_key, session_id, 
 from capability.ops import NS_PLAIN, NS_SELF
 from mesh.core import sessions
 from mesh.core.writes import Create, Increment, SetRegister, Write
-from mesh.observe.processes import lives
+from mesh.observe.processes import is_running
 from mesh.replica.replica import Replica
 from mesh.replica.write.grants import session_of
 from mesh.worknode.folders import folder_writes
@@ -57,7 +57,7 @@ def agent_writes(
         # A sandbox numbers its processes by itself, so the caller's may mean nothing here. The
         # process of an earlier run of a resumed session must not end the new claim either.
         process, earlier = "", process_of(replica, agent)
-        if earlier is not None and not lives(earlier):
+        if earlier is not None and not is_running(earlier):
             updates.append(SetRegister(agent, NS_SELF, _PROCESS, None))
     updates += [
         SetRegister(agent, NS_SELF, name, value)
@@ -79,7 +79,7 @@ def agent_writes(
 
 def _is_alive(process: str) -> bool:
     parsed = sessions.read_process(process)
-    return parsed is not None and lives(parsed)
+    return parsed is not None and is_running(parsed)
 
 
 def cross_region_write(replica: Readable, session: str, region: str) -> Write:
@@ -112,7 +112,7 @@ def session_label(replica: Replica, author: NodeKey, session: bytes) -> str | No
         return None
     if name := session_name(replica, agent_of(replica, author, session)):
         return sessions.label(name)
-    for act in replica.held.ledger.grants_held(author):
+    for act in replica.entry_store.ledger.grants_held(author):
         grant = act.grant
         if act.header.author == author and grant is not None and session_of(grant) == session:
             return grant.label

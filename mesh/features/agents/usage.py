@@ -21,7 +21,7 @@ from mesh.replica.replica import Replica
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS
 from mesh.worknode.gates import checked_task
 from mesh.worknode.reading import log, read_fields
-from mesh.worknode.task_state import FREE, LOST, Step, TaskState, is_ok, is_word, place
+from mesh.worknode.task_state import FREE, LOST, Step, TaskState, is_ok, is_status_change, sort_key
 from mesh.worknode.text import from_json, to_json
 
 #: Money is stored and added in millionths of a US dollar, so that sums are exact.
@@ -173,7 +173,7 @@ def runs_of(replica: Replica, task_id: WorknodeId) -> list[Run]:
     replay = _Replay(
         replica, TaskState(replica.store.order), reports_of(replica, task_id), delivered
     )
-    for step in sorted(record.steps, key=lambda step: place(step, replica.store.order)):
+    for step in sorted(record.steps, key=lambda step: sort_key(step, replica.store.order)):
         replay.apply(step)
     return list(replay.runs.values())
 
@@ -187,13 +187,13 @@ def is_counted(replica: Replica, task_id: WorknodeId, run: Run) -> bool:
     """Return whether sums and budgets include a run. Checks and lost races need reported usage."""
     if run.reported.at_ms:
         return True
-    has_lost = not run.result and replica.store.course(task_id).fates[run.claim.at] == LOST
+    has_lost = not run.result and replica.store.task_state(task_id).outcomes[run.claim.at] == LOST
     return not has_lost and not checked_task(replica.store, task_id)
 
 
 def took_s(replica: Replica, task: WorknodeId) -> int | None:
     """Return the running time of the attempt that completed a task, without review and landing."""
-    result = replica.store.course(task).result
+    result = replica.store.task_state(task).result
     if result is None:
         return None
     winners = (run for run in runs_of(replica, task) if run.result and run.result.at == result.at)
@@ -220,7 +220,7 @@ class _Replay:
                 self.runs[key] = Run(step, self.reports.get(key) or Reported())
         elif step.code == OP_RESULT:
             self._result(step, self.runs.get(key))
-        elif is_word(step) and (step.value or "") in FREE:
+        elif is_status_change(step) and (step.value or "") in FREE:
             self.under_review = None
         if holder and holder is not self.state.holder and (run := self.runs.get(self._key(holder))):
             run.end = step

@@ -103,7 +103,7 @@ async def clean_up(node: Node) -> None:
 def _why_orphaned(node: Node, task_id: WorknodeId, valid: list[Token], ended: list[Token]) -> str:
     """Return why the holder of a task can never finish it; empty if it can."""
     replica = node.replica
-    claim = replica.store.course(task_id).holder
+    claim = replica.store.task_state(task_id).holder
     if claim is None:
         return ""
     is_own = replica.author_of(claim.at) == node.node_key

@@ -34,7 +34,7 @@ from mesh.triggers.trigger import (
     read_trigger,
     settings_of,
 )
-from mesh.worknode.names import above
+from mesh.worknode.names import ancestors_of
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.view import kind_of
 
@@ -156,7 +156,7 @@ def _has_lost_grant(node: Node, trigger: Trigger) -> bool:
 def _was_archived(replica: Readable, trigger: Trigger) -> bool:
     """Whether the trigger was archived since it was set; restoring it must not restart it."""
     store = replica.store
-    lineage = {trigger.node, trigger.place, *above(store, trigger.node)}
+    lineage = {trigger.node, trigger.place, *ancestors_of(store, trigger.node)}
     records = (store.worknodes.get(worknode_id) for worknode_id in lineage)
     return any(
         move.parent == TRASH and milliseconds(move.key[0]) >= trigger.since_ms

@@ -28,7 +28,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.triggers.effects import ESCALATES
 from mesh.triggers.escalations import KIND as ALERT
-from mesh.worknode.names import above, short_id
+from mesh.worknode.names import ancestors_of, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
@@ -63,7 +63,7 @@ async def ask(context: Context, args: AskArgs) -> TaskQuestions:
     """Block a task on a question. It must be unclaimed or the caller's; a repeat is a no-op."""
     task_id, text = _task(context, args["node"]), _require_text(args["text"], "question")
     replica, caller = context.node.replica, Caller.of(context)
-    task_state, short = replica.store.course(task_id), short_id(replica, task_id)
+    task_state, short = replica.store.task_state(task_id), short_id(replica, task_id)
     own = caller.last_claim(replica, task_state)
     is_holder = own is not None and own is task_state.holder
     for earlier in () if is_holder else questions_of(context, task_id):
@@ -174,7 +174,7 @@ async def questions(context: Context, args: QuestionsArgs) -> list[OpenQuestion]
     parked = (
         task_id
         for task_id in backlog.parked(Stage.NEEDS_ANSWER)
-        if root in (task_id, *above(replica.store, task_id))
+        if root in (task_id, *ancestors_of(replica.store, task_id))
     )
     unanswered: list[OpenQuestion] = [
         {

@@ -18,7 +18,7 @@ from mesh.features.processes.service import supervisor_of
 from mesh.features.processes.spec import Plan, State
 from mesh.node.node import Node
 from mesh.operations.context import Context
-from mesh.triggers.control import Act, Controller, Program, View
+from mesh.triggers.control import Action, Controller, Program, View
 from mesh.triggers.controllers import controllers_of
 from mesh.triggers.trigger import read_trigger
 from mesh.worknode.store import Store
@@ -30,7 +30,7 @@ POLL_S: Final = 1.0
 LIVE_S: Final = 60.0
 
 
-async def control(node: Node) -> None:
+async def run_controllers(node: Node) -> None:
     """Run the controllers for as long as the node runs."""
     runner = Runner(node)
     while True:
@@ -60,7 +60,7 @@ class Runner:
         node = self.node
         await node.settled()
         replica, now = node.replica, node.now()
-        if replica.held.is_behind:
+        if replica.entry_store.is_behind:
             return False  # Other nodes act while this new member is still receiving the log.
         if self._store is not replica.store:
             self._store, self._controllers = replica.store, controllers_of(replica.store)
@@ -78,7 +78,7 @@ class Runner:
             self._logged[b""] = error
             self.node.log(Log("warning", "trigger.not_looked", (("error", error),)))
 
-    async def _perform(self, action: Act) -> None:
+    async def _perform(self, action: Action) -> None:
         node, trigger = self.node, read_trigger(self.node.replica, action.by, is_any=True)
         problem = action.problem or (trigger and why_suspended(node, trigger))
         if not problem:
@@ -106,7 +106,8 @@ class Runner:
         """Return the live members, including this node."""
         node, now = self.node, self.node.now()
         last_heard = (
-            (key, node.beats.last_heard_s(key, now)) for key in node.replica.held.ledger.members()
+            (key, node.beats.last_heard_s(key, now))
+            for key in node.replica.entry_store.ledger.members()
         )
         return [key for key, ago_s in last_heard if ago_s is not None and ago_s < LIVE_S]
 

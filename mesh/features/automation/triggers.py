@@ -29,10 +29,10 @@ from mesh.operations.args import (
 )
 from mesh.operations.context import Context
 from mesh.operations.local_time import zone_name
+from mesh.triggers.conditions import with_failures
+from mesh.triggers.cron import check_schedule, next_firing, zone_of
 from mesh.triggers.effects import ASSIGNEES, Cause, effects
 from mesh.triggers.escalations import path_of
-from mesh.triggers.moments import check_schedule, following, zone_of
-from mesh.triggers.seen import with_failures
 from mesh.triggers.trigger import KIND, Trigger, read_trigger
 from mesh.triggers.triggers import TRIGGERS_MAX
 from mesh.worknode.compose import create_writes
@@ -257,7 +257,7 @@ def _view(context: Context, node: WorknodeId) -> TriggerView:
     upcoming, problem = None, None if is_inactive else why_suspended(context.node, trigger)
     if trigger.type == "cron" and not is_inactive and not problem:
         try:
-            upcoming = following(trigger.schedule, trigger.zone, context.node.now().wall_ms)
+            upcoming = next_firing(trigger.schedule, trigger.zone, context.node.now().wall_ms)
         except UsageError as error:
             problem = error.message
     if "escalate" in trigger.action and not path_of(replica, trigger.place)[1]:
@@ -314,7 +314,7 @@ def _causes(context: Context, trigger: Trigger) -> Iterator[Cause]:
     now_ms, replica = context.node.now().wall_ms, context.node.replica
     if trigger.type == "cron":
         at_ms = now_ms
-        while (moment := following(trigger.schedule, trigger.zone, at_ms)) is not None:
+        while (moment := next_firing(trigger.schedule, trigger.zone, at_ms)) is not None:
             at_ms = moment.at_ms
             yield Cause(moment.name, at_ms)
         return

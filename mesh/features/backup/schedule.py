@@ -21,7 +21,7 @@ RETENTION_S: Final = 7 * 86_400.0
 #: The retry delay after a failure, such as a full or missing disk.
 RETRY_S: Final = 600.0
 #: The latest backup is overdue when it is older than this.
-LATE_S: Final = 2 * PERIOD_S
+OVERDUE_S: Final = 2 * PERIOD_S
 SUFFIX: Final = ".backup"
 _TIMESTAMP_FORMAT: Final = "%Y%m%dT%H%M%SZ"
 

@@ -45,7 +45,9 @@ class SnapshotScheduler:
         if self._is_first:
             # A snapshot that 0.1.0 wrote or sent holds all finished tasks.
             self._is_first = False
-            is_long |= len(replica.store.worknodes.resting(is_evictable)) >= TAIL_ENTRIES_MAX
+            is_long |= (
+                len(replica.store.worknodes.packed_matching(is_evictable)) >= TAIL_ENTRIES_MAX
+            )
         if is_long and started_s >= self._not_before_s:
             # A disk that cannot take the snapshot may still take smaller writes.
             self._not_before_s = started_s + PAUSE_S_MAX
@@ -62,7 +64,7 @@ async def _prepare(node: Node) -> None:
     slices = TimeSlices(node)
     # The snapshot itself finds the same damage, and has the state rebuilt.
     with suppress(DamagedRecord):
-        for _ in prepare_snapshot(node.replica.held):
+        for _ in prepare_snapshot(node.replica.entry_store):
             await slices.next()
 
 
@@ -75,7 +77,7 @@ async def save_rebuilt(node: Node, report: Report) -> None:
             await node.seal()
 
 
-async def keep_saved(node: Node) -> None:
+async def save_periodically(node: Node) -> None:
     """Save snapshots for as long as the node runs."""
     scheduler = SnapshotScheduler(node)
     while True:

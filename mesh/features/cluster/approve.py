@@ -6,7 +6,7 @@ from typing import Final, TypedDict
 
 from mesh.core.errors import Conflict, Denied, NotFound, Precondition
 from mesh.features.cluster.handlers import invite
-from mesh.node.pairing import Offered
+from mesh.node.pairing import PairingOffer
 from mesh.operations.args import ApproveArgs, InviteArgs
 from mesh.operations.context import Context
 from mesh.transport.discovery import Request
@@ -36,7 +36,7 @@ async def approve(context: Context, args: ApproveArgs) -> ApproveResult:
             node.offered = None
             await offered.end()
         request = _find_request(node.requests, args["who"])
-        offered = await Offered.to(
+        offered = await PairingOffer.to(
             request.address, request.name, mesh=node.replica.name, by=node.name
         )
         node.offered = offered

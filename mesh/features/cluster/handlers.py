@@ -126,9 +126,9 @@ async def _duplicates(context: Context) -> int:
 def unsent(context: Context) -> int:
     """Count this node's entries that no peer has been sent; 0 if it is the only member."""
     replica = context.node.replica
-    if len(replica.held.ledger.members()) < 2:
+    if len(replica.entry_store.ledger.members()) < 2:
         return 0
-    own, encoded = replica.port.own_heads(replica.author), replica.held.reader.meta("sent")
+    own, encoded = replica.port.own_heads(replica.author), replica.entry_store.reader.meta("sent")
     sent_heads: Any = decode(encoded, size_max=len(encoded)) if encoded else (0, 0)
     return sum(max(0, head - sent) for head, sent in zip(own, sent_heads, strict=True))
 

@@ -20,7 +20,7 @@ from mesh.features.files.replication import sole_copies
 from mesh.node.node import Node
 from mesh.operations.args import LeaveArgs, RenameArgs
 from mesh.operations.context import Context
-from mesh.worknode.node_profile import LEFT, NAME, card_of, has_left
+from mesh.worknode.node_profile import LEFT, NAME, has_left, profile_id
 from mesh.worknode.text import instant_value
 
 _POLL_S: Final = 0.05
@@ -61,7 +61,7 @@ async def rename(context: Context, args: RenameArgs) -> RenameResult:
 
 async def _set_profile_field(node: Node, field: str, value: Value, *, title: str = "") -> None:
     """Set a field of this node's profile, creating the profile if necessary."""
-    profile = card_of(node.replica.store.root, node.node_key)
+    profile = profile_id(node.replica.store.root, node.node_key)
     writes = agent_writes(node.replica, "", "", node_name=title or node.name, region="")
     if title and not writes:
         writes.append(SetRegister(profile, NS_PLAIN, "title", title))
@@ -70,7 +70,7 @@ async def _set_profile_field(node: Node, field: str, value: Value, *, title: str
 
 async def leave(context: Context, args: LeaveArgs) -> LeaveResult:
     node = context.node
-    ledger = node.replica.held.ledger
+    ledger = node.replica.entry_store.ledger
     others = [key for key in ledger.members() if key != node.node_key]
     others = [key for key in others if not has_left(node.replica.store, key)]
     if not args["force"]:
@@ -118,7 +118,7 @@ async def leave(context: Context, args: LeaveArgs) -> LeaveResult:
 
 async def _hand_over_files(node: Node, deadline_s: float) -> None:
     """Wait until every file stored here is confirmed by another member. Raises Unavailable."""
-    if node.replica.writer.standing.why_revoked():
+    if node.replica.writer.session_grants.revocation_reason():
         return
     while waiting := await sole_copies(node):
         if trio.current_time() >= deadline_s:
@@ -136,7 +136,7 @@ async def _release_claims(node: Node) -> None:
     await node.settled()
     for task in node.tasks.claimed([node.node_key]):
         replica = node.replica
-        claim = replica.store.course(task).holder
+        claim = replica.store.task_state(task).holder
         if claim is not None and replica.author_of(claim.at) == node.node_key:
             agent = agent_of(replica, node.node_key, claim.session)
             await node.submit([ReleaseTask(task)], session=session_name(replica, agent))
@@ -144,7 +144,7 @@ async def _release_claims(node: Node) -> None:
 
 async def _wait_until_replicated(context: Context, timeout_s: float) -> None:
     """Wait until another member has all of this node's writes. Raises Unavailable."""
-    if context.node.replica.writer.standing.why_revoked():
+    if context.node.replica.writer.session_grants.revocation_reason():
         return
     await context.node.seal()
     await context.node.sync_now()

@@ -16,7 +16,7 @@ from mesh.features.access.revocation import Impact, impact_of, parse_since
 from mesh.features.cluster.handlers import status_of
 from mesh.operations.args import RecoverArgs
 from mesh.operations.context import Context
-from mesh.replica.authority.rotate import signed, takeover_of
+from mesh.replica.authority.rotate import plan_takeover, sign_takeover
 from mesh.replica.replica import Replica
 from mesh.worknode.text import iso
 
@@ -42,7 +42,7 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
     replica, now = node.replica, node.now()
     if replica.writer.blocked:
         raise Precondition(replica.writer.blocked, hint="run mesh doctor")
-    if replica.held.ledger.retires(replica.author):
+    if replica.entry_store.ledger.retires(replica.author):
         raise Precondition(
             "this node's key was revoked by an earlier `mesh recover`",
             hint="run `mesh recover` on another member",
@@ -59,7 +59,7 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
             hint="start another member (`mesh up`), or use --alone if nobody else is recovering",
         )
     since_ms = parse_since(args["since"], now.wall_ms)
-    plan = takeover_of(replica.held, signer.public, replica.author, since_ms)
+    plan = plan_takeover(replica.entry_store, signer.public, replica.author, since_ms)
     if not plan.out and _has_recovered_with(replica, signer.public):
         raise Precondition(
             "this node already has full control of the mesh, so there is nothing to recover",
@@ -75,7 +75,9 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
         "done": False,
     }
     if args["yes"] and not args["dry_run"]:
-        entries = signed(replica, signer, plan, since_ms=since_ms, reason=args["reason"], now=now)
+        entries = sign_takeover(
+            replica, signer, plan, since_ms=since_ms, reason=args["reason"], now=now
+        )
         await node.request(lambda number: TakeIn(number, entries))
         result["done"] = True
     return result
@@ -83,7 +85,7 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
 
 def _recovery_signer(replica: Replica, code: str) -> SeedSigner:
     """Return the key that *code* encodes, if it is the recovery code of this mesh."""
-    genesis = replica.held.ledger.genesis
+    genesis = replica.entry_store.ledger.genesis
     assert genesis is not None, "a running node has the genesis entry"
     if not any(genesis.recovery):
         raise Precondition(
@@ -104,7 +106,7 @@ def _recovery_signer(replica: Replica, code: str) -> SeedSigner:
 
 def _is_connected_to_others(context: Context) -> bool:
     """Whether a member other than the founder is connected, or no such member exists."""
-    ledger = context.node.replica.held.ledger
+    ledger = context.node.replica.entry_store.ledger
     others = set(ledger.members()) - ledger.links.roots - {context.node.node_key}
     peers = status_of(context)["peers"]
     connected = {bytes.fromhex(peer["node_id"]) for peer in peers if peer["state"] == "connected"}
@@ -113,6 +115,6 @@ def _is_connected_to_others(context: Context) -> bool:
 
 def _has_recovered_with(replica: Replica, key: NodeKey) -> bool:
     """Whether this node took over the mesh with the recovery key *key* and still leads it."""
-    ledger = replica.held.ledger
+    ledger = replica.entry_store.ledger
     granted = (act for act in ledger.grants_held(replica.author) if act.header.author == key)
     return any(act.counts and not ledger.cuts_of(act.id) for act in granted)

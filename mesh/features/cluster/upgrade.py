@@ -12,7 +12,7 @@ from mesh.features.monitoring.node_status import NodeStatus, node_status
 from mesh.gossip.messages import GoodbyeCode, Hello
 from mesh.operations.args import UpgradeArgs
 from mesh.operations.context import Context
-from mesh.replica.bootstrap.sender import FEATURE_LOANS, FEATURE_STATES
+from mesh.replica.bootstrap.sender import FEATURE_BOOTSTRAP, FEATURE_STATES
 from mesh.replica.replica import RULES_VERSION
 from mesh.replica.transient import current_members
 from mesh.swarm.confirmations import FEATURE_CONFIRM
@@ -23,7 +23,7 @@ from mesh.transfer.messages import FEATURE_FILES
 #: The consequence of each feature that a peer's version may lack.
 _MISSING_FEATURE_EFFECTS: Final = {
     FEATURE_BEATS: "ignores claims and revocations, and sends no heartbeats",
-    FEATURE_LOANS: "has no bulk transfer: joining a large mesh through it takes minutes",
+    FEATURE_BOOTSTRAP: "has no bulk transfer: joining a large mesh through it takes minutes",
     FEATURE_STATES: "transfers only its whole log: joining a very large mesh through it is slower",
     FEATURE_FILES: "does not store, fetch or relay attached files",
     FEATURE_CONFIRM: "does not confirm claims: under load a task may start twice",

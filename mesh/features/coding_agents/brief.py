@@ -14,7 +14,7 @@ from mesh.features.tree.task_history import TaskHistory, history_of
 from mesh.operations.args import BriefArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.names import above
+from mesh.worknode.names import ancestors_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
@@ -55,7 +55,7 @@ async def brief(context: Context, args: BriefArgs) -> Brief:
     history = await history_of(context, task_id)
     replica, backlog = context.node.replica, context.node.tasks
     store = replica.store
-    parents = (ancestor for ancestor in above(store, task_id) if ancestor != store.root)
+    parents = (ancestor for ancestor in ancestors_of(store, task_id) if ancestor != store.root)
     subtasks = (child for child in store.siblings(task_id) if kind_of(store, child) in CLAIMABLE)
     needs = [*filter(store.exists, sorted(backlog.needs(task_id))), *subtasks]
     views = context.views()
@@ -83,7 +83,7 @@ async def brief(context: Context, args: BriefArgs) -> Brief:
 
 def _result(replica: Replica, other: WorknodeId) -> str | None:
     """The result of a task or the choice of a decision."""
-    result = replica.store.course(other).result
+    result = replica.store.task_state(other).result
     if result is None:
         return _text(replica, other, "choice") or _text(replica, other, "close_reason")
     document = node_of(result.value[1]) if isinstance(result.value, tuple) else None

@@ -62,7 +62,7 @@ _NAMES: Final = {
 }
 
 
-class Said(NamedTuple):
+class HookResponse(NamedTuple):
     """A hook's response: text for the agent, and whether it blocks the current action."""
 
     text: str = ""
@@ -92,7 +92,7 @@ def moment_of(event: str) -> str:
     return event if event in MOMENTS else _EVENTS.get(_normalize(event), "")
 
 
-def output(tool: str, event: str, response: Said) -> str:
+def output(tool: str, event: str, response: HookResponse) -> str:
     """Return the hook's output; empty if printing nothing lets the agent continue."""
     moment = moment_of(event)
     if tool == "opencode":
@@ -106,7 +106,7 @@ def output(tool: str, event: str, response: Said) -> str:
     return json.dumps(document) if document else ""
 
 
-def _cursor_output(moment: str, response: Said) -> dict[str, Any]:
+def _cursor_output(moment: str, response: HookResponse) -> dict[str, Any]:
     if moment == USE:
         # Cursor may treat empty output as a denial.
         if not response.halts:
@@ -117,7 +117,7 @@ def _cursor_output(moment: str, response: Said) -> dict[str, Any]:
     return {"followup_message" if moment == STOP else "additional_context": response.text}
 
 
-def _default_output(tool: str, event: str, moment: str, response: Said) -> dict[str, Any]:
+def _default_output(tool: str, event: str, moment: str, response: HookResponse) -> dict[str, Any]:
     if not response.text or moment in {COMPACT, END}:
         return {}
     if moment == STOP:

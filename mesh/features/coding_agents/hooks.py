@@ -112,7 +112,7 @@ async def hook(context: Context, args: HookArgs) -> HookResult:
         text = " ".join(
             filter(None, [_reminder(context, state), await _new_messages(context, state)])
         )
-    elif moment == END and sessions.is_found(session) and not sessions.is_person(session):
+    elif moment == END and sessions.is_detected(session) and not sessions.is_person(session):
         await _release_all(context, state)
     return {"text": text, "halts": bool(text) and halts}
 
@@ -173,7 +173,7 @@ def _claims_of(context: Context, caller: Caller) -> dict[WorknodeId, Step]:
     """Return the tasks that *caller* has claimed."""
     replica = context.node.replica
     claimed = context.node.tasks.claimed([caller.author])
-    holders = ((task, replica.store.course(task).holder) for task in claimed)
+    holders = ((task, replica.store.task_state(task).holder) for task in claimed)
     return {
         task: claim
         for task, claim in holders
@@ -204,7 +204,7 @@ def _lost_claims(context: Context, state: _SessionState) -> list[str]:
     claims = _claims_of(context, caller)
     notices = []
     for task, claim in state.claims.items():
-        task_state = replica.store.course(task)
+        task_state = replica.store.task_state(task)
         outcome = claim_outcome(task_state, claim)
         if task in claims or outcome is None or outcome in _OWN_OUTCOMES:
             continue

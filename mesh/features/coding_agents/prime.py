@@ -36,7 +36,7 @@ from mesh.features.tasks.eligibility import TaskFilter
 from mesh.features.tasks.ready import offered
 from mesh.operations.args import ContinueArgs, PrimeArgs
 from mesh.operations.context import Context
-from mesh.worknode.names import above
+from mesh.worknode.names import ancestors_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.text import Json, iso
 from mesh.worknode.view import Authorship
@@ -102,9 +102,9 @@ async def prime(context: Context, args: PrimeArgs | ContinueArgs) -> Briefing:
     claimed = tasks_claimed_by(context, caller)
     ready = list(islice(offered(context, TaskFilter.of(args)), TASKS_MAX))
     work = claimed or ready[:1]
-    nearby = frozenset([*work, *(ancestor for task in work for ancestor in above(store, task))]) - {
-        store.root
-    }
+    nearby = frozenset(
+        [*work, *(ancestor for task in work for ancestor in ancestors_of(store, task))]
+    ) - {store.root}
     session, messages = context.session, await unread(context)
 
     def latest(kind: str) -> list[RememberedView]:
@@ -175,11 +175,11 @@ def _blocked(context: Context, work: list[WorknodeId]) -> list[BlockedTask]:
 def _ended(context: Context, task: WorknodeId) -> FinishedTask:
     """Return a finished task with its author, time and result."""
     replica, view = context.node.replica, context.view(task)
-    result = replica.store.course(task).result
+    result = replica.store.task_state(task).result
     if result is None:
         return {**reference(replica, task), **view["updated"], "result": None}
     author = replica.author_of(result.at)
-    claim = replica.store.course(task).claims[author, result.attempt]
+    claim = replica.store.task_state(task).claims[author, result.attempt]
     value = result.value[1] if isinstance(result.value, tuple) else None
     return {
         **reference(replica, task),
@@ -203,7 +203,9 @@ def _latest(
             if isinstance(value, tuple) and value[0] == TAG_NODE and isinstance(value[1], bytes)
         }
         ancestors = {
-            ancestor for item in (record_id, *about) for ancestor in above(replica.store, item)
+            ancestor
+            for item in (record_id, *about)
+            for ancestor in ancestors_of(replica.store, item)
         }
         return nearby.isdisjoint(about | ancestors)
 

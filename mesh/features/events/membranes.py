@@ -26,7 +26,7 @@ from mesh.features.query.listing import parse_context
 from mesh.operations.args import MembraneRemoveArgs, MembraneSetArgs, MembraneShowArgs
 from mesh.operations.context import Context
 from mesh.worknode.folders import folder_named
-from mesh.worknode.names import above, short_id, title_of
+from mesh.worknode.names import ancestors_of, short_id, title_of
 from mesh.worknode.predicate import Predicate
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.resolve import resolve
@@ -122,7 +122,7 @@ def _between(
     replica: Readable, worknode_id: WorknodeId, under: WorknodeId | None
 ) -> Iterator[Membrane]:
     """Yield the event filters between a Worknode and a subscriber at *under*, innermost first."""
-    for subtree in (worknode_id, *above(replica.store, worknode_id)):
+    for subtree in (worknode_id, *ancestors_of(replica.store, worknode_id)):
         if subtree in {under, replica.store.root}:
             return
         if (membrane := membrane_at(replica, subtree)) is not None:

@@ -24,7 +24,7 @@ from mesh.operations.access_log import log_access
 from mesh.operations.args import WatchArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.names import above, short_id, title_of
+from mesh.worknode.names import ancestors_of, short_id, title_of
 from mesh.worknode.redaction import redacted
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import Store
@@ -138,7 +138,7 @@ def concerns(store: Store, event: Event, under: WorknodeId) -> bool:
     is_unplaced = True
     for position in _positions(store, event):
         is_unplaced = False
-        if position == under or under in above(store, position):
+        if position == under or under in ancestors_of(store, position):
             return True
     return is_unplaced
 

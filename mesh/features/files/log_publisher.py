@@ -49,7 +49,7 @@ class LogPublisher:
         if not (changed or self._running or is_sweep):
             return
         # A node that is alone has nobody to share with. It sweeps as soon as that changes.
-        members = node.replica.held.ledger.members()
+        members = node.replica.entry_store.ledger.members()
         if not any(key != node.node_key and is_present(node, key) for key in members):
             self._sweep_due_s = 0.0
             return

@@ -101,7 +101,7 @@ async def read_log(
     attached = logs_of(node.replica.store, task)
     local = attempt_logs.attempts_of(node.home.path, id_text(task))
     runs = {
-        *node.replica.store.course(task).claims,
+        *node.replica.store.task_state(task).claims,
         *((node.node_key, n) for n in local),
     }
     # Partitioned nodes can use the same number. The order keeps a follower on one of them.

@@ -25,7 +25,7 @@ from mesh.features.files.views import is_present
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
-from mesh.replica.rights import would_count
+from mesh.replica.rights import would_be_valid
 from mesh.storage.blobs import BlobInfo
 from mesh.transfer.messages import FEATURE_FILES
 from mesh.transfer.placement import copy_delay_s
@@ -146,7 +146,7 @@ class Replicator:
     def _may_confirm(self, record: FileRecord) -> bool:
         own = self.node.node_key
         op = Op(OP_ADD, 0, record.id, (), SetAdd(NS_COMMENT, COPIES, own, ()))
-        return is_present(self.node, own) and would_count(self.node.replica, own, op)
+        return is_present(self.node, own) and would_be_valid(self.node.replica, own, op)
 
     async def _copy_files(self) -> None:
         while True:

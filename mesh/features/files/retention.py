@@ -14,7 +14,7 @@ from capability.ops import NS_PLAIN
 from crdt.hlc import milliseconds
 from mesh.node.node import Node
 from mesh.worknode.files import FileRecord
-from mesh.worknode.names import above, is_archived
+from mesh.worknode.names import ancestors_of, is_archived
 from mesh.worknode.reading import register
 
 #: The register, on any Worknode, that sets the retention period of its subtree in seconds.
@@ -59,7 +59,7 @@ def expires_ms(node: Node, record: FileRecord) -> int | None:
             return None
     # The period starts with the last change to the task, or when something above it was archived.
     archived = [
-        item for item in (record.id, *above(store, record.id)) if store.parent(item) == TRASH
+        item for item in (record.id, *ancestors_of(store, record.id)) if store.parent(item) == TRASH
     ]
     changed = filter(None, map(store.worknodes.get, (record.owner, *archived)))
     ended_ms = max(

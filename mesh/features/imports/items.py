@@ -25,7 +25,7 @@ from mesh.core.errors import UsageError
 from mesh.features.imports.hierarchy import PARENT
 from mesh.features.imports.records import ID_BYTES_MAX, KEPT_BYTES_MAX, Issue, Link, cut, split_text
 from mesh.worknode.compose import TITLE_BYTES_MAX
-from mesh.worknode.kinds import SHIPPED
+from mesh.worknode.kinds import BUILT_IN_KINDS
 from mesh.worknode.text import from_json, instant_value
 
 #: The size of the items of one import, decompressed.
@@ -163,7 +163,10 @@ def _members(texts: Iterable[str]) -> tuple[Value, ...]:
 
 @cache
 def _value_types(kind: str) -> Mapping[str, str]:
-    return {field.name: field.value for field in (SHIPPED.get(kind) or SHIPPED["task"]).fields}
+    return {
+        field.name: field.value
+        for field in (BUILT_IN_KINDS.get(kind) or BUILT_IN_KINDS["task"]).fields
+    }
 
 
 def _registers(item: Item, name: str, value: Any) -> dict[str, Value]:

@@ -15,7 +15,7 @@ from zlib import crc32
 from capability.ids import WorknodeId
 from capability.ops import NS_CONFIG
 from crdt.cells import RegisterCell
-from crdt.codec import encode_own, own
+from crdt.codec import decode_trusted, encode_trusted
 from mesh.replica.replica import RULES_VERSION, Replica
 from mesh.replica.state.fold import touched_by
 from mesh.replica.state.snapshot import FOLD_VERSION
@@ -44,13 +44,13 @@ class Checkpoint(NamedTuple):
     @classmethod
     def of(cls, replica: Replica, overlaid: Iterable[WorknodeId]) -> Checkpoint:
         """Describe the current state of *replica*. Cost: about a nanosecond per entry."""
-        held, last = replica.held, replica.table.last
+        held, last = replica.entry_store, replica.table.last
         waiting = {n for operations in held.fold.waiting.values() for n, _ in operations}
         return cls(
             basis_of(replica),
             last,
             _log_digest(replica, last),
-            bool(held.lent_n),
+            bool(held.unverified_n),
             tuple(waiting | held.table.parked),
             tuple(overlaid),
             kinds_of(replica),
@@ -59,17 +59,17 @@ class Checkpoint(NamedTuple):
     @classmethod
     def decode(cls, data: bytes) -> Checkpoint:
         """Decode a checkpoint. Raises CodecError or TypeError if it is damaged."""
-        value: Any = own(data)
+        value: Any = decode_trusted(data)
         return cls(*value)
 
     def encode(self) -> bytes:
         value: Any = tuple(self)
-        return encode_own(value)
+        return encode_trusted(value)
 
     def fits(self, replica: Replica) -> bool:
         """Return whether the state of *replica* continues the one at this checkpoint."""
         # State from a peer that fails verification is replaced by a replay of the log.
-        is_replaced = self.is_lent and not replica.held.saved_n
+        is_replaced = self.is_lent and not replica.entry_store.saved_n
         return (
             not is_replaced
             and self.basis == basis_of(replica)
@@ -82,13 +82,13 @@ class Checkpoint(NamedTuple):
         yield self.overlaid
         for numbers in (self.waiting, range(self.last + 1, last + 1)):
             for n in numbers:
-                yield touched_by(replica.held.data_at(n))
+                yield touched_by(replica.entry_store.data_at(n))
 
 
 def basis_of(replica: Replica) -> bytes:
     """Return a digest of what all rows depend on. The index is rebuilt when it changes."""
     # Until the log is complete, concurrent edits are not merged and gates are undecided.
-    versions = bytes((FOLD_VERSION, RULES_VERSION, replica.held.is_behind))
+    versions = bytes((FOLD_VERSION, RULES_VERSION, replica.entry_store.is_behind))
     return blake2b(b"".join((versions, *sorted(redactions(replica)))), digest_size=16).digest()
 
 

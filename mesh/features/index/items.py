@@ -22,7 +22,7 @@ from mesh.operations.token_scope import parent_before_trash
 from mesh.replica.enforcement import Enforcement
 from mesh.replica.replica import Replica
 from mesh.worknode.duplicates import duplication
-from mesh.worknode.error_fingerprint import words_of
+from mesh.worknode.error_fingerprint import fingerprint_of
 from mesh.worknode.files import is_internal
 from mesh.worknode.fuzzy_match import as_choice, searchable, unaccented
 from mesh.worknode.names import safe_name, title_of
@@ -187,7 +187,9 @@ class ItemReader:
         )
         if name in MEMORY_KINDS:
             error = reader.register(NS_PLAIN, "error")
-            fingerprint = " ".join(words_of(self._hide(error))) if isinstance(error, str) else ""
+            fingerprint = (
+                " ".join(fingerprint_of(self._hide(error))) if isinstance(error, str) else ""
+            )
             item.words = spaced(title), spaced("\n".join(others)), fingerprint
         self._add_sums(item, node, reader, kind)
         if (row := row_of(store, node)) is not None:
@@ -224,7 +226,7 @@ class ItemReader:
             for member in reader.members(NS_PLAIN, name, SET)
         )
         item.runs = [self._run(item, task, run) for run in runs_of(replica, task)]
-        state = store.course(task)
+        state = store.task_state(task)
         if row.is_duplicated and (why := duplication(store.worknodes[task], state)):
             item.duplication = why, max(milliseconds(one.hlc) for one in state.claims.values())
         if (result := state.result) is not None:

@@ -289,7 +289,7 @@ class Index:
 
     def _commit(self) -> None:
         tables, replica = self._open_tables(), self.node.replica
-        is_durable = self._store is replica.store and not replica.held.uncommitted
+        is_durable = self._store is replica.store and not replica.entry_store.uncommitted
         if tables.database.in_transaction and self._opening is None and is_durable:
             replica.store.tree  # noqa: B018 - reading it applies queued moves
             tables.enqueue(self._changed)
@@ -469,7 +469,7 @@ async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
     while True:
         await trio.sleep(PERIOD_S)
         try:
-            if node.replica.held.is_behind:
+            if node.replica.entry_store.is_behind:
                 index.purge()
             elif index.exists or not only_if_used:
                 await index.refresh(TimeSlices(node, is_background=True), rounds=1)

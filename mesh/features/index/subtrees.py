@@ -14,7 +14,7 @@ from mesh.features.index.service import Index, current_index, ready_index
 from mesh.node.node import Node
 from mesh.operations.timeslice import TimeSlices
 from mesh.worknode.files import is_internal
-from mesh.worknode.names import above
+from mesh.worknode.names import ancestors_of
 from mesh.worknode.store import Store
 from mesh.worknode.view import walk
 
@@ -52,7 +52,7 @@ def inside(store: Store, root: WorknodeId) -> Callable[[WorknodeId | None], bool
 
     @lru_cache(_PARENTS_CACHED)
     def is_inside(parent: WorknodeId | None) -> bool:
-        return parent is not None and (parent == root or root in above(store, parent))
+        return parent is not None and (parent == root or root in ancestors_of(store, parent))
 
     return is_inside
 

@@ -9,7 +9,7 @@ from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from capability.ids import WorknodeId
-from crdt.codec import INT_MAX, encode_own, own
+from crdt.codec import INT_MAX, decode_trusted, encode_trusted
 from crdt.errors import CodecError
 from mesh.features.agents.usage import Used
 from mesh.features.index.items import Actor, Completion, Item, RunFacts, State
@@ -99,7 +99,7 @@ class Facts(NamedTuple):
     def decode(cls, data: bytes) -> Facts:
         """Decode the `facts` column. Raises sqlite3.DatabaseError if it is damaged."""
         try:
-            value: Any = own(data)
+            value: Any = decode_trusted(data)
             status, since_ms, runs, completion, duplication, sums = value
             return cls(
                 status,
@@ -223,7 +223,7 @@ class Tables:
             *((keys[item.result[0]], *item.result[1:]) if item.result else (None, None, None)),
             json.dumps(item.gates) if item.gates else None,
             item.tags,
-            encode_own(facts),
+            encode_trusted(facts),
         )
 
     def _write_spent(self, key: int, old: list[Spent], new: list[Spent]) -> None:

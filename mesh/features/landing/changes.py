@@ -46,7 +46,7 @@ class Prerequisite(WorknodeRef):
     landed_on: str | None
 
 
-class Beginning(TypedDict):
+class StartingPoint(TypedDict):
     """The branch named on a task, the work of its earlier attempts, and its prerequisites."""
 
     branch: str | None
@@ -54,10 +54,10 @@ class Beginning(TypedDict):
     prerequisites: list[Prerequisite]
 
 
-async def begin(context: Context, args: ChangeBeginArgs) -> Beginning:
+async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
     replica, repository = context.node.replica, args["repository"]
     task_id = resolve(replica, args["node"])
-    task_state = replica.store.course(task_id)
+    task_state = replica.store.task_state(task_id)
     if task_state.holder is None or not Caller.of(context).has_made(replica, task_state.holder):
         short = short_id(replica, task_id)
         raise Conflict(
@@ -108,7 +108,7 @@ def _prerequisites(
             continue
         seen.add(other)
         change, landing = change_of(replica, other), landing_of(replica, other)
-        is_done = store.course(other).result is not None
+        is_done = store.task_state(other).result is not None
         if (
             change is None
             or not is_done
@@ -127,7 +127,7 @@ def _prerequisites(
 async def record(context: Context, args: ChangeRecordArgs) -> Change:
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
-    task_state = replica.store.course(task_id)
+    task_state = replica.store.task_state(task_id)
     claim = Caller.of(context).last_claim(replica, task_state)
     # A spooled record may arrive after the claim has ended, but not after another has begun.
     if claim is None or (claim is not task_state.holder and claim.attempt < task_state.top):

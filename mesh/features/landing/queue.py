@@ -90,7 +90,7 @@ def _queued(
     context: Context, task_id: WorknodeId, target: Target, delivery: Delivery
 ) -> QueuedDelivery:
     replica = context.node.replica
-    holder = replica.store.course(task_id).holder
+    holder = replica.store.task_state(task_id).holder
     is_foreign = holder is not None and not Caller.of(context).has_made(replica, holder)
     return {
         **reference(replica, task_id),
@@ -114,7 +114,7 @@ async def claim(context: Context, args: LandingClaimArgs) -> WorkView:
 async def release(context: Context, args: LandingReleaseArgs) -> WorkView:
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
-    holder = replica.store.course(task_id).holder
+    holder = replica.store.task_state(task_id).holder
     is_mine = holder is not None and Caller.of(context).has_made(replica, holder)
     if is_mine and current_delivery(replica, task_id) is not None:
         await release_delivery(context, task_id)

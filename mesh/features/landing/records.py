@@ -116,7 +116,7 @@ def landing_of(replica: Readable, task_id: WorknodeId) -> Landing | None:
     """Return how the task landed; None if it has not, or has been reopened since."""
     stored = mapping_at(replica, task_id, LANDED)
     branch, commit = text_in(stored.get("branch")), commit_in(stored.get("commit"))
-    if branch is None or commit is None or replica.store.course(task_id).result is None:
+    if branch is None or commit is None or replica.store.task_state(task_id).result is None:
         return None
     merged, term = commit_in(stored.get("merged")), text_in(stored.get("term"))
     return {"branch": branch, "commit": commit, "merged": merged, "term": term}

@@ -24,7 +24,7 @@ from mesh.operations.args import DecideArgs, ErrorAddArgs, ErrorFindArgs, Recall
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.worknode.compose import Composed, create_writes, update_writes
-from mesh.worknode.error_fingerprint import SAME, headline, is_telling, words_of
+from mesh.worknode.error_fingerprint import SAME, fingerprint_of, headline, is_specific
 from mesh.worknode.folders import folder_named, folder_writes
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.parsing import ParseContext
@@ -152,7 +152,7 @@ def tasks_claimed_by(context: Context, caller: Caller) -> list[WorknodeId]:
     replica = context.node.replica
     tasks = []
     for task in context.node.tasks.claimed([caller.author]):
-        holder = replica.store.course(task).holder
+        holder = replica.store.task_state(task).holder
         if holder is not None and caller.has_made(replica, holder) and context.can_see(task):
             tasks.append(task)
     return tasks
@@ -226,8 +226,8 @@ async def error_add(context: Context, args: ErrorAddArgs) -> RecordedError:
     The same error has the same key on every machine, so concurrent reports merge.
     """
     text = _message(args["text"])
-    words = words_of(text)
-    fingerprint = " ".join(sorted(words)) if is_telling(words) else text.strip()
+    words = fingerprint_of(text)
+    fingerprint = " ".join(sorted(words)) if is_specific(words) else text.strip()
     fields = {
         "error": text[-_ERROR_CHARACTERS_MAX:],
         "fix": args["fix"],

@@ -19,7 +19,7 @@ from mesh.features.index.subtrees import Where
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
 from mesh.storage.index_file import has_tokenizer
-from mesh.worknode.error_fingerprint import ALIKE, likeness, words_of
+from mesh.worknode.error_fingerprint import SIMILAR, fingerprint_of, fingerprint_similarity
 from mesh.worknode.names import is_archived
 from mesh.worknode.reading import read_fields
 
@@ -90,7 +90,7 @@ class MemoryIndex:
         self, replica: Replica, text: str, limit: int, visible: Visible
     ) -> list[tuple[float, WorknodeId]]:
         """Return errors similar to *text* with their scores, most similar first."""
-        words = words_of(text)
+        words = fingerprint_of(text)
         if has_tokenizer("porter"):
             candidates = [node for node, _ in self._matching("error", words) if visible(node)]
         else:
@@ -98,9 +98,16 @@ class MemoryIndex:
         scored = []
         for node in candidates:
             error = read_fields(replica, node).register(NS_PLAIN, "error")
-            scored.append((likeness(words, words_of(error)) if isinstance(error, str) else 0, node))
+            scored.append(
+                (
+                    fingerprint_similarity(words, fingerprint_of(error))
+                    if isinstance(error, str)
+                    else 0,
+                    node,
+                )
+            )
         return nlargest(
-            limit, (pair for pair in scored if pair[0] >= ALIKE), key=lambda pair: pair[0]
+            limit, (pair for pair in scored if pair[0] >= SIMILAR), key=lambda pair: pair[0]
         )
 
     def _matching(

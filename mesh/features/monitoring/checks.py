@@ -11,14 +11,14 @@ import trio
 
 from crdt.classes import frozen
 from mesh.core.errors import MeshError, Precondition
-from mesh.features.backup.schedule import LATE_S, newest_age_s
+from mesh.features.backup.schedule import OVERDUE_S, newest_age_s
 from mesh.features.monitoring.peer_down import down_peers
 from mesh.features.monitoring.problem import Problem
 from mesh.features.policy.budgets import warning_of
 from mesh.features.policy.spending import tracked_spending
 from mesh.features.processes.service import supervisor_of
 from mesh.node.node import Node
-from mesh.observe.processes import lives, own_memory
+from mesh.observe.processes import is_running, own_memory
 from mesh.storage.worker_registry import registrations
 
 Severity = Literal["low", "medium", "high", "critical"]
@@ -97,7 +97,7 @@ async def _memory(node: Node, _: str) -> list[Problem]:
 
 
 async def _log(node: Node, _: str) -> list[Problem]:
-    blocked = node.replica.writer.bar()
+    blocked = node.replica.writer.write_barrier()
     if not blocked:
         return []
     return [Problem("", f"this node cannot write: {blocked}", "run mesh doctor")]
@@ -112,9 +112,9 @@ async def _backups(node: Node, folder: str) -> list[Problem]:
         return [Problem("", f"cannot make a backup: {error}", "mount its disk")]
     up_s = (node.now().mono_ms - node.began_ms) / 1000
     # A node that has just started may have been off when the backup was due.
-    if up_s <= LATE_S or (age_s is not None and age_s <= LATE_S):
+    if up_s <= OVERDUE_S or (age_s is not None and age_s <= OVERDUE_S):
         return []
-    message = f"no backup for more than {LATE_S / 3600:g} h in {folder}"
+    message = f"no backup for more than {OVERDUE_S / 3600:g} h in {folder}"
     return [Problem("", message, f"see `backup.failed` in {node.home.log_path}")]
 
 
@@ -150,7 +150,7 @@ async def _workers(node: Node, _: str) -> list[Problem]:
             "fix its command, login or quota; it resumes by itself",
         )
         for worker in registrations(node.home.path)
-        if (reason := worker.pause_reason()) and lives(worker.process)
+        if (reason := worker.pause_reason()) and is_running(worker.process)
     ]
 
 

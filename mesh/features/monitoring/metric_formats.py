@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from mesh.core.timing import STEPS_S
+from mesh.core.timing import BUCKETS_S
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
@@ -96,7 +96,7 @@ class _Snapshot:
 
 def _buckets(steps: list[int]) -> list[tuple[str, float]]:
     """Convert per-bucket counts to the cumulative buckets that Prometheus expects."""
-    ends = [*(str(step) for step in STEPS_S), "+Inf"]
+    ends = [*(str(step) for step in BUCKETS_S), "+Inf"]
     return [(end, float(sum(steps[: n + 1]))) for n, end in enumerate(ends)]
 
 

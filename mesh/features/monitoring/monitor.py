@@ -140,7 +140,7 @@ async def run_check(node: Node, check: Check, backup_folder: str) -> list[Proble
     return problems
 
 
-async def watch_over(
+async def run_monitor(
     node: Node, settings: Callable[[], Mapping[str, Any]], backup_folder: str = ""
 ) -> None:
     """Monitor *node* until it stops."""

@@ -38,7 +38,9 @@ def down_peers(node: Node) -> Iterator[Problem]:
     """Yield the members that were seen since startup, are now down, and are ours to report."""
     now, beats, replica = node.now(), node.beats, node.replica
     # Ephemeral machines neither raise these alerts nor are their subject.
-    members = {key for key in replica.held.ledger.members() if not is_ephemeral(replica, key)}
+    members = {
+        key for key in replica.entry_store.ledger.members() if not is_ephemeral(replica, key)
+    }
     if node.node_key not in members:
         return
     members -= departed(node)
@@ -109,10 +111,10 @@ def stale_alert_writes(node: Node) -> list[Write]:
     """Return the writes that resolve alerts from before a restart, for nodes now back or gone."""
     replica, now = node.replica, node.now()
     views = node.known_peers()
-    gone = set(replica.held.ledger.members()).difference(view.node for view in views)
+    gone = set(replica.entry_store.ledger.members()).difference(view.node for view in views)
     gone |= {view.node for view in views if has_new_key(view, views)}
     # Alerts can have other subjects, such as plans.
-    members = {key.hex(): key for key in replica.held.ledger.members()}
+    members = {key.hex(): key for key in replica.entry_store.ledger.members()}
     resolutions: list[Write] = []
     for alert in replica.store.tree.family(folder_named(replica.store, ALERTS)):
         origin, reader = replica.store.births.get(alert), read_fields(replica, alert)

@@ -188,14 +188,14 @@ async def record_usage(context: Context, args: UsageRecordArgs) -> RecordedUsage
                 f"the budget of {short_id(replica, spending.subtree)} limits money, but some runs "
                 "report no cost; limit --tokens or --runs too"
             )
-    claim = replica.store.course(task_id).claims[key]
+    claim = replica.store.task_state(task_id).claims[key]
     usage = total_usage(run for run in runs_of(replica, task_id) if run.claim.at == claim.at)
     return {**reference(replica, task_id), "attempt": attempt, "usage": usage}
 
 
 def _own_attempt(context: Context, task_id: WorknodeId, attempt: int | None) -> int:
     replica, caller = context.node.replica, Caller.of(context)
-    task_state, short = replica.store.course(task_id), short_id(replica, task_id)
+    task_state, short = replica.store.task_state(task_id), short_id(replica, task_id)
     if attempt is None:
         claim = caller.last_claim(replica, task_state)
         if claim is None:

@@ -23,7 +23,7 @@ from mesh.features.index.subtrees import Where, descendants
 from mesh.features.query.listing import WorknodeRef, parse_context, reference
 from mesh.operations.args import GateAddArgs, GateListArgs, GateRemoveArgs
 from mesh.operations.context import Context
-from mesh.worknode.approval import needs_of
+from mesh.worknode.approval import verdicts_required_by
 from mesh.worknode.delivery import OVERRIDE, Delivery, Verdict, verdict_on
 from mesh.worknode.gates import PREFIX, Gate, GateRules, checked_task, gates_at, gates_over
 from mesh.worknode.predicate import Predicate
@@ -87,7 +87,7 @@ def matching(context: Context, gates: Iterable[Gate], view: Mapping[str, Json]) 
 
 def required_verdicts(gates: Iterable[Gate]) -> set[Verdict]:
     """Return the verdicts that these gates require."""
-    return {name for gate in gates for name in needs_of(gate)}
+    return {name for gate in gates for name in verdicts_required_by(gate)}
 
 
 def missing_verdicts(context: Context, task_id: WorknodeId, delivery: Delivery) -> set[Verdict]:
@@ -106,7 +106,7 @@ def is_own_delivery(context: Context, task_id: WorknodeId) -> bool:
     delivery = current_delivery(replica, task_id)
     if delivery is None or replica.author_of(delivery.dot) != caller.author:
         return False
-    claim = replica.store.course(task_id).claims.get((caller.author, delivery.attempt))
+    claim = replica.store.task_state(task_id).claims.get((caller.author, delivery.attempt))
     return claim is not None and caller.has_made(replica, claim)
 
 
@@ -124,7 +124,7 @@ async def add(context: Context, args: GateAddArgs) -> GateView:
             hint=f"use 1 to {_NAME_BYTES_MAX} bytes",
         )
     gate = Gate(name, subtree, _rules(args))
-    if not needs_of(gate):
+    if not verdicts_required_by(gate):
         raise UsageError(
             f"the gate {name} has nothing to check",
             hint="add a requirement, such as --run 'make test' or --human",

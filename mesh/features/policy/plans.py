@@ -44,7 +44,7 @@ from mesh.replica.authority.revoke import membership_of
 from mesh.worknode.compose import checked_title
 from mesh.worknode.folders import ALERTS, folder_named, folder_writes
 from mesh.worknode.fuzzy_match import searchable
-from mesh.worknode.names import above, short_id, title_of
+from mesh.worknode.names import ancestors_of, short_id, title_of
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.record import CLAIMABLE, CLOSED
 from mesh.worknode.resolve import resolve
@@ -183,7 +183,7 @@ def _current_phase(
         items = store.finder.labelled(name) if store.finder else None
         if items is None:
             items = (item for _, item in walk(store, subtree))
-        return any(subtree in above(store, item) and name in labels(item) for item in items)
+        return any(subtree in ancestors_of(store, item) and name in labels(item) for item in items)
 
     in_progress = {
         label
@@ -207,7 +207,7 @@ def _scopes(stored: Json) -> tuple[Scope, ...]:
 
 def plans_over(replica: Readable, target_id: WorknodeId) -> Iterator[Plan]:
     """Yield every plan that applies to a Worknode, nearest first. All of them must be obeyed."""
-    for ancestor in (target_id, *above(replica.store, target_id)):
+    for ancestor in (target_id, *ancestors_of(replica.store, target_id)):
         if (plan := plan_at(replica, ancestor)) is not None:
             yield plan
 
@@ -305,7 +305,7 @@ async def check_commits(context: Context, task: WorknodeId, folder: str | None) 
     replica = context.node.replica
     if not folder or next(plans_over(replica, task), None) is None:
         return
-    claim = Caller.of(context).last_claim(replica, replica.store.course(task))
+    claim = Caller.of(context).last_claim(replica, replica.store.task_state(task))
     creation = replica.store.creation(task)
     assert creation is not None, "it was looked up"
     since_ms = milliseconds(creation[1].hlc if claim is None else claim.hlc)
@@ -317,7 +317,7 @@ async def check_commits(context: Context, task: WorknodeId, folder: str | None) 
 
 def may_plan(context: Context) -> bool:
     """Return whether this node has the permission PLAN on any subtree."""
-    entries, own_key_ = context.node.replica.held, context.node.node_key
+    entries, own_key_ = context.node.replica.entry_store, context.node.node_key
     if entries.ledger.leads(own_key_):
         return True
     grants = (entries.ledger.grant(leaf) for leaf in membership_of(entries, own_key_))
@@ -396,7 +396,7 @@ def _read_scope(text: str) -> ScopeView:
 async def show(context: Context, args: PlanShowArgs) -> list[PlanView]:
     """List the plans that apply to a Worknode, nearest first."""
     replica, target_id = context.node.replica, _subtree(context, args["on"])
-    ancestors = (target_id, *above(replica.store, target_id))
+    ancestors = (target_id, *ancestors_of(replica.store, target_id))
     return [
         _plan_view(context, subtree)
         for subtree in ancestors

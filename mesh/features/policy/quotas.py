@@ -11,7 +11,7 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.errors import BackPressure, Precondition
 from mesh.operations.context import Context
-from mesh.worknode.names import above, short_id, title_of
+from mesh.worknode.names import ancestors_of, short_id, title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.view import kind_of
@@ -26,7 +26,7 @@ def check_quota(context: Context, parent: WorknodeId, kind: str) -> None:
         Precondition: The Worknode would be too deep.
     """
     store = context.node.replica.store
-    for depth, swarm in enumerate([parent, *above(store, parent)], 1):
+    for depth, swarm in enumerate([parent, *ancestors_of(store, parent)], 1):
         if kind_of(store, swarm) != "swarm":
             continue
         depth_max, tasks_max = (
@@ -41,7 +41,7 @@ def check_quota(context: Context, parent: WorknodeId, kind: str) -> None:
         if tasks_max is None or kind not in CLAIMABLE:
             continue
         backlog = context.node.tasks
-        count = sum(swarm in above(store, task) for task in backlog.open())
+        count = sum(swarm in ancestors_of(store, task) for task in backlog.open())
         if count >= tasks_max:
             raise BackPressure(
                 f"{_label(context, swarm)} has {count} open tasks, and its limit is {tasks_max}",

@@ -24,7 +24,7 @@ from mesh.features.index.tables import Previous, Spent, spent_by
 from mesh.node.node import Node
 from mesh.operations.token_scope import is_within
 from mesh.storage.index_file import IndexReset
-from mesh.worknode.names import above
+from mesh.worknode.names import ancestors_of
 from mesh.worknode.store import Store
 from mesh.worknode.text import to_json
 
@@ -97,7 +97,7 @@ def spending_on(node: Node, worknode_id: WorknodeId) -> list[Spending]:
     store = node.replica.store
     return [
         _ledger(node).spending(subtree, budget, node.now().wall_ms)
-        for subtree in (worknode_id, *above(store, worknode_id))
+        for subtree in (worknode_id, *ancestors_of(store, worknode_id))
         if (budget := budget_of(store, subtree)) is not None
     ]
 

@@ -125,14 +125,14 @@ def _check_completion(
     """Check a result or a status `completed` that is written together with these registers."""
     replica = context.node.replica
     store, short = replica.store, short_id(replica, task_id)
-    state = store.course(task_id)
+    state = store.task_state(task_id)
     # A late result is kept as an alternate, and changes nothing.
     if state.status == COMPLETED:
         return
     if (checked := checked_task(store, task_id)) is not None:
         delivery = current_delivery(replica, checked)
         is_due = delivery is not None and ATTESTED in delivery.missing
-        if is_due and not store.course(checked).is_ended and checked not in ended:
+        if is_due and not store.task_state(checked).is_ended and checked not in ended:
             raise Precondition(
                 f"task {short} has not passed its required checks",
                 hint=f"run them: mesh gate check {short}",
@@ -185,7 +185,7 @@ def _check_approved(context: Context, task_id: WorknodeId, written: set[_Registe
 def _check_holder(context: Context, task_id: WorknodeId) -> None:
     """Require APPROVE to take an exclusive, gated or planned task from its holder."""
     replica = context.node.replica
-    holder = replica.store.course(task_id).holder
+    holder = replica.store.task_state(task_id).holder
     if holder is None or Caller.of(context).has_made(replica, holder):
         return
     is_restricted = (

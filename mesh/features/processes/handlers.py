@@ -16,7 +16,7 @@ from mesh.features.processes.record import milliseconds_of, process_records, val
 from mesh.features.processes.service import supervisor_of
 from mesh.features.processes.spec import ACTIVE, Health, Plan, State
 from mesh.features.processes.supervisor import ProcessSupervisor, SupervisedProcess
-from mesh.observe.processes import Usage, lives, look
+from mesh.observe.processes import Usage, inspect_process, is_running
 from mesh.operations.args import PsArgs, RegisterArgs, RestartArgs, SpawnArgs, StopArgs
 from mesh.operations.context import Context
 from mesh.worknode.text import id_text, iso, parse_duration
@@ -76,7 +76,7 @@ async def spawn(context: Context, args: SpawnArgs) -> ProcessView:
 
 async def register(context: Context, args: RegisterArgs) -> ProcessView:
     """Register a process that was started externally, so that it is listed and can be stopped."""
-    supervisor, info = supervisor_of(context.node), look(args["pid"])
+    supervisor, info = supervisor_of(context.node), inspect_process(args["pid"])
     if info is None or info.is_over:
         raise NotFound(f"no process {args['pid']} on this machine", hint="ps -e")
     name = _name(args["name"], info.program or "process", supervisor.processes)
@@ -156,7 +156,7 @@ async def ps(context: Context, args: PsArgs) -> list[ProcessView]:
             continue
         else:
             # The node is not supervising it, but can still check whether it is alive.
-            is_known = record.process is None or lives(record.process)
+            is_known = record.process is None or is_running(record.process)
         status = record.fields["status"]
         if record.is_active and not is_known:
             status = "stopped" if record.node == node.node_key else "unknown"

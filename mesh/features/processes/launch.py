@@ -25,7 +25,7 @@ from mesh.features.processes.spec import FOLDER, Plan
 from mesh.node.node import Node
 from mesh.observe.logs import LOG_BYTES_MAX
 from mesh.observe.process_tree import GRACE_S, ProcessTree
-from mesh.observe.processes import lives, look
+from mesh.observe.processes import inspect_process, is_running
 
 MARKER: Final = "MESH_PROCESS"
 _POLL_S: Final = 0.05
@@ -135,15 +135,15 @@ async def terminate(node: Node, plan: Plan, process: Process) -> None:
         return
     for number in (signal.SIGTERM, signal.SIGKILL):
         with trio.move_on_after(GRACE_S):
-            if lives(process):
+            if is_running(process):
                 with suppress(ProcessLookupError, PermissionError):
                     os.kill(process.pid, number)
-            while lives(process):  # noqa: ASYNC110 - not our child, so there is no event
+            while is_running(process):  # noqa: ASYNC110 - not our child, so there is no event
                 await trio.sleep(_POLL_S)
 
 
 def find_orphan(node: Node, plan: Plan) -> Process | None:
     """Find a process that the node started but was killed before recording."""
     members = ProcessTree(marker_of(node, plan.name)).members()
-    infos = filter(None, map(look, members))
+    infos = filter(None, map(inspect_process, members))
     return next((info.process for info in infos if info.parent not in members), None)

@@ -12,7 +12,7 @@ from mesh.features.processes import launch
 from mesh.features.processes.spec import ACTIVE, FOLDER, Plan, State, read_all
 from mesh.features.processes.supervisor import POLL_S, ProcessSupervisor
 from mesh.node.node import Node
-from mesh.observe.processes import lives
+from mesh.observe.processes import is_running
 
 
 def supervisor_of(node: Node) -> ProcessSupervisor:
@@ -50,7 +50,7 @@ async def supervise(
 def _resume(supervisor: ProcessSupervisor, plan: Plan, state: State) -> None:
     """Resume supervising a process from the state that the node's previous run saved."""
     node, previous = supervisor.node, state.process
-    if previous is None or not lives(previous):
+    if previous is None or not is_running(previous):
         # The node may have been killed between starting a process and recording it.
         state.process = launch.find_orphan(node, plan) if plan.is_ours else None
     if state.process is None and (

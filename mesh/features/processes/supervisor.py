@@ -20,7 +20,7 @@ from mesh.features.processes.probe import is_healthy
 from mesh.features.processes.record import writes
 from mesh.features.processes.spec import ACTIVE, FOLDER, Plan, State, remove, write
 from mesh.node.node import Node
-from mesh.observe.processes import Usage, identity, lives, usage
+from mesh.observe.processes import Usage, identity, is_running, usage
 
 #: Maximum number of processes that a node tracks, running or not.
 PROCESSES_MAX: Final = 256
@@ -239,7 +239,7 @@ class ProcessSupervisor:
                     await trio.sleep_forever()
                 code = await supervised.child.wait()
                 return _Exit(code, "" if code >= 0 else f"ended by signal {-code}")
-            if supervised.child is None and not lives(process):
+            if supervised.child is None and not is_running(process):
                 return _Exit(reason="it has ended with an unknown exit code")
             supervised.usage = await trio.to_thread.run_sync(usage, process.pid)
             log = launch.log_of(self.node, plan.name)

@@ -18,7 +18,7 @@ from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.timeslice import TimeSlices
 from mesh.worknode.delivery import DELIVERED, LANDED
-from mesh.worknode.names import above
+from mesh.worknode.names import ancestors_of
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import iso
 from mesh.worknode.view import HIDDEN, kind_of
@@ -68,7 +68,7 @@ async def log(context: Context, args: LogArgs) -> list[Activity]:
 def _rows(context: Context, n: int, root: WorknodeId | None) -> Iterator[Activity]:
     replica = context.node.replica
     store, table = replica.store, replica.table
-    data = replica.held.data_at(n) if table.counts(n) else None
+    data = replica.entry_store.data_at(n) if table.counts(n) else None
     by_item: defaultdict[WorknodeId, list[object]] = defaultdict(list)
     for index in range(len(data.ops)) if data else ():
         if op := data and parse_op(data, index):
@@ -78,7 +78,7 @@ def _rows(context: Context, n: int, root: WorknodeId | None) -> Iterator[Activit
     if data and (session := session_label(replica, author, data.session)):
         by = f"{session} at {by}"
     for item, payloads in reversed(by_item.items()):
-        is_below = root is None or root == item or root in above(store, item)
+        is_below = root is None or root == item or root in ancestors_of(store, item)
         if not is_below or kind_of(store, item) in _BOOKKEEPING or not context.can_see(item):
             continue
         names = [

@@ -31,7 +31,7 @@ from mesh.operations.timeslice import TimeSlices
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import short_id, title_of
-from mesh.worknode.obstacles import Waits, column_of
+from mesh.worknode.obstacles import Obstacle, column_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
 from mesh.worknode.task import QUESTION, Row
@@ -202,7 +202,7 @@ def _columns(
 
 def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
     replica, backlog = context.node.replica, context.node.tasks
-    row, state = backlog.row(task_id), replica.store.course(task_id)
+    row, state = backlog.row(task_id), replica.store.task_state(task_id)
     assert row is not None, "a task is never removed"
     holder, result = state.holder, state.result
     claim = holder
@@ -233,7 +233,7 @@ def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
     }
 
 
-def _wait_details(context: Context, task_id: WorknodeId, obstacle: Waits | None) -> WaitDetails:
+def _wait_details(context: Context, task_id: WorknodeId, obstacle: Obstacle | None) -> WaitDetails:
     """Return why a task cannot start, its last error, and its first open prerequisites."""
     replica = context.node.replica
     prerequisites = () if obstacle is None else obstacle.on
@@ -245,6 +245,6 @@ def _wait_details(context: Context, task_id: WorknodeId, obstacle: Waits | None)
         "why": None if obstacle is None else describe_obstacle(replica, obstacle),
         "waits_for": blockers,
         "waits_count": len(prerequisites),
-        "failures": replica.store.course(task_id).failures,
+        "failures": replica.store.task_state(task_id).failures,
         "error": last_failure(replica, task_id),
     }

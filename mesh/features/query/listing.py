@@ -29,7 +29,7 @@ from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.list_line import line_of
 from mesh.worknode.names import safe_name, short_id, title_of
 from mesh.worknode.parsing import ParseContext
-from mesh.worknode.predicate import NULL_WORDS, Named, Predicate, named, quoted
+from mesh.worknode.predicate import NULL_WORDS, FieldRef, Predicate, quoted, resolve_field
 from mesh.worknode.reading import Readable
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
@@ -173,7 +173,7 @@ async def run_query(context: Context, query: Query) -> list[Listed]:
                 rows.append(view)
             elif all(condition(view) for condition in conditions):
                 selected = columns if order is None else []
-                rows.append(_select_fields(view, selected) if selected else view.whole())
+                rows.append(_select_fields(view, selected) if selected else view.as_dict())
             if order is not None and len(rows) >= 2 * limit + _SORT_SLACK_ROWS:
                 rows = order.first(rows, limit)
     if not rows:
@@ -227,7 +227,7 @@ def _hint(query: Query, kinds: KindRegistry) -> Where:
     """Return a condition on the index that all results meet, so that the others are not read."""
     hint = EVERYTHING
     if query.kind:
-        hint &= Where("kind = ?", (kinds.meant(query.kind),))
+        hint &= Where("kind = ?", (kinds.canonical_name(query.kind),))
     if query.status is not None:
         # The word can mean another status in each kind.
         meanings = (choice_of(query.status, kinds.statuses(name)) for name in (*kinds.kinds, "?"))
@@ -257,9 +257,11 @@ def reference(replica: Readable, worknode_id: WorknodeId) -> WorknodeRef:
     }
 
 
-def columns_of(names: str | None, parsing: ParseContext) -> list[Named]:
+def columns_of(names: str | None, parsing: ParseContext) -> list[FieldRef]:
     """Parse the field names of `--fields`."""
-    return [named(name.strip(), parsing) for name in (names or "").split(",") if name.strip()]
+    return [
+        resolve_field(name.strip(), parsing) for name in (names or "").split(",") if name.strip()
+    ]
 
 
 def parse_context(context: Context) -> ParseContext:
@@ -280,7 +282,7 @@ ItemFilter = Callable[[WorknodeId], bool]
 def _filter(context: Context, query: Query, parsing: ParseContext) -> ItemFilter | None:
     """Return the filter to apply before building a Worknode's view, or None if all match."""
     kinds, status = parsing.registry, query.status
-    kind = query.kind and kinds.meant(query.kind)
+    kind = query.kind and kinds.canonical_name(query.kind)
     is_mine = ownership_filter(context) if query.mine else None
     if status is None and kind is None and is_mine is None:
         return None
@@ -332,13 +334,13 @@ def _conditions(query: Query, parsing: ParseContext) -> list[Predicate]:
 class Order:
     """A sort order by one field; views without that field come last."""
 
-    by: Named
+    by: FieldRef
     is_reverse: bool
 
     @classmethod
     def of(cls, text: str, parsing: ParseContext) -> Order:
         """Parse the value of `--sort`."""
-        return cls(named(text.removeprefix("-"), parsing), text.startswith("-"))
+        return cls(resolve_field(text.removeprefix("-"), parsing), text.startswith("-"))
 
     def first(self, views: list[Listed], limit: int) -> list[Listed]:
         """Return the first *limit* of *views* after a stable sort."""
@@ -355,7 +357,7 @@ def _key(value: Json) -> tuple[int, float, str]:
     return (1, 0, searchable(str(value)))
 
 
-def _select_fields(view: Mapping[str, Json], columns: list[Named]) -> ChosenFields:
+def _select_fields(view: Mapping[str, Json], columns: list[FieldRef]) -> ChosenFields:
     chosen = {column.name: column.get(view) for column in columns}
     return ChosenFields({"id": view["id"], "short": view["short"], **chosen})
 

@@ -236,4 +236,4 @@ def _totals(
 def _program(session: str) -> str:
     """Return the name of a session without its process id or session id."""
     name = sessions.label(session)
-    return (name.partition(" ")[0] if sessions.is_found(session) else name) or "default"
+    return (name.partition(" ")[0] if sessions.is_detected(session) else name) or "default"

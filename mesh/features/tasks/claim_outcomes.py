@@ -26,7 +26,7 @@ from mesh.worknode.text import id_text
 def claim_state(context: Context, task: WorknodeId, attempt: int) -> ClaimState:
     """Return the state of the caller's claim for *attempt*."""
     replica, caller = context.node.replica, Caller.of(context)
-    state = replica.store.course(task)
+    state = replica.store.task_state(task)
     claim = state.claims.get((caller.author, attempt))
     if claim is None or claim.session != caller.session:
         return ClaimState.WITHDRAWN
@@ -42,7 +42,7 @@ def claim_state(context: Context, task: WorknodeId, attempt: int) -> ClaimState:
 
 def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
     replica, caller = context.node.replica, Caller.of(context)
-    state = replica.store.course(task)
+    state = replica.store.task_state(task)
     own_steps = [
         step
         for step in replica.store.worknodes[task].steps
@@ -54,7 +54,7 @@ def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
         step.code for step in own_steps if limit_ms is None or milliseconds(step.hlc) < limit_ms
     }
     delivered = read_fields(replica, task).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
-    match state.fates[claim.at]:
+    match state.outcomes[claim.at]:
         case task_state.RELEASED if claim.attempt in delivered:
             return ClaimState.DELIVERED
         case task_state.RELEASED if OP_RELEASE in before_deadline:
@@ -75,10 +75,10 @@ def deadline_ms(replica: Replica, task: WorknodeId, claim: Step) -> int | None:
 
 def release_count(replica: Replica, task: WorknodeId) -> int:
     """Count the claims that were released since a user last set the task's status directly."""
-    state, steps = replica.store.course(task), replica.store.worknodes[task].steps
-    since = max((step.hlc for step in steps if task_state.is_word(step)), default=0)
+    state, steps = replica.store.task_state(task), replica.store.worknodes[task].steps
+    since = max((step.hlc for step in steps if task_state.is_status_change(step)), default=0)
     return sum(
-        claim.hlc > since and state.fates[claim.at] == task_state.RELEASED
+        claim.hlc > since and state.outcomes[claim.at] == task_state.RELEASED
         for claim in state.claims.values()
     )
 
@@ -86,7 +86,7 @@ def release_count(replica: Replica, task: WorknodeId) -> int:
 async def abandon(context: Context, args: WorkerAbandonArgs) -> WorkView:
     replica = context.node.replica
     task = resolve(replica, args["node"])
-    holder = replica.store.course(task).holder
+    holder = replica.store.task_state(task).holder
     if holder is None or not Caller.of(context).has_made(replica, holder):
         raise Conflict(
             f"you have not claimed task {short_id(replica, task)}",

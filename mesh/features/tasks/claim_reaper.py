@@ -33,7 +33,7 @@ from mesh.features.tasks.claim_outcomes import (
 from mesh.features.tasks.worker_queue import WorkerQueue
 from mesh.node.node import Node
 from mesh.observe.process_tree import ProcessTree
-from mesh.observe.processes import lives
+from mesh.observe.processes import is_running
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
@@ -54,7 +54,7 @@ TIDY_S: Final = 3_600
 TIDY_MAX: Final = 200
 
 
-async def keep(node: Node) -> None:
+async def run_reaper(node: Node) -> None:
     """Run the reaper, and the node's other periodic upkeep, until cancelled."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_repeat, node, _reap, REAP_S)
@@ -113,7 +113,7 @@ async def archive_ended_agents(node: Node) -> None:
         if not is_own or creation is None or milliseconds(creation[1].hlc) > before_ms:
             continue
         process = process_of(replica, agent)
-        if process is not None and not lives(process):
+        if process is not None and not is_running(process):
             moves.append(Move(agent, TRASH))
         if len(moves) == TIDY_MAX:
             break
@@ -125,7 +125,7 @@ async def archive_ended_agents(node: Node) -> None:
 def _clean_up_files(home: Path, now_s: float) -> None:
     attempt_logs.prune(home, now_s)
     for registration in worker_registry.registrations(home):
-        if not lives(registration.process):
+        if not is_running(registration.process):
             registration.remove()
 
 
@@ -134,7 +134,7 @@ async def release_dead_claims(node: Node) -> None:
     held = [
         (task, claim)
         for task in node.tasks.claimed([node.node_key])
-        if (claim := node.replica.store.course(task).holder) is not None
+        if (claim := node.replica.store.task_state(task).holder) is not None
     ]
     # Deaths are noted before the spool is read: a live worker could still add its result.
     orphaned = {task for task, claim in held if _has_died(node, claim)}
@@ -152,11 +152,11 @@ async def release_dead_claims(node: Node) -> None:
 
 def _has_died(node: Node, claim: Step) -> bool:
     process = process_of(node.replica, agent_of(node.replica, node.node_key, claim.session))
-    return process is not None and not lives(process)
+    return process is not None and not is_running(process)
 
 
 def _holds(node: Node, task: WorknodeId, claim: Step) -> bool:
-    return node.replica.store.course(task).holder == claim
+    return node.replica.store.task_state(task).holder == claim
 
 
 def _context_of(node: Node, claim: Step) -> Context:
@@ -196,7 +196,7 @@ async def _end_overdue(node: Node, task: WorknodeId, claim: Step) -> None:
 async def _deliver_spool(node: Node) -> None:
     """Deliver what dead workers have spooled. Raises if that has to be tried again."""
     for worker, path in spool.files(node.home.path):
-        if lives(worker):
+        if is_running(worker):
             continue
         if (entry := await trio.to_thread.run_sync(spool.load, path)) is not None:
             await _deliver(node, entry)

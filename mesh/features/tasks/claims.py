@@ -52,7 +52,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.swarm.offers import Choice
 from mesh.worknode.names import short_id
-from mesh.worknode.obstacles import WaitReason, Waits
+from mesh.worknode.obstacles import Obstacle, WaitReason
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
@@ -209,7 +209,7 @@ async def _claim(context: Context, task_id: WorknodeId, options: ClaimOptions) -
         context, prepare_claim(context, task_id, options.offline), branch=options.branch
     )
     replica = context.node.replica
-    holder = replica.store.course(task_id).holder
+    holder = replica.store.task_state(task_id).holder
     if holder is None or not Caller.of(context).has_made(replica, holder):
         raise already_claimed_error(context, task_id)
 
@@ -218,7 +218,7 @@ async def submit_claim(
     context: Context, claim: ClaimTask, *more: Write, branch: str | None = None
 ) -> None:
     """Claim a task and write *more* atomically, with a quorum certificate if it is exclusive."""
-    taking = context.node.tasks.taking
+    taking = context.node.tasks.claiming
     taking.append(claim.node)
     try:
         # Once a certificate is granted, write the claim even if the caller hangs up. An unused
@@ -239,7 +239,7 @@ def prepare_claim(context: Context, task_id: WorknodeId, offline: str | None) ->
             f"{short_id(replica, task_id)} is a {kind}, and only tasks can be claimed",
             hint="list the available tasks: mesh ready",
         )
-    task_state = replica.store.course(task_id)
+    task_state = replica.store.task_state(task_id)
     lease, holder = lease_ms(context, offline), task_state.holder
     if holder is not None and Caller.of(context).has_made(replica, holder):
         return ClaimTask(task_id, lease)
@@ -258,7 +258,7 @@ def prepare_claim(context: Context, task_id: WorknodeId, offline: str | None) ->
     return ClaimTask(task_id, lease, over=None if holder is None else holder.at)
 
 
-def _next_step(context: Context, task_id: WorknodeId, obstacle: Waits) -> str:
+def _next_step(context: Context, task_id: WorknodeId, obstacle: Obstacle) -> str:
     replica, row = context.node.replica, context.node.tasks.row(task_id)
     short = short_id(replica, task_id)
     match obstacle.reason:
@@ -275,7 +275,7 @@ def _next_step(context: Context, task_id: WorknodeId, obstacle: Waits) -> str:
 
 def _check_budget(context: Context, task_id: WorknodeId) -> None:
     replica = context.node.replica
-    holder = replica.store.course(task_id).holder
+    holder = replica.store.task_state(task_id).holder
     is_own = holder is not None and Caller.of(context).has_made(replica, holder)
     if not is_own and (obstacle := over_budget(context, task_id)):
         raise BackPressure(
@@ -307,7 +307,7 @@ def already_claimed_error(
     context: Context, task_id: WorknodeId, *, suggest_force: bool = False
 ) -> Conflict:
     replica = context.node.replica
-    task_state, short = replica.store.course(task_id), short_id(replica, task_id)
+    task_state, short = replica.store.task_state(task_id), short_id(replica, task_id)
     if task_state.holder is None:
         return Conflict(
             f"{short} is {task_state.status}", hint="take another task: mesh ready --claim"
@@ -359,7 +359,7 @@ async def renew(context: Context, args: RenewArgs) -> WorkView:
 def require_claim_not_lost(context: Context, task_id: WorknodeId) -> None:
     """Raise Conflict if the caller had a claim on the task and has lost it."""
     replica = context.node.replica
-    task_state = replica.store.course(task_id)
+    task_state = replica.store.task_state(task_id)
     own = Caller.of(context).last_claim(replica, task_state)
     if own is None or own is task_state.holder:
         return
@@ -392,7 +392,7 @@ async def release(context: Context, args: ReleaseArgs) -> WorkView:
     """Release a claim, so that the task is offered again."""
     task_id = resolve(context.node.replica, args["node"])
     replica = context.node.replica
-    holder = replica.store.course(task_id).holder
+    holder = replica.store.task_state(task_id).holder
     obstacle = context.node.tasks.waits(task_id, context.node.now().wall_ms)
     is_marked = obstacle is not None and obstacle.is_marked
     if holder is None and not is_marked:

@@ -96,7 +96,7 @@ async def done(context: Context, args: DoneArgs) -> DoneResult:
 def _reject_blocked(context: Context, task_id: WorknodeId) -> None:
     """Refuse to finish a task that its agent has marked as blocked, even if it exited normally."""
     replica = context.node.replica
-    if replica.store.course(task_id).status == "blocked" and not context.is_person:
+    if replica.store.task_state(task_id).status == "blocked" and not context.is_person:
         short = short_id(replica, task_id)
         raise Precondition(
             f"task {short} is marked as blocked, so it cannot be finished",
@@ -145,7 +145,7 @@ async def _deliver(context: Context, task_id: WorknodeId, args: DoneArgs) -> Wor
 def _claim_to_deliver(context: Context, task_id: WorknodeId) -> Step:
     """Return the caller's claim. One that has ended will do, as long as the task is still free."""
     replica = context.node.replica
-    task_state, short = replica.store.course(task_id), short_id(replica, task_id)
+    task_state, short = replica.store.task_state(task_id), short_id(replica, task_id)
     claim = Caller.of(context).last_claim(replica, task_state)
     delivery = current_delivery(replica, task_id)
     if delivery is not None and (claim is None or claim is not task_state.holder):
@@ -170,7 +170,7 @@ def _claim_to_deliver(context: Context, task_id: WorknodeId) -> Step:
 def _may_deliver(context: Context, task_id: WorknodeId) -> bool:
     """Whether the caller has a claim on the task, even a lost one, with no result yet."""
     replica = context.node.replica
-    task_state, caller = replica.store.course(task_id), Caller.of(context)
+    task_state, caller = replica.store.task_state(task_id), Caller.of(context)
     own = caller.last_claim(replica, task_state)
     results = [
         result for result in (task_state.result, *task_state.alternates) if result is not None
@@ -186,7 +186,7 @@ async def fail(context: Context, args: FailArgs) -> FailResult:
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
     require_claim_not_lost(context, task_id)
-    if Caller.of(context).last_claim(replica, replica.store.course(task_id)) is None:
+    if Caller.of(context).last_claim(replica, replica.store.task_state(task_id)) is None:
         short = short_id(replica, task_id)
         raise Conflict(
             f"you have not claimed task {short}",

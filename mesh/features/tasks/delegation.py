@@ -23,15 +23,15 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.swarm.delegation import (
     OPT_IN,
-    TURN_MS,
-    TURNS_MAX,
+    STAGGER_MS,
+    STAGGER_STEPS_MAX,
     Delegation,
-    Lend,
-    Rights,
-    Withdraw,
+    HelperGrant,
+    HelperRevocation,
+    Permissions,
     is_helper_grant,
 )
-from mesh.worknode.names import above, short_id
+from mesh.worknode.names import ancestors_of, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
@@ -41,7 +41,7 @@ from mesh.worknode.view import kind_of
 #: The interval between two steps of the controller.
 STEP_S: Final = 1.0
 #: How long an idle agent waits for a grant: an early heartbeat, a step, and the delegators' turns.
-GRANT_WAIT_MS: Final = 4_000 + TURNS_MAX * TURN_MS
+GRANT_WAIT_MS: Final = 4_000 + STAGGER_STEPS_MAX * STAGGER_MS
 _POLL_S: Final = 0.1
 #: By how much a helper's grant must outlast a task's `max_duration`.
 _MARGIN_MS: Final = 60_000
@@ -54,9 +54,9 @@ class OptIn(TypedDict):
     allowed: bool
 
 
-def rights_of(node: Node) -> Rights:
+def rights_of(node: Node) -> Permissions:
     """Return a snapshot of all members' permissions."""
-    return Rights(node.replica.store, node.replica.held.ledger, node.now().wall_ms)
+    return Permissions(node.replica.store, node.replica.entry_store.ledger, node.now().wall_ms)
 
 
 def _controller(node: Node) -> Delegation:
@@ -124,12 +124,12 @@ async def wait_for_grant(context: Context, reference: str | None) -> bool:
 
     def expected() -> set[WorknodeId]:
         store = node.replica.store
-        swarms = _controller(node).expected(node.replica.held.ledger, node.beats, node.now())
+        swarms = _controller(node).expected(node.replica.entry_store.ledger, node.beats, node.now())
         return {
             swarm
             for swarm in swarms
-            if under in {None, swarm, *above(store, swarm)}
-            or (under is not None and swarm in above(store, under))
+            if under in {None, swarm, *ancestors_of(store, swarm)}
+            or (under is not None and swarm in ancestors_of(store, under))
         }
 
     remaining_ms = GRANT_WAIT_MS - node.waiting.waited_ms(context.session, node.now().mono_ms)
@@ -146,17 +146,23 @@ async def serve(node: Node) -> None:
     while True:
         await trio.sleep(STEP_S)
         await node.settled()
-        if node.replica.held.is_behind or node.replica.writer.blocked or not node.beats.heard:
+        if (
+            node.replica.entry_store.is_behind
+            or node.replica.writer.blocked
+            or not node.beats.heard
+        ):
             continue
         await refresh_backlog(node, TimeSlices(node, is_background=True))
-        for action in _controller(node).decide(node.replica.held.ledger, node.beats, node.now()):
+        for action in _controller(node).decide(
+            node.replica.entry_store.ledger, node.beats, node.now()
+        ):
             await _perform(node, action)
 
 
-async def _perform(node: Node, action: Lend | Withdraw) -> None:
+async def _perform(node: Node, action: HelperGrant | HelperRevocation) -> None:
     fields = (("helper", action.helper.hex()), ("swarm", id_text(action.swarm)))
     try:
-        if isinstance(action, Lend):
+        if isinstance(action, HelperGrant):
             await node.request(
                 lambda number: action.request(number, node.replica.label(action.helper))
             )

@@ -35,7 +35,7 @@ def expect_commit(task_id: WorknodeId, claim: Step, result: str | None = None) -
 async def hold(context: Context, task_id: WorknodeId, result: str | None) -> bool:
     """Store *result* if the caller's worker is still to commit; return whether it is."""
     replica = context.node.replica
-    claim = replica.store.course(task_id).holder
+    claim = replica.store.task_state(task_id).holder
     if claim is None or not Caller.of(context).has_made(replica, claim):
         return False
     if _stored(context, task_id, claim) is None:
@@ -50,7 +50,7 @@ async def hold(context: Context, task_id: WorknodeId, result: str | None) -> boo
 def held_result(context: Context, task_id: WorknodeId) -> str | None:
     """Return the result that the caller's agent has stored, if any."""
     replica = context.node.replica
-    claim = Caller.of(context).last_claim(replica, replica.store.course(task_id))
+    claim = Caller.of(context).last_claim(replica, replica.store.task_state(task_id))
     return (claim and _stored(context, task_id, claim)) or None
 
 

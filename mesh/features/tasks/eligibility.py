@@ -25,8 +25,8 @@ from mesh.features.tasks.delegation import grant_lasts
 from mesh.operations.context import Context
 from mesh.operations.specs import OPERATIONS
 from mesh.worknode.gates import VALIDATE, checked_task
-from mesh.worknode.names import above
-from mesh.worknode.obstacles import WaitReason, Waits
+from mesh.worknode.names import ancestors_of
+from mesh.worknode.obstacles import Obstacle, WaitReason
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 
@@ -71,14 +71,14 @@ ALL_TASKS: Final = TaskFilter()
 _TaskPredicate = Callable[[WorknodeId], bool]
 
 
-def over_budget(context: Context, task_id: WorknodeId) -> Waits | None:
+def over_budget(context: Context, task_id: WorknodeId) -> Obstacle | None:
     """Return the obstacle of a spent budget. Checks are exempt: their work is paid for."""
     if checked_task(context.node.replica.store, task_id) is not None:
         return None
     spent = tuple(
         spending.subtree for spending in spending_on(context.node, task_id) if spending.is_exhausted
     )
-    return Waits(WaitReason.BUDGET, "waits for the budget of", spent) if spent else None
+    return Obstacle(WaitReason.BUDGET, "waits for the budget of", spent) if spent else None
 
 
 @define(eq=False)
@@ -102,7 +102,7 @@ class Eligibility:
         self._may_claim = permission_filter(self.context, CLAIM) if may_work else lambda _: False
         self._grant_lasts = grant_lasts(self.context.node)
 
-    def obstacle(self, task_id: WorknodeId) -> Waits | None:
+    def obstacle(self, task_id: WorknodeId) -> Obstacle | None:
         """Return why the caller is not offered the task; None if it is."""
         node = self.context.node
         obstacle = node.tasks.waits(task_id, node.now().wall_ms)
@@ -130,15 +130,15 @@ class Eligibility:
             extra = {VALIDATE} if self.task_filter.checks else set()
             if not row.skills <= skills | extra:
                 return False
-        is_below = self._under is None or self._under in above(node.replica.store, task_id)
+        is_below = self._under is None or self._under in ancestors_of(node.replica.store, task_id)
         return is_below and self.context.can_see(task_id)
 
-    def _for_caller(self, task_id: WorknodeId) -> Waits | None:
+    def _for_caller(self, task_id: WorknodeId) -> Obstacle | None:
         node = self.context.node
         if not self._may_claim(task_id):
-            return Waits(WaitReason.NO_PERMISSION, "is outside what you may claim")
+            return Obstacle(WaitReason.NO_PERMISSION, "is outside what you may claim")
         if not self._grant_lasts(task_id):
-            return Waits(WaitReason.NO_PERMISSION, "would outlast your grant to help there")
+            return Obstacle(WaitReason.NO_PERMISSION, "would outlast your grant to help there")
         row = node.tasks.row(task_id)
         is_takeover = row is not None and row.holder is not None
         if is_takeover and (obstacle := node.tasks.held_back(task_id, node.now().wall_ms)):
@@ -151,43 +151,43 @@ class Eligibility:
             or over_budget(self.context, task_id)
         )
 
-    def _phase(self, task_id: WorknodeId) -> Waits | None:
+    def _phase(self, task_id: WorknodeId) -> Obstacle | None:
         replica = self.context.node.replica
         labels = read_fields(replica, task_id).members(NS_PLAIN, "labels", SET)
-        for ancestor in above(replica.store, task_id) if labels else ():
+        for ancestor in ancestors_of(replica.store, task_id) if labels else ():
             if ancestor not in self._plans:
                 self._plans[ancestor] = plan_at(replica, ancestor)
             if (plan := self._plans[ancestor]) is not None and plan.postpones(labels):
-                return Waits(WaitReason.PHASE, f"waits for the end of the phase {plan.phase}")
+                return Obstacle(WaitReason.PHASE, f"waits for the end of the phase {plan.phase}")
         return None
 
-    def _role(self, task_id: WorknodeId) -> Waits | None:
+    def _role(self, task_id: WorknodeId) -> Obstacle | None:
         context, only_checks = self.context, self.task_filter.checks
         checked = checked_task(context.node.replica.store, task_id)
         if checked is None:
-            return Waits(WaitReason.ROLE, "is not a check") if only_checks else None
+            return Obstacle(WaitReason.ROLE, "is not a check") if only_checks else None
         is_validator = only_checks or VALIDATE in (self._skills or ())
         if not is_validator or not permission_filter(context, APPROVE)(checked):
-            return Waits(WaitReason.ROLE, "is a check, for validators only")
+            return Obstacle(WaitReason.ROLE, "is a check, for validators only")
         if is_own_delivery(context, checked):
-            return Waits(WaitReason.OWN_DELIVERY, "checks your own delivery")
+            return Obstacle(WaitReason.OWN_DELIVERY, "checks your own delivery")
         return None
 
-    def _repository(self, task_id: WorknodeId) -> Waits | None:
+    def _repository(self, task_id: WorknodeId) -> Obstacle | None:
         replica, own = self.context.node.replica, self.task_filter.repository
         if own is None:
             return None
-        lineage = (task_id, *above(replica.store, task_id))
+        lineage = (task_id, *ancestors_of(replica.store, task_id))
         links = (
             read_fields(replica, ancestor).register(NS_PLAIN, REPOSITORY) for ancestor in lineage
         )
         if next(filter(None, links), own) == own:
             return None
-        return Waits(WaitReason.REPOSITORY, "belongs to another repository")
+        return Obstacle(WaitReason.REPOSITORY, "belongs to another repository")
 
-    def _assignment(self, task_id: WorknodeId) -> Waits | None:
+    def _assignment(self, task_id: WorknodeId) -> Obstacle | None:
         node = self.context.node
-        rows = map(node.tasks.row, (task_id, *above(node.replica.store, task_id)))
+        rows = map(node.tasks.row, (task_id, *ancestors_of(node.replica.store, task_id)))
         settings = (row.respects_assignees for row in rows if row is not None)
         setting = next((value for value in settings if value is not None), None)
         if not (self.task_filter.respect_assignees if setting is None else setting):
@@ -195,4 +195,4 @@ class Eligibility:
         names = assignees(node.replica, task_id)
         if not names or ownership_filter(self.context)(task_id):
             return None
-        return Waits(WaitReason.ASSIGNED, f"is assigned to {', '.join(names)}")
+        return Obstacle(WaitReason.ASSIGNED, f"is assigned to {', '.join(names)}")

@@ -9,7 +9,7 @@ from mesh.core.writes import SetRegister, Write
 from mesh.operations.args import PauseArgs, ResumeArgs
 from mesh.operations.context import Context
 from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.names import above, short_id
+from mesh.worknode.names import ancestors_of, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
@@ -54,7 +54,7 @@ async def pause(context: Context, args: PauseArgs) -> Paused:
             writes.append(SetRegister(target, *STATUS, "paused"))
         await context.submit(writes)
     claimed = context.node.tasks.claimed()
-    running = sum(target == task or target in above(store, task) for task in claimed)
+    running = sum(target == task or target in ancestors_of(store, task) for task in claimed)
     return {**context.response(target), "running": running}
 
 
@@ -76,7 +76,7 @@ async def resume(context: Context, args: ResumeArgs) -> WorknodeSummary:
         writes.append(SetRegister(target, *STATUS, from_json(before)))
     if writes:
         await context.submit(writes)
-    for ancestor in above(replica.store, target):
+    for ancestor in ancestors_of(replica.store, target):
         if _is_paused(context, ancestor) and context.can_see(ancestor):
             short = short_id(replica, ancestor)
             context.warn(

@@ -57,7 +57,7 @@ async def progress(context: Context, args: ProgressArgs) -> WorkView:
         *note_writes(context, task_id, args["note"]),
         *branch_writes(context, task_id, args["branch"]),
     ]
-    holder = context.node.replica.store.course(task_id).holder
+    holder = context.node.replica.store.task_state(task_id).holder
     # Peers accept gossiped progress only from the node that holds the task.
     is_own = (
         holder is not None and context.node.replica.author_of(holder.at) == context.node.node_key

@@ -23,7 +23,7 @@ from mesh.operations.args import AssignArgs, HandoffArgs, RedriveArgs, WaitArgs
 from mesh.operations.context import Context
 from mesh.worknode.fuzzy_match import alternatives, choice_of, searchable
 from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.names import above, short_id
+from mesh.worknode.names import ancestors_of, short_id
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import instant_value, to_json
@@ -70,7 +70,7 @@ async def handoff(context: Context, args: HandoffArgs) -> WorkView:
     """Hand a task over. The message is sent first, so a bad recipient changes nothing."""
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
-    holder = replica.store.course(task_id).holder
+    holder = replica.store.task_state(task_id).holder
     if holder is not None and not Caller.of(context).has_made(replica, holder):
         raise Conflict(
             f"{short_id(replica, task_id)} is claimed by another agent",
@@ -101,7 +101,7 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
         row = backlog.row(task_id)
         assert row is not None, "it is open"
         has_expired = backlog.has_expired(task_id, now_ms) and row.holder is None
-        is_below = task_id == root or root in above(replica.store, task_id)
+        is_below = task_id == root or root in ancestors_of(replica.store, task_id)
         if is_below and (has_expired or row.status in {"failed", "expired"}):
             requeued.append((task_id, has_expired, row.since_ms))
     if not requeued and (row := backlog.row(root)) and row.is_task:

@@ -115,7 +115,7 @@ class ReviewItem(WorknodeRef):
 def needs_delivery(context: Context, task_id: WorknodeId) -> bool:
     """Return whether the task's result must be reviewed or merged before the task is complete."""
     replica = context.node.replica
-    if replica.store.course(task_id).is_ended:
+    if replica.store.task_state(task_id).is_ended:
         return False
     return bool(
         read_fields(replica, task_id).register(NS_PLAIN, LAND) or gates_of(context, task_id)
@@ -145,7 +145,7 @@ async def deliver(
         SetRegister(task_id, NS_PLAIN, RESULT, result),
         AddToSet(task_id, NS_PLAIN, DELIVERED_ATTEMPTS, claim.attempt),
     ]
-    if claim is replica.store.course(task_id).holder:
+    if claim is replica.store.task_state(task_id).holder:
         writes.append(ReleaseTask(task_id))
     if REVIEWED in required or read_fields(replica, task_id).register(NS_PLAIN, LAND):
         # Older nodes offer a pending task as soon as it has no open check.
@@ -211,14 +211,14 @@ def _closing_checks(context: Context, task_id: WorknodeId) -> Iterator[Write]:
     for child in store.tree.family(task_id):
         row = backlog.row(child)
         is_idle = row is not None and row.status in {"", "pending"} and row.holder is None
-        if is_idle and checked_task(store, child) and child not in backlog.taking:
+        if is_idle and checked_task(store, child) and child not in backlog.claiming:
             yield ClaimTask(child, 0)
             yield FinishTask(child, ok=True, account="closed: the delivery has been decided")
 
 
 def _claim(context: Context, task_id: WorknodeId) -> ClaimTask:
     replica = context.node.replica
-    holder = replica.store.course(task_id).holder
+    holder = replica.store.task_state(task_id).holder
     if holder is None or Caller.of(context).has_made(replica, holder):
         return ClaimTask(task_id, lease_ms(context, None))
     if not is_lease_expired(context, task_id):
@@ -229,7 +229,7 @@ def _claim(context: Context, task_id: WorknodeId) -> ClaimTask:
 def _pending_delivery(context: Context, task_id: WorknodeId) -> Delivery:
     replica = context.node.replica
     delivery = current_delivery(replica, task_id)
-    if delivery is None or replica.store.course(task_id).is_ended:
+    if delivery is None or replica.store.task_state(task_id).is_ended:
         raise Precondition(
             f"task {short_id(replica, task_id)} has no submitted work to approve or reject",
             hint="`mesh review` lists the tasks in review",
@@ -337,7 +337,7 @@ def _is_due(context: Context, check: WorknodeId, task_id: WorknodeId) -> bool:
     """Return whether the task's submitted result still needs this check task's verdict."""
     replica = context.node.replica
     delivery = current_delivery(replica, task_id)
-    if delivery is None or replica.store.course(task_id).is_ended:
+    if delivery is None or replica.store.task_state(task_id).is_ended:
         return False
     own_check = worknode_id(task_id, CLASS_SHARED, CHECK_KEY + str(delivery.attempt).encode())
     return check == own_check and ATTESTED in delivery.missing
@@ -363,11 +363,11 @@ async def gate_verdict(context: Context, args: GateVerdictArgs) -> WorknodeSumma
             "yourself",
             hint="let a separate worker check it: mesh work -- mesh gate check",
         )
-    context.node.tasks.taking.append(check)
+    context.node.tasks.claiming.append(check)
     try:
         await _record(context, task_id, ATTESTED, _shortened(args["findings"]))
     finally:
-        context.node.tasks.taking.remove(check)
+        context.node.tasks.claiming.remove(check)
     return context.response(task_id)
 
 
@@ -428,7 +428,7 @@ async def _decide_bypassed(context: Context, task_id: WorknodeId, findings: Sequ
 
 def _item(context: Context, task_id: WorknodeId) -> ReviewItem:
     replica = context.node.replica
-    delivery, task_state = current_delivery(replica, task_id), replica.store.course(task_id)
+    delivery, task_state = current_delivery(replica, task_id), replica.store.task_state(task_id)
     document = delivery.document if delivery else {}
     result = read_fields(replica, task_id).register(NS_PLAIN, RESULT) if delivery else None
     if task_state.result is not None and isinstance(task_state.result.value, tuple):

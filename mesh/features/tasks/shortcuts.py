@@ -32,7 +32,7 @@ from mesh.operations.specs import OPERATIONS
 from mesh.worknode.dates import parse_instant
 from mesh.worknode.gates import lineage
 from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.names import above, is_archived, short_id
+from mesh.worknode.names import ancestors_of, is_archived, short_id
 from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
@@ -161,7 +161,7 @@ async def defer(context: Context, args: DeferArgs) -> WorknodeSummary:
         context.warn(f"{args['until']!r} is not in the future, so the task is not deferred")
     until = instant_value(until_ms) if until_ms > now_ms else None
     writes: list[Write] = [SetRegister(item, NS_PLAIN, "not_before", until)]
-    holder = replica.store.course(item).holder
+    holder = replica.store.task_state(item).holder
     if holder is not None and until is not None:
         if Caller.of(context).has_made(replica, holder):
             writes.append(ReleaseTask(item))
@@ -182,7 +182,7 @@ async def unarchive(context: Context, args: UnarchiveArgs) -> WorknodeSummary:
     if is_archived(store, parent):
         top = next(
             ancestor
-            for ancestor in (parent, *above(store, parent))
+            for ancestor in (parent, *ancestors_of(store, parent))
             if store.parent(ancestor) == TRASH
         )
         raise Precondition(
@@ -206,7 +206,7 @@ def _causes(context: Context, start: WorknodeId) -> Iterator[Cause]:
     stack, seen = [(0, start)], {start}
     while stack:
         depth, task = stack.pop()
-        obstacle, holder = eligibility.obstacle(task), node.replica.store.course(task).holder
+        obstacle, holder = eligibility.obstacle(task), node.replica.store.task_state(task).holder
         text = None if obstacle is None else describe_obstacle(node.replica, obstacle)
         if obstacle and holder and obstacle.reason is WaitReason.CLAIMED:
             text = f"is claimed by {holder_name(context, holder)}"

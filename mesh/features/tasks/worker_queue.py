@@ -195,7 +195,7 @@ def _held_by(context: Context) -> WorknodeId | None:
     if caller.session not in node.tasks.held.sessions(caller.author):
         return None
     for task in node.tasks.claimed([caller.author]):
-        holder = node.replica.store.course(task).holder
+        holder = node.replica.store.task_state(task).holder
         if holder is not None and holder.session == caller.session:
             return task
     return None
@@ -227,7 +227,7 @@ async def recall(context: Context, _: WorkerRecallArgs) -> Recalled:
 async def status(context: Context, args: WorkerStatusArgs) -> WorkerStatus:
     replica = context.node.replica
     task = resolve(replica, args["node"])
-    state, task_state = claim_state(context, task, args["attempt"]), replica.store.course(task)
+    state, task_state = claim_state(context, task, args["attempt"]), replica.store.task_state(task)
     if Caller.of(context).last_claim(replica, task_state) is not None:
         context.services.get(WorkerQueue).withhold(task, 0 if args["finished"] else _RUNNING_S)
     # While the command runs, it may still unblock its task.

@@ -24,7 +24,7 @@ from mesh.operations.specs.shortcuts import BATCH_MAX
 from mesh.worknode.compose import create_writes
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, node_value
-from mesh.worknode.voters import named
+from mesh.worknode.voters import nearest_voters
 
 _EXAMPLE: Final = 'write [{"title": "A"}, {"title": "B", "after": ["A"], "subtasks": […]}]'
 _STRUCTURE: Final = frozenset({"title", "kind", "ref", "after", "depends_on", "subtasks"})
@@ -115,7 +115,7 @@ async def batch(context: Context, args: BatchArgs) -> list[Planned]:
         ids.append(composed.node)
         if why and step.kind == "task":
             writes += exclusive_task_writes(
-                composed, named(replica.store, root)[1], why, has_key=False
+                composed, nearest_voters(replica.store, root)[1], why, has_key=False
             )
         else:
             writes += composed.writes

@@ -38,7 +38,7 @@ from mesh.operations.shorthands import changes_of
 from mesh.operations.specs import OPERATIONS
 from mesh.replica.replica import Replica
 from mesh.worknode.compose import create_writes, shared_key, update_writes
-from mesh.worknode.names import above, is_archived, short_id
+from mesh.worknode.names import ancestors_of, is_archived, short_id
 from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
@@ -47,7 +47,7 @@ from mesh.worknode.store import Store
 from mesh.worknode.text import id_text, node_of
 from mesh.worknode.text_versions import VERSION_CELLS
 from mesh.worknode.view import WorknodeSummary, kind_of
-from mesh.worknode.voters import named
+from mesh.worknode.voters import nearest_voters
 
 #: Field names with their values.
 _Assignments = tuple[tuple[str, str], ...]
@@ -103,7 +103,7 @@ async def create(context: Context, args: CreateArgs) -> Created:
         context, parent, kind=args["kind"], has_key=has_key, is_requested=args["exclusive"]
     ):
         writes = exclusive_task_writes(
-            composed, named(replica.store, parent)[1], why, has_key=has_key
+            composed, nearest_voters(replica.store, parent)[1], why, has_key=has_key
         )
     # The same parent and key give the same id, so an existing Worknode is returned unchanged.
     if existed := replica.store.exists(composed.node):
@@ -135,7 +135,7 @@ def reject_dependency_cycles(
         # A task waits for its subtasks, including one that is being created.
         end = dependant if parent is None else parent
         is_direct = needed == end and kind_of(replica.store, end) in CLAIMABLE
-        path = (needed,) if is_direct else backlog.way(needed, end)
+        path = (needed,) if is_direct else backlog.dependency_path(needed, end)
         if path:
             names = " → ".join(short_id(replica, worknode_id) for worknode_id in path)
             raise Precondition(
@@ -237,7 +237,7 @@ def _warn_if_hidden(context: Context, worknode_id: WorknodeId) -> None:
 def _warn_if_ineffective(context: Context, task_id: WorknodeId, writes: Sequence[Write]) -> None:
     _warn_if_hidden(context, task_id)
     replica = context.node.replica
-    state, short = replica.store.course(task_id), short_id(replica, task_id)
+    state, short = replica.store.task_state(task_id), short_id(replica, task_id)
     delays = any(
         isinstance(write, AddToSet | SetRegister)
         and write.name in {"depends_on", "not_before"}
@@ -282,7 +282,7 @@ def _move_writes(context: Context, worknode_id: WorknodeId, under: str) -> list[
     replica = context.node.replica
     parent = resolve(replica, under)
     _reject_root(replica, worknode_id, "moved")
-    if worknode_id == parent or worknode_id in above(replica.store, parent):
+    if worknode_id == parent or worknode_id in ancestors_of(replica.store, parent):
         raise Precondition(
             f"{short_id(replica, parent)} is below {short_id(replica, worknode_id)}: the move "
             "would create a cycle",

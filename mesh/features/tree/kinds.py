@@ -13,7 +13,7 @@ from mesh.core.writes import SetRegister
 from mesh.operations.args import KindAddArgs, KindListArgs
 from mesh.operations.context import Context
 from mesh.worknode.fuzzy_match import as_choice
-from mesh.worknode.kinds import COMMON, KIND_PREFIX, SHIPPED, KindRegistry
+from mesh.worknode.kinds import BUILT_IN_KINDS, COMMON, KIND_PREFIX, KindRegistry
 from mesh.worknode.schema import Field, FieldType, Kind, ValueType
 
 _TYPES: Final[dict[str, FieldType]] = {name: name for name in get_args(FieldType)}
@@ -49,8 +49,8 @@ async def kind_list(context: Context, _: KindListArgs) -> list[KindView]:
 async def kind_add(context: Context, args: KindAddArgs) -> KindView:
     store = context.node.replica.store
     registry = KindRegistry.from_store(store)
-    name = registry.meant(as_choice(args["name"]))
-    if name in SHIPPED:
+    name = registry.canonical_name(as_choice(args["name"]))
+    if name in BUILT_IN_KINDS:
         raise Conflict(
             f"the item kind {name!r} is built in and cannot be changed",
             hint="choose another name; to add a custom field to one item, use --set new:NAME=VALUE",

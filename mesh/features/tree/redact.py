@@ -74,8 +74,8 @@ async def redact(context: Context, args: RedactArgs) -> Redaction:
 
 def _pointer(replica: Replica, item: WorknodeId, secret: str) -> bytes:
     data = secret.encode()
-    for n in replica.held.touching(item):
-        entry = replica.held.read(n)
+    for n in replica.entry_store.touching(item):
+        entry = replica.entry_store.read(n)
         if (offset := entry.body.find(data)) >= 0:
             return POINTER.pack(entry.id, offset, len(data))
     raise NotFound(

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import trio
 
-from capability.decision import VALUE_BYTES_MAX, Decision, checked
+from capability.decision import VALUE_BYTES_MAX, Decision, verify_decision
 from capability.ops import NS_PLAIN
 from crdt.classes import frozen
 from crdt.codec import encode
@@ -17,9 +17,9 @@ from mesh.features.agents.authority import is_restricted_to_fields
 from mesh.features.query.listing import parse_context
 from mesh.features.voting.levels import VOTED_LEVELS, effective_level
 from mesh.operations.context import Context
-from mesh.worknode.compose import field_of, in_words, refuse_other
-from mesh.worknode.contention import counted
-from mesh.worknode.levels import Level, LevelName, level_of, published, seen
+from mesh.worknode.compose import check_expected, field_of, format_value
+from mesh.worknode.contention import tally_write
+from mesh.worknode.levels import Level, LevelName, latest_index, level_of, publish_writes
 from mesh.worknode.names import short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.text import Json, to_json
@@ -92,7 +92,7 @@ async def _write(
         else:
             batch.append(write)
             if level is not None and level.name == "auto" and isinstance(write, SetRegister):
-                batch.append(counted(context.node.replica.store, write.node, write.name))
+                batch.append(tally_write(context.node.replica.store, write.node, write.name))
     # A signed decision or a contention count comes with writes that cannot be buffered.
     can_buffer = not any(
         item.level is not None and item.level.name in VOTED_LEVELS for item in levelled
@@ -127,11 +127,11 @@ async def _decide(
         if not is_auto or expect:
             raise
         # No voter can be asked any more, so fall back to the default level.
-        return [write, counted(store, write.node, write.name)]
+        return [write, tally_write(store, write.node, write.name)]
     store = context.node.replica.store
-    records = published(store, write.node, level, outcome.decision)
+    records = publish_writes(store, write.node, level, outcome.decision)
     if is_auto:
-        records.append(counted(store, write.node, write.name, has_met=bool(outcome.by)))
+        records.append(tally_write(store, write.node, write.name, has_met=bool(outcome.by)))
     decision = Decision.decode(outcome.decision)
     has_same_value = decision.value == write.value and not expect
     if not outcome.by or has_same_value:
@@ -140,7 +140,7 @@ async def _decide(
     if records:
         await context.submit(records)
     winner = context.labels()(outcome.by) or outcome.by.hex()[:8]
-    current = in_words(to_json(decision.value))
+    current = format_value(to_json(decision.value))
     short = short_id(context.node.replica, write.node)
     raise Conflict(
         f"{winner} changed the field first: {write.name} is now {current}",
@@ -165,14 +165,14 @@ async def _request_decision(
         )
     # Do not yield here: the condition must be checked against the state of that decision.
     _check_conditions(context, expect, write)
-    after = seen(store, write.node, level, write.ns, write.name)
+    after = latest_index(store, write.node, level, write.ns, write.name)
     outcome = await context.node.request(
         lambda number: DecideValue(
             number, group.keys, group.lot, write.node, write.ns, write.name, after, value
         )
     )
     assert isinstance(outcome, Stands), "as DecideValue says"
-    if checked(level.groups[-1], write.node, outcome.decision) is None:
+    if verify_decision(level.groups[-1], write.node, outcome.decision) is None:
         # Any member can send a response, so trust only one that a majority has signed.
         raise Unknown(
             "the vote's result is not signed by a majority of the voting nodes, so the update "
@@ -190,4 +190,4 @@ def _check_conditions(context: Context, expect: Expected, write: SetRegister) ->
     for name, expected in expect:
         if field_of(kind, name).name != write.name:
             raise UsageError(f"--if names {name}, but the update changes {write.name}")
-        refuse_other(kind, name, expected, current, parsing)
+        check_expected(kind, name, expected, current, parsing)

@@ -13,7 +13,7 @@ from mesh.features.voting.stuck import open_exclusive_tasks
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.worknode.record import SUCCESSIONS
-from mesh.worknode.voters import named
+from mesh.worknode.voters import nearest_voters
 
 
 async def publish(context: Context, task: WorknodeId, certificate: bytes) -> bool:
@@ -46,7 +46,7 @@ async def _hand_over_task(
     context: Context, task: WorknodeId, unreachable: set[tuple[NodeKey, ...]]
 ) -> bool:
     store = context.node.replica.store
-    record, (_, keys) = store.worknodes.get(task), named(store, task)
+    record, (_, keys) = store.worknodes.get(task), nearest_voters(store, task)
     assert record is not None, "it is open"
     seat = record.seats[-1]
     if not keys or seat.keys == keys:

@@ -19,24 +19,24 @@ from mesh.operations.args import LevelsListArgs, LevelsSetArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.compose import field_of
-from mesh.worknode.contention import tally_beside
+from mesh.worknode.contention import tally_with_siblings
 from mesh.worknode.levels import (
+    DEFAULT_LEVEL,
     LEVEL_PREFIX,
-    USUAL,
     Level,
     LevelName,
     level_from,
     levels_at,
     levels_for,
 )
-from mesh.worknode.names import above, short_id
+from mesh.worknode.names import ancestors_of, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.schema import Field
 from mesh.worknode.text import id_text
 from mesh.worknode.view import kind_of
-from mesh.worknode.voters import named
+from mesh.worknode.voters import nearest_voters
 
 #: Namespaces whose fields voters can decide; anyone who may write can publish a decision.
 _DECIDABLE: Final = frozenset({NS_PLAIN, NS_WORK})
@@ -88,7 +88,7 @@ async def levels_set(context: Context, args: LevelsSetArgs) -> list[FieldLevel]:
     _check_level_applies(name, field, args["level"])
     groups: tuple[bytes, ...] = ()
     if args["level"] in VOTED_LEVELS:
-        _, keys = named(replica.store, subtree)
+        _, keys = nearest_voters(replica.store, subtree)
         if not keys:
             raise Precondition(
                 "no voters (nodes that decide by majority) are set for this subtree",
@@ -101,7 +101,7 @@ async def levels_set(context: Context, args: LevelsSetArgs) -> list[FieldLevel]:
         if existing is None or existing.keys != keys or not groups:
             groups = (*groups, Voters(os.urandom(WORKNODE_BYTES), keys).encode())
     value: Value = Level(args["level"], subtree, groups).to_value()
-    if args["level"] == USUAL and not _is_set_above(replica, subtree, name):
+    if args["level"] == DEFAULT_LEVEL and not _is_set_above(replica, subtree, name):
         value = None
     write = SetRegister(subtree, NS_CONFIG, LEVEL_PREFIX + name, value)
     await context.submit([write])
@@ -112,7 +112,8 @@ def _is_set_above(replica: Replica, subtree: WorknodeId, name: str) -> bool:
     """Whether *subtree* would inherit a different level if it had none of its own."""
     unqualified = name.rpartition(".")[2]
     inherited = [
-        dict(levels_at(replica.store, ancestor)) for ancestor in above(replica.store, subtree)
+        dict(levels_at(replica.store, ancestor))
+        for ancestor in ancestors_of(replica.store, subtree)
     ]
     return any({name, unqualified} & levels.keys() for levels in inherited) or (
         unqualified != name and unqualified in dict(levels_at(replica.store, subtree))
@@ -161,7 +162,7 @@ async def levels_list(context: Context, args: LevelsListArgs) -> list[FieldLevel
     replica = context.node.replica
     subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
     configured: dict[str, Level] = {}
-    for ancestor in (subtree, *above(replica.store, subtree)):
+    for ancestor in (subtree, *ancestors_of(replica.store, subtree)):
         configured = {**dict(levels_at(replica.store, ancestor)), **configured}
     return [{"field": name, **level_view(context, configured[name])} for name in sorted(configured)]
 
@@ -173,9 +174,9 @@ def effective_level(
     replica = context.node.replica
     if level.name != "auto":
         return level.name, f"as set for everything below {short_id(replica, level.place)}"
-    tally = tally_beside(replica.store, worknode_id, name)
-    why = f"{tally.met} of the last {tally.changes} changes were concurrent with another"
-    if not is_frequent(tally.met, tally.changes):
+    tally = tally_with_siblings(replica.store, worknode_id, name)
+    why = f"{tally.concurrent} of the last {tally.changes} changes were concurrent with another"
+    if not is_frequent(tally.concurrent, tally.changes):
         return "eventual", why
     if not can_decide(context, level.keys):
         return "eventual", f"{why}, but no majority of the voters is reachable"
@@ -192,7 +193,7 @@ def level_view(context: Context, level: Level) -> LevelView:
         "can_decide": can_decide(context, level.keys),
         # Voters added later do not vote on this field until its level is set again.
         "as_named": not level.keys
-        or named(context.node.replica.store, level.place)[1] == level.keys,
+        or nearest_voters(context.node.replica.store, level.place)[1] == level.keys,
     }
 
 

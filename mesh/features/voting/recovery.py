@@ -34,7 +34,7 @@ from mesh.worknode.store import STATUS
 from mesh.worknode.task import PAUSE
 from mesh.worknode.text import instant_value, node_value
 from mesh.worknode.view import HIDDEN, kind_of
-from mesh.worknode.voters import named
+from mesh.worknode.voters import nearest_voters
 
 #: When the task was last recovered. It is in the namespace that requires ADMIN, so one batch both
 #: checks the permission and leaves a record for the audit.
@@ -71,7 +71,7 @@ async def recover(context: Context, args: VotersRecoverArgs) -> Recovery:
     }
     audit_write = SetRegister(task, NS_CONFIG, _RECOVERED, instant_value(node.now().wall_ms))
     if has_majority(keys, able_to_vote(node)):
-        if node.replica.store.course(task).holder is not None:
+        if node.replica.store.task_state(task).holder is not None:
             await context.submit([audit_write, ReleaseTask(task, by_right=True)])
             return result
         if holder_of(node, task) is None:
@@ -97,7 +97,7 @@ def _voters_of(context: Context, task: WorknodeId) -> tuple[NodeKey, ...]:
             f"{short} is not an exclusive (run-once) task, so it needs no recovery",
             hint=f"to release its claim: mesh release --force {short}",
         )
-    if (task_state := replica.store.course(task)).is_ended:
+    if (task_state := replica.store.task_state(task)).is_ended:
         raise Precondition(
             f"task {short} is already {task_state.status}, so it needs no recovery",
             hint=f"check its current state: mesh show {short}",
@@ -140,7 +140,7 @@ async def _replace(
     node, replica = context.node, context.node.replica
     store = replica.store
     parent = store.parent(task) or store.root
-    subtree, keys = named(store, parent)
+    subtree, keys = nearest_voters(store, parent)
     able, remaining = able_to_vote(node), keys
     writes = [audit_write]
     if not has_majority(keys, able):

@@ -12,7 +12,7 @@ from mesh.features.access.references import WorknodeRef, worknode_ref
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
-from mesh.worknode.names import above
+from mesh.worknode.names import ancestors_of
 
 Cause: TypeAlias = Literal["no_majority", "holder_away"]
 
@@ -33,7 +33,7 @@ def reachable(node: Node) -> set[NodeKey]:
 def abstaining(node: Node) -> set[NodeKey]:
     """Return the nodes known to have lost their voting state: this one, and connected peers."""
     keys = {key for key, hello in node.hellos().items() if (EXT_ABSTAINS, True) in hello.ext}
-    if abstains(node.replica.held.reader.meta, node.node_key):
+    if abstains(node.replica.entry_store.reader.meta, node.node_key):
         keys.add(node.node_key)
     return keys
 
@@ -62,7 +62,7 @@ async def open_exclusive_tasks(node: Node, subtree: WorknodeId) -> list[Worknode
         store = node.replica.store
         created = store.creation(task)
         if created is not None and created[1].mode == MODE_CONSENSUS:
-            tasks += [task] if subtree in above(store, task) else []
+            tasks += [task] if subtree in ancestors_of(store, task) else []
     return tasks
 
 
@@ -74,7 +74,7 @@ def holder_of(node: Node, task: WorknodeId) -> NodeKey | None:
     that permit, so it is found only on a voter whose group is active.
     """
     replica = node.replica
-    if (claim := replica.store.course(task).holder) is not None:
+    if (claim := replica.store.task_state(task).holder) is not None:
         return replica.author_of(claim.at)
     record = replica.store.worknodes.get(task)
     assert record is not None, "the task exists"

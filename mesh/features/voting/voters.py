@@ -24,13 +24,13 @@ from mesh.operations.args import VotersAddArgs, VotersListArgs, VotersRemoveArgs
 from mesh.operations.context import Context
 from mesh.worknode.compose import Composed
 from mesh.worknode.levels import LevelName, levels_at
-from mesh.worknode.names import above, short_id
+from mesh.worknode.names import ancestors_of, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE, PERMITS, VOTERS
 from mesh.worknode.resolve import resolve
 from mesh.worknode.task_state import LOST
 from mesh.worknode.text import id_text
-from mesh.worknode.voters import FIELD, named, named_at
+from mesh.worknode.voters import FIELD, nearest_voters, voters_at
 
 #: In automatic mode, use voters once conflicts reach this count and this share of recent tasks or
 #: changes. Estimates: a single dropped link does not justify waiting for a majority.
@@ -82,7 +82,7 @@ async def add(context: Context, args: VotersAddArgs) -> VotersChange:
     """Add members to the voters in one change, and hand open tasks over to the new group."""
     replica = context.node.replica
     subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
-    keys, unable = set(named_at(replica.store, subtree)), abstaining(context.node)
+    keys, unable = set(voters_at(replica.store, subtree)), abstaining(context.node)
     new = {_member(context, reference): reference for reference in (args["who"], *args["others"])}
     for key, reference in new.items():
         if key in unable and key not in keys:
@@ -108,7 +108,7 @@ async def remove(context: Context, args: VotersRemoveArgs) -> VotersChange:
     """Remove members from the voters in one change, and hand open tasks over to the rest."""
     replica = context.node.replica
     subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
-    keys = named_at(replica.store, subtree)
+    keys = voters_at(replica.store, subtree)
     removed = {
         _member(context, reference, keys): reference for reference in (args["who"], *args["others"])
     }
@@ -126,7 +126,7 @@ async def _hand_over_and_report(context: Context, subtree: WorknodeId) -> Voters
     """Hand open tasks over to the current voters, and report what could not follow."""
     remaining = await hand_over(context, subtree)
     store = context.node.replica.store
-    keys = named(store, subtree)[1]
+    keys = nearest_voters(store, subtree)[1]
     fields: list[StaleLevel] = [
         {"field": name, "level": level.name}
         for name, level in levels_at(store, subtree)
@@ -164,7 +164,7 @@ async def voters(context: Context, args: VotersListArgs) -> VotersView:
 
 async def _voters_view(context: Context, subtree: WorknodeId) -> VotersView:
     node, stuck = context.node, await stuck_tasks(context, subtree)
-    owner, keys = named(node.replica.store, subtree)
+    owner, keys = nearest_voters(node.replica.store, subtree)
     label, group = context.labels(), node.voting(keys)
     present, unable = reachable(node), abstaining(node)
     return {
@@ -198,7 +198,7 @@ async def why_exclusive(
     if kind not in CLAIMABLE or has_key:
         return None
     replica = context.node.replica
-    for ancestor in (parent, *above(replica.store, parent)):
+    for ancestor in (parent, *ancestors_of(replica.store, parent)):
         choice = read_fields(replica, ancestor).register(NS_PLAIN, "exclusive")
         if choice == "always":
             return f"as set for all tasks below {short_id(replica, ancestor)}"
@@ -213,9 +213,11 @@ async def _auto_reason(context: Context, parent: WorknodeId) -> str | None:
     """Return a reason if agents often start the same task and a majority could prevent it."""
     replica = context.node.replica
     last = (await memory_index(context.node)).ended(ENDED_MAX)
-    states = [replica.store.course(task) for task in last]
-    conflicts = sum(bool(state.alternates) or LOST in state.fates.values() for state in states)
-    if not should_use_voters(context, named(replica.store, parent)[1], conflicts, len(last)):
+    states = [replica.store.task_state(task) for task in last]
+    conflicts = sum(bool(state.alternates) or LOST in state.outcomes.values() for state in states)
+    if not should_use_voters(
+        context, nearest_voters(replica.store, parent)[1], conflicts, len(last)
+    ):
         return None
     return f"{conflicts} of the last {len(last)} tasks were started twice"
 
@@ -282,13 +284,13 @@ async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
     record = replica.store.worknodes.get(claim.node)
     if record is None or not record.is_exclusive:
         return [claim]
-    caller, task_state = Caller.of(context), replica.store.course(claim.node)
+    caller, task_state = Caller.of(context), replica.store.task_state(claim.node)
     if task_state.holder is not None and caller.has_made(replica, task_state.holder):
         return [claim]
     holder = task_state.holder
     is_only_claimant = holder is None or replica.author_of(holder.at) != caller.author
     # Another session may have received a permit and not yet written its claim.
-    is_only_claimant = is_only_claimant and context.node.tasks.taking.count(claim.node) <= 1
+    is_only_claimant = is_only_claimant and context.node.tasks.claiming.count(claim.node) <= 1
     seat = record.seats[-1]
     if not seat.keys:
         raise Precondition(

@@ -22,14 +22,16 @@ from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.writer import Writer
 
 
-def left_out(entry_store: EntryStore, author: NodeKey, node: WorknodeId | None) -> list[int]:
+def adoptable_entries(
+    entry_store: EntryStore, author: NodeKey, node: WorknodeId | None
+) -> list[int]:
     """Return the adoptable entries of *author*, ascending; only those touching *node* if given."""
     table, lane = entry_store.table, entry_store.ledger.lane(author, LANE_DATA)
     covered = entry_store.ledger.covered(author, LANE_DATA)
     if lane is None or covered is None:
         return []
     touching = None if node is None else set(entry_store.touching(node))
-    numbers = (table.number[entry_id] for _, entry_id in lane.held_from(1))
+    numbers = (table.number[entry_id] for _, entry_id in lane.stored_from(1))
     return [
         n
         for n in numbers
@@ -41,9 +43,11 @@ def left_out(entry_store: EntryStore, author: NodeKey, node: WorknodeId | None) 
 
 def may_adopt(writer: Writer, author: NodeKey, now: Now) -> Authority | None:
     """Return the authority under which this node can adopt entries of *author*, or None."""
-    granted = [passes for _, passes in writer.held.ledger.grants_to(author)]
+    granted = [passes for _, passes in writer.entry_store.ledger.grants_to(author)]
     candidates = (
-        authority for authority in writer.standing.candidates(b"", now) if not authority.bars_acts()
+        authority
+        for authority in writer.session_grants.candidates(b"", now)
+        if not authority.bars_authority_entries()
     )
     return next(
         (
@@ -72,7 +76,7 @@ def adopt(writer: Writer, request: Adopt, now: Now) -> tuple[list[Effect], bytes
         )
     ranges: list[Adoption] = []
     for n in request.entries:
-        seq, entry_id = writer.held.table.seqs[n], writer.held.table.ids[n]
+        seq, entry_id = writer.entry_store.table.seqs[n], writer.entry_store.table.ids[n]
         first = seq
         if ranges and ranges[-1].last_seq == seq - 1:
             first = ranges.pop().first_seq

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from capability.entry import decode_entry
-from capability.lane import Place
+from capability.lane import Placement
 from mesh.core.effects import Effect, Reply
 from mesh.core.errors import LocalError, Precondition
 from mesh.core.inputs import Adopt, IssueGrant, Now, Revoke, TakeIn
@@ -41,7 +41,7 @@ def _store_signed(replica: Replica, request: TakeIn, now: Now) -> list[Effect]:
     """
     first = decode_entry(request.entries[0])
     # A conflicting entry would fork that key's log and invalidate both branches.
-    if replica.held.ledger.continues(first.header, first.id) is not Place.NEXT:
+    if replica.entry_store.ledger.continues(first.header, first.id) is not Placement.NEXT:
         raise Precondition(
             "another node has already made this change",
             hint="see which node controls the mesh now: mesh status",

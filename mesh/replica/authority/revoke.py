@@ -18,7 +18,7 @@ from capability.entry import KIND_REVOKE, LANE_AUTHORITY, LANE_DATA
 from capability.errors import CapabilityError
 from capability.ids import NodeKey
 from capability.limits import PIN_ROWS_MAX
-from capability.links import Act
+from capability.links import AuthorityEntry
 from capability.reserved import Cut
 from crdt.classes import frozen
 from crdt.hlc import pack
@@ -31,7 +31,7 @@ from mesh.replica.write.writer import Writer
 
 
 @frozen
-class Plan:
+class RevocationPlan:
     """
     The content and consequences of revoking one grant.
 
@@ -80,7 +80,7 @@ def session_grants_of(entry_store: EntryStore, author: NodeKey, session: bytes) 
     ]
 
 
-def plan_of(entry_store: EntryStore, grant: bytes, since_ms: int | None) -> Plan:
+def plan_revocation(entry_store: EntryStore, grant: bytes, since_ms: int | None) -> RevocationPlan:
     """Plan the revocation of a stored grant from the current state. Cost: O(delegated grants)."""
     delegated = list(delegated_grants(entry_store, grant))
     authors = {
@@ -108,10 +108,10 @@ def plan_of(entry_store: EntryStore, grant: bytes, since_ms: int | None) -> Plan
         rows[author] for author in sorted(rows) if rows[author] != PinRow(author, None, None)
     )
     grants = frozenset(issued.id for issued in delegated)
-    return Plan(grant, cutoffs, tuple(authors), grants, tuple(sorted(lost)))
+    return RevocationPlan(grant, cutoffs, tuple(authors), grants, tuple(sorted(lost)))
 
 
-def delegated_grants(entry_store: EntryStore, grant: bytes) -> Iterator[Act]:
+def delegated_grants(entry_store: EntryStore, grant: bytes) -> Iterator[AuthorityEntry]:
     """Yield the grant and the valid grants delegated from it, parents first."""
     queue = [grant]
     for grant_id in queue:
@@ -139,12 +139,13 @@ def tip_of(entry_store: EntryStore, author: NodeKey, lane: int, before: int | No
 
 def may_revoke(writer: Writer, grant: bytes, now: Now) -> Authority | None:
     """Return the authority under which this node can revoke a grant, or None."""
-    issued = writer.held.ledger.links.acts.get(grant)
+    issued = writer.entry_store.ledger.links.acts.get(grant)
     if issued is None or issued.passes is None:
         return None
-    candidates = writer.standing.candidates(b"", now)
+    candidates = writer.session_grants.candidates(b"", now)
     return next(
-        (by for by in candidates if not by.bars_acts() and may_cut(by, issued.passes)), None
+        (by for by in candidates if not by.bars_authority_entries() and may_cut(by, issued.passes)),
+        None,
     )
 
 
@@ -157,7 +158,7 @@ def revocable(writer: Writer, grant: bytes, member: NodeKey | None, now: Now) ->
     """
     if may_revoke(writer, grant, now):
         return [grant]
-    children = writer.held.ledger.links.made_by(grant)
+    children = writer.entry_store.ledger.links.made_by(grant)
     member_grants = [
         issued.id
         for issued in children
@@ -184,7 +185,7 @@ def revoke(writer: Writer, request: Revoke, now: Now) -> tuple[list[Effect], tup
                 "members",
                 hint="ask the node that invited that member, or the founder of the mesh",
             )
-        rows = plan_of(writer.held, grant, request.since_ms).rows
+        rows = plan_revocation(writer.entry_store, grant, request.since_ms).rows
         if len(rows) > PIN_ROWS_MAX:
             raise Precondition(
                 f"{len(rows)} keys have written under this grant, and one revocation can cover at "

@@ -22,13 +22,13 @@ from capability.entry import (
 from capability.ids import ZERO_ID, NodeKey, root_worknode
 from capability.keys import Signer
 from capability.limits import CHAIN_DEPTH_MAX, NEVER_MS
-from capability.links import Act
+from capability.links import AuthorityEntry
 from capability.permissions import ALL
 from capability.reserved import Cut, Rotate
 from crdt.classes import frozen
 from crdt.hlc import pack
 from mesh.core.inputs import Now
-from mesh.replica.authority.revoke import delegated_grants, plan_of, tip_of
+from mesh.replica.authority.revoke import delegated_grants, plan_revocation, tip_of
 from mesh.replica.replica import Replica
 from mesh.replica.state.entry_store import EntryStore
 
@@ -51,7 +51,7 @@ class Takeover:
     lost: tuple[int, ...]
 
 
-def takeover_of(
+def plan_takeover(
     entry_store: EntryStore, key: bytes, own_key: NodeKey, since_ms: int | None
 ) -> Takeover:
     """Plan a takeover with the recovery key *key* from the current state."""
@@ -64,7 +64,7 @@ def takeover_of(
         others = tuple(
             issued.id for issued in leaders if issued.grant and issued.grant.audience != own_key
         )
-        plans = [plan_of(entry_store, grant, since_ms) for grant in others]
+        plans = [plan_revocation(entry_store, grant, since_ms) for grant in others]
         excluded = dict.fromkeys(author for plan in plans for author in plan.authors)
         lost = {n for plan in plans for n in plan.lost}
         return Takeover((), others, tuple(excluded), tuple(sorted(lost)))
@@ -81,7 +81,7 @@ def takeover_of(
         for lane, tip in ((LANE_AUTHORITY, row.auth), (LANE_DATA, row.data)):
             log, last = ledger.lane(row.author, lane), tip[0] if tip is not None else 0
             numbers = (
-                table.number[entry_id] for _, entry_id in (log.held_from(last + 1) if log else ())
+                table.number[entry_id] for _, entry_id in (log.stored_from(last + 1) if log else ())
             )
             lost.update(n for n in numbers if table.counts(n))
     admitted = (issued.grant.audience for issued in late_grants if issued.grant is not None)
@@ -90,16 +90,16 @@ def takeover_of(
     )
 
 
-def _grants_after(entry_store: EntryStore, rows: Iterable[PinRow]) -> Iterable[Act]:
+def _grants_after(entry_store: EntryStore, rows: Iterable[PinRow]) -> Iterable[AuthorityEntry]:
     """Return the grants that founders issued after these cutoffs, and their descendants."""
     for row in rows:
         log = entry_store.ledger.lane(row.author, LANE_AUTHORITY)
         last = row.auth[0] if row.auth is not None else 0
-        for _, entry_id in log.held_from(last + 1) if log is not None else ():
+        for _, entry_id in log.stored_from(last + 1) if log is not None else ():
             yield from delegated_grants(entry_store, entry_id)
 
 
-def signed(
+def sign_takeover(
     replica: Replica,
     signer: Signer,
     plan: Takeover,
@@ -109,7 +109,7 @@ def signed(
     now: Now,
 ) -> tuple[bytes, ...]:
     """Return the entries, signed by the recovery key, with which this node takes over."""
-    entry_store, author = replica.held, signer.public
+    entry_store, author = replica.entry_store, signer.public
     grant = Grant(
         audience=replica.author,
         akind=MEMBER,
@@ -123,7 +123,7 @@ def signed(
     )
     bodies = [(KIND_ROTATE, Rotate((author,), 1, ZERO_ID, plan.rows).encode())] * bool(plan.rows)
     for leader in plan.leaders:
-        rows = plan_of(entry_store, leader, since_ms).rows
+        rows = plan_revocation(entry_store, leader, since_ms).rows
         bodies.append((KIND_REVOKE, Cut(leader, (), rows, 0, reason).encode()))
     bodies.append((KIND_GRANT, grant.encode()))
     log = entry_store.ledger.lane(author, LANE_AUTHORITY)

@@ -16,52 +16,52 @@ from typing import Final
 from capability.ids import WORKNODE_BYTES, NodeKey
 from capability.keys import PUBLIC_BYTES
 from crdt.classes import define, field
-from mesh.core.chunks import ENTRIES, META_BEHIND, TOUCHES, read_pieces, split
+from mesh.core.chunks import ENTRIES, META_BACKFILL, TOUCHES, read_chunks, split
 from mesh.core.effects import Effect, Log, Persist, Send
 from mesh.core.inputs import Now
 from mesh.core.ports import LogReader, Peer
 from mesh.core.records import PutLent, PutMeta, PutTouches, Record
-from mesh.replica.bootstrap.sender import FEATURE_STATES, BorrowPart, Lent
+from mesh.replica.bootstrap.sender import FEATURE_STATES, BootstrapData, RangeRequest
 from mesh.replica.replica import Replica
-from mesh.replica.state.entry_store import META_FALSE
+from mesh.replica.state.entry_store import META_BOOTSTRAP_FAILED
 
 #: Delay before the backfill starts, so that it does not slow the member's first task. An estimate.
-FIRST_MS: Final = 2_000
+START_DELAY_MS: Final = 2_000
 #: Interval between requests for a link to the sender. Shorter than `NEEDED_MS`, for which a
 #: requested link is kept.
-REACH_MS: Final = 2_500
+RECONNECT_MS: Final = 2_500
 #: The sender is considered gone after being unreachable this long while other peers are reachable.
 #: An estimate, long enough for a machine to restart.
-GONE_MS: Final = 60_000
+SENDER_TIMEOUT_MS: Final = 60_000
 #: Size of an incomplete chunk: the largest entry plus the rest of its bundle.
-PIECE_BYTES_MAX: Final = 8 * 1024 * 1024
+CHUNK_BYTES_MAX: Final = 8 * 1024 * 1024
 #: A probe for other peers. Only one with a complete, verified log offers this range.
-_WHOLE: Final = BorrowPart(1, 1)
+_FULL_LOG_PROBE: Final = RangeRequest(1, 1)
 _NUMBER_BYTES: Final = 8
 
 
-def behind(lender: NodeKey, after: int) -> PutMeta:
+def backfill_record(sender_key: NodeKey, after: int) -> PutMeta:
     """Return the record that marks the log after entry *after* as still due from *lender*."""
-    return PutMeta(META_BEHIND, lender + after.to_bytes(_NUMBER_BYTES, "big"))
+    return PutMeta(META_BACKFILL, sender_key + after.to_bytes(_NUMBER_BYTES, "big"))
 
 
 @define
-class Following:
+class Backfill:
     """Requests the missing part of the log. Idle on a node that has all of it."""
 
     replica: Replica
-    encode: Callable[[BorrowPart], bytes]
+    encode: Callable[[RangeRequest], bytes]
     #: Opens or keeps a link to a node.
     reach: Callable[[NodeKey, Now], list[Effect]]
-    lender: NodeKey = NodeKey(b"")
+    sender_key: NodeKey = NodeKey(b"")
     after: int = 0
     #: The link to the sender, and links to other peers that may have the log.
     link: int | None = None
     others: set[int] = field(factory=set)
     deadline: int | None = None
-    hears: tuple[type, ...] = (Lent,)
-    _asked: BorrowPart | None = None
-    _begun: bytes = b""
+    hears: tuple[type, ...] = (BootstrapData,)
+    _asked: RangeRequest | None = None
+    _partial_chunk: bytes = b""
     _gone_ms: int | None = None
 
     @classmethod
@@ -69,25 +69,25 @@ class Following:
         cls,
         replica: Replica,
         reader: LogReader,
-        encode: Callable[[BorrowPart], bytes],
+        encode: Callable[[RangeRequest], bytes],
         reach: Callable[[NodeKey, Now], list[Effect]],
-    ) -> Following:
+    ) -> Backfill:
         """Restore the backfill position from storage."""
-        said = reader.meta(META_BEHIND) or b""
+        said = reader.meta(META_BACKFILL) or b""
         lender, after = NodeKey(said[:PUBLIC_BYTES]), int.from_bytes(said[PUBLIC_BYTES:], "big")
         return cls(replica, encode, reach, lender, after, deadline=0 if lender else None)
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
         """Schedule a request if the new link leads to the sender."""
-        if not self.lender:
+        if not self.sender_key:
             return []
         if not peer.features & FEATURE_STATES:
             return []
-        if peer.key != self.lender:
+        if peer.key != self.sender_key:
             self.others.add(link)
             return []
-        self.link, self._asked, self._begun, self._gone_ms = link, None, b"", None
-        self.deadline = now.mono_ms + FIRST_MS
+        self.link, self._asked, self._partial_chunk, self._gone_ms = link, None, b"", None
+        self.deadline = now.mono_ms + START_DELAY_MS
         return []
 
     def closed(self, link: int) -> None:
@@ -104,46 +104,48 @@ class Following:
             # After the first request, the responses set the pace.
             self.deadline = None
             return [] if self._asked is not None else self._ask()
-        self.deadline = now.mono_ms + REACH_MS
+        self.deadline = now.mono_ms + RECONNECT_MS
         if not self.others:
             self._gone_ms = None
         elif self._gone_ms is None:
-            self._gone_ms = now.mono_ms + GONE_MS
+            self._gone_ms = now.mono_ms + SENDER_TIMEOUT_MS
         elif now.mono_ms >= self._gone_ms:
             # Check first: they may be new members too, leaving this as the only copy.
-            asked = [Send(link, self.encode(_WHOLE)) for link in sorted(self.others)]
-            return [*self.reach(self.lender, now), *asked]
-        return self.reach(self.lender, now)
+            asked = [Send(link, self.encode(_FULL_LOG_PROBE)) for link in sorted(self.others)]
+            return [*self.reach(self.sender_key, now), *asked]
+        return self.reach(self.sender_key, now)
 
     def _ask(self) -> list[Effect]:
         assert self.link is not None
         if self._asked is None:
-            self._asked = BorrowPart(self.after, self.replica.held.lent_n)
+            self._asked = RangeRequest(self.after, self.replica.entry_store.unverified_n)
         return [Send(self.link, self.encode(self._asked))]
 
-    def handle(self, link: int, message: Lent, now: Now) -> list[Effect]:
+    def handle(self, link: int, message: BootstrapData, now: Now) -> list[Effect]:
         """Handle the next part of the log, or its end."""
-        if link in self.others and self.link is None and self.lender and not message.done:
+        if link in self.others and self.link is None and self.sender_key and not message.done:
             return self._give_up("the peer that sent the state is gone")
         if link != self.link or self._asked is None:
             return []
         if message.done:
             return self._end(now)
-        whole, self._begun = split(self._begun + message.data)
+        whole, self._partial_chunk = split(self._partial_chunk + message.data)
         try:
             records = self._read(whole)
         except (TypeError, ValueError) as error:
             return self._give_up(str(error))
-        kept = [Persist((*records, behind(self.lender, self.after)))] if records else []
-        return [*kept, *self.reach(self.lender, now), *self._ask()]
+        kept = (
+            [Persist((*records, backfill_record(self.sender_key, self.after)))] if records else []
+        )
+        return [*kept, *self.reach(self.sender_key, now), *self._ask()]
 
     def _read(self, pieces: bytes) -> list[Record]:
         """Decode chunks into records. Raises TypeError or ValueError if they are malformed."""
-        if len(self._begun) > PIECE_BYTES_MAX:
-            raise ValueError(f"chunk larger than {PIECE_BYTES_MAX} bytes")
+        if len(self._partial_chunk) > CHUNK_BYTES_MAX:
+            raise ValueError(f"chunk larger than {CHUNK_BYTES_MAX} bytes")
         records: list[Record] = []
-        until = self.replica.held.lent_n
-        for kind, *fields, data in read_pieces(BytesIO(pieces)):
+        until = self.replica.entry_store.unverified_n
+        for kind, *fields, data in read_chunks(BytesIO(pieces)):
             if kind == ENTRIES:
                 first, last = fields
                 if first != self.after + 1 or not first <= last <= until:
@@ -160,16 +162,16 @@ class Following:
 
     def _end(self, now: Now) -> list[Effect]:
         self._asked = None
-        if self.after < self.replica.held.lent_n:
+        if self.after < self.replica.entry_store.unverified_n:
             # The sender is busy, or has restarted its own bootstrap.
-            self.deadline = now.mono_ms + REACH_MS
+            self.deadline = now.mono_ms + RECONNECT_MS
             return []
         # The whole log is on disk: each part was committed before the next was requested.
-        self.lender, self.deadline = NodeKey(b""), None
-        self.replica.held.is_behind = False
-        return [Persist((PutMeta(META_BEHIND, b""),)), Log("info", "loan.whole", ())]
+        self.sender_key, self.deadline = NodeKey(b""), None
+        self.replica.entry_store.is_behind = False
+        return [Persist((PutMeta(META_BACKFILL, b""),)), Log("info", "loan.whole", ())]
 
     def _give_up(self, why: str) -> list[Effect]:
         # The bootstrap verifier sees this mark and rebuilds the engine without the data.
-        self.lender, self.deadline, self._asked = NodeKey(b""), None, None
-        return [Persist((PutMeta(META_FALSE, why.encode()),))]
+        self.sender_key, self.deadline, self._asked = NodeKey(b""), None, None
+        return [Persist((PutMeta(META_BOOTSTRAP_FAILED, why.encode()),))]

@@ -24,30 +24,30 @@ from mesh.core.ports import LogReader, Peer
 from mesh.replica.replica import Replica
 
 #: Hello feature bit: this node can transfer its log.
-FEATURE_LOANS: Final = 2
+FEATURE_BOOTSTRAP: Final = 2
 #: Hello feature bit: it can also transfer the state first and the log later.
 FEATURE_STATES: Final = 4
 #: Hello feature bit: it can read a snapshot that refers to pages of finished tasks.
 FEATURE_PAGED_STATES: Final = 64
 #: Smaller logs are not transferred; anti-entropy delivers them within two seconds.
-LENT_ENTRIES_MIN: Final = 4_096
+BOOTSTRAP_ENTRIES_MIN: Final = 4_096
 #: At most one entry in this many may be newer than the snapshot. The new member applies these.
 TAIL_DIVISOR: Final = 512
 #: A part is smaller than twice this size, so it fits one message.
 PART_BYTES: Final = 480 * 1024
 #: Concurrent transfers. Each keeps a snapshot in memory.
-LOANS_MAX: Final = 4
+TRANSFERS_MAX: Final = 4
 #: A backfilling member sends a request every few seconds. After this much silence it has given up.
-OWED_MS: Final = 30_000
+BACKFILL_TIMEOUT_MS: Final = 30_000
 
 
 @frozen
-class Borrow:
+class BootstrapRequest:
     """A request for the next part."""
 
 
 @frozen
-class BorrowPart:
+class RangeRequest:
     """A request for the next part of the log in (*after*, *until*], or of the state if 0."""
 
     after: int
@@ -55,48 +55,50 @@ class BorrowPart:
 
 
 @frozen
-class Lent:
+class BootstrapData:
     """The next part of the stream. *done*, with no data, marks the end or a refusal."""
 
     data: bytes
     done: bool
 
 
-def read_borrow(fields: tuple[Value, ...]) -> Borrow:
-    """Decode a `Borrow`. Raises FormError."""
+def read_bootstrap_request(fields: tuple[Value, ...]) -> BootstrapRequest:
+    """Decode a `BootstrapRequest`. Raises FormError."""
     record(fields, 0, "borrow")
-    return Borrow()
+    return BootstrapRequest()
 
 
-def read_part(fields: tuple[Value, ...]) -> BorrowPart:
-    """Decode a `BorrowPart`. Raises FormError."""
+def read_range_request(fields: tuple[Value, ...]) -> RangeRequest:
+    """Decode a `RangeRequest`. Raises FormError."""
     after, until = record(fields, 2, "borrow part")
-    return BorrowPart(unsigned(after, "after"), unsigned(until, "until"))
+    return RangeRequest(unsigned(after, "after"), unsigned(until, "until"))
 
 
-def read_lent(fields: tuple[Value, ...]) -> Lent:
-    """Decode a `Lent`. Raises FormError."""
+def read_bootstrap_data(fields: tuple[Value, ...]) -> BootstrapData:
+    """Decode a `BootstrapData`. Raises FormError."""
     data, done = record(fields, 2, "lent")
     if type(done) is not bool:
         raise FormError(f"done: expected a flag, got {done!r:.80}")
-    return Lent(binary(data, "lent", most=MESSAGE_BYTES_MAX), done)
+    return BootstrapData(binary(data, "lent", most=MESSAGE_BYTES_MAX), done)
 
 
 @define
-class Lending:
+class BootstrapSender:
     """Serves bootstrap requests."""
 
     replica: Replica
     reader: LogReader
-    encode: Callable[[Lent], bytes]
+    encode: Callable[[BootstrapData], bytes]
     #: The request on each link, and its remaining parts.
-    loans: dict[int, tuple[Borrow | BorrowPart, Iterator[bytes]]] = field(factory=dict)
+    transfers: dict[int, tuple[BootstrapRequest | RangeRequest, Iterator[bytes]]] = field(
+        factory=dict
+    )
     #: The peer on each link.
     peers: dict[int, Peer] = field(factory=dict)
     #: When each member that still lacks part of the log last sent a request.
     asked_ms: dict[NodeKey, int] = field(factory=dict)
 
-    hears: tuple[type, ...] = (Borrow, BorrowPart)
+    hears: tuple[type, ...] = (BootstrapRequest, RangeRequest)
     deadline: int | None = None
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
@@ -106,12 +108,12 @@ class Lending:
         return []
 
     def closed(self, link: int) -> None:
-        self.loans.pop(link, None)
+        self.transfers.pop(link, None)
         self.peers.pop(link, None)
 
     def owed(self, now: Now) -> frozenset[NodeKey]:
         """Return the members that report a full frontier but are still backfilling the log."""
-        since_ms = now.mono_ms - OWED_MS
+        since_ms = now.mono_ms - BACKFILL_TIMEOUT_MS
         return frozenset(key for key, at_ms in self.asked_ms.items() if at_ms > since_ms)
 
     def tick(self, now: Now) -> list[Effect]:  # noqa: ARG002 - as declared
@@ -120,46 +122,46 @@ class Lending:
     def handle(
         self,
         link: int,
-        message: Borrow | BorrowPart,
+        message: BootstrapRequest | RangeRequest,
         now: Now,
     ) -> list[Effect]:
         """Send the next part. The first request gets no data, and takes a snapshot if needed."""
         peer = self.peers[link].key
         if peer in self.asked_ms:
             self.asked_ms[peer] = now.mono_ms
-        asked, left = self.loans.get(link, (None, iter(())))
+        asked, left = self.transfers.get(link, (None, iter(())))
         if asked == message:
             part = next(left, b"")
-            if not part and isinstance(message, BorrowPart) and message.until:
+            if not part and isinstance(message, RangeRequest) and message.until:
                 # The link stays open, but the transfer is over.
-                del self.loans[link], self.asked_ms[peer]
-            return [Send(link, self.encode(Lent(part, done=not part)))]
-        if not self._lends(link, message):
-            return [Send(link, self.encode(Lent(b"", done=True)))]
+                del self.transfers[link], self.asked_ms[peer]
+            return [Send(link, self.encode(BootstrapData(part, done=not part)))]
+        if not self._can_serve(link, message):
+            return [Send(link, self.encode(BootstrapData(b"", done=True)))]
         effects: list[Effect] = []
-        if isinstance(message, BorrowPart):
+        if isinstance(message, RangeRequest):
             self.asked_ms[peer] = now.mono_ms
-        if isinstance(message, BorrowPart) and message.until:
-            pieces = self.reader.lend_log(message.after, message.until)
+        if isinstance(message, RangeRequest) and message.until:
+            pieces = self.reader.export_log(message.after, message.until)
         else:
             # The stream starts from what is on disk when the second request arrives.
-            is_whole = isinstance(message, Borrow)
-            pieces = self.reader.lend() if is_whole else self.reader.lend_state()
+            is_whole = isinstance(message, BootstrapRequest)
+            pieces = self.reader.export_all() if is_whole else self.reader.export_state()
             effects += self.replica.snapshot(least=max(1, self.replica.table.last // TAIL_DIVISOR))
             if self.replica.store.pages and not self.peers[link].features & FEATURE_PAGED_STATES:
                 # The new member runs 0.1.0, and gets the log through anti-entropy instead.
                 self.asked_ms.pop(peer, None)
-                return [*effects, Send(link, self.encode(Lent(b"", done=True)))]
-        self.loans[link] = message, parts_of(pieces)
-        return [*effects, Send(link, self.encode(Lent(b"", done=False)))]
+                return [*effects, Send(link, self.encode(BootstrapData(b"", done=True)))]
+        self.transfers[link] = message, parts_of(pieces)
+        return [*effects, Send(link, self.encode(BootstrapData(b"", done=False)))]
 
-    def _lends(self, link: int, message: Borrow | BorrowPart) -> bool:
-        replica, held = self.replica, self.replica.held
-        is_small = replica.table.last < LENT_ENTRIES_MIN
+    def _can_serve(self, link: int, message: BootstrapRequest | RangeRequest) -> bool:
+        replica, held = self.replica, self.replica.entry_store
+        is_small = replica.table.last < BOOTSTRAP_ENTRIES_MIN
         # A node with unverified bootstrap data of its own must not pass it on.
-        if is_small or len(self.loans.keys() - {link}) >= LOANS_MAX or held.lent_n:
+        if is_small or len(self.transfers.keys() - {link}) >= TRANSFERS_MAX or held.unverified_n:
             return False
-        if isinstance(message, Borrow):
+        if isinstance(message, BootstrapRequest):
             return True
         if message.until:
             return message.after <= message.until <= replica.table.last

@@ -15,9 +15,9 @@ from typing import Final
 from capability.entry import KIND_GENESIS, LANE_DATA, Entry
 from capability.errors import CapabilityError
 from capability.ids import NodeKey
-from capability.lane import Place
+from capability.lane import Placement
 from capability.ledger import Ledger
-from capability.notary import data_of
+from capability.verifier import data_of
 from crdt.classes import define, field, frozen
 from crdt.codec import decode
 from crdt.errors import CodecError
@@ -25,10 +25,10 @@ from mesh.core.errors import StorageError
 from mesh.core.records import PutEntry, PutMeta, PutPeer, PutPending, PutProof, Record
 from mesh.replica.repair.recovery import (
     META_BLOCKED,
-    META_KEPT,
     META_RECOVER,
+    META_SET_ASIDE,
     SET_ASIDE_BYTES_MAX,
-    decode_kept,
+    decode_set_aside,
     encode_set_aside,
 )
 from mesh.replica.repair.reissue import IN_DOUBT, META_REISSUED, META_STRANDED
@@ -39,7 +39,7 @@ _SENT_BYTES_MAX: Final = 64
 
 
 @frozen
-class Remains:
+class SalvagedHome:
     """
     The readable contents of a home.
 
@@ -65,7 +65,7 @@ class Remains:
 
 
 @frozen
-class Rebuilt:
+class RebuildResult:
     """The records of the new home, with a summary."""
 
     records: tuple[Record, ...]
@@ -90,7 +90,7 @@ class PlacedLog:
         while left:
             again: list[Entry] = []
             for entry in left:
-                if self.ledger.place(entry.header, entry.id) in (Place.NEXT, Place.BRANCH):
+                if self.ledger.place(entry.header, entry.id) in (Placement.NEXT, Placement.BRANCH):
                     self.ledger.add(entry)
                     self.placed.append(entry)
                 else:
@@ -102,8 +102,8 @@ class PlacedLog:
 
 
 def rebuild(
-    salvaged: Remains, *, author: NodeKey, mode: bytes, is_signed: Callable[[Entry], bool]
-) -> Rebuilt:
+    salvaged: SalvagedHome, *, author: NodeKey, mode: bytes, is_signed: Callable[[Entry], bool]
+) -> RebuildResult:
     """
     Return the records of a new home.
 
@@ -140,16 +140,16 @@ def rebuild(
     knows_others = len(log.ledger.members()) > 1 or salvaged.peers or sent != (0, 0)
     is_alone = not knows_others and not unreadable
     must_wait = bool(not is_alone or unsent)
-    metas = {**salvaged.meta, META_MESH: salvaged.mesh_id, META_BLOCKED: b"", META_KEPT: b""}
+    metas = {**salvaged.meta, META_MESH: salvaged.mesh_id, META_BLOCKED: b"", META_SET_ASIDE: b""}
     if META_STRANDED in metas:
         metas[META_REISSUED] = IN_DOUBT
     if must_wait:
-        metas |= {META_RECOVER: mode, META_KEPT: set_aside if unsent else b""}
+        metas |= {META_RECOVER: mode, META_SET_ASIDE: set_aside if unsent else b""}
     records = records_of(salvaged, log.placed, author, metas)
-    return Rebuilt(records, len(log.placed), len(unsent), unreadable, must_wait)
+    return RebuildResult(records, len(log.placed), len(unsent), unreadable, must_wait)
 
 
-def _place_entries(salvaged: Remains, unsent: Iterable[Entry]) -> PlacedLog:
+def _place_entries(salvaged: SalvagedHome, unsent: Iterable[Entry]) -> PlacedLog:
     log, aside = PlacedLog(Ledger(salvaged.mesh_id)), {entry.id for entry in unsent}
     log.take(entry for entry in salvaged.entries if entry.id not in aside)
     return log
@@ -173,7 +173,7 @@ def _orphans(log: PlacedLog, author: NodeKey, sent: Sequence[int] | None) -> lis
 
 
 def records_of(
-    salvaged: Remains, placed: Sequence[Entry], author: NodeKey, metas: Mapping[str, bytes]
+    salvaged: SalvagedHome, placed: Sequence[Entry], author: NodeKey, metas: Mapping[str, bytes]
 ) -> tuple[Record, ...]:
     """Return all records of a new home: the log, the metadata and the side tables."""
     records: list[Record] = [
@@ -188,22 +188,22 @@ def records_of(
 
 
 def earlier_set_aside(
-    salvaged: Remains,
+    salvaged: SalvagedHome,
     stored_ids: set[bytes],
     is_signed: Callable[[Entry], bool],
     *,
-    key: str = META_KEPT,
+    key: str = META_SET_ASIDE,
 ) -> tuple[list[Entry], int]:
     """Return the entries set aside by an unfinished earlier repair, and the unreadable count."""
     try:
-        entries = decode_kept(salvaged.meta.get(key, encode_set_aside(())))
+        entries = decode_set_aside(salvaged.meta.get(key, encode_set_aside(())))
     except (CapabilityError, CodecError):
         return [], salvaged.unreadable + 1
     good = [entry for entry in entries if entry.id not in stored_ids and is_signed(entry)]
     return good, salvaged.unreadable
 
 
-def sent_heights(salvaged: Remains) -> tuple[int, int] | None:
+def sent_heights(salvaged: SalvagedHome) -> tuple[int, int] | None:
     """Return how far this home's two logs may have been sent to peers, or None if unknown."""
     data = salvaged.meta.get("sent")
     if data is None:

@@ -30,7 +30,7 @@ from capability.entry import (
 from capability.errors import CapabilityError, FormError
 from capability.ids import NodeKey
 from capability.keys import PUBLIC_BYTES, Signer
-from capability.lane import Place
+from capability.lane import Placement
 from capability.ops import OP_ADD, OP_MULTI_VALUE, OP_REMOVE, STRICT, Create, Op
 from crdt.classes import define, field
 from crdt.codec import Value, decode, encode
@@ -44,7 +44,7 @@ from mesh.core.records import PutEntry, PutMeta, Record
 from mesh.core.status_texts import DIVERGED, RECOVERING
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.session_grants import SessionGrants
-from mesh.worknode.store import Birth
+from mesh.worknode.store import Origin
 
 #: Whether the home is recovering, and which peers it waits for.
 META_RECOVER: Final = "recover"
@@ -54,7 +54,7 @@ WAIT_FOR_NOBODY: Final = b"none"
 #: Why the writer is blocked. Persisted, because a restart does not fix the cause.
 META_BLOCKED: Final = "blocked"
 #: Own entries that were set aside, encoded; see `mesh.replica.repair.rebuild`.
-META_KEPT: Final = "kept"
+META_SET_ASIDE: Final = "kept"
 #: This home's previous keys, 32 bytes each. No node runs under them any more.
 META_FORMER_KEYS: Final = "former"
 #: When the home was restored from a backup, in wall-clock ms as decimal digits.
@@ -66,12 +66,12 @@ SET_ASIDE_BYTES_MAX: Final = 64 * 1024 * 1024
 #: Operations whose last field lists the earlier operations (dots) that they remove.
 _REMOVING_OPS: Final = frozenset({OP_MULTI_VALUE, OP_ADD, OP_REMOVE})
 #: Metadata that is deleted when recovery ends.
-_RECOVERY_META_KEYS: Final = (META_RECOVER, META_KEPT, META_BLOCKED, META_RESTORED)
+_RECOVERY_META_KEYS: Final = (META_RECOVER, META_SET_ASIDE, META_BLOCKED, META_RESTORED)
 #: Members named in a message.
 _NAMED_MAX: Final = 3
 
 #: Stored under `META_BLOCKED` and compared on load: this text is part of the storage format.
-PARTED: Final = f"{DIVERGED} at the same log position: the same home ran twice"
+DIVERGED_STORED: Final = f"{DIVERGED} at the same log position: the same home ran twice"
 #: Blocks the writer until `mesh doctor --repair` restarts the recovery.
 ORIGINAL_RUNNING: Final = (
     "the home that was backed up is still running: it has written since this one was restored from "
@@ -89,7 +89,7 @@ def member_name(author: NodeKey, label: str) -> str:
 class Recovery:
     """Tracks what a recovery still waits for. Idle in a healthy home."""
 
-    held: EntryStore
+    entry_store: EntryStore
     author: NodeKey
     mode: bytes = b""
     set_aside: tuple[Entry, ...] = ()
@@ -106,7 +106,7 @@ class Recovery:
     @classmethod
     def load(cls, reader: LogReader, entry_store: EntryStore, author: NodeKey) -> Recovery:
         """Restore the recovery state from storage."""
-        set_aside = read_set_aside(reader, META_KEPT)
+        set_aside = read_set_aside(reader, META_SET_ASIDE)
         former = former_keys(reader.meta(META_FORMER_KEYS))
         has_no_peers = not reader.peers() and reader.meta("sent") is None
         restored = reader.meta(META_RESTORED)
@@ -124,11 +124,11 @@ class Recovery:
         return not any(head and self._conflicts(head) for head in heads)
 
     def _conflicts(self, head: SignedHeader) -> bool:
-        lane = self.held.ledger.lane(self.author, head.header.lane)
+        lane = self.entry_store.ledger.lane(self.author, head.header.lane)
         return lane is not None and head.header.seq <= lane.height and not self._holds(head)
 
     def _holds(self, head: SignedHeader) -> bool:
-        lane = self.held.ledger.lane(self.author, head.header.lane)
+        lane = self.entry_store.ledger.lane(self.author, head.header.lane)
         return lane is not None and lane.holds(head.header.seq, head.id)
 
     def is_original_running(self) -> bool:
@@ -136,7 +136,8 @@ class Recovery:
         if self.restored_ms is None:
             return False
         lanes = (
-            self.held.ledger.lane(self.author, number) for number in (LANE_AUTHORITY, LANE_DATA)
+            self.entry_store.ledger.lane(self.author, number)
+            for number in (LANE_AUTHORITY, LANE_DATA)
         )
         last_stamps = (lane.facts(len(lane))[0] for lane in lanes if lane is not None and len(lane))
         return any(milliseconds(last) > self.restored_ms for last in last_stamps)
@@ -144,7 +145,7 @@ class Recovery:
     def absent(self) -> list[NodeKey]:
         """Return the members that have not yet reported their heads of this node's log."""
         own = {self.author, *self.former_keys}
-        members = self.held.ledger.members()
+        members = self.entry_store.ledger.members()
         return [
             member for member in members if member not in own and member not in self.reported_heads
         ]
@@ -154,15 +155,15 @@ class Recovery:
         if self.is_original_running():
             return False
         if self.mode == WAIT_FOR_NOBODY:
-            return self.holds_all_stated()
+            return self.has_all_reported()
         if not self.reported_heads and self.has_no_peers and self.mode == WAIT_FOR_ONE:
             # The only member of a mesh would otherwise wait forever.
             return not self.absent()
         if not self.reported_heads or (self.mode != WAIT_FOR_ONE and self.absent()):
             return False
-        return self.holds_all_stated()
+        return self.has_all_reported()
 
-    def holds_all_stated(self) -> bool:
+    def has_all_reported(self) -> bool:
         """Whether every own entry that peers have reported so far is stored locally again."""
         heads = (head for stated in self.reported_heads.values() for head in stated if head)
         return all(map(self._holds, heads))
@@ -191,11 +192,11 @@ class Recovery:
         """
         records: list[Record] = []
         fresh: list[Entry] = []
-        resigner = _Resigner(self.held, signer, mesh_id, body_of)
+        resigner = _Resigner(self.entry_store, signer, mesh_id, body_of)
         for original in sorted(self.set_aside, key=lambda e: (e.header.lane, e.header.seq)):
             entry = resigner.place(original)
             if entry is not None:
-                n, touched, _ = self.held.hold(entry, wall_ms=0)
+                n, touched, _ = self.entry_store.hold(entry, wall_ms=0)
                 records.append(PutEntry(n, entry, touched, own=True))
                 fresh.append(entry)
         records += [PutMeta(key, b"") for key in _RECOVERY_META_KEYS]
@@ -208,7 +209,7 @@ class Recovery:
 class _Resigner:
     """Appends set-aside entries to this node's log, re-signing those that no longer fit."""
 
-    held: EntryStore
+    entry_store: EntryStore
     signer: Signer
     mesh_id: bytes
     body_of: Callable[[Entry], bytes]
@@ -219,14 +220,14 @@ class _Resigner:
 
     def place(self, entry: Entry) -> Entry | None:
         """Return the entry in a form that can be appended, or None if it is already stored."""
-        placement = self.held.ledger.continues(entry.header, entry.id)
-        if placement is Place.HELD:
+        placement = self.entry_store.ledger.continues(entry.header, entry.id)
+        if placement is Placement.HELD:
             return None
         # Do this before choosing a grant, which must be valid at the entry's timestamp.
-        self.held.clock.observe(entry.header.hlc)
+        self.entry_store.clock.observe(entry.header.hlc)
         body = self.body_of(entry)
         is_unchanged = (body, self._grant_to_cite(entry)) == (entry.body, entry.header.leaf)
-        if placement is Place.NEXT and is_unchanged and entry.header.lane not in self._first:
+        if placement is Placement.NEXT and is_unchanged and entry.header.lane not in self._first:
             return entry
         # Re-sign even an empty entry, so that relative references in later ones stay correct.
         return self._resign(entry, body)
@@ -234,9 +235,9 @@ class _Resigner:
     def _resign(self, entry: Entry, body: bytes) -> Entry:
         old = entry.header
         first = self._first.setdefault(old.lane, old.seq)
-        own_log = self.held.ledger.lane(old.author, old.lane)
+        own_log = self.entry_store.ledger.lane(old.author, old.lane)
         seq, prev = own_log.tip if own_log is not None else (0, self.mesh_id)
-        hlc = self.held.clock.tick(0)
+        hlc = self.entry_store.clock.tick(0)
         if old.kind == KIND_DATA:
             try:
                 data = decode_data(body)
@@ -268,13 +269,13 @@ class _Resigner:
         if old.kind != KIND_DATA or not leaf or self._authorizes(leaf, old.author, hlc):
             return leaf
         data, session_grants, now = (
-            self.held.data_of(entry),
-            SessionGrants(self.held, old.author),
+            self.entry_store.data_of(entry),
+            SessionGrants(self.entry_store, old.author),
             Now(0, 0),
         )
         draft = _operations(data)
         fresh = {op.node: _origin(op.payload) for op in draft if isinstance(op.payload, Create)}
-        origins = self.held.store.judging_births(fresh)
+        origins = self.entry_store.store.authorization_origins(fresh)
         session = data.session if data is not None else b""
         try:
             # Choose a covering grant: others may have issued narrow grants to this key.
@@ -286,8 +287,8 @@ class _Resigner:
     def _authorizes(self, leaf: bytes, author: NodeKey, hlc: int | None) -> bool:
         """Whether a grant is stored and authorizes an entry re-signed with timestamp *hlc*."""
         if hlc is None:
-            return self.held.ledger.grant(leaf) is not None
-        authority = self.held.ledger.authority(leaf, author)
+            return self.entry_store.ledger.grant(leaf) is not None
+        authority = self.entry_store.ledger.authority(leaf, author)
         return authority is not None and authority.nbf_ms <= milliseconds(hlc) < authority.exp_ms
 
     def _renumbered(self, data: Data, *, age: int, first: int, old: int, new: int) -> bytes:
@@ -327,8 +328,8 @@ def _operations(data: Data | None) -> list[Op]:
     return [op for at in indexes if data is not None and (op := parse_op(data, at)) is not None]
 
 
-def _origin(create: Create) -> Birth:
-    return Birth(create.parent, create.key_class, create.key)
+def _origin(create: Create) -> Origin:
+    return Origin(create.parent, create.key_class, create.key)
 
 
 def former_keys(data: bytes | None) -> frozenset[NodeKey]:
@@ -345,7 +346,7 @@ def add_former_key(data: bytes | None, key: NodeKey) -> bytes:
 
 
 def encode_set_aside(entries: Sequence[Entry]) -> bytes:
-    """Encode the value of `META_KEPT`."""
+    """Encode the value of `META_SET_ASIDE`."""
     return encode(tuple(entry.encode() for entry in entries))
 
 
@@ -358,7 +359,7 @@ def read_set_aside(reader: LogReader, key: str) -> tuple[Entry, ...]:
     """
     data = reader.meta(key)
     try:
-        return () if data is None else decode_kept(data)
+        return () if data is None else decode_set_aside(data)
     except (CapabilityError, CodecError) as error:
         raise set_aside_error(error) from error
 
@@ -371,8 +372,8 @@ def set_aside_error(error: Exception) -> StorageError:
     )
 
 
-def decode_kept(data: bytes) -> tuple[Entry, ...]:
-    """Decode the value of `META_KEPT`. Raises CodecError or CapabilityError if it is damaged."""
+def decode_set_aside(data: bytes) -> tuple[Entry, ...]:
+    """Decode the value of `META_SET_ASIDE`. Raises CodecError or CapabilityError if damaged."""
     encoded_entries = decode(data, size_max=len(data))
     items = encoded_entries if isinstance(encoded_entries, tuple) else ()
     return tuple(decode_entry(item) for item in items if isinstance(item, bytes))

@@ -47,7 +47,7 @@ from mesh.replica.repair.recovery import (
 from mesh.replica.repair.rekeyed_rows import META_STRANDED_ROWS, SealedRowFilter, parsed_operations
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.writer import Writer
-from mesh.worknode.store import Birth
+from mesh.worknode.store import Origin
 
 #: The old key's set-aside data entries, and which peers to wait for, as in a recovery.
 META_STRANDED: Final = "stranded"
@@ -66,7 +66,7 @@ _DIGEST_BYTES: Final = 16
 class Reissue:
     """Tracks the entries still to be reissued. Idle in a home that has its first key."""
 
-    held: EntryStore
+    entry_store: EntryStore
     writer: Writer
     mode: bytes = b""
     #: Entries of one or more old keys, each log in order.
@@ -88,7 +88,7 @@ class Reissue:
     synced: set[NodeKey] = field(factory=set)
 
     def __attrs_post_init__(self) -> None:
-        self.row_filter = SealedRowFilter(self.held)
+        self.row_filter = SealedRowFilter(self.entry_store)
 
     @classmethod
     def load(cls, reader: LogReader, entry_store: EntryStore, writer: Writer) -> Reissue:
@@ -119,13 +119,13 @@ class Reissue:
             *self.former_keys,
             *(entry.header.author for entry in self.entries),
         }
-        members = self.held.ledger.members()
+        members = self.entry_store.ledger.members()
         return [member for member in members if member not in own and member not in self.synced]
 
     def is_due(self, equal: Iterable[NodeKey], now: Now) -> bool:
         """Whether enough members are in sync to determine which entries are stranded."""
         # Writing while blocked would fork the log.
-        if self.writer.bar() or not self.writer.standing.candidates(b"", now):
+        if self.writer.write_barrier() or not self.writer.session_grants.candidates(b"", now):
             return False
         if self.done:
             # The peers' entries arrived before the first step.
@@ -143,8 +143,8 @@ class Reissue:
         stop = min(self.done + STEP_ENTRIES_MAX, len(self.entries))
         for at in range(self.done, stop):
             entry = self.entries[at]
-            n = self.held.table.number.get(entry.id)
-            if n is not None and self.held.table.counts(n):
+            n = self.entry_store.table.number.get(entry.id)
+            if n is not None and self.entry_store.table.counts(n):
                 continue
             seq, write_effects = rewriter.write(entry, now)
             effects += write_effects
@@ -178,13 +178,13 @@ class Reissue:
                 self._record_run(at, seq)
                 self.done = at + 1
             self.is_in_doubt = False
-        rewriter = _Rewriter(self.held, self.writer, self.entries, self.row_filter)
-        lane = self.held.ledger.lane(self.writer.author, LANE_DATA)
+        rewriter = _Rewriter(self.entry_store, self.writer, self.entries, self.row_filter)
+        lane = self.entry_store.ledger.lane(self.writer.author, LANE_DATA)
         for position, seq, count in self.runs:
             assert lane is not None, "it was written with the same commit"
             for k in range(count):
                 rewriter.remember(
-                    self.entries[position + k], self.held.table.number[lane.at(seq + k)]
+                    self.entries[position + k], self.entry_store.table.number[lane.at(seq + k)]
                 )
         return rewriter
 
@@ -208,7 +208,7 @@ def decode_progress(data: bytes | None) -> tuple[int, int, list[tuple[int, int, 
 class _Rewriter:
     """Turns entries of the old key into entries of the new one."""
 
-    held: EntryStore
+    entry_store: EntryStore
     writer: Writer
     entries: Sequence[Entry]
     row_filter: SealedRowFilter
@@ -224,7 +224,7 @@ class _Rewriter:
         self._at = {(e.header.author, e.header.seq): e.id for e in self.entries}
         self._names = {}
         for author in sorted({entry.header.author for entry in self.entries}):
-            for _, authority in self.held.ledger.grants_to(author):
+            for _, authority in self.entry_store.ledger.grants_to(author):
                 if (
                     authority.akind == SESSION
                     and authority.grant is not None
@@ -234,13 +234,13 @@ class _Rewriter:
 
     def remember(self, entry: Entry, n: int) -> None:
         """Record that *entry* was reissued as the entry with local number *n*."""
-        data = self.held.data_of(entry)
+        data = self.entry_store.data_of(entry)
         for new_index, (index, _) in enumerate(self.row_filter.left(entry, data) if data else ()):
             self._new_dots[entry.id, index] = dot(n, new_index)
 
     def write(self, entry: Entry, now: Now) -> tuple[int, list[Effect]]:
         """Reissue one entry. Return the new seq (0 if nothing was written) and the effects."""
-        data = self.held.data_of(entry)
+        data = self.entry_store.data_of(entry)
         if data is None:
             self.lost += 1
             return 0, []
@@ -268,12 +268,12 @@ class _Rewriter:
     def _open(self, draft: Sequence[Op], data: Data, size: int, now: Now) -> list[Effect]:
         """Open a group for one entry's operations, under the grant that covers the most."""
         fresh = {
-            op.node: Birth(op.payload.parent, op.payload.key_class, op.payload.key)
+            op.node: Origin(op.payload.parent, op.payload.key_class, op.payload.key)
             for op in draft
             if isinstance(op.payload, Create)
         }
-        session_grants, session = self.writer.standing, data.session
-        origins = self.held.store.judging_births(fresh)
+        session_grants, session = self.writer.session_grants, data.session
+        origins = self.entry_store.store.authorization_origins(fresh)
         effects: list[Effect] = []
         try:
             authority = session_grants.covering(draft, session, now, births=origins)
@@ -307,7 +307,7 @@ class _Rewriter:
         translated: set[Dot] = set()
         for r, index in dots:
             entry_id = self._entry_at(r, entry, data)
-            n = self.held.table.number.get(entry_id)
+            n = self.entry_store.table.number.get(entry_id)
             if (entry_id, index) in self._new_dots:
                 translated.add(self._new_dots[entry_id, index])
             elif n is not None:
@@ -320,7 +320,7 @@ class _Rewriter:
         author, seq = entry.header.author, entry.header.seq + r
         if (author, seq) in self._at:
             return self._at[author, seq]
-        lane = self.held.ledger.lane(author, LANE_DATA)
+        lane = self.entry_store.ledger.lane(author, LANE_DATA)
         return lane.at(seq) if lane is not None and 0 < seq <= len(lane) else b""
 
 
@@ -337,7 +337,7 @@ def already_reissued(
 
     Cost: O(log of *author* + entries), each read once.
     """
-    entry_store = row_filter.held
+    entry_store = row_filter.entry_store
     lane = entry_store.ledger.lane(author, LANE_DATA)
     own = [lane.at(seq) for seq in range(1, len(lane) + 1)] if lane is not None else []
     waiting: dict[bytes, deque[tuple[int, list[int]]]] = defaultdict(deque)

@@ -41,7 +41,7 @@ from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.records import Record
 from mesh.replica.repair.rebuild import (
     PlacedLog,
-    Remains,
+    SalvagedHome,
     earlier_set_aside,
     may_be_replicated,
     records_of,
@@ -49,10 +49,10 @@ from mesh.replica.repair.rebuild import (
 )
 from mesh.replica.repair.recovery import (
     META_BLOCKED,
-    META_KEPT,
     META_RECOVER,
+    META_SET_ASIDE,
     SET_ASIDE_BYTES_MAX,
-    decode_kept,
+    decode_set_aside,
     encode_set_aside,
 )
 from mesh.replica.repair.reissue import (
@@ -71,7 +71,7 @@ _PROOF_BYTES_MAX: Final = 2048
 class RetiredKeyData:
     """The contents of a home whose key is retired: the log to keep, and the entries set aside."""
 
-    salvaged: Remains
+    salvaged: SalvagedHome
     placed: tuple[Entry, ...]
     stranded: tuple[Entry, ...]
     unreadable: int
@@ -80,7 +80,12 @@ class RetiredKeyData:
 
     @classmethod
     def of(
-        cls, salvaged: Remains, *, old: Signer, wall_ms: int, is_signed: Callable[[Entry], bool]
+        cls,
+        salvaged: SalvagedHome,
+        *,
+        old: Signer,
+        wall_ms: int,
+        is_signed: Callable[[Entry], bool],
     ) -> RetiredKeyData:
         """
         Divide the old home's contents into entries to keep and entries to set aside.
@@ -114,7 +119,7 @@ class RetiredKeyData:
         stranded = [entry for entry in data if entry.id not in placed]
         unreadable = salvaged.unreadable
         # Left by an unfinished earlier repair or key change.
-        for key in (META_KEPT, META_STRANDED):
+        for key in (META_SET_ASIDE, META_STRANDED):
             known = placed | {entry.id for entry in stranded}
             before, seen = earlier_set_aside(salvaged, known, is_signed, key=key)
             unreadable += seen - salvaged.unreadable
@@ -158,10 +163,12 @@ class RetiredKeyData:
         return records_of(self.salvaged, self.placed, author, names)
 
 
-def _reissued_ids(salvaged: Remains) -> set[bytes]:
+def _reissued_ids(salvaged: SalvagedHome) -> set[bytes]:
     """Return the entries that an unfinished reissue already rewrote into the old key's log."""
     try:
-        entries = reissue_order(decode_kept(salvaged.meta.get(META_STRANDED, encode_set_aside(()))))
+        entries = reissue_order(
+            decode_set_aside(salvaged.meta.get(META_STRANDED, encode_set_aside(())))
+        )
         done, _, _ = decode_progress(salvaged.meta.get(META_REISSUED))
     except (CapabilityError, CodecError):
         return set()
@@ -174,7 +181,7 @@ def _first_future_entry(own: Iterable[Entry], wall_ms: int) -> Entry | None:
     return min(ahead, key=lambda entry: entry.header.seq, default=None)
 
 
-def _is_in_doubt(salvaged: Remains, old: NodeKey) -> bool:
+def _is_in_doubt(salvaged: SalvagedHome, old: NodeKey) -> bool:
     """Whether the old key's log may differ from the peers' copy."""
     if salvaged.meta.get(META_BLOCKED) or salvaged.meta.get(META_RECOVER):
         return True

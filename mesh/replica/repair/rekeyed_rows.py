@@ -17,15 +17,15 @@ from capability.data_body import Data, build_data, encode_data, parse_op
 from capability.entry import KIND_DATA, LANE_DATA, Entry, make_entry
 from capability.ids import NodeKey, session_id
 from capability.keys import Signer
-from capability.notary import data_of
 from capability.ops import Op
+from capability.verifier import data_of
 from crdt.classes import define, field
 from crdt.codec import decode, encode
 from crdt.errors import CodecError
 from mesh.core.limits import GROUP_BYTES_MAX, GROUP_OPS_MAX
 from mesh.replica.repair.recovery import META_BLOCKED, META_RECOVER
 from mesh.replica.repair.startup_rows import (
-    META_FOUND,
+    META_STARTUP_ROWS,
     SealedWrites,
     decode_ids,
     decode_stamp,
@@ -48,7 +48,7 @@ def parsed_operations(data: Data) -> list[tuple[int, Op]]:
 class SealedRowFilter:
     """Omits from a reissue the LOCAL writes that the old key's log already contains."""
 
-    held: EntryStore
+    entry_store: EntryStore
     ids: frozenset[bytes] = frozenset()
     old_until: int = 0
     #: Log entries before this timestamp cannot contain any of the rows.
@@ -79,12 +79,16 @@ class SealedRowFilter:
         sealed = self._sealed.get(author)
         if sealed is None:
             sealed = self._sealed[author] = SealedWrites()
-            lane = self.held.ledger.lane(author, LANE_DATA)
-            for _, entry_id in lane.held_from(1) if lane is not None else ():
-                n = self.held.table.number[entry_id]
-                if self.held.table.hlcs[n] >= self.oldest and self.held.table.counts(n):
-                    entry = self.held.read(n)
-                    for _, key, stamp, value in local_writes(entry, self.held.data_of(entry)):
+            lane = self.entry_store.ledger.lane(author, LANE_DATA)
+            for _, entry_id in lane.stored_from(1) if lane is not None else ():
+                n = self.entry_store.table.number[entry_id]
+                if self.entry_store.table.hlcs[n] >= self.oldest and self.entry_store.table.counts(
+                    n
+                ):
+                    entry = self.entry_store.read(n)
+                    for _, key, stamp, value in local_writes(
+                        entry, self.entry_store.data_of(entry)
+                    ):
                         sealed.add(key, stamp, value)
         return sealed
 
@@ -137,7 +141,7 @@ def encode_row_marker(
     """
     before, until, _ = _decode_marker(meta.get(META_STRANDED_ROWS))
     last = max((entry.header.hlc for entry in rows), default=0)
-    stored_until = meta.get(META_FOUND)
+    stored_until = meta.get(META_STARTUP_ROWS)
     # As in `FoundRows.load`: rows written after start-up and before a repair are this home's own.
     is_own = stored_until is not None and (META_BLOCKED in meta or META_RECOVER in meta)
     until = max(

@@ -37,7 +37,7 @@ from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.pending import META_EARLY, PendingRows, Row
 
 #: The latest row timestamp at the last normal start-up. Kept until a peer has reported.
-META_FOUND: Final = "rows_found"
+META_STARTUP_ROWS: Final = "rows_found"
 _STAMP_BYTES_MAX: Final = 16
 
 #: The coalescing key of LOCAL writes: session, Worknode, cell.
@@ -83,10 +83,10 @@ def load_rows(reader: LogReader) -> PendingRows:
 
 
 @define
-class FoundRows:
+class StartupRows:
     """Holds back LOCAL writes pending at start-up until it is known whether the log has them."""
 
-    held: EntryStore
+    entry_store: EntryStore
     author: NodeKey
     pending: PendingRows
     #: Rows up to this timestamp may come from a copy, and the log may contain them in coalesced
@@ -105,7 +105,7 @@ class FoundRows:
         author: NodeKey,
         pending: PendingRows,
         now: Now,
-    ) -> FoundRows:
+    ) -> StartupRows:
         """Restore the state from storage. In a mesh with no other member, rows do not wait."""
         startup_rows = cls(entry_store, author, pending)
         mark = reader.meta(META_EARLY)
@@ -113,25 +113,25 @@ class FoundRows:
         if mark and not pending.early:
             startup_rows.unsaved.append(PutMeta(META_EARLY, b""))
         last = pending.last_hlc()
-        stored_until = reader.meta(META_FOUND)
+        stored_until = reader.meta(META_STARTUP_ROWS)
         if stored_until is not None:
             startup_rows.old_until = decode_stamp(stored_until, default=last)
         if not pending.rows:
             if stored_until is not None and not pending.early:
-                startup_rows.unsaved.append(PutMeta(META_FOUND, b""))
+                startup_rows.unsaved.append(PutMeta(META_STARTUP_ROWS, b""))
             return startup_rows
         if entry_store.ledger.members() in ((), (author,)):
             pending.due_ms = now.mono_ms
             return startup_rows
-        pending.found_until = max(pending.rows)
+        pending.startup_until = max(pending.rows)
         if stored_until is None or not (reader.meta(META_BLOCKED) or reader.meta(META_RECOVER)):
             startup_rows.old_until = last
-            startup_rows.unsaved.append(PutMeta(META_FOUND, encode(last)))
+            startup_rows.unsaved.append(PutMeta(META_STARTUP_ROWS, encode(last)))
         return startup_rows
 
     def note_peer_heads(self, heads: Sequence[SignedHeader | None]) -> None:
         """Note that a peer reported heads of this node's logs, all of which are stored locally."""
-        lane = self.held.ledger.lane(self.author, LANE_DATA)
+        lane = self.entry_store.ledger.lane(self.author, LANE_DATA)
         # A peer that has none of a non-empty log proves nothing.
         if lane is None or len(lane) == 0 or heads[LANE_DATA] is not None:
             self.release()
@@ -139,14 +139,14 @@ class FoundRows:
     @property
     def is_waiting(self) -> bool:
         """Whether any rows or entries still wait for a peer's report."""
-        return bool(self.pending.found_until or self.pending.early)
+        return bool(self.pending.startup_until or self.pending.early)
 
     def release(self) -> None:
         """Let the writes pending at start-up be appended as ordinary entries."""
         if self.is_waiting:
-            self.pending.found_until = self.old_until = 0
+            self.pending.startup_until = self.old_until = 0
             self.pending.early.clear()
-            self.unsaved += [PutMeta(META_FOUND, b""), PutMeta(META_EARLY, b"")]
+            self.unsaved += [PutMeta(META_STARTUP_ROWS, b""), PutMeta(META_EARLY, b"")]
             self.pending.due_ms = 0 if self.pending.rows else None
 
     def note_log_recovered(self) -> None:
@@ -157,18 +157,18 @@ class FoundRows:
         # A row's entry is newer than the row. For early entries that bound is not known here.
         rows = () if self.pending.early else self.pending.rows.values()
         oldest = min((row.hlc for row in rows), default=0)
-        lane = self.held.ledger.lane(self.author, LANE_DATA)
+        lane = self.entry_store.ledger.lane(self.author, LANE_DATA)
         for seq in range(len(lane) if lane is not None else 0, 0, -1):
             assert lane is not None
             if lane.facts(seq)[0] < oldest:
                 break
-            entry = self.held.read(self.held.table.number[lane.at(seq)])
-            for _, key, stamp, value in local_writes(entry, self.held.data_of(entry)):
+            entry = self.entry_store.read(self.entry_store.table.number[lane.at(seq)])
+            for _, key, stamp, value in local_writes(entry, self.entry_store.data_of(entry)):
                 self._sealed.add(key, stamp, value)
 
     def without_sealed(self, entry: Entry) -> bytes:
         """Return the body of a set-aside entry, without the writes that the log already has."""
-        data = self.held.data_of(entry) if entry.id in self.pending.early else None
+        data = self.entry_store.data_of(entry) if entry.id in self.pending.early else None
         sealed = self._sealed
         if data is None or sealed is None:
             return entry.body

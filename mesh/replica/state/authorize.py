@@ -45,7 +45,7 @@ from capability.permissions import (
 )
 from capability.verdict import Verdict
 from crdt.classes import frozen
-from mesh.worknode.store import Births
+from mesh.worknode.store import Origins
 
 #: The permission that each field namespace requires on the Worknode's origin path.
 NAMESPACE_PERMS: Final = {
@@ -62,7 +62,7 @@ _OWNED: Final = frozenset({NS_PLAIN, NS_WORK, NS_COMMENT, NS_SELF})
 
 
 @frozen
-class Judgement:
+class Authorization:
     """The verdict on one operation, the reason, and any Worknode whose origin is missing."""
 
     verdict: Verdict
@@ -70,46 +70,50 @@ class Judgement:
     missing: WorknodeId | None = None
 
 
-COUNTS: Final = Judgement(Verdict.COUNTS)
+VALID: Final = Authorization(Verdict.COUNTS)
 
 
-def _word(perms: int) -> str:
+def _permission_names(perms: int) -> str:
     return " or ".join(names(perms)).lower()
 
 
-def _void(reason: str) -> Judgement:
-    return Judgement(Verdict.VOID, reason)
+def _rejected(reason: str) -> Authorization:
+    return Authorization(Verdict.VOID, reason)
 
 
-def _within(births: Births, authority: Authority, node: WorknodeId) -> Judgement:
+def _within(births: Origins, authority: Authority, node: WorknodeId) -> Authorization:
     reached, missing = births.missing_ancestor(node, frozenset(authority.scopes))
     if reached:
-        return COUNTS
+        return VALID
     if missing is None:
-        return _void("outside the grant's scope")
-    return Judgement(Verdict.UNDECIDED, "birth path unknown", missing)
+        return _rejected("outside the grant's scope")
+    return Authorization(Verdict.UNDECIDED, "birth path unknown", missing)
 
 
-def _field(births: Births, authority: Authority, op: Op, ns: int, author: NodeKey) -> Judgement:
+def _field(
+    births: Origins, authority: Authority, op: Op, ns: int, author: NodeKey
+) -> Authorization:
     needed = NAMESPACE_PERMS.get(ns)
     if needed is None:
-        return _void(f"unknown namespace {ns}")
+        return _rejected(f"unknown namespace {ns}")
     owner = authority.perms & OWN and ns in _OWNED
     if ns == NS_SELF or not authority.perms & needed:
         if not owner:
-            return _void(f"permission to {_word(needed)} is not granted")
+            return _rejected(f"permission to {_permission_names(needed)} is not granted")
         if not births.knows(op.node):
-            return Judgement(Verdict.UNDECIDED, "birth path unknown", op.node)
+            return Authorization(Verdict.UNDECIDED, "birth path unknown", op.node)
         if not births.owned_by(op.node, author):
-            return _void("the Worknode's birth key does not name the author")
+            return _rejected("the Worknode's birth key does not name the author")
     return _within(births, authority, op.node)
 
 
-def _create(births: Births, authority: Authority, payload: Create, author: NodeKey) -> Judgement:
+def _create(
+    births: Origins, authority: Authority, payload: Create, author: NodeKey
+) -> Authorization:
     own = names_author(payload.key_class, payload.key, author)
     needed = CREATE if own else WRITE
     if not authority.perms & needed:
-        return _void(
+        return _rejected(
             "permission to create is not granted"
             if own
             else "a key that is not the author's own needs WRITE on the parent"
@@ -117,26 +121,26 @@ def _create(births: Births, authority: Authority, payload: Create, author: NodeK
     return _within(births, authority, payload.parent)
 
 
-def _move(births: Births, authority: Authority, op: Op, payload: Move) -> Judgement:
+def _move(births: Origins, authority: Authority, op: Op, payload: Move) -> Authorization:
     if op.node == births.root:
         # The trash is not below the root, so the cycle check alone would allow this move.
-        return _void("the root Worknode does not move")
+        return _rejected("the root Worknode does not move")
     if payload.parent == TRASH:
         if not authority.perms & ARCHIVE:
-            return _void("permission to archive is not granted")
+            return _rejected("permission to archive is not granted")
         return _within(births, authority, op.node)
     if not authority.perms & WRITE:
-        return _void("permission to move is not granted")
+        return _rejected("permission to move is not granted")
     for node in (op.node, payload.parent):
         found = _within(births, authority, node)
-        if found is not COUNTS:
+        if found is not VALID:
             return found
-    return COUNTS
+    return VALID
 
 
-def judge(
-    op: Op, *, authority: Authority, author: NodeKey, session: bytes, seq: int, births: Births
-) -> Judgement:
+def authorize_op(
+    op: Op, *, authority: Authority, author: NodeKey, session: bytes, seq: int, births: Origins
+) -> Authorization:
     """
     Authorize one well-formed operation of a valid entry.
 
@@ -147,11 +151,11 @@ def judge(
     Cost: O(depth of the origin path).
     """
     if op.code in STRICT and op.age != 0:
-        return _void("a strict operation is stamped at sealing")
+        return _rejected("a strict operation is stamped at sealing")
     name = getattr(op.payload, "name", None)
     denied = authority.denies(op_code=op.code, field=name, session=session, seq=seq)
     if denied is not None:
-        return _void(str(denied))
+        return _rejected(str(denied))
     match op.payload:
         case Create() as payload:
             return _create(births, authority, payload, author)
@@ -159,9 +163,9 @@ def judge(
             return _move(births, authority, op, payload)
         case Claim() | Release() | Result():
             if not authority.perms & CLAIM:
-                return _void("permission to claim is not granted")
+                return _rejected("permission to claim is not granted")
             return _within(births, authority, op.node)
         case Reserved() | EmitEvent():
-            return _void("inert in this version")
+            return _rejected("inert in this version")
         case payload:
             return _field(births, authority, op, payload.ns, author)

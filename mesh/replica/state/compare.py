@@ -9,13 +9,13 @@ from typing import Final
 from capability.frontier import row_of
 from capability.ids import WorknodeId
 from mesh.replica.state.entry_store import EntryStore
-from mesh.replica.state.paged_index import Contents
+from mesh.replica.state.paged_index import PageDirectory
 from mesh.worknode.finished_tasks import BLOCKS, DEPENDS_ON
 from mesh.worknode.record import (
     Worknode,
+    has_correct_flags,
     has_links,
     is_evictable,
-    is_marked_rightly,
     pack_record,
     unpack_record,
 )
@@ -40,15 +40,15 @@ def difference(one: EntryStore, other: EntryStore) -> str:
         return "the births"
     if list(one.store.tree.moves()) != list(other.store.tree.moves()):
         return "the moves"
-    return _other_state(one, other) or _other_register(one, other)
+    return _state_difference(one, other) or _directory_difference(one, other)
 
 
-def _other_register(one: EntryStore, other: EntryStore) -> str:
+def _directory_difference(one: EntryStore, other: EntryStore) -> str:
     """Compare page directories: a sender could omit a page to hide it from a revocation."""
     if any(entry != other.read(n) for n, entry in one.kept.items()):
         return "the acts, or the ends of lanes"
     if one.table.past.count:
-        said, true = deepcopy(one.table.past.contents), Contents()
+        said, true = deepcopy(one.table.past.contents), PageDirectory()
         one.table.paged(said)
         other.table.paged(true)
         # Other zlib versions compress differently. Checksums were verified when the pages were
@@ -60,7 +60,7 @@ def _other_register(one: EntryStore, other: EntryStore) -> str:
     return ""
 
 
-def _other_state(one: EntryStore, other: EntryStore) -> str:
+def _state_difference(one: EntryStore, other: EntryStore) -> str:
     for held in (one, other):
         held.hash.update(held.store)
         held.claims.look()
@@ -74,7 +74,7 @@ def _other_state(one: EntryStore, other: EntryStore) -> str:
             packed = here.store.worknodes.packed(node)
             is_evicted = node in here.store.worknodes.finished
             if packed and (
-                not is_marked_rightly(packed, record, here.store.order)
+                not has_correct_flags(packed, record, here.store.order)
                 or (is_evicted and not is_evictable(packed[0]))
             ):
                 return f"what is said of the Worknode {node.hex()[:8]}"
@@ -112,7 +112,7 @@ def _normalized(record: Worknode) -> object:
     return rested
 
 
-def waits_alike(one: EntryStore, other: EntryStore) -> bool:
+def same_waiting_ops(one: EntryStore, other: EntryStore) -> bool:
     """
     Whether the same operations wait for the same origins.
 

@@ -11,11 +11,11 @@ from crdt.cells import Dot, dot
 from crdt.classes import frozen
 from crdt.codec import Value
 from mesh.replica.state.entry_index import EntryTable
-from mesh.replica.state.event_drafts import Facts
+from mesh.replica.state.event_drafts import EntryInfo
 from mesh.worknode.task_state import Step
 
 
-def says_itself(op: Op) -> bool:
+def is_status_echo(op: Op) -> bool:
     """
     Whether a status write only echoes a task operation in its entry, for older nodes.
 
@@ -32,7 +32,7 @@ class Dots:
     ledger: Ledger
 
     def named(
-        self, dots: Iterable[WireDot], facts: Facts, refs: Sequence[bytes]
+        self, dots: Iterable[WireDot], facts: EntryInfo, refs: Sequence[bytes]
     ) -> list[tuple[Dot | None, bytes]]:
         """Return each dot as (local dot if its entry is stored, global name)."""
         found: list[tuple[Dot | None, bytes]] = []
@@ -46,7 +46,7 @@ class Dots:
             found.append((at, entry_id + index.to_bytes(2, "big")))
         return found
 
-    def _own_ancestor(self, facts: Facts, back: int) -> bytes:
+    def _own_ancestor(self, facts: EntryInfo, back: int) -> bytes:
         """
         Return the id of the author's entry *back* positions earlier on the same branch.
 
@@ -63,7 +63,7 @@ class Dots:
         self,
         op: Op,
         at: Dot,
-        facts: Facts,
+        facts: EntryInfo,
         refs: Sequence[bytes],
         *,
         session: bytes,

@@ -20,7 +20,7 @@ from capability.verdict import Reason, Verdict
 from crdt.cells import DOT_INDEX_BITS, DOT_INDEX_MASK, Dot
 from crdt.classes import define, field
 from mesh.replica.state.index_page import TablePage, TableRow
-from mesh.replica.state.paged_index import Contents, Past, numbers_of
+from mesh.replica.state.paged_index import PagedEntries, PageDirectory, numbers_of
 
 Item = TypeVar("Item")
 
@@ -35,7 +35,7 @@ class Numbers(dict[bytes, int]):
 
     __slots__ = ("_open", "_past", "_prefixes")
 
-    def __init__(self, past: Past) -> None:
+    def __init__(self, past: PagedEntries) -> None:
         super().__init__()
         self._past = past
         #: The sorted id prefixes of each page that was searched: 4 bytes per entry.
@@ -97,7 +97,10 @@ class Column(Generic[Item]):
     __slots__ = ("_past", "_pick", "fresh")
 
     def __init__(
-        self, past: Past, pick: Callable[[TablePage, int], Item], fresh: MutableSequence[Item]
+        self,
+        past: PagedEntries,
+        pick: Callable[[TablePage, int], Item],
+        fresh: MutableSequence[Item],
     ) -> None:
         self._past, self._pick = past, pick
         #: Row 0, followed by the rows after the paged part.
@@ -125,7 +128,7 @@ class Column(Generic[Item]):
 class EntryTable:
     """Columns indexed by local number; row 0 is unused."""
 
-    past: Past = field(init=False, eq=False)
+    past: PagedEntries = field(init=False, eq=False)
     ids: Column[bytes] = field(init=False)
     authors: Column[NodeKey] = field(init=False)
     leaves: Column[bytes] = field(init=False)
@@ -146,9 +149,9 @@ class EntryTable:
     _cited: int = 0
 
     def __attrs_post_init__(self) -> None:
-        self.begin_after(Past(lanes=self.lanes))
+        self.begin_after(PagedEntries(lanes=self.lanes))
 
-    def begin_after(self, past: Past) -> None:
+    def begin_after(self, past: PagedEntries) -> None:
         """Continue an empty table after *past*. The caller fills the single-byte columns."""
         self.past, self.number, self._cited = past, Numbers(past), past.count
         self.ids = Column(past, TablePage.id, [b""])
@@ -199,7 +202,7 @@ class EntryTable:
                 mixed.append(numbers_of(page))
         return count + sum(self.hlcs[n] >= hlc for numbers in mixed for n in numbers)
 
-    def paged(self, contents: Contents) -> tuple[tuple[tuple[int, bytes], ...], bytes]:
+    def paged(self, contents: PageDirectory) -> tuple[tuple[tuple[int, bytes], ...], bytes]:
         """Update *contents*. Return the newly filled pages by number, and the partial page."""
         filled: list[tuple[int, bytes]] = []
         while (whole := numbers_of(number := len(contents.full))).start <= self.last:

@@ -26,8 +26,8 @@ from capability.entry import (
 )
 from capability.ids import NodeKey, WorknodeId
 from capability.ledger import Change, Ledger
-from capability.notary import data_of
 from capability.verdict import Verdict
+from capability.verifier import data_of
 from crdt.classes import define, field
 from crdt.hlc import Clock, milliseconds
 from mesh.core.errors import NotHereYet
@@ -37,29 +37,29 @@ from mesh.core.ports import LogReader
 from mesh.core.records import PutMeta, Record
 from mesh.replica.state.entry_index import EntryTable
 from mesh.replica.state.event_drafts import correction
-from mesh.replica.state.fold import Fold, facts_of, touched_by
+from mesh.replica.state.fold import Fold, entry_info, touched_by
 from mesh.replica.state.open_claims import OwnClaims
-from mesh.replica.state.paged_index import PastOfLane
-from mesh.replica.state.required import births_in
+from mesh.replica.state.paged_index import PagedLane
+from mesh.replica.state.required import origins_in
 from mesh.worknode.statehash import StateHash
 from mesh.worknode.store import Store
 
 LaneKey = tuple[NodeKey, int]
 
-_COMING: Final = "this new member is still downloading the log"
+_STILL_DOWNLOADING: Final = "this new member is still downloading the log"
 
 #: Uncommitted or recently read entries that are kept decoded.
 _RECENT_MAX: Final = 2_048
 #: Interval between checks for displaced Worknodes, plus 1 ms per batch of known moves. Any member
 #: can force a check to replay all moves, at 1.5 µs each; this limits the cost to 2 % of the time.
-PLACES_MS: Final = 1_000
+DISPLACEMENT_CHECK_MS: Final = 1_000
 _MOVES_PER_MS: Final = 10
 #: The lowest parked timestamp. The next start-up applies entries from there and emits events.
 META_PARKED: Final = "parked"
 #: How much of the log is unverified bootstrap data; 0 once verification has failed.
-META_LENT: Final = "lent"
+META_UNVERIFIED: Final = "lent"
 #: Why the bootstrap data failed verification. The next load discards the data.
-META_FALSE: Final = "lent_false"
+META_BOOTSTRAP_FAILED: Final = "lent_false"
 
 
 @define
@@ -73,7 +73,7 @@ class EntryStore:
     reader: LogReader
     #: This node's key. Its own entries are never parked.
     author: NodeKey = NodeKey(b"")
-    #: Decodes entry bodies (`capability.notary`).
+    #: Decodes entry bodies (`capability.verifier`).
     data_of: Callable[[Entry], Data | None] = data_of
     fold: Fold = field(init=False)
     #: Stored but not committed, so not yet available from the reader.
@@ -86,25 +86,25 @@ class EntryStore:
     #: Lanes whose frontier row may have changed since the last refresh.
     moved: set[LaneKey] = field(factory=set)
     #: Whether a revocation has arrived that links have not been checked against.
-    has_cut: bool = False
+    has_revocation: bool = False
     #: Authors introduced since admission last checked.
-    newcomers: list[NodeKey] = field(factory=list)
+    new_authors: list[NodeKey] = field(factory=list)
     #: Requested entries of a pinned branch, to be accepted even if their lane is full.
     expected: dict[bytes, None] = field(factory=dict)
     #: (timestamp, number) of the parked entries. A heap, because peers can park any number.
-    _alarms: list[tuple[int, int]] = field(factory=list, repr=False)
+    _parked_heap: list[tuple[int, int]] = field(factory=list, repr=False)
     hash: StateHash = field(factory=StateHash)
     #: The stored value of `META_PARKED`; 0 if nothing is parked.
     parked_from: int = 0
-    #: When `tell_displaced` is due, in monotonic ms.
-    places_due_ms: int | None = None
+    #: When `report_displaced` is due, in monotonic ms.
+    displacement_due_ms: int | None = None
     claims: OwnClaims = field(init=False)
     #: The last local number at start-up.
-    found_n: int = 0
+    startup_n: int = 0
     #: The last local number covered by the snapshot loaded at start-up; 0 if there was none.
     saved_n: int = 0
-    #: The last local number of unverified bootstrap data (`META_LENT`).
-    lent_n: int = 0
+    #: The last local number of unverified bootstrap data (`META_UNVERIFIED`).
+    unverified_n: int = 0
     #: Whether that log is still arriving (`mesh.replica.bootstrap.backfill`).
     is_behind: bool = False
 
@@ -126,11 +126,11 @@ class EntryStore:
     def data_at(self, n: int) -> Data | None:
         """Return only an entry's decoded body. Cost: a tenth of `read` for an old entry."""
         entry = self.uncommitted.get(n) or self.recent.get(n) or self.kept.get(n)
-        return self.data_of(entry or self._found(n, self.reader.glance(n)))
+        return self.data_of(entry or self._found(n, self.reader.peek(n)))
 
     def _found(self, n: int, entry: Entry | None) -> Entry:
         if entry is None and self.is_behind:
-            raise NotHereYet(_COMING, hint="try again in a moment")
+            raise NotHereYet(_STILL_DOWNLOADING, hint="try again in a moment")
         assert entry is not None, f"entry {n} is in the table but not in the log"
         return entry
 
@@ -143,7 +143,7 @@ class EntryStore:
     def touching(self, node: WorknodeId) -> list[int]:
         """Return the numbers of the stored entries that touch *node*, ascending."""
         if self.is_behind:
-            raise NotHereYet(_COMING, hint="try again in a moment")
+            raise NotHereYet(_STILL_DOWNLOADING, hint="try again in a moment")
         found = self.reader.touching(node)
         last = found[-1] if found else 0
         # Between the end of a commit and `committed`, its entries are in both places. A commit
@@ -162,7 +162,7 @@ class EntryStore:
         for author, seq in self.table.page_out(keep=self.kept).items():
             lane = self.ledger.lane(author, LANE_DATA)
             assert lane is not None, "its entries are in the table"
-            lane.page_out(seq, PastOfLane(self.table.past, author))
+            lane.page_out(seq, PagedLane(self.table.past, author))
 
     def expect(self, ids: Iterable[bytes]) -> None:
         """Accept these entries when they arrive. Beyond `EXPECTED_MAX`, the oldest are dropped."""
@@ -177,7 +177,7 @@ class EntryStore:
     def hold(self, entry: Entry, *, wall_ms: int) -> tuple[int, tuple[WorknodeId, ...], Change]:
         """Add an entry to the required set. Return its number, Worknodes and ledger change."""
         change = self.ledger.add(entry)
-        self.has_cut |= entry.header.kind in (KIND_REVOKE, KIND_SEAL, KIND_ROTATE)
+        self.has_revocation |= entry.header.kind in (KIND_REVOKE, KIND_SEAL, KIND_ROTATE)
         self.moved.add((entry.header.author, entry.header.lane))
         n = self.table.append(entry.id, entry.header)
         data = self.data_of(entry)
@@ -188,9 +188,9 @@ class EntryStore:
             self.apply_change(change)
         return n, touched, change
 
-    def had_cut(self) -> bool:
+    def take_revocation_flag(self) -> bool:
         """Whether a revocation has arrived since the last call."""
-        has_cut, self.has_cut = self.has_cut, False
+        has_cut, self.has_revocation = self.has_revocation, False
         return has_cut
 
     def note_uncommitted(self, n: int, entry: Entry, touched: Iterable[WorknodeId]) -> None:
@@ -203,7 +203,7 @@ class EntryStore:
         """Record the origins in an entry that the ledger accepted, then park or apply it."""
         header = entry.header
         if self.ledger.requires(header, entry.id):
-            self.fold.learn_births(data)
+            self.fold.learn_origins(data)
         else:
             self.table.required[n] = 0
         verdict, reason = self.ledger.judge(header, entry.id)
@@ -215,7 +215,7 @@ class EntryStore:
         if not self.observe(n, header, wall_ms=wall_ms):
             return
         if data is not None and self.table.counts(n):
-            self.fold.fold(facts_of(n, entry), data)
+            self.fold.fold(entry_info(n, entry), data)
 
     def observe(self, n: int, header: Header, *, wall_ms: int) -> bool:
         """
@@ -230,7 +230,7 @@ class EntryStore:
         if header.lane != LANE_DATA:
             return True
         self.table.parked.add(n)
-        heappush(self._alarms, (header.hlc, n))
+        heappush(self._parked_heap, (header.hlc, n))
         return False
 
     # -- parking --------------------------------------------------------------------------------
@@ -239,8 +239,8 @@ class EntryStore:
         """Apply parked entries that are no longer in the future, and return their count."""
         table = self.table
         due = []
-        while self._alarms and milliseconds(self._alarms[0][0]) <= wall_ms + SKEW_MS_MAX:
-            due.append(heappop(self._alarms)[1])
+        while self._parked_heap and milliseconds(self._parked_heap[0][0]) <= wall_ms + SKEW_MS_MAX:
+            due.append(heappop(self._parked_heap)[1])
             table.parked.remove(due[-1])
         due.sort()
         for n in due:
@@ -248,16 +248,16 @@ class EntryStore:
             entry = self.read(n)
             data = self.data_of(entry)
             if data is not None and table.counts(n):
-                self.fold.fold(facts_of(n, entry), data)
+                self.fold.fold(entry_info(n, entry), data)
         return len(due)
 
     def next_wake_ms(self) -> int | None:
         """Return the wall time at which the next parked entry can be applied."""
-        return milliseconds(self._alarms[0][0]) - SKEW_MS_MAX if self._alarms else None
+        return milliseconds(self._parked_heap[0][0]) - SKEW_MS_MAX if self._parked_heap else None
 
     def note_parked(self) -> list[Record]:
         """Return the record that persists the lowest parked timestamp, if it has changed."""
-        least = self._alarms[0][0] if self._alarms else 0
+        least = self._parked_heap[0][0] if self._parked_heap else 0
         if least == self.parked_from:
             return []
         self.parked_from = least
@@ -265,21 +265,21 @@ class EntryStore:
 
     # -- places ---------------------------------------------------------------------------------
 
-    def look_at_places(self, mono_ms: int) -> None:
-        """At the end of a batch, schedule `tell_displaced` if any moves have arrived."""
-        if self.places_due_ms is None and self.store.may_displace:
-            pause_ms = PLACES_MS + self.store.move_count // _MOVES_PER_MS
-            self.places_due_ms = mono_ms + pause_ms
+    def schedule_displacement_check(self, mono_ms: int) -> None:
+        """At the end of a batch, schedule `report_displaced` if any moves have arrived."""
+        if self.displacement_due_ms is None and self.store.may_displace:
+            pause_ms = DISPLACEMENT_CHECK_MS + self.store.move_count // _MOVES_PER_MS
+            self.displacement_due_ms = mono_ms + pause_ms
 
     def wake(self, now: Now) -> None:
         """Do any work that is due on either clock."""
         self.wake_parked(now.wall_ms)
-        if self.places_due_ms is not None and self.places_due_ms <= now.mono_ms:
-            self.tell_displaced()
+        if self.displacement_due_ms is not None and self.displacement_due_ms <= now.mono_ms:
+            self.report_displaced()
 
-    def tell_displaced(self) -> None:
+    def report_displaced(self) -> None:
         """Emit events for Worknodes whose position differs from the one last reported."""
-        self.places_due_ms = None
+        self.displacement_due_ms = None
         hlc = self.clock.last
         self.fold.drafts += [correction(node, hlc) for node in self.store.displaced()]
 
@@ -287,17 +287,17 @@ class EntryStore:
 
     def apply_change(self, change: Change) -> None:
         """Revalidate the entries that *change* affects. `Fold.fold_due` rebuilds their state."""
-        self.newcomers.extend(change.introduced)
+        self.new_authors.extend(change.introduced)
         self.moved.update(change.lanes, change.forked, change.ended)
         for author in (*change.introduced, *map(NodeKey, change.dropped)):
             self.moved.update(((author, LANE_AUTHORITY), (author, LANE_DATA)))
-        nodes = self._judge_anew(self._suspects(change))
-        gained, lost = self._cover_anew(change)
+        nodes = self._revalidate(self._suspects(change))
+        gained, lost = self._update_required(change)
         orphans = self.forget(lost)
         self.fold.corrected |= orphans
         self.fold.fold_later(nodes | orphans)
         for n in gained:
-            self.fold.learn_births(self.data_at(n))
+            self.fold.learn_origins(self.data_at(n))
 
     def _suspects(self, change: Change) -> set[int]:
         """Return the entries whose verdict may have changed."""
@@ -309,7 +309,7 @@ class EntryStore:
         suspects.update(self._between_ends(change))
         return suspects
 
-    def _judge_anew(self, suspects: Iterable[int]) -> set[WorknodeId]:
+    def _revalidate(self, suspects: Iterable[int]) -> set[WorknodeId]:
         """Revalidate entries. Return the Worknodes touched by those whose validity changed."""
         nodes: set[WorknodeId] = set()
         for n in sorted(suspects):
@@ -326,12 +326,12 @@ class EntryStore:
                 nodes.update(touched)
                 if before == Verdict.UNDECIDED:
                     # Its grant arrived after it, so subscribers have not seen its events yet.
-                    self.fold.unheard.add(n)
+                    self.fold.unreported.add(n)
                 else:
                     self.fold.corrected.update(touched)
         return nodes
 
-    def _cover_anew(self, change: Change) -> tuple[list[int], list[int]]:
+    def _update_required(self, change: Change) -> tuple[list[int], list[int]]:
         """Return the data entries that have entered and left the required set."""
         authors = (*change.introduced, *map(NodeKey, change.dropped))
         found = [n for author in authors for n in self._from(author, LANE_DATA, 1)]
@@ -358,14 +358,14 @@ class EntryStore:
     def forget(self, lost: Iterable[int]) -> set[WorknodeId]:
         """Forget origins stated only by these entries. Return the Worknodes to rebuild."""
         # Decode one body at a time: a lane may be long, and decoding expands it 17 times.
-        gone = {node for n in lost for node in self._born_in(n)}
+        gone = {node for n in lost for node in self._created_in(n)}
         others = {n for node in gone for n in self.touching(node) if self.table.required[n]}
         for n in sorted(others):
-            gone.difference_update(self._born_in(n))
-        return self.fold.forget_births(gone) if gone else set()
+            gone.difference_update(self._created_in(n))
+        return self.fold.forget_origins(gone) if gone else set()
 
-    def _born_in(self, n: int) -> Iterator[WorknodeId]:
-        return (node for node, _ in births_in(self.data_at(n)))
+    def _created_in(self, n: int) -> Iterator[WorknodeId]:
+        return (node for node, _ in origins_in(self.data_at(n)))
 
     def _between_ends(self, change: Change) -> list[int]:
         """Return the entries between a lane's previous end and its current one."""
@@ -382,7 +382,7 @@ class EntryStore:
         held = self.ledger.lane(author, lane)
         if held is None:
             return []
-        found = held.held_from(seq)
+        found = held.stored_from(seq)
         if last is not None:
             found = takewhile(lambda at: at[0] <= last, found)
         return [self.table.number[entry_id] for _, entry_id in found]

@@ -36,7 +36,7 @@ _new_draft: Final[Callable[[Iterable[object]], Draft]] = partial(tuple.__new__, 
 
 
 @frozen
-class Facts:
+class EntryInfo:
     """The metadata of an entry that applying its operations requires."""
 
     n: int
@@ -52,7 +52,7 @@ class EventDrafts:
 
     __slots__ = ("_facts", "_fields", "_others", "_session")
 
-    def __init__(self, facts: Facts, session: bytes) -> None:
+    def __init__(self, facts: EntryInfo, session: bytes) -> None:
         self._facts = facts
         self._session = session
         self._fields: dict[WorknodeId, dict[str, None]] = {}

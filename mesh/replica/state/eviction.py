@@ -39,7 +39,7 @@ def _evict_finished(held: EntryStore) -> Iterator[None]:
     for _ in range(len(store.dirty) // _STEP_RECORDS):
         held.hash.update(store, most=_STEP_RECORDS)
         yield
-    candidates = store.worknodes.resting(is_evictable)
+    candidates = store.worknodes.packed_matching(is_evictable)
     for count, (node, record) in enumerate(list(store.worknodes.hot().items()), 1):
         if record.creates and is_finished(record, store.order):
             candidates.append(node)

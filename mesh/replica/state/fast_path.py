@@ -18,8 +18,8 @@ from capability.ids import WorknodeId
 from capability.ops import NS_SELF, OP_REGISTER
 from crdt.classes import define, field
 from mesh.replica.state.authorize import NAMESPACE_PERMS
-from mesh.replica.state.event_drafts import Facts
-from mesh.worknode.store import Births, Store
+from mesh.replica.state.event_drafts import EntryInfo
+from mesh.worknode.store import Origins, Store
 
 #: Cached (grant, Worknode) scope results, over all grants, since any member can issue any number of
 #: grants. An estimate: at most 15 MB.
@@ -39,7 +39,7 @@ class Coverage:
     _covered: dict[bytes, set[WorknodeId]] = field(factory=dict)
     _count: int = 0
 
-    def covers(self, authority: Authority, nodes: tuple[WorknodeId, ...], births: Births) -> bool:
+    def covers(self, authority: Authority, nodes: tuple[WorknodeId, ...], births: Origins) -> bool:
         """Whether all *nodes* are in scope. Cost: O(nodes), and O(depth) per uncached one."""
         known = self._covered.get(authority.leaf, _NOTHING)
         if known.issuperset(nodes):
@@ -56,7 +56,7 @@ class Coverage:
         return True
 
 
-def fields_count(
+def may_write_fields(
     authority: Authority, fields: Iterable[tuple[int, str]], *, session: bytes, seq: int
 ) -> bool:
     """Whether the authority can write each (namespace, name) without owning the Worknode."""
@@ -78,7 +78,7 @@ class PlainFold:
     coverage: Coverage = field(factory=Coverage)
 
     def fold(
-        self, facts: Facts, data: Data, authority: Authority, births: Births
+        self, facts: EntryInfo, data: Data, authority: Authority, births: Origins
     ) -> Iterator[tuple[WorknodeId, str]] | None:
         """
         Apply the plain register writes of a valid entry.
@@ -95,7 +95,7 @@ class PlainFold:
         fields = {
             (ns, data.names[at]) for ns, at in zip(columns.spaces, columns.names, strict=True)
         }
-        if not fields_count(authority, fields, session=data.session, seq=facts.seq):
+        if not may_write_fields(authority, fields, session=data.session, seq=facts.seq):
             return None
         if not self.coverage.covers(authority, data.nodes, births):
             return None

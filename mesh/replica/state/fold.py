@@ -38,14 +38,14 @@ from capability.verdict import Verdict
 from crdt import tree
 from crdt.cells import COUNTER, LOG, MULTI, REGISTER, SET, Dot, dot
 from crdt.classes import define, field, frozen
-from mesh.replica.state.authorize import judge
-from mesh.replica.state.dots import Dots, says_itself
+from mesh.replica.state.authorize import authorize_op
+from mesh.replica.state.dots import Dots, is_status_echo
 from mesh.replica.state.entry_index import EntryTable
-from mesh.replica.state.event_drafts import Draft, EventDrafts, Facts, correction
+from mesh.replica.state.event_drafts import Draft, EntryInfo, EventDrafts, correction
 from mesh.replica.state.fast_path import PlainFold
-from mesh.replica.state.required import births_in
+from mesh.replica.state.required import origins_in
 from mesh.worknode.origins import Stops
-from mesh.worknode.store import STATUS, Birth, Births, Creation, Store
+from mesh.worknode.store import STATUS, Creation, Origin, Origins, Store
 from mesh.worknode.task_state import Step
 
 #: Limits of the permission cache: results per grant, and grants. An estimate of the Worknodes that
@@ -56,10 +56,10 @@ _ALLOWED_GRANTS_MAX: Final = 64
 _BODIES_MAX: Final = 8
 
 
-def facts_of(n: int, entry: Entry) -> Facts:
+def entry_info(n: int, entry: Entry) -> EntryInfo:
     """Return the metadata of a stored entry."""
     header = entry.header
-    return Facts(n, entry.id, header.author, header.seq, header.hlc, header.leaf)
+    return EntryInfo(n, entry.id, header.author, header.seq, header.hlc, header.leaf)
 
 
 def touched_by(data: Data | None) -> tuple[WorknodeId, ...]:
@@ -71,7 +71,7 @@ def touched_by(data: Data | None) -> tuple[WorknodeId, ...]:
 class Context:
     """The state of one entry while it is applied. Collects `moves` and `events`."""
 
-    facts: Facts
+    facts: EntryInfo
     session: bytes
     refs: Sequence[bytes]
     authority: Authority
@@ -106,7 +106,7 @@ class Fold:
     drafts: list[Draft] = field(factory=list)
     #: Suppresses events while old entries are reapplied.
     is_quiet: bool = False
-    births: Births = field(init=False)
+    births: Origins = field(init=False)
     dots: Dots = field(init=False)
     #: The root and the scopes of operations that have waited; computed on first use.
     _stops: Stops | None = field(default=None, repr=False)
@@ -115,14 +115,14 @@ class Fold:
     #: Worknodes that `fold_due` will rebuild.
     _due: set[WorknodeId] = field(factory=set)
     #: Entries that become valid for the first time in that rebuild, and so need events.
-    unheard: set[int] = field(factory=set)
+    unreported: set[int] = field(factory=set)
     #: Worknodes that need a correction event because a write's validity changed.
     corrected: set[WorknodeId] = field(factory=set)
     #: A bounded cache of `Context.allowed` by (leaf, author).
     _allowed: dict[tuple[bytes, NodeKey], set[tuple[WorknodeId, int]]] = field(factory=dict)
 
     def __attrs_post_init__(self) -> None:
-        self.births = self.store.judging_births()
+        self.births = self.store.authorization_origins()
         self.dots = Dots(self.table, self.ledger)
         self._plain = PlainFold(self.store)
 
@@ -133,29 +133,29 @@ class Fold:
         counts = self.table.counts
         return len({op for ops in self.waiting.values() for op in ops if counts(op[0])})
 
-    def learn_births(self, data: Data | None) -> None:
+    def learn_origins(self, data: Data | None) -> None:
         """Record the origins stated in a required body, whether or not it is valid."""
-        for node, payload in births_in(data):
-            self.learn_birth(node, payload)
+        for node, payload in origins_in(data):
+            self.learn_origin(node, payload)
 
-    def forget_births(self, gone: set[WorknodeId]) -> set[WorknodeId]:
+    def forget_origins(self, gone: set[WorknodeId]) -> set[WorknodeId]:
         """
         Forget origins that no required body states any more. Return the Worknodes to rebuild.
 
         Cost: O(descendant origins + moves). This happens only after a fork or revocation of an
         author who wrote below a Worknode that nobody else created.
         """
-        touched = self.store.forget_births(gone)
+        touched = self.store.forget_origins(gone)
         if self._stops is not None:
             self._stops.ends.clear()
-        self.births = self.store.judging_births()
+        self.births = self.store.authorization_origins()
         self._plain = PlainFold(self.store)
         self._allowed.clear()
         return touched
 
-    def learn_birth(self, node: WorknodeId, payload: Create) -> None:
+    def learn_origin(self, node: WorknodeId, payload: Create) -> None:
         """Record one origin, and authorize the operations that waited for it."""
-        birth = Birth(payload.parent, payload.key_class, payload.key)
+        birth = Origin(payload.parent, payload.key_class, payload.key)
         if self.store.birth(node, birth):
             self._wake(node)
 
@@ -197,9 +197,9 @@ class Fold:
             self.waiting[node] = large
         return True
 
-    def _facts(self, n: int) -> Facts:
+    def _facts(self, n: int) -> EntryInfo:
         author, _, seq, hlc, leaf = self.table.header_facts(n)
-        return Facts(n, self.table.ids[n], author, seq, hlc, leaf)
+        return EntryInfo(n, self.table.ids[n], author, seq, hlc, leaf)
 
     def _body(self, n: int) -> Data | None:
         """Return a body through a small cache: the origins an entry needs often arrive together."""
@@ -211,7 +211,7 @@ class Fold:
 
     def fold(
         self,
-        facts: Facts,
+        facts: EntryInfo,
         data: Data,
         *,
         indexes: Iterable[int] | None = None,
@@ -244,7 +244,7 @@ class Fold:
         if not self.is_quiet:
             self.drafts.extend(events.drafts())
 
-    def _authority(self, facts: Facts) -> Authority | None:
+    def _authority(self, facts: EntryInfo) -> Authority | None:
         if facts.n in self.table.adopted:
             return self.ledger.adopter(self.table.header(facts.n), facts.id)
         return self.ledger.authority(facts.leaf, facts.author)
@@ -267,7 +267,7 @@ class Fold:
         if _names_before_first(op, facts.seq):
             self.refuse("cites an entry before the first")
             return
-        if not self._may(context, index, op):
+        if not self._is_authorized(context, index, op):
             return
         at = dot(facts.n, index)
         if isinstance(op.payload, Move):
@@ -279,14 +279,14 @@ class Fold:
         if not self.is_quiet:
             context.events.note(op)
 
-    def _may(self, context: Context, index: int, op: Op) -> bool:
+    def _is_authorized(self, context: Context, index: int, op: Op) -> bool:
         """Whether the operation is valid. If that is still unknown, queue it."""
         facts, authority = context.facts, context.authority
         # Without caveats, a field's authorization depends only on its Worknode and namespace.
         plain = op.code in LOOSE and not authority.caveats
         if plain and (op.node, op.payload.ns) in context.allowed:  # type: ignore[union-attr]
             return True
-        found = judge(
+        found = authorize_op(
             op,
             authority=authority,
             author=facts.author,
@@ -315,7 +315,7 @@ class Fold:
         if isinstance(op.payload, Register):
             ns, name = op.payload.ns, op.payload.name
             self.store.put(op.node, (ns, name, REGISTER), hlc, at, op.payload.value)
-            if (ns, name) != STATUS or says_itself(op):
+            if (ns, name) != STATUS or is_status_echo(op):
                 return
         if isinstance(op.payload, Register | Claim | Release | Result):
             self.store.step(op.node, self._step(op, at, context))
@@ -367,7 +367,7 @@ class Fold:
         if self._due:
             due, self._due = self._due, set()
             self.fold_again(due)
-            self.unheard.clear()
+            self.unreported.clear()
             self.drafts += [correction(node, hlc) for node in sorted(self.corrected)]
             self.corrected.clear()
 
@@ -382,7 +382,7 @@ class Fold:
         was_quiet, refused = self.is_quiet, dict(self.refused)
         for n in sorted({n for node in again for n in self.touching(node)}):
             if self.table.counts(n):
-                self.is_quiet = was_quiet or n not in self.unheard
+                self.is_quiet = was_quiet or n not in self.unreported
                 data = self.data_at(n)
                 if data is not None:
                     self.fold(self._facts(n), data, only=again)

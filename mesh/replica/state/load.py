@@ -16,32 +16,32 @@ from capability.errors import FormError
 from capability.form import record
 from capability.ids import NodeKey, root_worknode
 from capability.ledger import Change, Ledger
-from capability.notary import ED25519, Notary
+from capability.verifier import ED25519, Verifier
 from crdt.codec import decode
 from crdt.errors import CodecError
 from crdt.hlc import Clock, milliseconds
-from mesh.core.chunks import META_BEHIND
+from mesh.core.chunks import META_BACKFILL
 from mesh.core.errors import DamagedRecord, StorageError
 from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.ports import LogReader
-from mesh.core.progress import counted
+from mesh.core.progress import with_progress
 from mesh.replica.state import snapshot
 from mesh.replica.state.entry_index import EntryTable
-from mesh.replica.state.entry_store import META_LENT, META_PARKED, EntryStore
-from mesh.replica.state.fold import facts_of
+from mesh.replica.state.entry_store import META_PARKED, META_UNVERIFIED, EntryStore
+from mesh.replica.state.fold import entry_info
 from mesh.worknode.store import Store
 
 _PROOF_BYTES_MAX = 2048
 
 
-def load_held(
+def load_entry_store(
     reader: LogReader,
     *,
     mesh_id: bytes,
     author: NodeKey,
     wall_ms: int,
     rules: int,
-    notary: Notary = ED25519,
+    notary: Verifier = ED25519,
 ) -> EntryStore:
     """
     Load the stored entries, their validity and the materialized state.
@@ -61,7 +61,7 @@ def load_held(
         return _load(_empty(reader, mesh_id, author, notary), None, wall_ms=wall_ms, rules=rules)
 
 
-def _empty(reader: LogReader, mesh_id: bytes, author: NodeKey, notary: Notary) -> EntryStore:
+def _empty(reader: LogReader, mesh_id: bytes, author: NodeKey, notary: Verifier) -> EntryStore:
     table = EntryTable()
     store = Store(root_worknode(mesh_id), table.order, table.dot_id)
     return EntryStore(Ledger(mesh_id), table, store, Clock(), reader, author, notary.data)
@@ -72,30 +72,30 @@ def _load(
 ) -> EntryStore:
     table, folded = held.table, kept[0] if kept is not None else 0
     held.parked_from = int.from_bytes(held.reader.meta(META_PARKED) or b"", "big")
-    held.lent_n = int.from_bytes(held.reader.meta(META_LENT) or b"", "big")
-    held.is_behind = held.reader.meta(META_BEHIND) is not None
+    held.unverified_n = int.from_bytes(held.reader.meta(META_UNVERIFIED) or b"", "big")
+    held.is_behind = held.reader.meta(META_BACKFILL) is not None
     if held.parked_from:
         # Keep them parked until the first batch ends: they need events, and a load emits none.
         wall_ms = min(wall_ms, milliseconds(held.parked_from) - SKEW_MS_MAX - 1)
-    is_lent = bool(held.lent_n)
+    is_lent = bool(held.unverified_n)
     parts = kept and snapshot.read(kept[1], n=folded, rules=rules, is_lent=is_lent)
     held.saved_n = folded if parts else 0
     is_known = parts is not None and snapshot.restore_log(held, parts)
     changes = _load_ledger(held, after=folded if is_known else 0)
-    has_forked = _load_proofs(held) or any(map(_is_of_forks, changes))
+    has_forked = _load_proofs(held) or any(map(_involves_fork, changes))
     if is_known and not has_forked:
-        _judge(held, wall_ms, after=folded, again=_suspects(held, changes, until=folded))
+        _set_verdicts(held, wall_ms, after=folded, again=_suspects(held, changes, until=folded))
     else:
-        _judge(held, wall_ms, after=0)
+        _set_verdicts(held, wall_ms, after=0)
     held.fold.is_quiet = True
     unsaved = range(held.saved_n + 1, table.last + 1)
-    numbers = counted("building the state (3/3)", unsaved, len(unsaved))
+    numbers = with_progress("building the state (3/3)", unsaved, len(unsaved))
     if parts is None:
         for n in numbers:
             _fold_one(held, n)
     else:
         _fold_tail(held, snapshot.restore(held, parts), numbers)
-    held.found_n = table.last
+    held.startup_n = table.last
     held.store.displaced()  # These moves were reported before the restart.
     held.fold.is_quiet = False
     return held
@@ -107,7 +107,7 @@ def _fold_tail(held: EntryStore, basis: snapshot.Basis, tail: Iterable[int]) -> 
         for n in tail:
             _fold_one(held, n)
         snapshot.settle(held, basis)
-    except snapshot.DISORDER as error:
+    except snapshot.DECODE_ERRORS as error:
         # Snapshot records are decoded lazily, so damage surfaces here. A bug in the fold itself
         # will be raised again by the full replay.
         raise snapshot.Unreadable(f"{type(error).__name__}: {error}") from error
@@ -117,7 +117,7 @@ def _load_ledger(held: EntryStore, *, after: int) -> list[Change]:
     """Feed the log after *after* to the ledger and table. Return the verdict changes."""
     changes: list[Change] = []
     total = held.reader.last_n() - after
-    for stored in counted("reading the log (1/3)", held.reader.entries(after), total):
+    for stored in with_progress("reading the log (1/3)", held.reader.entries(after), total):
         entry = stored.entry
         try:
             if (change := held.ledger.add(entry)) and after:
@@ -138,7 +138,7 @@ def _load_ledger(held: EntryStore, *, after: int) -> list[Change]:
     return changes
 
 
-def _is_of_forks(change: Change) -> bool:
+def _involves_fork(change: Change) -> bool:
     return bool(change.lanes or change.ended or change.forked or change.dropped)
 
 
@@ -174,13 +174,13 @@ def read_proof(data: bytes) -> tuple[SignedHeader, SignedHeader]:
         ) from error
 
 
-def _judge(held: EntryStore, wall_ms: int, *, after: int, again: Iterable[int] = ()) -> None:
+def _set_verdicts(held: EntryStore, wall_ms: int, *, after: int, again: Iterable[int] = ()) -> None:
     """Set the verdicts of entries after *after* and of those in *again*; park future entries."""
     table = held.table
     if after:
         _observe(held, wall_ms, until=after)
     new = range(after + 1, table.last + 1)
-    for n in chain(again, counted("checking permissions (2/3)", new, len(new))):
+    for n in chain(again, with_progress("checking permissions (2/3)", new, len(new))):
         # Reading the log again would double the start-up time.
         header = table.header(n)
         table.judged(n, *held.ledger.judge(header, table.ids[n]))
@@ -205,6 +205,6 @@ def _fold_one(held: EntryStore, n: int) -> None:
     entry: Entry = held.read(n)
     data = held.data_of(entry)
     if held.table.required[n]:
-        held.fold.learn_births(data)
+        held.fold.learn_origins(data)
     if data is not None and held.table.counts(n):
-        held.fold.fold(facts_of(n, entry), data)
+        held.fold.fold(entry_info(n, entry), data)

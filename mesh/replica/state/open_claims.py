@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from capability.ids import NodeKey, WorknodeId
-from capability.ops import COURSE, OP_CLAIM, OP_RELEASE, OP_RESULT
+from capability.ops import OP_CLAIM, OP_RELEASE, OP_RESULT, TASK_OPS
 from crdt.cells import dot_entry
 from crdt.classes import define, field
 from mesh.worknode.record import is_claimed
@@ -45,7 +45,7 @@ class OwnClaims:
             self.over.discard(node)
             if self._is_claimed(node) and (claims := self.of(node)):
                 self.open.add(node)
-                holder = self.store.course(node).holder
+                holder = self.store.task_state(node).holder
                 if any(claim is not holder for claim in claims):
                     self.over.add(node)
         self._changed.clear()
@@ -64,7 +64,7 @@ class OwnClaims:
         own = [
             step
             for step in (record.steps if record is not None else ())
-            if step.code in COURSE and self.store.order(dot_entry(step.at))[0] == self.author
+            if step.code in TASK_OPS and self.store.order(dot_entry(step.at))[0] == self.author
         ]
         finished = {step.attempt for step in own if step.code == OP_RESULT}
         released = {cited for step in own if step.code == OP_RELEASE for cited in step.cites}
@@ -81,5 +81,5 @@ class OwnClaims:
             (node, claim)
             for node in nodes
             for claim in self.of(node)
-            if claim is not self.store.course(node).holder
+            if claim is not self.store.task_state(node).holder
         ]

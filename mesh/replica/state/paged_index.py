@@ -1,7 +1,7 @@
 """
 The on-disk part of the entry table, whose pages are loaded on demand.
 
-A snapshot contains only the `Contents`, a directory that finds pages by local number, lane
+A snapshot contains only the `PageDirectory`, a directory that finds pages by local number, lane
 position, grant or time. Start-up reads only the pages that the entries after the snapshot need.
 """
 
@@ -34,7 +34,7 @@ class Summary(NamedTuple):
 
 
 @define
-class Contents:
+class PageDirectory:
     """The page directory as of the last snapshot."""
 
     full: list[Summary] = field(factory=list)
@@ -61,11 +61,11 @@ class Contents:
 
 
 @define(eq=False)
-class Past:
+class PagedEntries:
     """Entries 1 to *count*, which are kept on disk. Any read may raise DamagedRecord."""
 
     count: int = 0
-    contents: Contents = field(factory=Contents)
+    contents: PageDirectory = field(factory=PageDirectory)
     #: Reads a full page by number; empty if there is none.
     read: Callable[[int], bytes] = lambda _: b""
     #: The lane of each local number, from the table.
@@ -127,10 +127,10 @@ class Past:
 
 
 @define(eq=False)
-class PastOfLane:
+class PagedLane:
     """One author's data in *past*; implements `capability.lane.LanePrefix`."""
 
-    past: Past
+    past: PagedEntries
     author: NodeKey
 
     def entry(self, seq: int) -> tuple[bytes, int, bytes]:

@@ -15,10 +15,10 @@ from capability.data_body import Data, parse_op
 from capability.ids import WorknodeId
 from capability.ops import OP_CREATE, Create
 
-__all__ = ["births_in"]
+__all__ = ["origins_in"]
 
 
-def births_in(data: Data | None) -> Iterator[tuple[WorknodeId, Create]]:
+def origins_in(data: Data | None) -> Iterator[tuple[WorknodeId, Create]]:
     """Yield the origins that a body states, whether or not its creates are valid."""
     if data is None or (data.registers is not None and data.registers.are_all):
         return

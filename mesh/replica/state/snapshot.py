@@ -16,7 +16,7 @@ from capability.errors import FormError
 from capability.ids import WORKNODE_BYTES, WorknodeId
 from capability.verdict import Verdict
 from crdt.classes import frozen
-from crdt.codec import borrowed, encode_own, own
+from crdt.codec import decode_trusted, decode_unsigned, encode_trusted
 from crdt.errors import CodecError, CrdtError
 from crdt.tree import MovableTree, Move
 from mesh.core.errors import DamagedRecord
@@ -25,8 +25,8 @@ from mesh.replica.state import snapshot_index
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.replica.state.fold import touched_by
-from mesh.worknode.origin_index import BirthPage, Run, interned
-from mesh.worknode.pages import Page, apart
+from mesh.worknode.origin_index import OriginPage, Run, interned
+from mesh.worknode.pages import Page, split_joined
 from mesh.worknode.store import Store
 
 #: Increment this when the meaning of an operation or the snapshot format changes.
@@ -37,7 +37,7 @@ _DEPTH_MAX: Final = 8
 #: An extra verdict value: valid under an authority other than the author's.
 _ADOPTED: Final = 1 + max(Verdict)
 #: The exceptions that decoding malformed rows can raise.
-DISORDER: Final = (
+DECODE_ERRORS: Final = (
     CrdtError,
     DamagedRecord,
     AttributeError,
@@ -71,7 +71,7 @@ def dump(held: EntryStore, *, rules: int) -> PutSnapshot:
     moves = tuple((move.key, move.child, move.parent, move.meta) for move in store.tree.moves())
     unapproved = tuple(sorted(store.maybe_unapproved))
     on_disk = (bytes(store.pages.checksums), store.worknodes.finished.dump(), unapproved)
-    data = encode_own((*labels, *rows, moves, table, *([on_disk] if store.pages else [])))
+    data = encode_trusted((*labels, *rows, moves, table, *([on_disk] if store.pages else [])))
     return PutSnapshot(held.table.last, data, pages + store.pages.for_snapshot())
 
 
@@ -91,7 +91,9 @@ class Unreadable(Exception):
 def read(data: bytes, *, n: int, rules: int, is_lent: bool) -> tuple[Any, ...] | None:
     """Decode the parts of a snapshot covering the log up to *n*; None for another version."""
     try:
-        value: Any = borrowed(data, depth_max=_DEPTH_MAX) if is_lent else own(data)
+        value: Any = (
+            decode_unsigned(data, depth_max=_DEPTH_MAX) if is_lent else decode_trusted(data)
+        )
         version, labelled, (verdicts, required), *parts = value
         if version == FOLD_VERSION_UNPAGED:
             version, parts = FOLD_VERSION, [*parts, None]
@@ -115,7 +117,7 @@ def restore_log(held: EntryStore, parts: tuple[Any, ...]) -> bool:
         return False
     try:
         snapshot_index.restore(held, found, verdicts=verdicts, required=required, adopted=_ADOPTED)
-    except (*DISORDER, AssertionError, FormError) as error:
+    except (*DECODE_ERRORS, AssertionError, FormError) as error:
         raise Unreadable(f"{type(error).__name__}: {error}") from error
     return True
 
@@ -134,14 +136,14 @@ def restore(held: EntryStore, parts: tuple[Any, ...]) -> Basis:
         verdicts, required, parked, births, worknodes, waiting, claimed, moves, _, on_disk = parts
         if on_disk is not None:
             _restore_on_disk(held.store, *on_disk)
-        _restore_births(held.store, births)
+        _restore_origins(held.store, births)
         _restore_worknodes(held, worknodes)
         held.store.tree.apply(starmap(Move, moves))
         for node, ops in waiting:
             held.fold.waiting[node] = dict.fromkeys(ops)
         held.claims.found(claimed)
         return Basis(bytes(verdicts), bytes(required), frozenset(parked))
-    except DISORDER as error:
+    except DECODE_ERRORS as error:
         raise Unreadable(f"{type(error).__name__}: {error}") from error
 
 
@@ -151,10 +153,10 @@ def _restore_on_disk(store: Store, checksums: Any, finished: Any, unapproved: An
     store.maybe_unapproved.update(WorknodeId(node) for node in unapproved if type(node) is bytes)
 
 
-def _restore_births(store: Store, rows: Any) -> None:
+def _restore_origins(store: Store, rows: Any) -> None:
     known: dict[Run, Run] = {}
     pages = [
-        BirthPage(apart(nodes, WORKNODE_BYTES), interned(runs, known), data)
+        OriginPage(split_joined(nodes, WORKNODE_BYTES), interned(runs, known), data)
         for nodes, runs, data in rows
     ]
     store.births.restore(pages)
@@ -186,7 +188,7 @@ def settle(held: EntryStore, basis: Basis) -> None:
     nodes: set[WorknodeId] = set()
     gained: list[int] = []
     lost: list[int] = []
-    for n in _doubted(held, basis):
+    for n in _possibly_changed(held, basis):
         was = basis.verdicts[n] == Verdict.COUNTS and n not in basis.parked
         # Under an adopter's authority, a different set of its operations may be valid.
         is_adopted = basis.verdicts[n] == _ADOPTED or n in held.table.adopted
@@ -198,10 +200,10 @@ def settle(held: EntryStore, basis: Basis) -> None:
     if nodes:
         held.fold.fold_again(nodes)
     for n in gained:
-        held.fold.learn_births(held.data_at(n))
+        held.fold.learn_origins(held.data_at(n))
 
 
-def _doubted(held: EntryStore, basis: Basis) -> list[int]:
+def _possibly_changed(held: EntryStore, basis: Basis) -> list[int]:
     """Return the entries whose status may have changed. Cost: O(1) if there are none."""
     table, count = held.table, len(basis.verdicts)
     found = {n for n in basis.parked | table.parked | table.adopted if n < count}

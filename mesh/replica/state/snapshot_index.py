@@ -20,7 +20,13 @@ from capability.verdict import Verdict
 from crdt.codec import Value
 from mesh.replica.state.entry_index import EntryTable
 from mesh.replica.state.entry_store import EntryStore
-from mesh.replica.state.paged_index import Contents, Past, PastOfLane, Summary, numbers_of
+from mesh.replica.state.paged_index import (
+    PagedEntries,
+    PageDirectory,
+    PagedLane,
+    Summary,
+    numbers_of,
+)
 
 #: Pages of the table by number.
 Pages = tuple[tuple[int, bytes], ...]
@@ -38,7 +44,9 @@ def dump(held: EntryStore) -> tuple[Value, Pages]:
     if not all(lane.is_plain for lane in lanes):
         return None, ()
     tips = (table.number[lane.tip[1]] for lane in lanes if lane.height)
-    held.kept = {n: held.read(n) for n in sorted({*_places(table.lanes, LANE_AUTHORITY), *tips})}
+    held.kept = {
+        n: held.read(n) for n in sorted({*_positions_of(table.lanes, LANE_AUTHORITY), *tips})
+    }
     contents = table.past.contents
     filled, rest = table.paged(contents)
     found = (
@@ -62,14 +70,14 @@ def restore(
     """
     *listed, rest, kept = found
     table, contents = held.table, _contents(*listed)
-    past = Past(len(verdicts) - 1, contents, held.reader.table_page, table.lanes)
+    past = PagedEntries(len(verdicts) - 1, contents, held.reader.table_page, table.lanes)
     last = numbers_of(len(contents.full))
     if past.count + 1 not in last:
         raise ValueError(f"{len(contents.full)} pages of {past.count} entries")
     table.begin_after(past)
     table.lanes += bytes((LANE_DATA,)) * past.count
     table.required, table.verdicts = bytearray(required), bytearray(verdicts)
-    table.adopted.update(_places(table.verdicts, adopted))
+    table.adopted.update(_positions_of(table.verdicts, adopted))
     for n in table.adopted:
         table.verdicts[n] = Verdict.COUNTS
     held.kept = {n: decode_entry(data) for n, data in kept}
@@ -82,9 +90,9 @@ def restore(
     _restore_ledger(held)
 
 
-def _contents(full: Any, starts: Any, cited: Any) -> Contents:
+def _contents(full: Any, starts: Any, cited: Any) -> PageDirectory:
     """Decode the page directory, which may come from a peer. Raises TypeError for non-numbers."""
-    return Contents(
+    return PageDirectory(
         [Summary(*map(index, summary)) for summary in full],
         {by: ([*map(index, seqs)], [*map(index, pages)]) for by, seqs, pages in starts},
         {leaf: [*map(index, pages)] for leaf, pages in cited},
@@ -100,24 +108,24 @@ def _restore_ledger(held: EntryStore) -> None:
             tips.append(entry)
     if len(held.kept) - len(tips) + sum(tip.header.seq for tip in tips) != table.last:
         raise ValueError(f"its lanes do not have {table.last} entries")
-    doubted = _doubted(table)
+    doubted = _invalid_or_adopted(table)
     for tip in tips:
         author = tip.header.author
-        lane = Lane.ending_with(held.ledger.mesh_id, tip, PastOfLane(table.past, author))
+        lane = Lane.ending_with(held.ledger.mesh_id, tip, PagedLane(table.past, author))
         held.ledger.restore(author, lane, doubted.get(author, ()))
 
 
-def _doubted(table: EntryTable) -> dict[NodeKey, list[int]]:
+def _invalid_or_adopted(table: EntryTable) -> dict[NodeKey, list[int]]:
     """Return, by author, the seqs of data entries that are invalid or adopted."""
     others = (verdict for verdict in Verdict if verdict is not Verdict.COUNTS)
     found: dict[NodeKey, list[int]] = {}
-    for n in sorted(table.adopted.union(*(_places(table.verdicts, one) for one in others))):
+    for n in sorted(table.adopted.union(*(_positions_of(table.verdicts, one) for one in others))):
         if table.lanes[n] == LANE_DATA:
             found.setdefault(table.authors[n], []).append(table.seqs[n])
     return found
 
 
-def _places(column: bytearray, value: int) -> Iterator[int]:
+def _positions_of(column: bytearray, value: int) -> Iterator[int]:
     """Yield the local numbers at which a rare *value* occurs."""
     n = 0
     while (n := column.find(value, n + 1)) > 0:

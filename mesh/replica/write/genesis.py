@@ -78,7 +78,7 @@ def genesis_entry(
     )
 
 
-def founding(genesis: Entry, n: int, *, mesh_name: str, name: str) -> list[Record]:
+def founder_records(genesis: Entry, n: int, *, mesh_name: str, name: str) -> list[Record]:
     """Return the records of a founder's home, with the genesis at local number *n*."""
     return [
         PutEntry(n, genesis, (), own=True),
@@ -88,7 +88,7 @@ def founding(genesis: Entry, n: int, *, mesh_name: str, name: str) -> list[Recor
     ]
 
 
-def membership(
+def member_records(
     ticket: Ticket, facts: TicketFacts, grant: Entry, n: int, *, name: str
 ) -> list[Record]:
     """Return the records of a new member's home, with the genesis at local number *n*."""

@@ -8,7 +8,7 @@ from capability.authority import Authority
 from capability.bodies import CAVEAT_SESSION, MEMBER, SESSION, Grant, Scope
 from capability.ids import NodeKey, WorknodeId
 from capability.ledger import Ledger
-from capability.links import Act
+from capability.links import AuthorityEntry
 from capability.permissions import DELEGATE
 from crdt.hlc import milliseconds
 from mesh.core.inputs import IssueGrant
@@ -25,7 +25,7 @@ def may_issue(authority: Authority, perms: int) -> bool:
         not perms & ~authority.perms
         and bool(authority.perms & DELEGATE)
         and authority.rank < authority.max_depth
-        and authority.bars_acts() is None
+        and authority.bars_authority_entries() is None
     )
 
 
@@ -88,7 +88,7 @@ def label_of(ledger: Ledger, author: NodeKey) -> str:
     return next((grant.label for grant in granted if grant and grant.akind == MEMBER), "")
 
 
-def revoked_by(ledger: Ledger, revocation: Act) -> str:
+def revoked_by(ledger: Ledger, revocation: AuthorityEntry) -> str:
     """Describe who revoked a grant, when and why, for its former holder."""
     author = revocation.header.author
     name = label_of(ledger, author) or ("the founder" if author in ledger.links.roots else "")

@@ -20,7 +20,7 @@ from crdt.cells import Dot, dot_entry, dot_index
 from crdt.classes import define, field
 from mesh.core.limits import GROUP_BYTES_MAX, GROUP_OPS_MAX
 from mesh.replica.state.entry_index import EntryTable
-from mesh.replica.state.event_drafts import EventDrafts, Facts
+from mesh.replica.state.event_drafts import EntryInfo, EventDrafts
 from mesh.replica.state.fold import Context
 
 
@@ -28,7 +28,7 @@ from mesh.replica.state.fold import Context
 class Group:
     """The already applied operations of an entry that is not signed yet."""
 
-    facts: Facts
+    facts: EntryInfo
     session: bytes
     authority: Authority
     table: EntryTable

@@ -110,7 +110,7 @@ class PendingRows:
     soft: dict[int, int] = field(factory=dict)
     soft_hlc: int = 0
     #: Rows up to this slot wait for a peer's report (`mesh.replica.repair.startup_rows`).
-    found_until: int = 0
+    startup_until: int = 0
     #: Entries into which an operation forced such rows before that report; the first
     #: `EARLY_ENTRIES_MAX` of them. They contain no other writes.
     early: list[bytes] = field(factory=list)
@@ -169,7 +169,7 @@ class PendingRows:
         if not isinstance(row.write, Append):
             for slot in self._by_node.get(row.write.node, ()):
                 old = self.rows[slot]
-                if slot <= self.found_until:
+                if slot <= self.startup_until:
                     # A start-up row may still be dropped, so a new write must not merge into it.
                     continue
                 if old.cell == row.cell and old.session == row.session:
@@ -204,7 +204,7 @@ class PendingRows:
 
     def has_startup_rows(self) -> bool:
         """Whether any rows found at start-up are still pending."""
-        return self.found_until > 0 and min(self.rows, default=INT_MAX) <= self.found_until
+        return self.startup_until > 0 and min(self.rows, default=INT_MAX) <= self.startup_until
 
     def last_hlc(self) -> int:
         """Return the latest row timestamp, or 0 if there are no rows."""
@@ -223,7 +223,7 @@ class PendingRows:
         Start-up rows are included only if *with_startup_rows*. Otherwise they stay, with later
         writes to the same keys, because each key must be appended in timestamp order.
         """
-        until = self.found_until
+        until = self.startup_until
         slots = self.rows if only is None else [s for n in only for s in self._by_node.get(n, ())]
         rows = [(slot, self.rows[slot]) for slot in slots]
         held_back = {
@@ -238,8 +238,8 @@ class PendingRows:
     def sealed(self, entry_id: bytes, slots: Sequence[int]) -> list[Record]:
         """Return the records to commit with the entry made from these rows."""
         records: list[Record] = [DeletePending(tuple(slots))]
-        if min(slots) <= self.found_until:
-            assert max(slots) <= self.found_until, "what was found has an entry of its own"
+        if min(slots) <= self.startup_until:
+            assert max(slots) <= self.startup_until, "what was found has an entry of its own"
             # Rows from a copy are sealed first; later starts find only rows written here.
             if len(self.early) < EARLY_ENTRIES_MAX:
                 self.early.append(entry_id)

@@ -40,7 +40,7 @@ from mesh.core.writes import (
 )
 from mesh.replica.write.group import Group
 from mesh.replica.write.task_ops import Citer, TaskOpPlanner
-from mesh.worknode.store import STATUS, Birth, Store
+from mesh.worknode.store import STATUS, Origin, Store
 
 #: Encoded size of a dot, [r, index], and of an id among the references.
 _DOT_BYTES: Final = 7
@@ -90,7 +90,7 @@ class Planner:
     session: bytes = b""
     created: list[WorknodeId] = field(factory=list)
     #: The origins of the Worknodes that this request creates.
-    fresh: dict[WorknodeId, Birth] = field(factory=dict)
+    fresh: dict[WorknodeId, Origin] = field(factory=dict)
     task_ops: TaskOpPlanner = field(init=False)
     #: Whether task operations also write the resulting status.
     echoes: bool = True
@@ -149,7 +149,7 @@ class Planner:
         entries = {dot_entry(at) for at in cited}
         return operations, _DOT_BYTES * (len(cited) + len(writes)) + _REFERENCE_BYTES * len(entries)
 
-    def origin_of(self, node: WorknodeId) -> Birth | None:
+    def origin_of(self, node: WorknodeId) -> Origin | None:
         """Return the origin of *node*, which this request may be creating."""
         return self.fresh.get(node) or self.store.births.get(node)
 
@@ -198,13 +198,13 @@ class Planner:
                 f"no item has the id {node.hex()[:8]}…", hint="run `mesh list` to see the items"
             )
 
-    def identify(self, write: Create) -> tuple[WorknodeId, Birth]:
+    def identify(self, write: Create) -> tuple[WorknodeId, Origin]:
         """Return the id and origin of the Worknode that a write creates."""
         if write.shared_key is not None:
-            origin = Birth(write.parent, CLASS_SHARED, write.shared_key)
+            origin = Origin(write.parent, CLASS_SHARED, write.shared_key)
         else:
             assert write.nonce is not None, "a create has a shared key or a nonce"
-            origin = Birth(write.parent, CLASS_OWN, own_key(self.author, write.nonce))
+            origin = Origin(write.parent, CLASS_OWN, own_key(self.author, write.nonce))
         return worknode_id(origin.parent, origin.key_class, origin.key), origin
 
     def operation(self, write: Write, cite: Citer, hlc: int = 0) -> Op | None:
@@ -252,7 +252,7 @@ class Planner:
         op = self.operation(write, group.cite, group.facts.hlc)
         if op is not None:
             yield op
-            if self.echoes and op.code in ops.COURSE:
+            if self.echoes and op.code in ops.TASK_OPS:
                 yield self.task_ops.echo(op.node, len(group.ops) - 1)
 
     def _create(self, write: Create) -> Op | None:

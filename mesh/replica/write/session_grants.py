@@ -16,7 +16,7 @@ from capability.bodies import MEMBER, SESSION, Grant
 from capability.entry import KIND_GRANT, LANE_AUTHORITY, LANE_DATA, Header
 from capability.ids import ZERO_ID, NodeKey
 from capability.keys import SeedSigner
-from capability.links import Act
+from capability.links import AuthorityEntry
 from capability.ops import Op
 from capability.permissions import DELEGATE, READ
 from capability.verdict import Verdict
@@ -25,11 +25,11 @@ from crdt.hlc import COUNTER_BITS, milliseconds
 from mesh.core.errors import BackPressure, Denied
 from mesh.core.inputs import Now
 from mesh.core.status_texts import LOG_ENDED
-from mesh.replica.state.authorize import judge
+from mesh.replica.state.authorize import authorize_op
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.genesis import META_JOIN_SEED
 from mesh.replica.write.grants import may_issue, revoked_by, session_grant, session_of
-from mesh.worknode.store import Births
+from mesh.worknode.store import Origins
 
 #: Errors for a log that has ended (docs/internals/formats/log.md, rule 3): peers accept no more.
 ENDED: Final = f"{LOG_ENDED}: too many of its entries are invalid"
@@ -45,7 +45,7 @@ SESSIONS_MAX: Final = 1_024
 MEMBERSHIPS_MAX: Final = 16
 
 
-def _is_confined(issued: Act) -> bool:
+def _is_confined(issued: AuthorityEntry) -> bool:
     """Whether a session grant has a narrower scope than its node's."""
     return (
         issued.under is not None
@@ -54,7 +54,7 @@ def _is_confined(issued: Act) -> bool:
     )
 
 
-def _has_role(issued: Act) -> bool:
+def _has_role(issued: AuthorityEntry) -> bool:
     """Whether a session grant has fewer permissions than its node's."""
     if issued.under is None or issued.passes is None:
         return False
@@ -65,48 +65,48 @@ def _has_role(issued: Act) -> bool:
 class SessionGrants:
     """This node's permissions, evaluated again for every write."""
 
-    held: EntryStore
+    entry_store: EntryStore
     author: NodeKey
     #: How many grants to this node have been indexed; among them, those issued by its ticket's key
     #: and those that it issued to its sessions.
     _seen: int = 0
-    _joined: list[Act] = field(factory=list)
-    _sessions: dict[bytes, list[Act]] = field(factory=dict)
+    _joined: list[AuthorityEntry] = field(factory=list)
+    _sessions: dict[bytes, list[AuthorityEntry]] = field(factory=dict)
     #: The cached grant to present, and the candidates from which it was chosen.
     _presented: bytes = b""
     _presented_from: tuple[tuple[bytes, Authority], ...] = ()
     _ticket: bytes = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        seed = self.held.reader.meta(META_JOIN_SEED)
+        seed = self.entry_store.reader.meta(META_JOIN_SEED)
         self._ticket = SeedSigner(seed).public if seed else b""
 
     def tip(self, lane: int) -> tuple[int, bytes]:
         """Return the last (seq, id) of this node's authority log or data log."""
-        own_log = self.held.ledger.lane(self.author, lane)
-        return own_log.tip if own_log is not None else (0, self.held.ledger.mesh_id)
+        own_log = self.entry_store.ledger.lane(self.author, lane)
+        return own_log.tip if own_log is not None else (0, self.entry_store.ledger.mesh_id)
 
     def has_forked(self, lane: int) -> bool:
         """Whether one of this node's two logs has forked, which invalidates further entries."""
-        own_log = self.held.ledger.lane(self.author, lane)
+        own_log = self.entry_store.ledger.lane(self.author, lane)
         return own_log is not None and own_log.fork_seq is not None
 
     def end_reason(self, lane: int) -> str:
         """Return why peers accept no more of this log of ours; empty if they do. Cost: O(1)."""
         if lane == LANE_DATA:
-            return ENDED if self.held.ledger.end(self.author, lane) is not None else ""
-        return FULL if self.tip(lane)[0] >= self.held.ledger.authority_seq_max else ""
+            return ENDED if self.entry_store.ledger.end(self.author, lane) is not None else ""
+        return FULL if self.tip(lane)[0] >= self.entry_store.ledger.authority_seq_max else ""
 
     def stamp_ms(self, now: Now) -> int:
         """Return the millisecond part of the timestamp that a new entry would get."""
-        return milliseconds(max(self.held.clock.last + 1, now.wall_ms << COUNTER_BITS))
+        return milliseconds(max(self.entry_store.clock.last + 1, now.wall_ms << COUNTER_BITS))
 
     def candidates(self, session: bytes, now: Now) -> list[Authority]:
         """Return the currently valid grants: the session's own first, then the node's."""
         return list(self._unexpired(session, now))
 
     def _unexpired(self, session: bytes, now: Now) -> Iterator[Authority]:
-        ledger = self.held.ledger
+        ledger = self.entry_store.ledger
         root = ledger.authority(b"", self.author) if ledger.leads(self.author) else None
         stamp_ms = self.stamp_ms(now)
         issued_grants = self._of_session(session) if session else ()
@@ -122,7 +122,7 @@ class SessionGrants:
             if candidate.nbf_ms <= stamp_ms < candidate.exp_ms:
                 yield candidate
 
-    def is_free(self, session: bytes) -> bool:
+    def has_full_scope(self, session: bytes) -> bool:
         """Whether a session has a grant with the node's full scope."""
         return any(not _is_confined(issued) for issued in self._of_session(session))
 
@@ -135,7 +135,7 @@ class SessionGrants:
         entries delivers that grant earlier.
         """
         self._index_new_grants()
-        granted = self.held.ledger.grants_held(self.author)
+        granted = self.entry_store.ledger.grants_held(self.author)
         others = (issued for issued in granted if issued.header.author != self._ticket)
         return (
             candidate
@@ -143,26 +143,26 @@ class SessionGrants:
             if candidate.akind != SESSION
         )
 
-    def _of_session(self, session: bytes) -> Sequence[Act]:
+    def _of_session(self, session: bytes) -> Sequence[AuthorityEntry]:
         """Return the grants that this node has issued to one of its sessions."""
         self._index_new_grants()
         return self._sessions.get(session, ())
 
-    def _valid_authorities(self, granted: Iterable[Act]) -> Iterator[Authority]:
+    def _valid_authorities(self, granted: Iterable[AuthorityEntry]) -> Iterator[Authority]:
         """Yield the authorities of the valid, unrevoked grants, in order."""
-        cuts_of = self.held.ledger.cuts_of
+        cuts_of = self.entry_store.ledger.cuts_of
         return (
             a.passes for a in granted if a.counts and a.passes is not None and not cuts_of(a.id)
         )
 
-    def _is_revoked(self, issued: Act) -> bool:
+    def _is_revoked(self, issued: AuthorityEntry) -> bool:
         """Whether this grant itself was revoked, as opposed to an ancestor."""
-        cuts = self.held.ledger.cuts_of(issued.id)
+        cuts = self.entry_store.ledger.cuts_of(issued.id)
         return any(cut.cut is not None and cut.cut.target == issued.id for cut in cuts)
 
     def _index_new_grants(self) -> None:
         """Index the grants to this node that have arrived since the last call."""
-        granted = self.held.ledger.grants_held(self.author)
+        granted = self.entry_store.ledger.grants_held(self.author)
         for issued in granted[self._seen :]:
             by = issued.header.author
             if by == self._ticket:
@@ -179,7 +179,7 @@ class SessionGrants:
         Any member can issue a short-lived or narrow grant to this key, so the one that lasts
         longest is chosen; a tie goes to the node's own. Cost: O(1) until the valid grants change.
         """
-        counting = self.held.ledger.grants_to(self.author)
+        counting = self.entry_store.ledger.grants_to(self.author)
         if counting is not self._presented_from:
             member_grants = (e for e in self._of_node() if e.akind == MEMBER and e.perms & READ)
             longest = max(member_grants, key=lambda candidate: candidate.exp_ms, default=None)
@@ -196,7 +196,7 @@ class SessionGrants:
         return [candidate.leaf for candidate in first]
 
     def covering(
-        self, draft: Sequence[Op], session: bytes, now: Now, *, births: Births, ahead: int = 0
+        self, draft: Sequence[Op], session: bytes, now: Now, *, births: Origins, ahead: int = 0
     ) -> Authority:
         """
         Return a grant of this node that covers all of *draft*, even *ahead* entries later.
@@ -211,7 +211,7 @@ class SessionGrants:
                 return authority
             reason = refusal_reason
         if (cut := self.revocation(session)) is not None:
-            raise Denied(revoked_by(self.held.ledger, cut), hint=REVOKED_HINT)
+            raise Denied(revoked_by(self.entry_store.ledger, cut), hint=REVOKED_HINT)
         raise Denied(
             f"permission denied: {reason}",
             hint=(
@@ -220,17 +220,17 @@ class SessionGrants:
             ),
         )
 
-    def why_revoked(self) -> str:
+    def revocation_reason(self) -> str:
         """Describe this node's revocation; empty if it is not revoked."""
         cut = self.revocation()
-        return "" if cut is None else revoked_by(self.held.ledger, cut)
+        return "" if cut is None else revoked_by(self.entry_store.ledger, cut)
 
-    def revocation(self, session: bytes = b"") -> Act | None:
+    def revocation(self, session: bytes = b"") -> AuthorityEntry | None:
         """Return the first revocation that stops this node, or one of its sessions, writing."""
-        ledger = self.held.ledger
+        ledger = self.entry_store.ledger
         if ledger.retires(self.author):
             return ledger.rotation
-        issued_grants: Iterable[Act] = [
+        issued_grants: Iterable[AuthorityEntry] = [
             issued for issued in self._of_session(session) if self._is_revoked(issued)
         ]
         is_member = ledger.leads(self.author) or any(self._of_node())
@@ -246,13 +246,13 @@ class SessionGrants:
         draft: Sequence[Op],
         authority: Authority,
         session: bytes,
-        origins: Births,
+        origins: Origins,
         ahead: int,
     ) -> str:
         # Only a seq caveat depends on how many entries are sealed first, which is not known yet.
         seq = self.tip(LANE_DATA)[0] + 1 + ahead
         for op in draft:
-            result = judge(
+            result = authorize_op(
                 op,
                 authority=authority,
                 author=self.author,

@@ -59,7 +59,7 @@ class TaskOpPlanner:
             Precondition: The task has ended.
             UsageError: The lease is out of range.
         """
-        task_state = self.store.course(write.node)
+        task_state = self.store.task_state(write.node)
         match write:
             case ClaimTask(node=node, lease_ms=lease_ms, over=over):
                 if not 0 <= lease_ms <= INT_MAX:
@@ -108,7 +108,7 @@ class TaskOpPlanner:
         if not ok:
             return None
         own = (claim for claim in task_state.claims.values() if self.is_own(claim))
-        late = (claim.attempt for claim in own if task_state.fates[claim.at] in _LATE)
+        late = (claim.attempt for claim in own if task_state.outcomes[claim.at] in _LATE)
         # Claims that were made during a partition share their attempt number.
         done = {
             result.attempt
@@ -119,7 +119,7 @@ class TaskOpPlanner:
 
     def operation(self, write: TaskWrite, cite: Citer) -> Op | None:
         """Return the operation for a validated write, or None for a no-op."""
-        task_state, node = self.store.course(write.node), write.node
+        task_state, node = self.store.task_state(write.node), write.node
         holder = task_state.holder
         match write:
             case ClaimTask(lease_ms=lease_ms):
@@ -144,7 +144,7 @@ class TaskOpPlanner:
 
     def echo(self, node: WorknodeId, index: int) -> Op:
         """Return the status write that results from operation *index*, for older nodes."""
-        status = self.store.course(node).status
+        status = self.store.task_state(node).status
         return Op(ops.OP_REGISTER, 0, node, ((0, index),), ops.Register(*STATUS, status))
 
     def status_write(self, write: SetRegister, cite: Citer, age: int) -> Op:
@@ -153,7 +153,7 @@ class TaskOpPlanner:
 
         A holder that sets the status to completed thereby delivers its work.
         """
-        task_state, value = self.store.course(write.node), write.value
+        task_state, value = self.store.task_state(write.node), write.value
         target = task_state.result or task_state.holder
         self.is_on_claimed |= task_state.top > 0
         if target is None:

@@ -37,11 +37,11 @@ from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.inputs import LOCAL, SOFT, IssueGrant, Now, Submit
 from mesh.core.limits import FLUSH_INTERVAL_MS, GROUP_OPS_MAX, PENDING_ROWS_MAX, SOFT_FLUSH_MS
 from mesh.core.records import PutEntry, PutPending, Record
-from mesh.core.sessions import is_found
+from mesh.core.sessions import is_detected
 from mesh.core.writes import Create
 from mesh.replica.state.causality import heads_of
 from mesh.replica.state.entry_store import EntryStore
-from mesh.replica.state.event_drafts import Facts
+from mesh.replica.state.event_drafts import EntryInfo
 from mesh.replica.write.grants import grant_under
 from mesh.replica.write.group import Group
 from mesh.replica.write.pending import LocalWrite, PendingRows, Row
@@ -66,7 +66,7 @@ class Submitted:
 class Writer:
     """Creates this node's entries. Other components and the disk see them only as effects."""
 
-    held: EntryStore
+    entry_store: EntryStore
     signer: Signer
     mesh_id: bytes
     pending: PendingRows = field(factory=PendingRows)
@@ -74,10 +74,10 @@ class Writer:
     #: Why this node must not write; empty if it may (a restored home, see `check_heads`).
     blocked: str = ""
     fresh: list[Entry] = field(factory=list)
-    standing: SessionGrants = field(init=False)
+    session_grants: SessionGrants = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self.standing = SessionGrants(self.held, self.author)
+        self.session_grants = SessionGrants(self.entry_store, self.author)
 
     @property
     def author(self) -> NodeKey:
@@ -99,7 +99,7 @@ class Writer:
             )
         check_text("session name", request.session, bytes_min=0)
         session = session_id(request.session)
-        planner = Planner(self.held.store, self.author, session)
+        planner = Planner(self.entry_store.store, self.author, session)
         planner.check(request.writes)
         draft, cited = planner.draft(request.writes)
         created, planner.created = tuple(planner.created), []
@@ -109,8 +109,8 @@ class Writer:
                 f"{size} bytes in one request; the limit is {SUBMIT_BYTES_MAX}",
                 hint="split the request; each part is committed separately",
             )
-        origins = self.held.store.judging_births(planner.fresh)
-        authority = self.standing.covering(
+        origins = self.entry_store.store.authorization_origins(planner.fresh)
+        authority = self.session_grants.covering(
             draft, session, now, births=origins, ahead=self._entries_ahead(request)
         )
         planner.allow(authority.perms)
@@ -141,14 +141,14 @@ class Writer:
         group.replies.append((request.request, created))
         return effects
 
-    def bar(self, lane: int = LANE_DATA) -> str:
+    def write_barrier(self, lane: int = LANE_DATA) -> str:
         """Return why this log of ours is not writable, other than a fork; empty if it is."""
-        return self.blocked or self.standing.end_reason(lane)
+        return self.blocked or self.session_grants.end_reason(lane)
 
     def may_write(self, lane: int) -> None:
-        if bar := self.bar(lane):
+        if bar := self.write_barrier(lane):
             raise Precondition(bar, hint="run `mesh doctor`")
-        if self.standing.has_forked(lane):
+        if self.session_grants.has_forked(lane):
             raise Precondition(
                 "this node's log has two conflicting versions (its data directory was copied or "
                 "restored), so further writes would be invalid",
@@ -158,13 +158,13 @@ class Writer:
     def _expires_soon(self, authority: Authority, wait_ms: int, now: Now) -> bool:
         """Whether a LOCAL write made now might reach the log only after its grant expires."""
         # Allow twice the delay, because a tick may be late.
-        return authority.exp_ms - self.standing.stamp_ms(now) <= 2 * wait_ms
+        return authority.exp_ms - self.session_grants.stamp_ms(now) <= 2 * wait_ms
 
     def _answer(self, request: int, created: tuple[WorknodeId, ...]) -> list[Effect]:
         if self.group is not None:
             self.group.replies.append((request, created))
             return []
-        return [Reply(request, Submitted(created, self.held.clock.last))]
+        return [Reply(request, Submitted(created, self.entry_store.clock.last))]
 
     def open(
         self, authority: Authority, session: bytes, writes: int, size: int, now: Now
@@ -174,28 +174,28 @@ class Writer:
         if self.group is not None and not self.group.fits(authority, session, writes, size):
             effects = self.seal()
         if self.group is None:
-            seq, prev = self.standing.tip(LANE_DATA)
-            hlc = self.held.clock.tick(now.wall_ms)
+            seq, prev = self.session_grants.tip(LANE_DATA)
+            hlc = self.entry_store.clock.tick(now.wall_ms)
             header = Header(
                 self.author, LANE_DATA, seq + 1, prev, hlc, KIND_DATA, authority.leaf, 0, ZERO_ID
             )
-            n = self.held.table.append(b"", header)
-            self.held.table.verdicts[n] = Verdict.COUNTS
-            facts = Facts(n, b"", self.author, seq + 1, hlc, authority.leaf)
-            heads = heads_of(self.held, self.author, before=n)
-            self.group = Group(facts, session, authority, self.held.table, heads=heads)
+            n = self.entry_store.table.append(b"", header)
+            self.entry_store.table.verdicts[n] = Verdict.COUNTS
+            facts = EntryInfo(n, b"", self.author, seq + 1, hlc, authority.leaf)
+            heads = heads_of(self.entry_store, self.author, before=n)
+            self.group = Group(facts, session, authority, self.entry_store.table, heads=heads)
         return effects
 
     def put(self, group: Group, op: Op) -> None:
         """Apply an operation to the open batch. The caller must have authorized it."""
         index = len(group.ops)
         if isinstance(op.payload, ops.Create):
-            self.held.fold.learn_birth(op.node, op.payload)
+            self.entry_store.fold.learn_origin(op.node, op.payload)
         group.ops.append(op)
         moves = group.context.moves
-        self.held.fold.fold_op(group.context, index, op)
+        self.entry_store.fold.fold_op(group.context, index, op)
         if moves:
-            self.held.store.move(moves)
+            self.entry_store.store.move(moves)
             group.moves.extend(moves)
             moves.clear()
 
@@ -213,33 +213,33 @@ class Writer:
             mesh_id=self.mesh_id,
             lane=LANE_DATA,
             seq=facts.seq,
-            prev=self.standing.tip(LANE_DATA)[1],
+            prev=self.session_grants.tip(LANE_DATA)[1],
             hlc=facts.hlc,
             kind=KIND_DATA,
             leaf=facts.leaf,
             body=body,
         )
-        change = self.held.ledger.add(entry)
-        self.held.moved.add((self.author, LANE_DATA))
+        change = self.entry_store.ledger.add(entry)
+        self.entry_store.moved.add((self.author, LANE_DATA))
         assert not change, "an own entry continues its lane"
-        self.held.table.name(facts.n, entry)
+        self.entry_store.table.name(facts.n, entry)
         self._rename_moves(group, entry)
-        self.held.note_uncommitted(facts.n, entry, touched)
+        self.entry_store.note_uncommitted(facts.n, entry, touched)
         # It may have been hashed, or used in a tie-break, before it had an id.
-        self.held.store.dirty.update(touched)
+        self.entry_store.store.dirty.update(touched)
         self.fresh.append(entry)
         records: list[Record] = [PutEntry(facts.n, entry, touched, own=True)]
         if group.sealed_slots:
             records += self.pending.sealed(entry.id, group.sealed_slots)
         effects: list[Effect] = [Persist(tuple(records))]
-        verdict, reason = self.held.ledger.judge(entry.header, entry.id)
+        verdict, reason = self.entry_store.ledger.judge(entry.header, entry.id)
         if verdict is Verdict.COUNTS:
-            self.held.fold.drafts.extend(group.events.drafts())
+            self.entry_store.fold.drafts.extend(group.events.drafts())
         else:
             # It has been applied here, but peers will not apply it, nor will this node after a
             # restart.
-            self.held.table.verdicts[facts.n] = verdict
-            self.held.fold.fold_again({*touched, *self.held.cover(facts.n)})
+            self.entry_store.table.verdicts[facts.n] = verdict
+            self.entry_store.fold.fold_again({*touched, *self.entry_store.cover(facts.n)})
             fields = (("entry", entry.id.hex()), ("reason", str(reason)))
             effects.append(Log("warning", "entry.will_not_count", fields))
         effects += [
@@ -249,7 +249,7 @@ class Writer:
         return effects
 
     def _rename_moves(self, group: Group, entry: Entry) -> None:
-        self.held.store.replace_moves(
+        self.entry_store.store.replace_moves(
             (item.key, _with_entry_id(item, entry.id), hlc, at) for item, hlc, at in group.moves
         )
 
@@ -260,7 +260,7 @@ class Writer:
         hlc = 0
         for write in request.writes:
             assert isinstance(write, LocalWrite)
-            hlc = self.held.clock.tick(now.wall_ms)
+            hlc = self.entry_store.clock.tick(now.wall_ms)
             slot, row = self.pending.add(Row(request.session, hlc, write))
             records.append(PutPending(slot, row.encode()))
             is_progress = (write.ns, write.name) == PROGRESS
@@ -306,7 +306,7 @@ class Writer:
         Rows found at start-up wait for a peer's report unless *with_startup_rows* is set. They
         then get separate entries, which are recorded as sealed early.
         """
-        if self.bar():
+        if self.write_barrier():
             self.pending.unschedule()
             return []
         effects: list[Effect] = []
@@ -314,7 +314,7 @@ class Writer:
             # The group was opened before a row was written, and an operation's age cannot be
             # negative.
             effects += self.seal()
-        until = self.pending.found_until
+        until = self.pending.startup_until
         drained = self.pending.drain(with_startup_rows=with_startup_rows, only=only)
         startup_rows = [item for item in drained if item[0] <= until]
         if startup_rows:
@@ -323,14 +323,16 @@ class Writer:
 
     def _put_drained(self, rows: Iterable[tuple[int, Row]], now: Now) -> list[Effect]:
         effects: list[Effect] = []
-        origins = self.held.store.judging_births()
+        origins = self.entry_store.store.authorization_origins()
         for slot, row in rows:
             session = session_id(row.session)
             try:
-                authority = self.standing.covering([row.operation(0)], session, now, births=origins)
+                authority = self.session_grants.covering(
+                    [row.operation(0)], session, now, births=origins
+                )
             except Denied as error:
                 # The write was acknowledged, so it must still reach the log and the history.
-                known = self.standing.candidates(session, now) or self._any_authority()
+                known = self.session_grants.candidates(session, now) or self._any_authority()
                 fields = (("field", row.write.name), ("reason", error.message))
                 effects.append(Log("warning", "write.will_not_count", fields))
                 if not known:
@@ -346,7 +348,7 @@ class Writer:
         return effects
 
     def _any_authority(self) -> list[Authority]:
-        return [authority for _, authority in self.held.ledger.grants_to(self.author)]
+        return [authority for _, authority in self.entry_store.ledger.grants_to(self.author)]
 
     # -- authority ------------------------------------------------------------------------------
 
@@ -358,9 +360,9 @@ class Writer:
             Denied: No grant of this node can delegate these permissions.
         """
         self.may_write(LANE_AUTHORITY)
-        for authority in self.standing.candidates(b"", now):
-            grant = grant_under(authority, request, self.held.store)
-            if grant is None or not self.standing.may_delegate(authority, grant, now):
+        for authority in self.session_grants.candidates(b"", now):
+            grant = grant_under(authority, request, self.entry_store.store)
+            if grant is None or not self.session_grants.may_delegate(authority, grant, now):
                 continue
             try:
                 body = grant.encode()
@@ -374,39 +376,41 @@ class Writer:
 
     def issue(self, kind: int, body: bytes, leaf: bytes, now: Now) -> tuple[list[Effect], bytes]:
         effects = self.seal()
-        seq, prev = self.standing.tip(LANE_AUTHORITY)
+        seq, prev = self.session_grants.tip(LANE_AUTHORITY)
         entry = make_entry(
             self.signer,
             mesh_id=self.mesh_id,
             lane=LANE_AUTHORITY,
             seq=seq + 1,
             prev=prev,
-            hlc=self.held.clock.tick(now.wall_ms),
+            hlc=self.entry_store.clock.tick(now.wall_ms),
             kind=kind,
             leaf=leaf,
             body=body,
         )
-        n, touched, _ = self.held.hold(entry, wall_ms=now.wall_ms)
-        self.held.fold.fold_due(self.held.clock.last)
+        n, touched, _ = self.entry_store.hold(entry, wall_ms=now.wall_ms)
+        self.entry_store.fold.fold_due(self.entry_store.clock.last)
         self.fresh.append(entry)
         effects.append(Persist((PutEntry(n, entry, touched, own=True),)))
         return effects, entry.id
 
     def open_session(self, under: Authority, name: str, now: Now) -> tuple[Authority, list[Effect]]:
         """Return a named session's authority under *under*, and the effects of issuing it."""
-        known = is_found(name)  # Detected sessions are unbounded in number.
-        grant = None if known else self.standing.needed_grant(under, session_id(name), name, now)
+        known = is_detected(name)  # Detected sessions are unbounded in number.
+        grant = (
+            None if known else self.session_grants.needed_grant(under, session_id(name), name, now)
+        )
         if grant is None:
             return under, []
         effects, grant_id = self.issue(KIND_GRANT, grant.encode(), under.leaf, now)
-        return self.held.ledger.authority(grant_id, self.author) or under, effects
+        return self.entry_store.ledger.authority(grant_id, self.author) or under, effects
 
     def pin(self, rows: Sequence[PinRow], leaf: bytes, now: Now) -> list[Effect]:
         """Append a pin: an entry that records which branch of these logs this node has seen."""
         ordered = sorted(rows, key=lambda row: row.author)
         effects: list[Effect] = []
         for at in range(0, len(ordered), PIN_ROWS_MAX):
-            if self.bar(LANE_AUTHORITY) or self.standing.has_forked(LANE_AUTHORITY):
+            if self.write_barrier(LANE_AUTHORITY) or self.session_grants.has_forked(LANE_AUTHORITY):
                 break
             pin = Pin(tuple(ordered[at : at + PIN_ROWS_MAX]), 0)
             effects += self.issue(KIND_PIN, pin.encode(), leaf, now)[0]

@@ -13,7 +13,7 @@ import pytest
 
 from cli.client.session import find_session
 from mesh.core import sessions
-from mesh.observe.processes import lives, look
+from mesh.observe.processes import inspect_process, is_running
 from tests.cli.machine import ROOT, Machine
 
 #: An agent that claims the best task through a shell command, then works for a long time.
@@ -72,14 +72,14 @@ def test_agent_session_uses_the_agents_id(monkeypatch: pytest.MonkeyPatch) -> No
     assert name == "@claude-code=1f0c9a2e-77"
     assert sessions.label(name) == "claude-code 1f0c9a2e"
     known = sessions.read_process(process)
-    assert known is not None and lives(known)
+    assert known is not None and is_running(known)
 
 
 def test_reused_pid_is_distinguished() -> None:
-    found = look(os.getpid())
-    assert found is not None and lives(found.process)
-    assert not lives(found.process._replace(began="0"))
-    assert look(2**22 + 1) is None
+    found = inspect_process(os.getpid())
+    assert found is not None and is_running(found.process)
+    assert not is_running(found.process._replace(began="0"))
+    assert inspect_process(2**22 + 1) is None
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 import pytest
 
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.mesh.features.documented import read, text_in
 
 PRINTED: Final = "make: *** [all] Error 1\n{}: error: no ink\n"
@@ -88,7 +88,7 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
     """One node for all tests, since sessions do not see each other's state."""
     machine = Machine(tmp_path_factory.mktemp("agents") / "one")
     machine.ok("init", "--name", "acme")
-    machine.ok("up", *APART)
+    machine.ok("up", *LOOPBACK_ONLY)
     yield machine
     machine.end()
 

@@ -19,7 +19,7 @@ from cli.coding_agents.agent_files import UNSANDBOXED, config_files, mcp_config
 from mesh.core import sessions
 from mesh.core.errors import Denied
 from mesh.features.tasks.claim_reaper import release_dead_claims
-from mesh.observe.processes import look
+from mesh.observe.processes import inspect_process
 from mesh.operations.specs import GROUPS, OPERATIONS
 from tests.cli.machine import ROOT, Machine
 from tests.mesh.features.members import mesh_of
@@ -46,7 +46,7 @@ async def test_a_claim_from_a_sandbox_is_not_reaped(tmp_path: Path):
     async with mesh_of(tmp_path) as mesh:
         first, second = await mesh.anna.new("One"), await mesh.anna.new("Two")
         with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as earlier_run:  # noqa: ASYNC220
-            process = look(earlier_run.pid).process.text()
+            process = inspect_process(earlier_run.pid).process.text()
             await mesh.anna.do("claim", session, node=first, process=process)
         await release_dead_claims(mesh.anna.node)
         await mesh.anna.do("claim", session, node=second, process=UNKNOWN_PROCESS)

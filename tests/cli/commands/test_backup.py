@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 
 def test_a_running_node_is_backed_up_and_restored(
@@ -20,7 +20,7 @@ def test_a_running_node_is_backed_up_and_restored(
     other = machine("other")
     restored = other.ok("restore", str(file))
     assert restored["entries"] == data["entries"] and not restored["waits"]
-    other.ok("up", *APART)
+    other.ok("up", *LOOPBACK_ONLY)
     assert other.ok("show", created["id"])["title"] == "Kept"
     other.ok("create", "New")
 

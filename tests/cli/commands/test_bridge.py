@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli import legacy_agent
-from tests.cli.machine import APART, ROOT, Machine
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
 TASKS = 200
 #: Only ends a hanging test; a run takes 40 s on a busy machine.
@@ -121,7 +121,7 @@ def test_twenty_agents_do_each_task_once_despite_bridge_faults(
             with command(running, "bridge", "claude-flow", str(project), log=log) as bridge:
                 if not is_restarted:
                     running.ok("down")
-                    running.ok("up", *APART)
+                    running.ok("up", *LOOPBACK_ONLY)
                     is_restarted = True
                 while bridge.poll() is None and states(project) != {"completed": TASKS}:
                     assert time.monotonic() < deadline_s, (states(project), log.read_text()[-500:])

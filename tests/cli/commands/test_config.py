@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from cli.daemon import settings
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 
 def test_up_options_and_config_set_share_one_file(founded: Machine) -> None:
-    founded.ok("up", *APART)
+    founded.ok("up", *LOOPBACK_ONLY)
     founded.ok("down")
     file = founded.home / "config.toml"
     assert 'listen = ["127.0.0.1:0"]' in file.read_text()
@@ -32,7 +32,7 @@ def test_up_options_and_config_set_share_one_file(founded: Machine) -> None:
 
 
 def test_environment_overrides_the_file_and_is_not_saved(founded: Machine) -> None:
-    founded.ok("up", *APART, MESH_REGION="eu", MESH_ADVERTISE="a.example:1,b.example:2")
+    founded.ok("up", *LOOPBACK_ONLY, MESH_REGION="eu", MESH_ADVERTISE="a.example:1,b.example:2")
     assert founded.ok("status")["advertised"] == ["a.example:1", "b.example:2"]
     founded.ok("down")
     by = {row["name"]: row["from"] for row in founded.ok("config", "get", MESH_REGION="eu")}
@@ -79,7 +79,7 @@ def test_invalid_setting_is_reported_with_a_suggestion(founded: Machine) -> None
     assert run.returncode == 1 and run.stdout.count("BAD") == 2
     (founded.home / "config.toml").write_text("listen = [")
     assert "--reset" in founded.fails(2, "up")["hint"]
-    founded.ok("up", "--reset", *APART)
+    founded.ok("up", "--reset", *LOOPBACK_ONLY)
 
 
 def test_settings_of_an_earlier_version_still_apply(founded: Machine) -> None:
@@ -99,7 +99,7 @@ def test_backup_is_made_when_none_is_from_the_last_hour(founded: Machine, tmp_pa
     folder.mkdir()
     founded.ok("config", "set", "backup_folder", str(folder))
     for _ in range(2):
-        founded.ok("up", *APART)
+        founded.ok("up", *LOOPBACK_ONLY)
         deadline_s = time.monotonic() + 20
         while not list(folder.glob("*.backup")) and time.monotonic() < deadline_s:
             time.sleep(0.05)

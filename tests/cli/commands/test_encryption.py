@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from mesh.storage import Home, encryption
-from tests.cli.machine import APART, ROOT, Machine
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 from tests.worst.test_disk import _mount
 
 PIPED = ("--passphrase-file", "-")
@@ -47,7 +47,7 @@ def test_disk_has_no_plaintext_and_the_passphrase_unlocks_it(
     # A failed join removes its own files, but not the encrypted folder.
     machine.fails(2, "join", "no-ticket")
     machine.ok("init", "--name", "acme")
-    machine.ok("up", *APART)
+    machine.ok("up", *LOOPBACK_ONLY)
     machine.ok("create", "Buy the competitor")
     assert machine.fails(4, "encryption", "lock")["code"] == "home_in_use"
     machine.ok("down")
@@ -80,7 +80,7 @@ def test_existing_home_is_encrypted_locked_and_given_a_new_passphrase(
     machine: Machine, tmp_path: Path
 ) -> None:
     machine.ok("init", "--name", "acme")
-    machine.ok("up", *APART)
+    machine.ok("up", *LOOPBACK_ONLY)
     machine.ok("create", "Kept")
     assert machine.fails(4, "encryption", "on", *PIPED, stdin=PASSPHRASE)["code"] == "home_in_use"
     machine.end()
@@ -121,4 +121,4 @@ def test_home_survives_a_kill_during_encryption(machine: Machine, step: str) -> 
 def test_unsupported_file_system_is_reported_with_a_hint(machine: Machine) -> None:
     machine.ok("init", "--name", "acme")
     assert "tune2fs" in machine.fails(5, "encryption", "on", *PIPED, stdin=PASSPHRASE)["hint"]
-    assert titles(machine) == [] and not encryption.leftover(Home(machine.home)).exists()
+    assert titles(machine) == [] and not encryption.staging_folder(Home(machine.home)).exists()

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import json
 
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 
 def test_everything_is_printed_with_a_node_and_without_one(founded: Machine) -> None:
     founded.ok("create", "=1+1", "--set", "description=two\nlines")
     before = founded.run("export", "--format", "csv").stdout
     assert "'=1+1" in before and '"two\nlines"' in before
-    founded.ok("up", *APART)
+    founded.ok("up", *LOOPBACK_ONLY)
     assert founded.run("export", "--format", "csv").stdout == before
     lines = founded.run("export").stdout.splitlines()
     assert [json.loads(line)["title"] for line in lines] == ["acme", "=1+1"]

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 
 def _free_port() -> int:
@@ -33,7 +33,7 @@ def test_prometheus_metrics_match_stats(founded: Machine) -> None:
     founded.fails(2, "config", "set", "metrics", "0.0.0.0:9464")
     port = _free_port()
     founded.ok("config", "set", "metrics", f"127.0.0.1:{port}")
-    founded.ok("up", *APART)
+    founded.ok("up", *LOOPBACK_ONLY)
     task = founded.ok("create", "Write, = it\\", "--set", "labels=x")["id"]
     founded.ok("--session", "ada", "done", task)
     data = founded.ok("stats")
@@ -61,7 +61,7 @@ def test_prometheus_metrics_match_stats(founded: Machine) -> None:
 
 def test_alert_recipient_is_notified_with_a_hint(founded: Machine, tmp_path: Path) -> None:
     file = tmp_path / "alerts"
-    founded.ok("up", *APART)
+    founded.ok("up", *LOOPBACK_ONLY)
     founded.fails(2, "config", "set", "alerts", "somebody")
     founded.ok("config", "set", "alerts", f"file:{file}")
     founded.ok("config", "set", "programs", "false")

@@ -13,7 +13,7 @@ from collections.abc import Callable
 import pytest
 
 from mesh.core.version import VERSION
-from tests.cli.machine import APART, ROOT, Machine
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
 Make = Callable[[str], Machine]
 
@@ -23,7 +23,7 @@ def test_second_home_joins_and_converges(running: Machine, machine: Make) -> Non
     ticket = running.ok("invite")
     assert set(ticket) >= {"ticket", "expires_at", "role"} and ticket["role"] == "member"
     two = machine("two")
-    joined = two.ok("join", "-", "--name", "two", *APART, stdin=ticket["ticket"] + "\n")
+    joined = two.ok("join", "-", "--name", "two", *LOOPBACK_ONLY, stdin=ticket["ticket"] + "\n")
     assert set(joined) >= {"mesh_id", "node_id", "entries", "worknodes", "state_hash"}
     assert joined["worknodes"] == 1
 
@@ -42,11 +42,11 @@ def test_second_home_joins_and_converges(running: Machine, machine: Make) -> Non
 
 def test_offline_writes_replicate_when_the_node_starts(running: Machine, machine: Make) -> None:
     two = machine("two")
-    two.ok("join", running.ok("invite")["ticket"], *APART)
+    two.ok("join", running.ok("invite")["ticket"], *LOOPBACK_ONLY)
     two.ok("down")
     created = two.ok("create", "Made off line")
     running.ok("create", "Made meanwhile")
-    two.ok("up", *APART)
+    two.ok("up", *LOOPBACK_ONLY)
     two.wait_for_sync()
     running.wait_for_sync()
     assert running.ok("show", created["id"])["title"] == "Made off line"
@@ -57,7 +57,7 @@ def test_offline_writes_replicate_when_the_node_starts(running: Machine, machine
 def test_refused_join_preserves_existing_state(running: Machine, machine: Make, mode: int) -> None:
     """A home restored from a backup without its key, which is kept elsewhere."""
     two = machine("two")
-    two.ok("join", running.ok("invite")["ticket"], *APART)
+    two.ok("join", running.ok("invite")["ticket"], *LOOPBACK_ONLY)
     two.ok("down")
     two.ok("create", "Not sent yet")
     key = two.home / "identity.key"
@@ -65,7 +65,7 @@ def test_refused_join_preserves_existing_state(running: Machine, machine: Make, 
     two.home.chmod(mode)
     before = {path.name for path in two.home.iterdir()}
     assert "mesh.db" in before
-    refused = two.fails(5, "join", running.ok("invite")["ticket"], *APART)
+    refused = two.fails(5, "join", running.ok("invite")["ticket"], *LOOPBACK_ONLY)
     assert "identity.key" in refused["hint"]
     assert before - {path.name for path in two.home.iterdir()} <= {"run", "processes"}, (
         "empty folders"
@@ -83,12 +83,12 @@ def test_the_ticket_may_come_from_a_file_or_the_environment(
     assert invited["ticket"] == invited["tickets"][0] != invited["tickets"][1]
     file = running.home / "ticket"
     file.write_text(invited["ticket"])
-    machine("two").ok("join", "--ticket-file", str(file), *APART)
-    machine("three").ok("join", *APART, MESH_TICKET=invited["tickets"][1])
+    machine("two").ok("join", "--ticket-file", str(file), *LOOPBACK_ONLY)
+    machine("three").ok("join", *LOOPBACK_ONLY, MESH_TICKET=invited["tickets"][1])
 
 
 def test_the_ticket_may_come_through_a_pipe(machine: Make) -> None:
-    error = machine("two").fails(2, "join", *APART, stdin="wnjoinmistyped")
+    error = machine("two").fails(2, "join", *LOOPBACK_ONLY, stdin="wnjoinmistyped")
     assert "no invitation ticket" not in error["message"], "it was read"
 
 
@@ -102,21 +102,21 @@ def test_a_mistyped_ticket_leaves_nothing_behind(running: Machine, machine: Make
     two = machine("two")
     other = "b" if ticket[40] == "a" else "a"
     for wrong in (ticket[:-3], "hello", ticket[:40] + other + ticket[41:]):
-        two.fails(2, "join", wrong, *APART)
+        two.fails(2, "join", wrong, *LOOPBACK_ONLY)
     assert not two.home.exists()
-    two.ok("join", ticket, *APART)
+    two.ok("join", ticket, *LOOPBACK_ONLY)
 
 
 def test_a_used_ticket_is_refused_and_a_new_one_works(running: Machine, machine: Make) -> None:
     ticket = running.ok("invite")["ticket"]
-    machine("two").ok("join", ticket, *APART)
+    machine("two").ok("join", ticket, *LOOPBACK_ONLY)
     three = machine("three")
-    error = three.fails(6, "join", ticket, *APART)
+    error = three.fails(6, "join", ticket, *LOOPBACK_ONLY)
     assert "used" in error["message"] and "mesh invite" in error["hint"]
     assert not (three.home / "identity.key").exists()
-    assert "used" in three.fails(6, "join", ticket, "--foreground", *APART)["message"]
+    assert "used" in three.fails(6, "join", ticket, "--foreground", *LOOPBACK_ONLY)["message"]
     assert not three.home.exists(), list(three.home.rglob("*"))
-    three.ok("join", running.ok("invite")["ticket"], *APART)
+    three.ok("join", running.ok("invite")["ticket"], *LOOPBACK_ONLY)
 
 
 def test_busy_port_leaves_the_home_usable_for_any_ticket(running: Machine, machine: Make) -> None:
@@ -128,14 +128,14 @@ def test_busy_port_leaves_the_home_usable_for_any_ticket(running: Machine, machi
         assert error["code"] == "address_in_use" and not two.home.exists()
     two.fails(2, "join", first, "--listen", "192.0.2.77:0", "--no-mdns")
     assert not two.home.exists()
-    two.ok("join", second, *APART)
+    two.ok("join", second, *LOOPBACK_ONLY)
 
 
 def test_an_expired_ticket_is_refused(running: Machine, machine: Make) -> None:
     ticket = running.ok("invite", "--ttl", "1s")["ticket"]
     time.sleep(1.1)
     two = machine("two")
-    error = two.fails(5, "join", ticket, *APART)
+    error = two.fails(5, "join", ticket, *LOOPBACK_ONLY)
     assert "expired" in error["message"]
     assert not (two.home / "identity.key").exists()
 
@@ -145,7 +145,7 @@ def test_a_home_of_one_mesh_does_not_join_another(running: Machine, machine: Mak
     other.ok("init", "--name", "elsewhere")
     other.ok("create", "Something of this mesh")
     before = other.ok("status")["mesh_id"]
-    error = other.fails(4, "join", running.ok("invite")["ticket"], *APART)
+    error = other.fails(4, "join", running.ok("invite")["ticket"], *LOOPBACK_ONLY)
     assert "--home" in error["hint"]
     assert other.ok("status")["mesh_id"] == before
 
@@ -158,7 +158,7 @@ def test_join_without_reachable_peers_is_unavailable_and_continues_in_background
     ticket = running.ok("invite", "--no-address")["ticket"]
     two = machine("two")
     peer = f"127.0.0.1:{port}"
-    error = two.fails(7, "join", ticket, "--peer", peer, "--timeout", "1.5", *APART)
+    error = two.fails(7, "join", ticket, "--peer", peer, "--timeout", "1.5", *LOOPBACK_ONLY)
     assert error["retryable"] is True and peer in error["message"]
     assert two.ok("status")["running"] is True
 
@@ -170,10 +170,10 @@ def test_join_without_reachable_peers_is_unavailable_and_continues_in_background
 def test_interrupted_join_reports_what_continues(running: Machine, machine: Make) -> None:
     ticket = running.ok("invite", "--no-address")["ticket"]
     two, three = machine("two"), machine("three")
-    code, stderr = interrupted(two, "join", ticket, *APART)
+    code, stderr = interrupted(two, "join", ticket, *LOOPBACK_ONLY)
     assert code == 1 and "in the background" in stderr and "mesh down" in stderr
     assert two.ok("status")["running"] is True
-    code, stderr = interrupted(three, "join", ticket, "--foreground", *APART)
+    code, stderr = interrupted(three, "join", ticket, "--foreground", *LOOPBACK_ONLY)
     assert code == 1 and "mesh up" in stderr
     assert three.ok("status")["running"] is False
 
@@ -181,7 +181,7 @@ def test_interrupted_join_reports_what_continues(running: Machine, machine: Make
 def test_foreground_join_exits_on_timeout(running: Machine, machine: Make) -> None:
     """The timeout is reported and the node keeps running; Ctrl-C keeps that exit code."""
     ticket = running.ok("invite", "--no-address")["ticket"]
-    arguments = ("--json", "join", ticket, "--foreground", "--timeout", "1.5", *APART)
+    arguments = ("--json", "join", ticket, "--foreground", "--timeout", "1.5", *LOOPBACK_ONLY)
     with start_command(machine("two"), *arguments) as process:
         assert process.stderr is not None
         stderr = process.stderr.readline()
@@ -223,10 +223,10 @@ def interrupted(machine: Machine, *arguments: str) -> tuple[int, str]:
 def test_peer_of_another_mesh_is_reported_and_harmless(running: Machine, machine: Make) -> None:
     other = machine("other")
     other.ok("init", "--name", "elsewhere")
-    listen = other.ok("up", *APART)["listen"][0]
+    listen = other.ok("up", *LOOPBACK_ONLY)["listen"][0]
     two = machine("two")
     ticket = running.ok("invite", "--no-address")["ticket"]
-    error = two.fails(7, "join", ticket, "--peer", listen, "--timeout", "1.5", *APART)
+    error = two.fails(7, "join", ticket, "--peer", listen, "--timeout", "1.5", *LOOPBACK_ONLY)
     assert listen in error["message"]
     assert other.ok("status")["peers"] == []
 
@@ -238,7 +238,7 @@ def test_foreground_join_reports_the_copy_and_keeps_running(
 
     ticket = running.ok("invite")["ticket"]
     two = machine("two")
-    arguments = ["join", ticket, "--foreground", *APART]
+    arguments = ["join", ticket, "--foreground", *LOOPBACK_ONLY]
     with subprocess.Popen(
         [sys.executable, "-m", "cli", "--home", str(two.home), "--json", *arguments],
         stdout=subprocess.PIPE,

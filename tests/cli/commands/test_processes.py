@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from mesh.observe.processes import look
-from tests.cli.machine import APART, ROOT, Machine
+from mesh.observe.processes import inspect_process
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
 #: Prints a line, and exits on SIGTERM.
 _WORKER = "import os, time; print('at work', os.environ['KEY'], flush=True); time.sleep(600)"
@@ -30,7 +30,7 @@ def _until(condition: Callable[[], Any], seconds: float = 30.0) -> Any:
 
 
 def _has_ended(pid: int) -> bool:
-    found = look(pid)
+    found = inspect_process(pid)
     return found is None or found.is_over
 
 
@@ -150,7 +150,7 @@ def test_a_killed_node_finds_its_processes_again(ready: Machine) -> None:
     os.kill(lost["pid"], signal.SIGKILL)
     # `ps` works without the node.
     assert [process["name"] for process in ready.ok("ps")] == ["kept"]
-    ready.ok("up", *APART)
+    ready.ok("up", *LOOPBACK_ONLY)
     found = _until(
         lambda: (
             (now := {process["name"]: process["pid"] for process in ready.ok("ps")})
@@ -170,7 +170,7 @@ def test_externally_started_process_is_listed_and_can_be_stopped(running: Machin
         running.fails(5, "restart", "mine")
         running.ok("down")
         assert not _has_ended(pid)
-        running.ok("up", *APART)
+        running.ok("up", *LOOPBACK_ONLY)
         assert [process["name"] for process in _until(lambda: running.ok("ps"))] == ["mine"]
         assert running.ok("stop", "mine")["status"] == "stopped"
         assert _has_ended(pid)
@@ -216,10 +216,10 @@ def test_other_nodes_see_a_process_but_cannot_control_it(
     founded: Machine, machine: Callable[[str], Machine]
 ) -> None:
     ready, other = founded, machine("two")
-    ready.ok("up", *APART, "--beat", "0.2")
+    ready.ok("up", *LOOPBACK_ONLY, "--beat", "0.2")
     ready.ok("config", "set", "programs", "sleep")
     ticket = ready.ok("invite")["ticket"]
-    other.ok("join", ticket, "--name", "second", *APART, "--beat", "0.2")
+    other.ok("join", ticket, "--name", "second", *LOOPBACK_ONLY, "--beat", "0.2")
     ready.ok("spawn", "--", "sleep", "600")
     (process,) = _until(lambda: other.ok("ps"))
     assert (process["name"], process["node"], process["memory_bytes"]) == ("sleep", "acme", None)

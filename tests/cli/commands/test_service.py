@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from cli.daemon.service_files import service_of
-from tests.cli.machine import APART, ROOT, Machine
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
 #: A fake systemctl that logs its calls, and fails for those that contain $FAIL.
 _MANAGER = """#!/bin/sh
@@ -103,7 +103,10 @@ def test_node_notifies_ready_watchdog_and_stopping(founded: Machine, tmp_path: P
         environment = {"NOTIFY_SOCKET": str(address), "WATCHDOG_USEC": "200000"}
         program = [sys.executable, "-m", "cli", "--home", str(founded.home), "up", "--foreground"]
         with subprocess.Popen(
-            [*program, *APART], cwd=ROOT, env=os.environ | environment, stdout=subprocess.DEVNULL
+            [*program, *LOOPBACK_ONLY],
+            cwd=ROOT,
+            env=os.environ | environment,
+            stdout=subprocess.DEVNULL,
         ) as node:
             try:
                 notifications = [manager.recv(4096).decode() for _ in range(4)]

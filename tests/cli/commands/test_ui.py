@@ -17,7 +17,7 @@ import pytest
 from cli.client import socket as client
 from mesh.storage.home import Home
 from tests.browser import Browser, Page, chromium
-from tests.cli.machine import APART, ROOT, Machine
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
 MARKUP = "<img src=x onerror=\"document.title='owned'\">"
 #: Keys in the WebDriver protocol.
@@ -104,7 +104,7 @@ def test_a_question_an_answer_a_rejection_an_approval_and_the_landing(
     driver: Browser, running: Machine, machine: Callable[[str], Machine], tmp_path: Path
 ) -> None:
     two, clone, seen = machine("two"), tmp_path / "clone", tmp_path / "seen"
-    two.ok("join", call(running, "invite")["ticket"], "--name", "two", *APART)
+    two.ok("join", call(running, "invite")["ticket"], "--name", "two", *LOOPBACK_ONLY)
     git(tmp_path, "init", "--bare", "--initial-branch=main", "origin")
     git(tmp_path, "clone", "origin", "clone")
     git(clone, "commit", "--allow-empty", "-m", "Start")
@@ -149,7 +149,7 @@ def test_a_page_follows_another_node_and_survives_a_restart(
     driver: Browser, running: Machine, machine: Callable[[str], Machine]
 ) -> None:
     two = machine("two")
-    two.ok("join", call(running, "invite")["ticket"], *APART)
+    two.ok("join", call(running, "invite")["ticket"], *LOOPBACK_ONLY)
     create(running, "Draw the logo")
     here, there = (
         Page(driver, call(node, "ui")["url"], "board", has_clock=False) for node in (running, two)
@@ -366,6 +366,6 @@ def test_an_address_signs_in_one_browser_once(driver: Browser, running: Machine)
 def test_a_node_starts_even_if_the_port_of_its_ui_is_taken(founded: Machine) -> None:
     with socket.create_server(("127.0.0.1", 0)) as other:
         port = other.getsockname()[1]
-        run = founded.run("up", *APART, "--http", f"127.0.0.1:{port}")
+        run = founded.run("up", *LOOPBACK_ONLY, "--http", f"127.0.0.1:{port}")
         assert run.returncode == 0 and "another program has the port" in run.stderr
         assert founded.ok("ui")["url"].startswith("http://127.0.0.1:")

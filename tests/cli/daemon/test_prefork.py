@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from cli.daemon.prefork import launch
-from tests.cli.machine import APART, Machine, is_process_of
+from tests.cli.machine import LOOPBACK_ONLY, Machine, is_process_of
 
 
 def test_preforked_process_exits_with_a_killed_command_and_changes_nothing(tmp_path: Path) -> None:
@@ -17,5 +17,5 @@ def test_preforked_process_exits_with_a_killed_command_and_changes_nothing(tmp_p
 
 def test_a_command_that_fails_leaves_no_process(tmp_path: Path) -> None:
     home = tmp_path / "nobody"
-    Machine(home).fails(3, "up", *APART)
+    Machine(home).fails(3, "up", *LOOPBACK_ONLY)
     assert not any(is_process_of(int(path.name), home) for path in Path("/proc").glob("[0-9]*"))

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from mesh.observe.processes import identity, lives
+from mesh.observe.processes import identity, is_running
 from tests.cli.git.projects import clone, landed_titles, sh
 from tests.cli.machine import ROOT, Machine
 
@@ -93,7 +93,7 @@ def test_a_worker_killed_during_the_check_leaves_no_process_and_costs_no_attempt
             process = identity(int(started.read_text()))
         finally:
             worker.kill()
-    wait_until(lambda: not lives(process))
+    wait_until(lambda: not is_running(process))
     wait_until(lambda: running.ok("land", "main", "--check", "true", cwd=folder)["landed"])
     assert running.ok("show", task)["stage"] == "done"
 

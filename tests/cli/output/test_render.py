@@ -13,7 +13,7 @@ from cli.group import HANDWRITTEN
 from cli.output import cluster, render, renderer_of, status, worknodes
 from cli.parsing.fast_path import RUNNERS
 from mesh.operations.specs import OPERATIONS
-from mesh.worknode.kinds import SHIPPED
+from mesh.worknode.kinds import BUILT_IN_KINDS
 from mesh.worknode.text import parse_duration
 
 
@@ -47,7 +47,7 @@ def test_duration_is_rendered_in_input_syntax(seconds: int) -> None:
 
 
 def test_the_estimate_of_a_worknode_has_a_unit() -> None:
-    fields = (field for kind in SHIPPED.values() for field in kind.fields)
+    fields = (field for kind in BUILT_IN_KINDS.values() for field in kind.fields)
     assert {
         field.name for field in fields if field.value == "duration"
     } == worknodes.DURATION_FIELDS

@@ -8,7 +8,7 @@ import pytest
 
 from cli.output import diagnostics
 from cli.output import status as screen
-from mesh.replica.repair.recovery import PARTED
+from mesh.replica.repair.recovery import DIVERGED_STORED
 from mesh.replica.write.session_grants import ENDED
 
 STATUS: dict[str, Any] = {
@@ -278,7 +278,7 @@ def test_every_unhealthy_finding_has_a_hint() -> None:
     assert all(found.remedy for found in findings if not found.ok)
 
 
-@pytest.mark.parametrize("sentence", [PARTED, ENDED])
+@pytest.mark.parametrize("sentence", [DIVERGED_STORED, ENDED])
 def test_unusable_log_needs_a_new_key(sentence: str) -> None:
     (log,) = (f for f in diagnostics.check_node(STATUS | {"blocked": sentence}) if f.check == "log")
     assert (log.ok, log.found, log.remedy) == (False, sentence, diagnostics.REKEY)

@@ -16,7 +16,7 @@ from cli.worker.protocols import Assignment, Call, Outcome, Report
 from mesh.core.errors import MeshError, Precondition, StorageError, Unknown
 from mesh.observe.processes import identity
 from mesh.storage import Home, spool
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.released.release import ReleasedMachine
 
 
@@ -68,7 +68,7 @@ def test_refused_result_fails_the_attempt_with_the_reason(
 def test_node_that_a_task_has_started_outlives_the_task(running: Machine) -> None:
     task = running.ok("create", "restart the node")["id"]
     mesh = f"{sys.executable} -m cli"
-    script = f"{mesh} down && {mesh} up {' '.join(APART)}"
+    script = f"{mesh} down && {mesh} up {' '.join(LOOPBACK_ONLY)}"
     assert running.run("work", "--until-empty", "--", "sh", "-c", script).returncode == 0
     assert running.ok("status")["running"] and running.ok("show", task)["status"] == "completed"
 
@@ -87,7 +87,7 @@ def test_worker_runs_on_a_node_of_the_last_release(tmp_path: Path) -> None:
     old = ReleasedMachine(tmp_path / "home")
     try:
         old.ok("init", "--name", "acme")
-        old.ok("up", *APART)
+        old.ok("up", *LOOPBACK_ONLY)
         task = old.ok("create", "job")["id"]
         worked = Machine(old.home).run("work", "--until-empty", "--", "echo", "fine")
         assert worked.returncode == 0, worked

@@ -15,7 +15,7 @@ from cli.worker.process import SupervisedProcess
 from cli.worker.protocols import Command, Stream
 from mesh.observe.masking import MaskedStream, Masker
 from mesh.observe.process_tree import ProcessTree
-from mesh.observe.processes import look
+from mesh.observe.processes import inspect_process
 
 pytestmark = pytest.mark.integration
 
@@ -43,7 +43,7 @@ def output_of(folder: Path, script: str, stdin: bytes = b"") -> str:
 
 
 def has_ended(pid: int) -> bool:
-    found = look(pid)
+    found = inspect_process(pid)
     return found is None or found.is_over
 
 

@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from cli.git.task_branch import branch_of
-from mesh.observe.processes import look
-from tests.cli.machine import APART, ROOT, Machine
+from mesh.observe.processes import inspect_process
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
 
 @contextmanager
@@ -101,7 +101,7 @@ def wait_until(condition: Callable[[], object]) -> None:
 
 
 def has_ended(pid_file: Path) -> bool:
-    found = look(int(pid_file.read_text()))
+    found = inspect_process(int(pid_file.read_text()))
     return found is None or found.is_over
 
 
@@ -145,7 +145,7 @@ def test_a_result_survives_an_outage_of_the_node(
         if not outlives:
             process.kill()
             process.wait()
-        running.ok("up", *APART)
+        running.ok("up", *LOOPBACK_ONLY)
         assert process.wait(30) == (0 if outlives else -signal.SIGKILL)
     wait_for(running, "job", "completed")
     result = running.ok("show", "/acme/job")["result"]

@@ -25,7 +25,7 @@ from mesh.core.errors import MeshError
 from mesh.operations.specs import OPERATIONS
 from mesh.transport import tcp
 from mesh.triggers.trigger import read_trigger
-from mesh.worknode.roles import SHIPPED
+from mesh.worknode.roles import BUILT_IN_ROLES
 from mesh.worknode.text import id_bytes
 from tests.mesh.api.generated_calls import (
     ELSEWHERE,
@@ -79,7 +79,7 @@ class Scenario:
         return self.members.anna
 
     def has(self, perms: int) -> bool:
-        return self.caller not in SHIPPED or bool(SHIPPED[self.caller].perms & perms)
+        return self.caller not in BUILT_IN_ROLES or bool(BUILT_IN_ROLES[self.caller].perms & perms)
 
     async def wait_for_sync(self) -> None:
         if self.node is not self.anna:
@@ -122,7 +122,7 @@ async def open_scenario(folder: Path, caller: str) -> AsyncIterator[Scenario]:
         inside = await anna.new("inside", kind="project")
         elsewhere = await anna.new("elsewhere", kind="project", under=inside)
         await anna.do("voters_add", who="anna")
-        node = await members.join("bob", role=caller) if caller in SHIPPED else anna
+        node = await members.join("bob", role=caller) if caller in BUILT_IN_ROLES else anna
         options = TOKENS.get(caller, {"may": ["all"]})
         secret = (await node.do("token_create", **options, **{"as": "caller"}))["token"]
         web, stop = await tcp.bind(LOOPBACK), trio.Event()
@@ -176,7 +176,7 @@ async def check_exclusive(scenario: Scenario, call: Call, task: str) -> None:
     ("caller", "kind"),
     [
         pytest.param(caller, kind, marks=() if (caller, kind) in QUICK else pytest.mark.slow)
-        for caller in ("owner", *SHIPPED, *TOKENS)
+        for caller in ("owner", *BUILT_IN_ROLES, *TOKENS)
         for kind in KINDS
     ],
 )

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from mesh.api.background import RESTART_DELAY_S, lasting
+from mesh.api.background import RESTART_DELAY_S, run_with_restart
 from tests.mesh.features.tasks.test_lifecycle import single_node
 
 
@@ -25,7 +25,7 @@ async def test_failed_task_is_logged_and_restarted(
     async with single_node(tmp_path) as mesh:
         monkeypatch.setattr("mesh.api.background.RESTART_DELAY_S", 0.01)
         with trio.fail_after(RESTART_DELAY_S):
-            await lasting(mesh.context.node, "a test", run)
+            await run_with_restart(mesh.context.node, "a test", run)
         await mesh.new("the node goes on")
     assert len(ran) == 2
     assert "beside.failed" in (tmp_path / "a" / "node.log").read_text()

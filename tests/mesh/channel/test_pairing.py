@@ -33,9 +33,9 @@ def test_a_committed_nonce_cannot_be_changed() -> None:
 
 
 def test_messages_round_trip() -> None:
-    message = p.say(p.OFFER, ONE, "acme", "anna")
-    assert p.hear(message, p.OFFER) == (ONE, "acme", "anna")
-    assert p.hear(p.say(p.WELCOME), p.WELCOME) == ()
+    message = p.encode_pairing(p.OFFER, ONE, "acme", "anna")
+    assert p.decode_pairing(message, p.OFFER) == (ONE, "acme", "anna")
+    assert p.decode_pairing(p.encode_pairing(p.WELCOME), p.WELCOME) == ()
 
 
 @pytest.mark.parametrize(
@@ -54,4 +54,4 @@ def test_messages_round_trip() -> None:
 )
 def test_anything_else_ends_it(data: bytes) -> None:
     with pytest.raises(HandshakeFailed):
-        p.hear(data, p.OFFER)
+        p.decode_pairing(data, p.OFFER)

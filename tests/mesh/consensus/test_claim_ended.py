@@ -12,8 +12,8 @@ from capability.permit import Permit, Voters, statement
 from mesh.consensus.holdings import ExclusiveClaim
 from mesh.engine import machines
 from mesh.worknode.record import PERMITS, VOTERS
-from tests.mesh.replica.hand import add, create, hand, put
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.raw_writer import add, create, put, raw_writer
+from tests.mesh.replica.scenario import Scenario
 
 LOT = b"l" * 16
 
@@ -22,8 +22,8 @@ LOT = b"l" * 16
 def test_claimant_of_a_seemingly_finished_task_may_have_seen_it_reopened(
     opened: int, is_over: bool
 ) -> None:
-    stage, voter = Stage(), SeedSigner(b"v" * 32)
-    bob, carl = stage.bob, hand(stage.mesh, "carl")
+    stage, voter = Scenario(), SeedSigner(b"v" * 32)
+    bob, carl = stage.bob, raw_writer(stage.mesh, "carl")
     creation = create(stage.top, own=(bob.author, 2))
     assert isinstance(creation.payload, ops.Create)
     creation = evolve(creation, payload=evolve(creation.payload, mode=MODE_CONSENSUS))
@@ -41,10 +41,10 @@ def test_claimant_of_a_seemingly_finished_task_may_have_seen_it_reopened(
     stage.node.receive([stage.root.grant(carl), entry, claimed])
     replica = stage.node.replica
     held = ExclusiveClaim(LOT, task, 1, bob.author, b"", 1)
-    assert replica.store.course(task).claims and replica.store.course(task).holder is None
+    assert replica.store.task_state(task).claims and replica.store.task_state(task).holder is None
     assert not machines._is_over(replica, held)
     # This write arrives last, whether or not Bob had seen it.
     free = put(task, "status", "pending", ns=NS_WORK)
     stage.node.receive([carl.data(free, hlc=stamp + opened)])
-    assert (replica.store.course(task).holder is None) == is_over
+    assert (replica.store.task_state(task).holder is None) == is_over
     assert machines._is_over(replica, held) == is_over

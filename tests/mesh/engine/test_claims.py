@@ -23,14 +23,14 @@ LEASE_MS = 45_000
 
 
 def course(host: Host, node: bytes) -> TaskState:
-    return host.engine.replica.store.course(node)
+    return host.engine.replica.store.task_state(node)
 
 
 def claims(host: Host, node: bytes) -> dict[str, str]:
     """Return the outcomes of this host's claim on a task and of the other host's."""
     found = course(host, node)
     return {
-        "own" if author == host.signer.public else "other": found.fates[claim.at]
+        "own" if author == host.signer.public else "other": found.outcomes[claim.at]
         for (author, _), claim in found.claims.items()
     }
 
@@ -118,8 +118,8 @@ def test_lost_claim_never_becomes_valid_again() -> None:
     check.converges(world)
     assert claims(ann, node) == {"own": TAKEN_OVER, "other": HOLDS}
     assert len(releases(ann, node)) == 1
-    assert not ann.engine.replica.held.claims.open
-    assert bob.engine.replica.held.claims.open == {node}
+    assert not ann.engine.replica.entry_store.claims.open
+    assert bob.engine.replica.entry_store.claims.open == {node}
 
 
 def test_open_claims_are_recovered_at_startup() -> None:
@@ -130,7 +130,7 @@ def test_open_claims_are_recovered_at_startup() -> None:
     bob.write(set_status(node, "cancelled"))
     world.run(5_000)
     ann.start()
-    assert ann.engine.replica.held.claims.open == {node}
+    assert ann.engine.replica.entry_store.claims.open == {node}
     check.converges(world)
     assert len(releases(bob, node)) == 1
 
@@ -162,7 +162,7 @@ def test_home_writes_nothing_until_its_log_is_writable() -> None:
     ann.write(ClaimTask(node, LEASE_MS))
     ann.die()
     ann.start()
-    held = ann.engine.replica.held
+    held = ann.engine.replica.entry_store
     held.claims.over.add(node)
     before = held.table.last
     ann.batch([])
@@ -197,7 +197,7 @@ def test_only_the_holder_ever_has_an_open_claim(number: int) -> None:
     world.run(5_000)
     check.converges(world)
     holder = course(ann, node).holder
-    working = [(host, host.engine.replica.held.claims.of(node)) for host in (ann, bob)]
+    working = [(host, host.engine.replica.entry_store.claims.of(node)) for host in (ann, bob)]
     found = [(host.signer.public, c.attempt) for host, own in working for c in own]
     order = ann.engine.replica.store.order
     assert found == ([] if holder is None else [(order(holder.at >> 16)[0], holder.attempt)])

@@ -43,7 +43,7 @@ from mesh.gossip.messages import (
     Rows,
 )
 from mesh.worknode.reading import register
-from tests.mesh.replica.hand import Hand, create
+from tests.mesh.replica.raw_writer import RawWriter, create
 from tests.mesh.swarm import check
 from tests.mesh.swarm.caller import FIRST_LINK, Caller
 from tests.mesh.swarm.host import Host
@@ -273,8 +273,8 @@ def test_bad_signature_closes_the_link_and_reports_the_violation() -> None:
 def test_nothing_follows_a_goodbye_on_its_link() -> None:
     """This includes the request for a gap that a valid entry before the bad one reveals."""
     world, ann, caller = scripted_member()
-    grants = ann.engine.replica.held.ledger.grants_to(caller.signer.public)
-    hand = Hand(caller.signer, world.mesh, grants[0][0])
+    grants = ann.engine.replica.entry_store.ledger.grants_to(caller.signer.public)
+    hand = RawWriter(caller.signer, world.mesh, grants[0][0])
     root = ann.engine.replica.store.root
     ahead = hand.data(create(root, shared=b"x"), skip=4)
     bad = bytearray(hand.data(create(root, shared=b"y")).encode())

@@ -14,7 +14,7 @@ from capability.limits import NEVER_MS
 from mesh.core.inputs import IssueGrant
 from mesh.gossip.messages import Push
 from mesh.worknode.reading import register
-from tests.mesh.replica.hand import Hand, create, put
+from tests.mesh.replica.raw_writer import RawWriter, create, put
 from tests.mesh.replica.world import seed
 from tests.mesh.swarm import check
 from tests.mesh.swarm.caller import Caller
@@ -40,7 +40,7 @@ class Scene:
         )
         grant = ann.ask(request).value
         assert isinstance(grant, bytes)
-        self.hand = Hand(MAL, self.world.mesh, grant)
+        self.hand = RawWriter(MAL, self.world.mesh, grant)
         creation = create(root, shared=b"mal")
         self.node = creation.node
         trunk = [self.hand.data(creation), self.hand.data(put(self.node, "a", "trunk"))]

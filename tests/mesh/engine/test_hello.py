@@ -19,7 +19,7 @@ from mesh.core.inputs import LinkClosed, Received, Tick
 from mesh.engine.hello import HELLO_MS_MAX, NO_HELLO
 from mesh.engine.wire import encode_message
 from mesh.gossip.messages import Goodbye, GoodbyeCode, Hello, Join, Roots, Rows
-from tests.mesh.replica.hand import Hand
+from tests.mesh.replica.raw_writer import RawWriter
 from tests.mesh.replica.world import Mesh, new_mesh, seed
 from tests.mesh.swarm import check
 from tests.mesh.swarm.caller import FIRST_LINK, Caller
@@ -43,9 +43,11 @@ def world() -> Iterator[World]:
     assert ends == [(("ann", 3), ("bob", 2)), (("bob", 2), ("ann", 3))], "the link is still there"
 
 
-def join_hand(world: World, ticket: Ticket) -> Hand:
+def join_hand(world: World, ticket: Ticket) -> RawWriter:
     """Return a signer of entries for a ticket's key, with an empty log."""
-    return Hand(ticket.signer(), Mesh(SeedSigner(seed("ann")), world.mesh.genesis), ticket.grant)
+    return RawWriter(
+        ticket.signer(), Mesh(SeedSigner(seed("ann")), world.mesh.genesis), ticket.grant
+    )
 
 
 def stamped(world: World) -> dict[str, object]:
@@ -116,7 +118,7 @@ def somebody_elses_chain(world: World, caller: Caller, ticket: Ticket) -> Hello:
 
 @case(GoodbyeCode.NOT_A_MEMBER, "by the wrong key")
 def a_link_that_the_caller_signed_itself(world: World, caller: Caller, ticket: Ticket) -> Hello:
-    own = Hand(NEW, join_hand(world, ticket).mesh, ticket.grant)
+    own = RawWriter(NEW, join_hand(world, ticket).mesh, ticket.grant)
     made = own.grant(NEW.public, entry=stamped(world), perms=permissions.MEMBER)
     return caller.hello(join_of(caller, ticket, made))
 
@@ -213,8 +215,8 @@ def test_a_ticket_admits_its_bearer(world: World) -> None:
     caller = Caller(ann, NEW)
     caller.tell(caller.hello(join_of(caller, ticket, grant_of(world, ticket))))
     assert caller.is_accepted
-    assert NEW.public in ann.engine.replica.held.ledger.members()
-    assert not ann.engine.replica.held.ledger.join_keys.provisional(NEW.public), (
+    assert NEW.public in ann.engine.replica.entry_store.ledger.members()
+    assert not ann.engine.replica.entry_store.ledger.join_keys.provisional(NEW.public), (
         "the inviter pins at once"
     )
 
@@ -278,7 +280,7 @@ def test_malformed_pin_does_not_confirm_a_join(world: World) -> None:
     ticket = invite(bob)
     check.converges(world)
     leaf = decode_entry(ticket.chain[-1]).header.leaf
-    evil = Hand(bob.signer, join_hand(world, ticket).mesh, leaf).write(KIND_PIN, b"\xc1")
+    evil = RawWriter(bob.signer, join_hand(world, ticket).mesh, leaf).write(KIND_PIN, b"\xc1")
     world.skew_ms["ann"] = HOUR_MS
     ann = world.hosts["ann"]
     caller = Caller(ann, NEW)

@@ -43,11 +43,11 @@ def create(host: Host) -> bytes | None:
 
 
 def is_provisional(host: Host, of: Host) -> bool:
-    return host.engine.replica.held.ledger.join_keys.provisional(of.signer.public)
+    return host.engine.replica.entry_store.ledger.join_keys.provisional(of.signer.public)
 
 
 def counts(host: Host, of: Host) -> bool:
-    return of.signer.public in host.engine.replica.held.ledger.members()
+    return of.signer.public in host.engine.replica.entry_store.ledger.members()
 
 
 def codes(host: Host) -> set[int]:

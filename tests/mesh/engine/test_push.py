@@ -10,9 +10,9 @@ from mesh.core.records import PutEntry, PutMeta
 from mesh.core.writes import SetRegister
 from mesh.engine.wire import Unknown, decode_message, encode_message
 from mesh.gossip.limits import AWAITED_MAX, GRAFT_MS, HAVE_DELAY_MS, HAVES_MAX, UNANSWERED_MAX
-from mesh.gossip.messages import Graft, Have, Held, Message, Missed, Prune, Push
+from mesh.gossip.messages import Graft, GraftItem, Have, HaveItem, Message, Prune, Push
 from mesh.worknode.reading import register
-from tests.mesh.replica.hand import Hand, create, hand, put
+from tests.mesh.replica.raw_writer import RawWriter, create, put, raw_writer
 from tests.mesh.swarm import check
 from tests.mesh.swarm.caller import Caller
 from tests.mesh.swarm.host import Host
@@ -49,9 +49,9 @@ def wait(world: World, host: Host, link: int, ms: int) -> list[Message]:
     return [message for message in found if isinstance(message, Push | Have | Graft | Prune)]
 
 
-def hand_of(world: World, ann: Host, caller: Caller) -> Hand:
-    grants = ann.engine.replica.held.ledger.grants_to(caller.signer.public)
-    return Hand(caller.signer, world.mesh, grants[0][0])
+def hand_of(world: World, ann: Host, caller: Caller) -> RawWriter:
+    grants = ann.engine.replica.entry_store.ledger.grants_to(caller.signer.public)
+    return RawWriter(caller.signer, world.mesh, grants[0][0])
 
 
 def note(ann: Host, value: int) -> int:
@@ -85,7 +85,7 @@ def test_sent_mark_is_persisted_before_an_own_entry_is_announced() -> None:
     assert marks and wrote, kinds
     assert sent(ann, caller.link) == []
     (have,) = wait(world, ann, caller.link, HAVE_DELAY_MS)
-    assert have == Have(0, (ann.signer.public,), (Held(0, 1, seq, 0),))
+    assert have == Have(0, (ann.signer.public,), (HaveItem(0, 1, seq, 0),))
 
 
 def test_graft_fetches_the_announced_entries() -> None:
@@ -93,7 +93,7 @@ def test_graft_fetches_the_announced_entries() -> None:
     caller.tell(Prune((ann.signer.public,)))
     seq = note(ann, 1)
     wait(world, ann, caller.link, HAVE_DELAY_MS)
-    (answer,) = caller.responses(Graft((Missed(ann.signer.public, 1, seq - 1),)))
+    (answer,) = caller.responses(Graft((GraftItem(ann.signer.public, 1, seq - 1),)))
     assert isinstance(answer, Push)
     header = decode_entry(answer.entries[0]).header
     assert (header.author, header.seq, answer.hops) == (ann.signer.public, seq, 0)
@@ -106,7 +106,7 @@ def test_broadcast_messages_before_hello_are_ignored() -> None:
     _, ann, first = scripted_member()
     first.close()
     caller = Caller(ann, first.signer, first.link + 1)
-    code, text = caller.refusal(Graft((Missed(ann.signer.public, 1, 0),)))
+    code, text = caller.refusal(Graft((GraftItem(ann.signer.public, 1, 0),)))
     assert (code, text) == (9, "hello comes first, once")
 
 
@@ -134,7 +134,7 @@ def test_gap_in_pushed_entries_triggers_an_immediate_request() -> None:
 def test_buffered_entry_is_not_sent_back_to_its_source() -> None:
     world, ann, caller = scripted_member()
     (link,) = {end[1] for end in world.links_of("ann")}
-    other = hand(world.mesh, "other")
+    other = raw_writer(world.mesh, "other")
     grant = hand_of(world, ann, caller).grant(other)
     creation = create(ann.engine.replica.store.root, shared=b"theirs")
     one, two = other.data(creation), other.data(put(creation.node, "a", "two"))
@@ -165,7 +165,7 @@ def test_requests_for_a_false_announcement_are_limited() -> None:
     asked = 0
     for turn in range(UNANSWERED_MAX + 20):
         author = b"%032d" % turn
-        caller.tell(Have(turn, (author,), (Held(turn, 1, 1 << 40, 0),)))
+        caller.tell(Have(turn, (author,), (HaveItem(turn, 1, 1 << 40, 0),)))
         messages = wait(world, ann, caller.link, 2 * GRAFT_MS)
         assert {type(message) for message in messages} <= {Graft}
         asked += len(messages)
@@ -179,7 +179,7 @@ def test_a_flood_of_announcements_is_bounded_and_ends_with_the_link() -> None:
     world, ann, caller = scripted_member()
     for turn in range(4):
         authors = tuple(b"%032d" % (turn * HAVES_MAX + n) for n in range(HAVES_MAX))
-        held = tuple(Held(n, 1, 5, 0) for n in range(HAVES_MAX))
+        held = tuple(HaveItem(n, 1, 5, 0) for n in range(HAVES_MAX))
         caller.tell(Have(0, authors, held))
     assert len(ann.engine.broadcast._awaited) == AWAITED_MAX
     before = check.situation(ann)
@@ -196,7 +196,7 @@ def test_false_announcement_does_not_delay_honest_ones() -> None:
     (end,) = world.links_of("bob")
     # Bob stops pushing his entries to Ann, and the malicious peer announces them all.
     bob.batch([Received(end[1], encode_message(Prune((bob.signer.public,))))])
-    caller.tell(Have(0, (bob.signer.public,), (Held(0, 1, 1 << 40, 0),)))
+    caller.tell(Have(0, (bob.signer.public,), (HaveItem(0, 1, 1 << 40, 0),)))
     note(bob, 1)
     with world.counting() as counted:
         asked = wait(world, ann, caller.link, GRAFT_MS)
@@ -219,7 +219,7 @@ def test_peer_that_prunes_everything_gets_announcements_and_is_served() -> None:
 
 def test_repeated_grafts_get_bounded_responses() -> None:
     _, ann, caller = scripted_member()
-    graft = Graft((Missed(ann.signer.public, 0, 0), Missed(ann.signer.public, 1, 0)))
+    graft = Graft((GraftItem(ann.signer.public, 0, 0), GraftItem(ann.signer.public, 1, 0)))
     answers = caller.responses(*[graft] * 5)
     assert all(isinstance(answer, Push) for answer in answers)
     assert len(answers) == 2 * 5

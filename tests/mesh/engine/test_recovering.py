@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from capability.links import Act
+from capability.links import AuthorityEntry
 from capability.recovery import recovery_code, recovery_key, recovery_of
 from mesh.core.errors import Denied
 from mesh.core.inputs import Revoke, TakeIn
 from mesh.core.writes import Create
 from mesh.replica.authority.revoke import membership_of
-from mesh.replica.authority.rotate import signed, takeover_of
+from mesh.replica.authority.rotate import plan_takeover, sign_takeover
 from tests.mesh.swarm import check
 from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.world import World
@@ -38,8 +38,8 @@ def create(host: Host, key: bytes) -> bytes:
 
 def take_over(host: Host, *, since_ms: int | None = None) -> object:
     replica = host.engine.replica
-    plan = takeover_of(replica.held, RECOVERY_KEY.public, replica.author, since_ms)
-    entries = signed(replica, RECOVERY_KEY, plan, since_ms=since_ms, reason="", now=host.now)
+    plan = plan_takeover(replica.entry_store, RECOVERY_KEY.public, replica.author, since_ms)
+    entries = sign_takeover(replica, RECOVERY_KEY, plan, since_ms=since_ms, reason="", now=host.now)
     return host.ask(TakeIn(host.next_request(), entries)).error
 
 
@@ -62,7 +62,7 @@ def test_later_writes_of_a_stolen_founder_key_are_invalid_everywhere(seed: int) 
     assert check.situation(bob) == check.situation(cec)
     for host in (bob, cec):
         assert [shows(host, node) for node in (before, late, by_cec)] == [True, False, True]
-        assert ann.signer.public not in host.engine.replica.held.ledger.members()
+        assert ann.signer.public not in host.engine.replica.entry_store.ledger.members()
     assert not shows(ann, late) and "recovery code" in str(ann.status()["revoked"])
     reply = ann.write(Create(ann.engine.replica.store.root, "task", b"once more"))
     assert isinstance(reply.error, Denied)
@@ -84,15 +84,17 @@ def test_members_admitted_after_the_cutoff_are_revoked_with_the_key() -> None:
     node = create(eve, b"by eve")
     check.converges(world)
     replica = bob.engine.replica
-    plan = takeover_of(replica.held, RECOVERY_KEY.public, replica.author, since_ms)
-    assert eve.signer.public in plan.out and set(replica.held.touching(node)) <= set(plan.lost)
+    plan = plan_takeover(replica.entry_store, RECOVERY_KEY.public, replica.author, since_ms)
+    assert eve.signer.public in plan.out and set(replica.entry_store.touching(node)) <= set(
+        plan.lost
+    )
     assert take_over(bob, since_ms=since_ms) is None
     world.run(check.CONVERGE_MS)
     assert check.situation(bob) == check.situation(cec)
     both = sorted((bob.signer.public, cec.signer.public))
     for host in (bob, cec):
         assert not shows(host, node)
-        assert list(host.engine.replica.held.ledger.members()) == both
+        assert list(host.engine.replica.entry_store.ledger.members()) == both
 
 
 def test_successor_leads_and_can_be_succeeded() -> None:
@@ -106,12 +108,12 @@ def test_successor_leads_and_can_be_succeeded() -> None:
     world.run(check.CONVERGE_MS)
     assert take_over(cec) is None
     world.run(check.CONVERGE_MS)
-    ledger = cec.engine.replica.held.ledger
+    ledger = cec.engine.replica.entry_store.ledger
     # Bob was also admitted by Ann, and remains a member.
     assert {bob.signer.public, cec.signer.public} <= set(ledger.members())
     assert check.situation(bob) == check.situation(cec) and shows(cec, by_dan)
-    grants = membership_of(cec.engine.replica.held, bob.signer.public)
-    made = cec.engine.replica.held.ledger.links.made_by(grants[0])
+    grants = membership_of(cec.engine.replica.entry_store, bob.signer.public)
+    made = cec.engine.replica.entry_store.ledger.links.made_by(grants[0])
     assert cec.ask(Revoke(cec.next_request(), (made[0].id,))).error is None
 
 
@@ -128,12 +130,12 @@ def test_concurrent_successors_do_not_lead(apart_ms: int) -> None:
     world.run(2 * check.CONVERGE_MS)
     assert check.situation(bob) == check.situation(cec)
     for host in (bob, cec):
-        ledger = host.engine.replica.held.ledger
+        ledger = host.engine.replica.entry_store.ledger
         assert (RECOVERY_KEY.public, 0) in host.engine.replica.forked()
         assert not any(act.counts for act in ledger.links.made_by(b"") if act.grant and _by(act))
         # Within one millisecond both write the same rotation, so it stays valid.
         assert ledger.leads(ann.signer.public) is bool(apart_ms)
 
 
-def _by(act: Act) -> bool:
+def _by(act: AuthorityEntry) -> bool:
     return act.header.author == RECOVERY_KEY.public

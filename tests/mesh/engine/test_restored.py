@@ -17,7 +17,7 @@ from mesh.core.writes import Append, Create, SetRegister
 from mesh.engine.wire import encode_message
 from mesh.gossip.messages import Get, GoodbyeCode, Push, Range
 from mesh.storage.memory import MemoryStore
-from tests.mesh.replica.hand import Hand, put
+from tests.mesh.replica.raw_writer import RawWriter, put
 from tests.mesh.replica.world import seed
 from tests.mesh.swarm import check
 from tests.mesh.swarm.caller import Caller
@@ -137,7 +137,7 @@ def test_own_entries_from_elsewhere_stop_the_writer(world: World, continues: boo
     """A copy of the home either continues this node's log, or has forked from it."""
     bob = world.hosts["bob"]
     tip = own_entries(bob)[-1]
-    double = Hand(bob.signer, world.mesh, tip.header.leaf)
+    double = RawWriter(bob.signer, world.mesh, tip.header.leaf)
     double.tips[LANE_DATA] = (tip.header.seq, tip.id, tip.header.hlc)
     if not continues:
         assert write(bob, 1) is None
@@ -146,7 +146,7 @@ def test_own_entries_from_elsewhere_stop_the_writer(world: World, continues: boo
     caller.tell(caller.hello(), Push((other.encode(),)))
     assert isinstance(write(bob, 2), Precondition)
     assert bob.status()["blocked"]
-    held = bob.engine.replica.held.ledger.lane(bob.signer.public, LANE_DATA)
+    held = bob.engine.replica.entry_store.ledger.lane(bob.signer.public, LANE_DATA)
     assert held is not None
     assert held.fork_seq is None
     assert held.holds(other.header.seq, other.id) is continues
@@ -198,7 +198,7 @@ def test_sent_mark_precedes_a_response_with_newly_sealed_entries(world: World) -
 def test_write_just_before_the_writer_stops_is_not_pushed(world: World) -> None:
     bob = world.hosts["bob"]
     tip = own_entries(bob)[-1]
-    double = Hand(bob.signer, world.mesh, tip.header.leaf)
+    double = RawWriter(bob.signer, world.mesh, tip.header.leaf)
     double.tips[LANE_DATA] = (tip.header.seq, tip.id, tip.header.hlc)
     other = double.data(put(node(bob), "a", 7))
     caller = Caller(bob, world.mesh.root)
@@ -223,7 +223,7 @@ def test_a_founder_alone_has_sent_nothing() -> None:
 def test_returned_own_entries_are_marked_sent_before_relaying(world: World) -> None:
     bob = world.hosts["bob"]
     tip = own_entries(bob)[-1]
-    double = Hand(bob.signer, world.mesh, tip.header.leaf)
+    double = RawWriter(bob.signer, world.mesh, tip.header.leaf)
     double.tips[LANE_DATA] = (tip.header.seq, tip.id, tip.header.hlc)
     other = double.data(put(node(bob), "a", 7))
     caller = Caller(bob, world.hosts["cec"].signer)

@@ -10,7 +10,7 @@ from mesh.core.errors import Denied
 from mesh.core.inputs import Revoke
 from mesh.core.writes import Create, SetRegister
 from mesh.gossip.messages import GoodbyeCode
-from mesh.replica.authority.revoke import membership_of, plan_of
+from mesh.replica.authority.revoke import membership_of, plan_revocation
 from tests.mesh.swarm import check
 from tests.mesh.swarm.homes import invite, joiner_store
 from tests.mesh.swarm.host import Host
@@ -38,7 +38,7 @@ def create(host: Host, key: bytes) -> bytes:
 
 
 def revoke(by: Host, target: Host, *, since_ms: int | None = None, reason: str = "") -> object:
-    grants = membership_of(by.engine.replica.held, target.signer.public)
+    grants = membership_of(by.engine.replica.entry_store, target.signer.public)
     return by.ask(Revoke(by.next_request(), tuple(grants), since_ms, reason)).error
 
 
@@ -102,7 +102,7 @@ def test_revocation_cascades_to_invitees_and_keeps_their_work() -> None:
     check.converges(world)
     assert revoke(ann, cec) is None
     world.run(check.CONVERGE_MS)
-    members = ann.engine.replica.held.ledger.members()
+    members = ann.engine.replica.entry_store.ledger.members()
     assert members == tuple(sorted((ann.signer.public, bob.signer.public)))
     assert shows(ann, node) and shows(bob, node)
     assert dan.status()["revoked"]
@@ -111,7 +111,7 @@ def test_revocation_cascades_to_invitees_and_keeps_their_work() -> None:
 def test_equals_and_superiors_cannot_be_revoked() -> None:
     _, ann, bob, cec = mesh_of_three()
     assert isinstance(revoke(bob, cec), Denied)
-    assert membership_of(bob.engine.replica.held, ann.signer.public) == []
+    assert membership_of(bob.engine.replica.entry_store, ann.signer.public) == []
 
 
 def test_work_after_the_cutoff_is_previewed_and_rolled_back_with_events() -> None:
@@ -122,9 +122,9 @@ def test_work_after_the_cutoff_is_previewed_and_rolled_back_with_events() -> Non
     world.run(5_000)
     bad = create(cec, b"bad")
     check.converges(world)
-    (grant,) = membership_of(ann.engine.replica.held, cec.signer.public)
-    plan = plan_of(ann.engine.replica.held, grant, since_ms)
-    entry = ann.engine.replica.held.touching(bad)
+    (grant,) = membership_of(ann.engine.replica.entry_store, cec.signer.public)
+    plan = plan_revocation(ann.engine.replica.entry_store, grant, since_ms)
+    entry = ann.engine.replica.entry_store.touching(bad)
     assert list(plan.lost) == entry
     heard = len(bob.events)
     assert revoke(ann, cec, since_ms=since_ms) is None

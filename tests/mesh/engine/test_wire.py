@@ -29,7 +29,7 @@ from mesh.core.limits import ADDRESSES_MAX, BEAT_MS_MAX, BEAT_MS_MIN, PEERS_MAX
 from mesh.engine.wire import TAGS, Message, Unknown, decode_message, encode_message, is_broadcast
 from mesh.gossip import limits
 from mesh.gossip import messages as m
-from mesh.replica.bootstrap.sender import Borrow, BorrowPart, Lent
+from mesh.replica.bootstrap.sender import BootstrapData, BootstrapRequest, RangeRequest
 from mesh.swarm.confirmations import Seen, Written
 from mesh.swarm.heartbeats import Beat
 from mesh.swarm.progress import TASKS_MAX, Report
@@ -159,24 +159,26 @@ CASES: dict[str, tuple[Message, list[object]]] = {
     "fork_proof": (m.ForkProof(ONE, TWO), [12, pair(ONE), pair(TWO)]),
     "push": (m.Push((b"entry",)), [13, [b"entry"]]),
     "push_relayed": (m.Push((b"one", b"two"), 3), [13, [b"one", b"two"], 3]),
-    "have": (m.Have(0, (), (m.Held(3, 1, 70_000, 2),)), [14, 0, [], [7, 70_000, 2]]),
+    "have": (m.Have(0, (), (m.HaveItem(3, 1, 70_000, 2),)), [14, 0, [], [7, 70_000, 2]]),
     "have_named": (
-        m.Have(5, (B, A), (m.Held(0, 0, 1, 0), m.Held(0, 1, 9, 255), m.Held(6, 0, 300, 1))),
+        m.Have(
+            5, (B, A), (m.HaveItem(0, 0, 1, 0), m.HaveItem(0, 1, 9, 255), m.HaveItem(6, 0, 300, 1))
+        ),
         [14, 5, [B, A], [0, 1, 0, 1, 9, 255, 12, 300, 1]],
     ),
     "graft": (
-        m.Graft((m.Missed(A, 0, 0), m.Missed(A, 1, 300), m.Missed(B, 0, 7))),
+        m.Graft((m.GraftItem(A, 0, 0), m.GraftItem(A, 1, 300), m.GraftItem(B, 0, 7))),
         [16, [[A, 0, 0], [A, 1, 300], [B, 0, 7]]],
     ),
     "prune": (m.Prune((A, B)), [17, [A, B], False]),
     "prune_rest": (m.Prune((), rest=True), [17, [], True]),
     "peers": (
-        m.Peers((m.Told(A, ()), m.Told(B, (("10.0.0.1", 7340),)))),
+        m.Peers((m.PeerAddresses(A, ()), m.PeerAddresses(B, (("10.0.0.1", 7340),)))),
         [15, [[A, []], [B, [["10.0.0.1", 7340]]]]],
     ),
-    "borrow": (Borrow(), [20]),
-    "borrow_part": (BorrowPart(300, 1_000), [24, 300, 1_000]),
-    "lent": (Lent(b"part", done=False), [21, b"part", False]),
+    "borrow": (BootstrapRequest(), [20]),
+    "borrow_part": (RangeRequest(300, 1_000), [24, 300, 1_000]),
+    "lent": (BootstrapData(b"part", done=False), [21, b"part", False]),
     "locate": (Locate((A,), 300, b"\x00f", 8), [25, [A], 300, b"\x00f", 8]),
     "read": (Read((A, B), 300, b"\x00f", 70_000, 9), [26, [A, B], 300, b"\x00f", 70_000, 9]),
     "chunk": (Chunk((A, B), 300, 70_000, b"data"), [27, [A, B], 300, 70_000, b"data"]),
@@ -311,7 +313,7 @@ def test_excess_addresses_are_truncated() -> None:
     assert isinstance(hello, m.Hello)
     assert hello.addresses == many[:ADDRESSES_MAX]
     peers = decode_message(encode((15, ((A, many),))), size_max=1 << 16)
-    assert peers == m.Peers((m.Told(A, many[:ADDRESSES_MAX]),))
+    assert peers == m.Peers((m.PeerAddresses(A, many[:ADDRESSES_MAX]),))
 
 
 def wrong_forms_of_the_push() -> list[object]:
@@ -418,10 +420,10 @@ def test_flipped_byte_round_trips_or_is_a_violation(name: str, at: int, change: 
 
 
 def test_an_announcement_costs_three_small_integers() -> None:
-    held = tuple(m.Held(number, 1, 100, 2) for number in range(15))
+    held = tuple(m.HaveItem(number, 1, 100, 2) for number in range(15))
     assert len(encode_message(m.Have(0, (), held))) <= 8 + 3 * 15
     # This holds even for the largest numbers, with a new alias for every author.
-    full = tuple(m.Held(number, 1, 2**62, 255) for number in range(limits.HAVES_MAX))
+    full = tuple(m.HaveItem(number, 1, 2**62, 255) for number in range(limits.HAVES_MAX))
     named = tuple(number.to_bytes(32, "big") for number in range(limits.HAVE_AUTHORS_MAX))
     assert len(encode_message(m.Have(0, named, full))) <= 48 * limits.HAVES_MAX
 

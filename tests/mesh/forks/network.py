@@ -28,8 +28,8 @@ from mesh.core.effects import Connect, Disconnect, Effect, Send
 from mesh.core.inputs import LinkClosed, LinkOpened, Now, Received, Tick
 from mesh.core.records import PutEntry, PutMeta
 from mesh.storage.memory import MemoryStore
-from tests.mesh.replica.hand import root_hand
 from tests.mesh.replica.oracle import Oracle
+from tests.mesh.replica.raw_writer import root_writer
 from tests.mesh.replica.world import TODAY_MS, Mesh, seed
 from tests.mesh.swarm.host import Host
 
@@ -75,7 +75,7 @@ def founded(*, dead_max: int | None = None) -> Mesh:
 
 def members(mesh: Mesh) -> list[Entry]:
     """Return the genesis, and the root's grants to all hosts."""
-    root = root_hand(mesh)
+    root = root_writer(mesh)
     mesh.grants += [root.grant(SeedSigner(seed(name)).public) for name in HOSTS]
     return [mesh.genesis, *mesh.grants]
 
@@ -264,7 +264,7 @@ class ForkNetwork:
             entries = [self.entries[entry_id] for entry_id in list(replica.table.ids)[1:]]
             proofs = [
                 proof
-                for author, lane in replica.held.ledger.lanes()
+                for author, lane in replica.entry_store.ledger.lanes()
                 if (proof := replica.port.fork_proof(author, lane)) is not None
             ]
             oracle = Oracle(self.mesh.id, entries, proofs, host.now.wall_ms)
@@ -287,7 +287,7 @@ class ForkNetwork:
 
 def required(host: Host) -> frozenset[bytes]:
     replica = host.engine.replica
-    table, ledger = replica.table, replica.held.ledger
+    table, ledger = replica.table, replica.entry_store.ledger
     numbers = (
         n for n in range(1, table.last + 1) if ledger.requires(table.header(n), table.ids[n])
     )

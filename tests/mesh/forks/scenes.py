@@ -10,7 +10,7 @@ from capability import permissions
 from capability.entry import KIND_DATA, LANE_AUTHORITY, LANE_DATA, Entry
 from capability.ids import root_worknode
 from tests.mesh.forks.network import Piece, founded, members
-from tests.mesh.replica.hand import Hand, create, hand, put, root_hand
+from tests.mesh.replica.raw_writer import RawWriter, create, put, raw_writer, root_writer
 from tests.mesh.replica.world import Mesh
 
 MEMBER = permissions.MEMBER
@@ -30,12 +30,12 @@ class _Author:
     """A scenario's root, and one member, Mal, with a Worknode."""
 
     mesh: Mesh
-    root: Hand
-    mal: Hand
+    root: RawWriter
+    mal: RawWriter
     base: list[Entry]
     node: bytes
 
-    def branch(self, label: str, length: int, after: Hand | None = None) -> list[Entry]:
+    def branch(self, label: str, length: int, after: RawWriter | None = None) -> list[Entry]:
         twin = (after or self.mal).twin()
         return [twin.data(put(self.node, "a", f"{label}{n}")) for n in range(length)]
 
@@ -43,7 +43,7 @@ class _Author:
 def one_forker(*, dead_max: int | None = None) -> _Author:
     mesh = founded(dead_max=dead_max)
     base = members(mesh)
-    root, mal = root_hand(mesh), hand(mesh, "mal")
+    root, mal = root_writer(mesh), raw_writer(mesh, "mal")
     base.append(root.grant(mal))
     created = create(root_worknode(mesh.id), shared=b"mal")
     base.append(mal.data(created, put(created.node, "a", "trunk")))
@@ -80,7 +80,7 @@ def a_fork_below() -> Scene:
 def two_grants() -> Scene:
     """Mal writes under grants from two inviters, each of whom pins a different branch."""
     by = one_forker()
-    dan, eve = hand(by.mesh, "dan"), hand(by.mesh, "eve")
+    dan, eve = raw_writer(by.mesh, "dan"), raw_writer(by.mesh, "eve")
     base = [*by.base, by.root.grant(dan), by.root.grant(eve)]
     leaves = [dan.grant(by.mal.author), eve.grant(by.mal.author)]
     branches = []
@@ -100,9 +100,9 @@ def an_authority_fork() -> Scene:
     """
     by = one_forker()
     left, right = by.mal.twin(), by.mal.twin()
-    gus, hal = hand(by.mesh, "gus"), hand(by.mesh, "hal")
+    gus, hal = raw_writer(by.mesh, "gus"), raw_writer(by.mesh, "hal")
     first = [left.pin(by.base[0]), left.grant(gus, perms=MEMBER)]
-    second = [right.grant(hal, perms=MEMBER), right.grant(hand(by.mesh, "ida"))]
+    second = [right.grant(hal, perms=MEMBER), right.grant(raw_writer(by.mesh, "ida"))]
     creation = create(by.node, own=(gus.author, 1))
     guests = [
         gus.data(creation, put(creation.node, "b", "gus")),
@@ -116,12 +116,12 @@ def an_authority_fork() -> Scene:
 def conflicting_pins() -> Scene:
     """Pins of three ranks on branches of an authority log; the pins may themselves be invalid."""
     by = one_forker()
-    dan = hand(by.mesh, "dan")
+    dan = raw_writer(by.mesh, "dan")
     base = [*by.base, by.root.grant(dan)]
-    nan = hand(by.mesh, "nan")
+    nan = raw_writer(by.mesh, "nan")
     granted = dan.grant(nan, perms=MEMBER)
     twins = [nan.twin() for _ in range(3)]
-    guests = [hand(by.mesh, name) for name in ("one", "two", "six")]
+    guests = [raw_writer(by.mesh, name) for name in ("one", "two", "six")]
     created = [
         [twin.grant(guest, perms=MEMBER), twin.pin(by.base[0])]
         for twin, guest in zip(twins, guests, strict=True)
@@ -136,7 +136,7 @@ def conflicting_pins() -> Scene:
 def an_ended_lane() -> Scene:
     """Data logs end after two invalid entries: by unknown grants, and by an invalidated grant."""
     by = one_forker(dead_max=2)
-    gus = hand(by.mesh, "gus")
+    gus = raw_writer(by.mesh, "gus")
     twin = by.mal.twin()
     granted, rival = by.mal.grant(gus, perms=MEMBER), twin.pin(by.base[0])
     guests = [gus.data(put(by.node, "b", n)) for n in range(4)]
@@ -174,7 +174,7 @@ def a_flood() -> Scene:
 def strangers() -> Scene:
     """More entries from unknown authors and behind gaps than the buffers can take."""
     by = one_forker()
-    others = [hand(by.mesh, name) for name in ("gus", "hal", "ida")]
+    others = [raw_writer(by.mesh, name) for name in ("gus", "hal", "ida")]
     grants = [by.mal.grant(other, perms=MEMBER) for other in others]
     entries = [
         [other.data(put(by.node, other.author.hex()[:4], n)) for n in range(3)] for other in others

@@ -13,13 +13,13 @@ from hypothesis import strategies as st
 from capability import permissions
 from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry, SignedHeader
 from mesh.core.limits import EXPECTED_MAX
-from mesh.gossip.bisect import Fruitless
+from mesh.gossip.bisect import SearchFailed
 from mesh.gossip.branch import BranchFetch
 from mesh.gossip.limits import HEADERS_MAX
 from tests.mesh.forks.network import HOSTS, ForkNetwork, required
 from tests.mesh.forks.scenes import one_forker
 from tests.mesh.gossip.replicas import MESH, chain, name
-from tests.mesh.replica.hand import hand, put
+from tests.mesh.replica.raw_writer import put, raw_writer
 
 AUTHOR = name("author")
 
@@ -59,14 +59,14 @@ def test_peer_that_does_not_serve_the_branch_is_not_trusted(falsification: str) 
         "of another branch": [other[0].signed_header, *headers[1:]],
         "shifted": [*headers[1:], headers[0]],
     }
-    assert isinstance(fetch.answer(responses[falsification], holds_nothing), Fruitless)
+    assert isinstance(fetch.answer(responses[falsification], holds_nothing), SearchFailed)
     assert not fetch.is_whole
 
 
 def test_branch_without_an_origin_ends_the_search() -> None:
     fetch, headers = start_fetch(chain(AUTHOR, HEADERS_MAX))
     failed = fetch.answer(headers, lambda *_: False)
-    assert failed == Fruitless("a branch that begins nowhere")
+    assert failed == SearchFailed("a branch that begins nowhere")
 
 
 @given(length=st.integers(1, 40), ids_max=st.integers(1, 20))
@@ -107,7 +107,7 @@ def test_a_long_pinned_branch_comes_in_parts() -> None:
 @pytest.mark.parametrize("beyond", [0, 1])
 def test_expected_entries_are_limited(beyond: int) -> None:
     by = one_forker()
-    entry_store = ForkNetwork(by.mesh, by.base).hosts["ann"].engine.replica.held
+    entry_store = ForkNetwork(by.mesh, by.base).hosts["ann"].engine.replica.entry_store
     ids = [number.to_bytes(32, "big") for number in range(EXPECTED_MAX + beyond)]
     entry_store.expect(ids)
     assert list(entry_store.expected) == ids[beyond:]
@@ -117,7 +117,7 @@ def test_expected_entries_are_limited(beyond: int) -> None:
 
 def test_author_voided_by_a_fork_is_served_by_id_and_restored() -> None:
     by = one_forker()
-    gus = hand(by.mesh, "gus")
+    gus = raw_writer(by.mesh, "gus")
     twin = by.mal.twin()
     granted = [by.mal.grant(gus, perms=permissions.MEMBER)]
     entries = [gus.data(put(by.node, "b", number)) for number in range(3)]
@@ -128,7 +128,7 @@ def test_author_voided_by_a_fork_is_served_by_id_and_restored() -> None:
     before = network.hosts["ann"].engine.replica.state_hash()
     network.inject("ann", rival)
     ann = network.hosts["ann"].engine.replica
-    assert not ann.held.ledger.introduced(gus.author)
+    assert not ann.entry_store.ledger.introduced(gus.author)
     assert ann.port.row(gus.author, LANE_DATA).seq == 0
     assert len(ann.port.entries_by_id([entry.id for entry in entries], 1 << 20)) == len(entries)
     network.exchange()
@@ -145,14 +145,14 @@ def test_author_voided_by_a_fork_is_served_by_id_and_restored() -> None:
 
 def test_buffered_entries_of_an_author_introduced_by_a_proof_are_admitted() -> None:
     by = one_forker()
-    ian, jan = hand(by.mesh, "ian"), hand(by.mesh, "jan")
+    ian, jan = raw_writer(by.mesh, "ian"), raw_writer(by.mesh, "jan")
     base = [*by.base, by.root.grant(ian), by.root.grant(jan)]
     # Both have issued grants to Mal, who forks; each pins a different branch.
-    gus, leaves = hand(by.mesh, "gus"), [ian.grant(by.mal), jan.grant(by.mal)]
+    gus, leaves = raw_writer(by.mesh, "gus"), [ian.grant(by.mal), jan.grant(by.mal)]
     twin, other = by.mal.twin(), by.mal.twin()
     twin.leaf, other.leaf = (leaf.id for leaf in leaves)
-    left, right = twin.grant(hand(by.mesh, "hal")), other.grant(gus)
-    rival = ian.twin().grant(hand(by.mesh, "kim"))
+    left, right = twin.grant(raw_writer(by.mesh, "hal")), other.grant(gus)
+    rival = ian.twin().grant(raw_writer(by.mesh, "kim"))
     jans_pin, stamp = jan.pin(right), ian.tips[LANE_AUTHORITY][2]
     tries = (ian.twin().pin(left, hlc=stamp + at) for at in count(1))
     # Of two pins of equal rank, the one with the lesser id wins.
@@ -161,10 +161,10 @@ def test_buffered_entries_of_an_author_introduced_by_a_proof_are_admitted() -> N
     entries = [gus.data(put(by.node, "b", number)) for number in range(2)]
     ann = network.hosts["ann"].engine.replica
     network.inject("ann", entries[:1])
-    assert not ann.held.ledger.introduced(gus.author)
+    assert not ann.entry_store.ledger.introduced(gus.author)
     proof = (ians_pin.signed_header, rival.signed_header)
     network.inject("ann", [proof])
-    assert ann.held.ledger.introduced(gus.author)
+    assert ann.entry_store.ledger.introduced(gus.author)
     network.inject("bob", [proof, *entries])
     network.exchange()
     assert {entry.id for entry in entries} <= required(network.hosts["ann"])

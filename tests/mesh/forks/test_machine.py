@@ -33,7 +33,7 @@ from tests.mesh.forks.network import (
     members,
     small_buffers,
 )
-from tests.mesh.replica.hand import Hand, create, hand, put, root_hand
+from tests.mesh.replica.raw_writer import RawWriter, create, put, raw_writer, root_writer
 
 #: The initial members, and the guests that depend on their grants.
 MEMBERS, GUESTS = ("mal", "dan"), ("gus", "hal")
@@ -57,8 +57,8 @@ class Forks(RuleBasedStateMachine):
             self.small.enter_context(small_buffers())
         mesh = founded(dead_max=DEAD_MAX)
         base = members(mesh)
-        root = root_hand(mesh)
-        self.writers = {name: hand(mesh, name) for name in AUTHORS}
+        root = root_writer(mesh)
+        self.writers = {name: raw_writer(mesh, name) for name in AUTHORS}
         base += [root.grant(self.writers[name]) for name in MEMBERS]
         creation = create(root_worknode(mesh.id), shared=b"all")
         base.append(root.data(creation, put(creation.node, "a", "trunk")))
@@ -77,7 +77,7 @@ class Forks(RuleBasedStateMachine):
 
     # -- writing
 
-    def writer_after(self, name: str, lane: int, after: int, leaf: int) -> Hand:
+    def writer_after(self, name: str, lane: int, after: int, leaf: int) -> RawWriter:
         """Return a writer positioned after one of the author's entries; unless the last, a fork."""
         writer = self.writers[name].twin()
         writer.tips = dict(self.start[name])

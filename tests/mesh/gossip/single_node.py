@@ -10,7 +10,7 @@ from mesh.core.inputs import Now
 from mesh.core.limits import MESSAGE_BYTES_MAX
 from mesh.engine.wire import Unknown, decode_message, encode_message
 from mesh.gossip.broadcast import Broadcast, TreeMessage
-from mesh.gossip.messages import Graft, Have, Held, Message, Missed, Push
+from mesh.gossip.messages import Graft, GraftItem, Have, HaveItem, Message, Push
 from tests.mesh.gossip.world import FakeReplica, chain, name
 
 ME, A, B, C = (name(label) for label in ("me", "a", "b", "c"))
@@ -76,11 +76,11 @@ def push(link: int, *entries: Entry, hops: int = 0) -> Send:
 
 def have(author: bytes, seq: int, hops: int = 0, *, number: int = 0, lane: int = 1) -> Have:
     """Return an announcement that also assigns the author's alias, *number*."""
-    return Have(number, (author,), (Held(number, lane, seq, hops),))
+    return Have(number, (author,), (HaveItem(number, lane, seq, hops),))
 
 
 def graft(link: int, author: bytes, after: int, lane: int = 1) -> Send:
-    return send_effect(link, Graft((Missed(author, lane, after),)))
+    return send_effect(link, Graft((GraftItem(author, lane, after),)))
 
 
 def sent_messages(effects: Sequence[Effect]) -> list[tuple[int, Message | Unknown]]:

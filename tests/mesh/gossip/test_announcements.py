@@ -16,7 +16,7 @@ from mesh.gossip.limits import (
     REGRAFT_MS,
     TREES_MAX,
 )
-from mesh.gossip.messages import Have, Held, Prune
+from mesh.gossip.messages import Have, HaveItem, Prune
 from mesh.gossip.tree import Lane, Link, haves
 from tests.mesh.gossip.single_node import A, Node
 from tests.mesh.gossip.world import chain, name
@@ -134,7 +134,7 @@ def test_logs_of_one_author_share_an_alias() -> None:
     for where in ((A, 1), (A, 0)):
         link.announcements.add(where, 7, 1)
     (have,) = (have for _, have in haves({1: link}, 0))
-    assert have == Have(0, (A,), (Held(0, 0, 7, 1), Held(0, 1, 7, 1)))
+    assert have == Have(0, (A,), (HaveItem(0, 0, 7, 1), HaveItem(0, 1, 7, 1)))
 
 
 def test_author_table_is_bounded() -> None:
@@ -154,7 +154,7 @@ def test_author_table_is_bounded() -> None:
 def test_unsent_request_penalizes_no_peer() -> None:
     node = Node(1, 2)
     for author in (name("x"), name("y")):
-        node.receive(1, Have(0, (author,), (Held(0, 1, 4, 0),)))
+        node.receive(1, Have(0, (author,), (HaveItem(0, 1, 4, 0),)))
         node.wait(0)
         node.machine.blocked(1)
         node.wait(REGRAFT_MS)

@@ -11,7 +11,7 @@ from mesh.gossip.limits import (
     HOPS_MAX,
     KNOWN_LANES_MAX,
 )
-from mesh.gossip.messages import Graft, Missed, Prune, Push
+from mesh.gossip.messages import Graft, GraftItem, Prune, Push
 from tests.mesh.gossip.single_node import (
     ME,
     A,
@@ -234,12 +234,12 @@ def test_blocked_link_gets_announcements_after_draining() -> None:
     node, mine = Node(1, 2), chain(ME, 3)
     node.machine.blocked(1)
     assert node.write(mine[0]) == [push(2, mine[0])]
-    assert node.receive(1, Graft((Missed(ME, 1, 0),))) == []
+    assert node.receive(1, Graft((GraftItem(ME, 1, 0),))) == []
     assert node.wait(HAVE_DELAY_MS) == []
     assert node.machine.deadline is None
     node.machine.drained(1, node.now)
     assert node.wait_for_deadline() == [send_effect(1, have(ME, 1))]
-    assert node.receive(1, Graft((Missed(ME, 1, 0),))) == [push(1, mine[0])]
+    assert node.receive(1, Graft((GraftItem(ME, 1, 0),))) == [push(1, mine[0])]
     assert node.write(mine[1]) == [push(1, mine[1]), push(2, mine[1])]
     one = LinkPush(1, pushed=2, dropped=1, announced=1)
     assert node.machine.status() == (one, LinkPush(2, 2, 0))

@@ -11,7 +11,7 @@ from mesh.gossip.limits import (
     REGRAFT_MS,
     UNANSWERED_MAX,
 )
-from mesh.gossip.messages import Graft, Have, Held, Missed, Prune
+from mesh.gossip.messages import Graft, GraftItem, Have, HaveItem, Prune
 from tests.mesh.gossip.single_node import (
     ME,
     A,
@@ -40,7 +40,7 @@ def test_announcements_are_batched_with_the_last_sequence_number() -> None:
     node.write(*mine[1:])
     node.receive_push(2, *others, hops=3)
     assert node.machine.deadline == start_ms + HAVE_DELAY_MS
-    held = (Held(0, 1, 3, 0), Held(1, 0, 2, 4))
+    held = (HaveItem(0, 1, 3, 0), HaveItem(1, 0, 2, 4))
     assert node.wait(1) == [send_effect(1, Have(0, (ME, A), held))]
     assert node.machine.deadline is None
 
@@ -51,7 +51,7 @@ def test_an_author_is_named_once_per_link() -> None:
     node.write(mine[0])
     assert node.wait_for_deadline() == [send_effect(1, have(ME, 1))]
     node.write(mine[1])
-    assert node.wait_for_deadline() == [send_effect(1, Have(0, (), (Held(0, 1, 2, 0),)))]
+    assert node.wait_for_deadline() == [send_effect(1, Have(0, (), (HaveItem(0, 1, 2, 0),)))]
     # A full send buffer may have dropped messages, so all aliases are reassigned.
     node.machine.blocked(1)
     node.machine.drained(1, node.now)
@@ -91,7 +91,7 @@ def test_announced_entry_that_arrives_in_time_is_not_requested() -> None:
     assert node.machine.deadline == node.now_ms + GRAFT_MS
     node.receive_push(1, entries[1], hops=2)
     assert node.machine.deadline is None
-    assert node.receive(2, Have(0, (), (Held(0, 1, 2, 3),))) == []
+    assert node.receive(2, Have(0, (), (HaveItem(0, 1, 2, 3),))) == []
     assert node.machine.deadline is None
 
 
@@ -115,7 +115,7 @@ def test_steady_stream_in_flight_is_not_requested() -> None:
     node.receive(2, have(A, 1))
     for at in range(1, 58):
         # The announcement is always one ahead of the push.
-        assert node.receive(2, Have(0, (), (Held(0, 1, at + 2, 1),))) == []
+        assert node.receive(2, Have(0, (), (HaveItem(0, 1, at + 2, 1),))) == []
         assert node.wait(20) == []
         assert graft(2, A, at) not in node.receive_push(1, entries[at], hops=2)
 
@@ -159,7 +159,7 @@ def test_announcer_is_asked_immediately_without_an_eager_peer() -> None:
     assert node.wait(0) == [graft(3, A, after=1)]
     # An author that is announced by the link that used to push it.
     node.receive_push(3, entries[1])
-    node.receive(3, Have(0, (), (Held(0, 1, 3, 0),)))
+    node.receive(3, Have(0, (), (HaveItem(0, 1, 3, 0),)))
     assert node.wait(0) == [graft(3, A, after=2)]
 
 
@@ -175,7 +175,7 @@ def test_announcements_of_a_closed_link_are_forgotten() -> None:
 
 def test_announcement_with_an_unknown_alias_or_on_a_fork_is_ignored() -> None:
     node, entries = node_with_first_entry(1, 2)
-    assert node.receive(2, Have(0, (), (Held(5, 1, 9, 0),))) == []
+    assert node.receive(2, Have(0, (), (HaveItem(5, 1, 9, 0),))) == []
     other = chain(A, 1, after=entries[:1], mark=b"y")[-1]
     halves = sorted((entries[1].signed_header, other.signed_header), key=lambda half: half.id)
     node.replica.add_proof(ForkFound(*halves))
@@ -190,7 +190,7 @@ def test_a_graft_is_answered_from_the_log_and_makes_the_link_eager() -> None:
     node, entries = Node(1, 2), chain(A, 4)
     node.receive_push(1, *entries[:3], hops=1)
     node.receive(2, Prune((A,)))
-    answer = node.receive(2, Graft((Missed(A, 1, 1),)))
+    answer = node.receive(2, Graft((GraftItem(A, 1, 1),)))
     assert answer == [push(2, *entries[1:3], hops=2)]
     assert node.receive_push(1, entries[3], hops=1) == [push(2, entries[3], hops=2)]
 
@@ -198,12 +198,12 @@ def test_a_graft_is_answered_from_the_log_and_makes_the_link_eager() -> None:
 def test_lost_entry_is_resent_on_graft() -> None:
     node, entries = Node(1), chain(ME, 2)
     node.write(*entries)
-    assert node.receive(1, Graft((Missed(ME, 1, 0),))) == [push(1, *entries)]
+    assert node.receive(1, Graft((GraftItem(ME, 1, 0),))) == [push(1, *entries)]
 
 
 def test_graft_for_a_missing_entry_gets_no_immediate_response() -> None:
     node, (entry,) = Node(1, 2), chain(B, 1)
-    assert node.receive(1, Graft((Missed(B, 1, 0),))) == []
+    assert node.receive(1, Graft((GraftItem(B, 1, 0),))) == []
     assert node.receive_push(2, entry) == [push(1, entry, hops=1)]
 
 
@@ -212,9 +212,9 @@ def test_entries_over_the_graft_budget_are_announced() -> None:
     node.receive(1, Prune((ME,)))
     node.write(*entries)
     node.wait_for_deadline()
-    assert node.receive(1, Graft((Missed(ME, 1, 0),))) == [push(1, *entries[:2])]
-    assert node.wait_for_deadline() == [send_effect(1, Have(0, (), (Held(0, 1, 5, 0),)))]
-    assert node.receive(1, Graft((Missed(ME, 1, 2),))) == [push(1, *entries[2:4])]
+    assert node.receive(1, Graft((GraftItem(ME, 1, 0),))) == [push(1, *entries[:2])]
+    assert node.wait_for_deadline() == [send_effect(1, Have(0, (), (HaveItem(0, 1, 5, 0),)))]
+    assert node.receive(1, Graft((GraftItem(ME, 1, 2),))) == [push(1, *entries[2:4])]
 
 
 # -- optimisation (section 3.8)
@@ -248,11 +248,11 @@ def test_peer_with_unanswered_requests_cannot_attract_the_tree() -> None:
     node.wait(GRAFT_MS)
     assert node.wait(REGRAFT_MS) == []
     node.receive_push(1, entries[1], hops=9)
-    node.receive(2, Have(0, (), (Held(0, 1, 3, 0),)))
+    node.receive(2, Have(0, (), (HaveItem(0, 1, 3, 0),)))
     assert node.receive_push(1, entries[2], hops=9) == []
     # Its own entry clears one unanswered request, so its announcements are used again.
     assert node.receive_push(2, *chain(name("peer 2"), 1)) != []
-    node.receive(2, Have(0, (), (Held(0, 1, 4, 0),)))
+    node.receive(2, Have(0, (), (HaveItem(0, 1, 4, 0),)))
     assert graft(2, A, after=4) in node.receive_push(1, entries[3], hops=9)
 
 
@@ -265,7 +265,7 @@ def test_unanswered_requests_count_until_something_is_relayed() -> None:
     node.receive(1, have(A, 1, number=UNANSWERED_MAX))
     assert node.machine.deadline is None
     node.receive_push(1, *chain(B, 1), hops=1)
-    node.receive(1, Have(0, (), (Held(UNANSWERED_MAX, 1, 1, 0),)))
+    node.receive(1, Have(0, (), (HaveItem(UNANSWERED_MAX, 1, 1, 0),)))
     assert node.wait(0) == [graft(1, A, after=0)]
 
 
@@ -282,9 +282,9 @@ def test_grafted_peer_rejoins_the_tree() -> None:
 def test_graft_resends_only_lost_entries() -> None:
     node, entries = Node(1, 2), chain(A, 3)
     node.receive_push(2, *entries, hops=0)
-    assert node.receive(1, Graft((Missed(A, 1, 2),))) == [push(1, entries[2], hops=1)]
+    assert node.receive(1, Graft((GraftItem(A, 1, 2),))) == [push(1, entries[2], hops=1)]
     assert node.machine.new_entries(entries[2:], 2, node.now, None, [(A, 1, 3)]) == []
-    assert node.receive(1, Graft((Missed(A, 1, 1),))) == [push(1, *entries[1:], hops=1)]
+    assert node.receive(1, Graft((GraftItem(A, 1, 1),))) == [push(1, *entries[1:], hops=1)]
 
 
 def test_graft_budget_is_shared_by_all_its_logs() -> None:
@@ -292,9 +292,9 @@ def test_graft_budget_is_shared_by_all_its_logs() -> None:
     lanes = [chain(ME, 3, lane=lane, size=100_000) for lane in (0, 1)]
     for entries in lanes:
         node.write(*entries)
-    missed = tuple(Missed(ME, lane, 0) for lane in (0, 1))
+    missed = tuple(GraftItem(ME, lane, 0) for lane in (0, 1))
     assert node.receive(1, Graft(missed)) == [push(1, *lanes[0][:2]), push(1, lanes[1][0])]
-    held = (Held(0, 0, 3, 0), Held(0, 1, 3, 0))
+    held = (HaveItem(0, 0, 3, 0), HaveItem(0, 1, 3, 0))
     assert node.wait_for_deadline() == [send_effect(1, Have(0, (ME,), held))]
 
 

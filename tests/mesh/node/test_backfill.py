@@ -10,17 +10,17 @@ import trio
 from attrs import evolve
 
 from capability.entry import Entry
-from mesh.core.chunks import META_BEHIND
+from mesh.core.chunks import META_BACKFILL
 from mesh.core.errors import NotHereYet
 from mesh.node.backup import back_up
 from mesh.node.clock import wall_ms
 from mesh.node.node import Node
 from mesh.replica.bootstrap import backfill, sender
-from mesh.replica.bootstrap.sender import Lending
-from mesh.replica.state.entry_store import META_FALSE, META_LENT
+from mesh.replica.bootstrap.sender import BootstrapSender
+from mesh.replica.state.entry_store import META_BOOTSTRAP_FAILED, META_UNVERIFIED
 from mesh.storage import Home, SqliteStore, bootstrap
 from mesh.storage.bundles import pack_entries
-from tests.crash.homes import converge, found, invite
+from tests.crash.homes import converge, found_mesh, invite
 from tests.mesh.node.test_bootstrap import bootstrapped, in_log, is_verified
 from tests.worst.homes import tokens, until, up, write
 
@@ -28,10 +28,10 @@ from tests.worst.homes import tokens, until, up, write
 @pytest.fixture(autouse=True)
 def _small(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Transfer a log of any length in many chunks and parts, and only on request."""
-    monkeypatch.setattr(sender, "LENT_ENTRIES_MIN", 1)
+    monkeypatch.setattr(sender, "BOOTSTRAP_ENTRIES_MIN", 1)
     monkeypatch.setattr(sender, "PART_BYTES", 300)
     monkeypatch.setattr(bootstrap, "BUNDLE_ENTRIES", 3)
-    monkeypatch.setattr(backfill, "FIRST_MS", 3_600_000)
+    monkeypatch.setattr(backfill, "START_DELAY_MS", 3_600_000)
     return
 
 
@@ -54,15 +54,15 @@ def some_task(node: Node) -> bytes:
 async def test_member_works_while_the_log_is_backfilled(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with up(found(tmp_path / "a")) as alpha:
+    async with up(found_mesh(tmp_path / "a")) as alpha:
         home = await bootstrapped(alpha, tmp_path / "b")
-        assert meta(home, META_BEHIND) is not None
+        assert meta(home, META_BACKFILL) is not None
         async with up(home) as beta:
             assert tokens(beta) == ["a0", "a1", "a2"]
             await write(beta, "b0")
             await converge(alpha, beta)
             with pytest.raises(NotHereYet, match="new member"):
-                beta.replica.held.touching(some_task(beta))
+                beta.replica.entry_store.touching(some_task(beta))
             with pytest.raises(NotHereYet, match="would be incomplete"):
                 back_up(beta.home, tmp_path / "copy", wall_ms())
             assert not (tmp_path / "copy").exists()
@@ -71,20 +71,22 @@ async def test_member_works_while_the_log_is_backfilled(
             await until(lambda: in_sync(beta), "it was compared")
             assert not in_sync(alpha)
         # If it is stopped before the log has arrived, it resumes.
-        monkeypatch.setattr(backfill, "FIRST_MS", 0)
+        monkeypatch.setattr(backfill, "START_DELAY_MS", 0)
         async with up(home) as beta:
             assert tokens(beta) == ["a0", "a1", "a2", "b0"]
             await until(lambda: is_verified(beta), "it has come and is checked")
             assert in_log(beta, "loan.whole") and in_log(beta, "loan.checked")
             machines = alpha._parts.driver.engine.machines.all
-            assert [machine.loans for machine in machines if isinstance(machine, Lending)] == [{}]
-            assert beta.replica.held.touching(some_task(beta))
+            assert [
+                machine.transfers for machine in machines if isinstance(machine, BootstrapSender)
+            ] == [{}]
+            assert beta.replica.entry_store.touching(some_task(beta))
             assert beta.status()["lent_by"] == ""
             await write(beta, "b1")
             await converge(alpha, beta)
             await until(lambda: in_sync(alpha), "who has all could go on alone")
     with SqliteStore(Home(home).database_path) as store:
-        assert store.meta(META_LENT) is store.meta(META_BEHIND) is None
+        assert store.meta(META_UNVERIFIED) is store.meta(META_BACKFILL) is None
         assert store.check() == []
 
 
@@ -94,10 +96,10 @@ async def test_false_log_is_discarded_but_own_entries_are_kept(
     def unsigned(entries: list[Entry]) -> bytes:
         return pack_entries([evolve(entry, signature=bytes(64)) for entry in entries])
 
-    async with up(found(tmp_path / "a")) as alpha:
+    async with up(found_mesh(tmp_path / "a")) as alpha:
         home = await bootstrapped(alpha, tmp_path / "b")
         monkeypatch.setattr(bootstrap, "pack_entries", unsigned)
-        monkeypatch.setattr(backfill, "FIRST_MS", 0)
+        monkeypatch.setattr(backfill, "START_DELAY_MS", 0)
         async with up(home) as beta:
             await write(beta, "mine")
             await until(lambda: in_log(beta, "loan.false"), "it is found out")
@@ -107,24 +109,24 @@ async def test_false_log_is_discarded_but_own_entries_are_kept(
 
 
 async def test_entries_that_cannot_wait_for_backfill_arrive_by_repair(tmp_path: Path) -> None:
-    async with up(found(tmp_path / "a")) as alpha:
+    async with up(found_mesh(tmp_path / "a")) as alpha:
         home = await bootstrapped(alpha, tmp_path / "b")
         async with up(home) as beta:
             await write(beta, "mine")
             # As a revocation does.
-            beta.replica.held.fold.fold_later({some_task(beta)})
+            beta.replica.entry_store.fold.fold_later({some_task(beta)})
             await until(lambda: is_verified(beta), "the engine begins anew")
             await converge(alpha, beta)
             assert tokens(beta) == ["a0", "a1", "a2", "mine"]
-            assert beta.replica.held.touching(some_task(beta))
+            assert beta.replica.entry_store.touching(some_task(beta))
 
 
 async def test_departed_backfill_source_is_not_awaited(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(backfill, "GONE_MS", 0)
-    monkeypatch.setattr(backfill, "REACH_MS", 50)
-    async with up(found(tmp_path / "a")) as alpha:
+    monkeypatch.setattr(backfill, "SENDER_TIMEOUT_MS", 0)
+    monkeypatch.setattr(backfill, "RECONNECT_MS", 50)
+    async with up(found_mesh(tmp_path / "a")) as alpha:
         other = await invite(alpha, tmp_path / "c")
         async with up(other) as gamma:
             await converge(alpha, gamma)
@@ -143,14 +145,14 @@ async def test_departed_backfill_source_is_not_awaited(
 async def test_two_members_awaiting_the_same_log_keep_their_state(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(backfill, "GONE_MS", 0)
-    monkeypatch.setattr(backfill, "REACH_MS", 50)
-    async with up(found(tmp_path / "a")) as alpha:
+    monkeypatch.setattr(backfill, "SENDER_TIMEOUT_MS", 0)
+    monkeypatch.setattr(backfill, "RECONNECT_MS", 50)
+    async with up(found_mesh(tmp_path / "a")) as alpha:
         homes = [await bootstrapped(alpha, tmp_path / name) for name in "bc"]
     async with up(homes[0]) as beta, up(homes[1], beta) as gamma:
         await write(gamma, "c0")
         await until(lambda: "c0" in tokens(beta), "they have met")
         await trio.sleep(0.3)
         for node in (beta, gamma):
-            assert node.replica.held.reader.meta(META_FALSE) is None
+            assert node.replica.entry_store.reader.meta(META_BOOTSTRAP_FAILED) is None
             assert "a0" in tokens(node)

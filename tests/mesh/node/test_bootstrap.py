@@ -15,21 +15,21 @@ import trio
 from attrs import evolve
 
 from crdt.codec import encode
-from mesh.core.compression import expand
+from mesh.core.compression import decompress
 from mesh.core.errors import MeshError, StorageError
 from mesh.core.records import PutProof
 from mesh.node import bootstrap, bootstrap_verify
-from mesh.node.bootstrap import borrow
+from mesh.node.bootstrap import bootstrap_home
 from mesh.node.bootstrap_checks import SIGNATURES, STATE, find_problems
 from mesh.node.driver import Driver
 from mesh.node.node import Node
 from mesh.replica.bootstrap import sender
-from mesh.replica.state.entry_store import META_LENT
+from mesh.replica.state.entry_store import META_UNVERIFIED
 from mesh.storage import Home, SqliteStore
 from mesh.storage.bundles import pack_entries, unpack_entries
 from mesh.storage.rules import bundle_checksum, snapshot_checksum
 from tests.cli.machine import ROOT, Machine
-from tests.crash.homes import converge, found, invite
+from tests.crash.homes import converge, found_mesh, invite
 from tests.mesh.replica.altered import altered
 from tests.worst.homes import labelled, tokens, until, up, write
 
@@ -38,7 +38,7 @@ from tests.worst.homes import labelled, tokens, until, up, write
 def _small(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Transfer a log of any length, in many parts and all at once, as earlier versions do."""
     monkeypatch.setattr(bootstrap, "FEATURE_STATES", 0)
-    monkeypatch.setattr(sender, "LENT_ENTRIES_MIN", 1)
+    monkeypatch.setattr(sender, "BOOTSTRAP_ENTRIES_MIN", 1)
     monkeypatch.setattr(sender, "PART_BYTES", 100)
     return
 
@@ -49,13 +49,13 @@ async def bootstrapped(alpha: Node, path: Path) -> Path:
         await write(alpha, f"a{number}")
     home = await invite(alpha, path)
     sizes: list[int] = []
-    assert await borrow(home, (), sizes.append) == alpha.replica.table.last
+    assert await bootstrap_home(home, (), sizes.append) == alpha.replica.table.last
     assert len(sizes) > 1 and sizes == sorted(sizes)
     return home
 
 
 def is_verified(node: Node) -> bool:
-    return node.replica.held.lent_n == 0
+    return node.replica.entry_store.unverified_n == 0
 
 
 def in_log(node: Node, event: str) -> bool:
@@ -63,7 +63,7 @@ def in_log(node: Node, event: str) -> bool:
 
 
 async def test_bootstrapped_member_works_immediately_and_verifies_the_log(tmp_path: Path) -> None:
-    async with up(found(tmp_path / "a")) as alpha:
+    async with up(found_mesh(tmp_path / "a")) as alpha:
         home = await bootstrapped(alpha, tmp_path / "b")
         async with up(home) as beta:
             # Before it has connected to any peer again.
@@ -74,35 +74,35 @@ async def test_bootstrapped_member_works_immediately_and_verifies_the_log(tmp_pa
             assert in_log(beta, "loan.checked") and tokens(alpha) == ["a0", "a1", "a2", "b0"]
             assert not home.joinpath("loan.check").exists()
         with SqliteStore(Home(home).database_path) as store:
-            assert store.meta(META_LENT) is None and store.check() == []
+            assert store.meta(META_UNVERIFIED) is None and store.check() == []
         # It can then bootstrap another member itself.
         async with up(home) as beta:
             other = await invite(alpha, tmp_path / "c")
-            assert await borrow(other, beta.listen_addresses)
+            assert await bootstrap_home(other, beta.listen_addresses)
 
 
 async def test_previously_used_home_does_not_bootstrap(tmp_path: Path) -> None:
-    async with up(found(tmp_path / "a")) as alpha:
+    async with up(found_mesh(tmp_path / "a")) as alpha:
         home = await bootstrapped(alpha, tmp_path / "b")
-        assert await borrow(home) == 0
-        assert await borrow(alpha.home.path) == 0
-    assert await borrow(missing_home(tmp_path)) == 0
+        assert await bootstrap_home(home) == 0
+        assert await bootstrap_home(alpha.home.path) == 0
+    assert await bootstrap_home(missing_home(tmp_path)) == 0
 
 
 @pytest.mark.parametrize("bound", ["PART_S_MAX", "TRANSFER_S_MAX"])
 async def test_interrupted_bootstrap_leaves_the_home_unchanged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bound: str
 ) -> None:
-    async with up(found(tmp_path / "a")) as alpha:
+    async with up(found_mesh(tmp_path / "a")) as alpha:
         home = await invite(alpha, tmp_path / "b")
         with monkeypatch.context() as patch:
             patch.setattr(bootstrap, bound, 1.0)
 
             def stop_responding(_: int) -> None:
-                patch.setattr(sender.Lending, "handle", lambda *_: [])
+                patch.setattr(sender.BootstrapSender, "handle", lambda *_: [])
 
-            assert await borrow(home, (), stop_responding) == 0
-        assert await borrow(home) == alpha.replica.table.last
+            assert await bootstrap_home(home, (), stop_responding) == 0
+        assert await bootstrap_home(home) == alpha.replica.table.last
 
 
 def missing_home(tmp_path: Path) -> Path:
@@ -113,10 +113,10 @@ def missing_home(tmp_path: Path) -> Path:
 async def test_small_log_is_not_bootstrapped(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sender, "LENT_ENTRIES_MIN", 1_000)
-    async with up(found(tmp_path / "a")) as alpha:
+    monkeypatch.setattr(sender, "BOOTSTRAP_ENTRIES_MIN", 1_000)
+    async with up(found_mesh(tmp_path / "a")) as alpha:
         home = await invite(alpha, tmp_path / "b")
-        assert await borrow(home) == 0
+        assert await bootstrap_home(home) == 0
         async with up(home) as beta:
             await converge(alpha, beta)
 
@@ -125,7 +125,7 @@ def falsify_state(path: Path) -> None:
     """Forge the snapshot, so that it has a different value than the log."""
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:
         ((n, data),) = connection.execute("SELECT n, data FROM snapshot").fetchall()
-        data = altered(expand(data), lambda _, record: record.replace(b"a1", b"xx"))
+        data = altered(decompress(data), lambda _, record: record.replace(b"a1", b"xx"))
         row = (snapshot_checksum(n, data), data)
         connection.execute("UPDATE snapshot SET checksum = ?, data = ?", row)
 
@@ -154,7 +154,7 @@ def falsify_bytes(path: Path) -> None:
 
 
 async def test_last_signature_of_a_log_is_verified_first(tmp_path: Path) -> None:
-    async with up(found(tmp_path / "a")) as alpha:
+    async with up(found_mesh(tmp_path / "a")) as alpha:
         path = Home(await bootstrapped(alpha, tmp_path / "b")).database_path
     falsify_early_signature(path)
     assert find_problems(path, STATE) == {"log": "", "state": ""}
@@ -164,9 +164,9 @@ async def test_last_signature_of_a_log_is_verified_first(tmp_path: Path) -> None
 
 
 async def test_fork_not_signed_by_its_author_is_detected(tmp_path: Path) -> None:
-    async with up(found(tmp_path / "a")) as alpha:
+    async with up(found_mesh(tmp_path / "a")) as alpha:
         path = Home(await bootstrapped(alpha, tmp_path / "b")).database_path
-        genuine = alpha.replica.held.read(2)
+        genuine = alpha.replica.entry_store.read(2)
     twin = evolve(genuine.header, hlc=genuine.header.hlc + 1).encode()
     proof = encode((genuine.signed_header.value(), (twin, genuine.signature)))
     with SqliteStore(path) as store:
@@ -178,7 +178,7 @@ async def test_missing_page_invalidates_the_state(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("mesh.replica.state.paged_index.PAGE_ENTRIES", 2)
-    async with up(found(tmp_path / "a")) as alpha:
+    async with up(found_mesh(tmp_path / "a")) as alpha:
         path = Home(await bootstrapped(alpha, tmp_path / "b")).database_path
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:
         assert connection.execute("DELETE FROM page WHERE number = 1").rowcount == 1
@@ -186,7 +186,7 @@ async def test_missing_page_invalidates_the_state(
 
 
 async def test_false_bootstrap_state_is_rebuilt_from_the_log(tmp_path: Path) -> None:
-    async with up(found(tmp_path / "a")) as alpha:
+    async with up(found_mesh(tmp_path / "a")) as alpha:
         home = await bootstrapped(alpha, tmp_path / "b")
         falsify_state(Home(home).database_path)
         async with up(home) as beta:
@@ -213,7 +213,7 @@ async def test_false_state_is_discarded_even_while_the_disk_fails(
 
     monkeypatch.setattr(Driver, "_refuse_for", pause)
     monkeypatch.setattr(bootstrap_verify, "_run_check", checked)
-    async with up(found(tmp_path / "a")) as alpha:
+    async with up(found_mesh(tmp_path / "a")) as alpha:
         home = await bootstrapped(alpha, tmp_path / "b")
     falsify_state(Home(home).database_path)
     commit = SqliteStore.commit
@@ -234,7 +234,7 @@ async def test_false_state_is_discarded_even_while_the_disk_fails(
 
 
 def test_a_join_that_is_killed_while_it_writes_leaves_no_damage(tmp_path: Path) -> None:
-    home = found(tmp_path / "a")
+    home = found_mesh(tmp_path / "a")
     program = """
 import os, pathlib, sys
 from mesh.storage import SqliteStore
@@ -253,7 +253,7 @@ with store.in_bulk():
 async def test_false_bootstrap_log_is_discarded_but_own_entries_are_kept(
     tmp_path: Path, falsify: object
 ) -> None:
-    async with up(found(tmp_path / "a")) as alpha:
+    async with up(found_mesh(tmp_path / "a")) as alpha:
         home = await bootstrapped(alpha, tmp_path / "b")
         falsify(Home(home).database_path)  # type: ignore[operator]
         async with up(home) as beta:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from mesh.engine import hello
-from mesh.node.bootstrap import borrow
+from mesh.node.bootstrap import bootstrap_home
 from mesh.node.clock import wall_ms
 from mesh.node.setup import prepare_join
 from mesh.replica.bootstrap import sender
@@ -16,7 +16,7 @@ from tests.mesh.features.members import mesh_of, until
 async def test_new_member_reads_and_reopens_an_evicted_task(
     tmp_path, monkeypatch, is_current_version
 ):
-    monkeypatch.setattr(sender, "LENT_ENTRIES_MIN", 1)
+    monkeypatch.setattr(sender, "BOOTSTRAP_ENTRIES_MIN", 1)
     if not is_current_version:
         monkeypatch.setattr(hello, "FEATURES", hello.FEATURES & ~sender.FEATURE_PAGED_STATES)
     async with mesh_of(tmp_path) as members:
@@ -25,12 +25,12 @@ async def test_new_member_reads_and_reopens_an_evicted_task(
         await anna.do("done", node=task, result="it works")
         prepare_join(tmp_path / "ben", (await anna.do("invite"))["ticket"], "ben", wall_ms())
         # An older version cannot read such a snapshot, and gets the log by anti-entropy instead.
-        assert bool(await borrow(tmp_path / "ben")) == is_current_version
+        assert bool(await bootstrap_home(tmp_path / "ben")) == is_current_version
         assert len(anna.node.replica.store.worknodes.finished) == 1
 
         ben = await members.open("ben")
         await members.agree(anna, ben)
-        await until(lambda: not ben.node.replica.held.lent_n)
+        await until(lambda: not ben.node.replica.entry_store.unverified_n)
         assert "loan.false" not in ben.node.home.log_path.read_text()
         assert (await ben.do("show", node=task))["result"]["text"] == "it works"
         await ben.do("reopen", node=task)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import trio
 
 from mesh.core.inputs import LinkClosed, LinkOpened, Measured, Received
-from mesh.core.limits import SILENCE_MS_MAX
+from mesh.core.limits import KEEPALIVE_TIMEOUT_MS
 from mesh.node.keepalive import Keepalive
 from mesh.node.link import MEASURE_S, PING_INTERVAL_S
 from tests.mesh.node.test_links import wired
@@ -76,7 +76,7 @@ async def test_silence_closes_a_link_in_time(autojump_clock: object) -> None:
     async with wired() as wire:
         await trio.sleep(10)
         wire.cut()
-        await trio.sleep(SILENCE_MS_MAX / 1000 + 0.1)
+        await trio.sleep(KEEPALIVE_TIMEOUT_MS / 1000 + 0.1)
         assert wire.a.all(LinkClosed)
         assert wire.b.all(LinkClosed)
         assert "no message for" in wire.a.all(LinkClosed)[0].reason

@@ -9,7 +9,7 @@ import trio.testing
 from mesh.core.events import Event
 from mesh.core.inputs import DialFailed, Input, LinkClosed, LinkOpened, Received
 from mesh.node import links as links_module
-from mesh.node.handshake import shake_hands
+from mesh.node.handshake import run_handshake
 from tests.mesh.node.helpers import Endpoint, event, running, signer
 
 ADDRESS = ("10.0.0.1", 1)
@@ -26,7 +26,7 @@ class FaultyEndpoint(Endpoint):
 
 async def dial(end: Endpoint, stream: trio.abc.Stream) -> None:
     channel = end.links.keys.channel(outbound=True)
-    ready = await shake_hands(stream, channel, end.links.keys, expected=None)
+    ready = await run_handshake(stream, channel, end.links.keys, expected=None)
     await end.links._serve(stream, channel, ready, outbound=True, address=ADDRESS)
 
 

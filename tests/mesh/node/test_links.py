@@ -19,10 +19,10 @@ from mesh.core.inputs import (
 )
 from mesh.core.limits import MESSAGE_BYTES_MAX, OUTBOX_BYTES_MAX, REDIAL_MS_MIN
 from mesh.node import links as links_module
-from mesh.node.handshake import HANDSHAKE_MESSAGE_S_MAX, HANDSHAKE_S_MAX, shake_hands
+from mesh.node.handshake import HANDSHAKE_MESSAGE_S_MAX, HANDSHAKE_S_MAX, run_handshake
 from mesh.node.link import CLOSE_S_MAX, FIRST_MESSAGE_S_MAX, STALL_S_MAX
 from mesh.transport import tcp
-from mesh.transport.rate_limit import HandshakePace
+from mesh.transport.rate_limit import HandshakeRateLimiter
 from tests.mesh.node.helpers import MESH, Endpoint, keys, signer
 
 
@@ -151,7 +151,7 @@ async def test_rate_limited_caller_is_dropped_and_admitted_on_redial() -> None:
     """The caller sees a failed dial, and retries with backoff."""
     async with two_endpoints() as (a, b, address):
         now_s = 0.0
-        b.links.pace = HandshakePace(lambda: now_s)
+        b.links.pace = HandshakeRateLimiter(lambda: now_s)
         while b.links.pace.admits("127.0.0.1"):
             pass
         refused = b.links.pace.refused
@@ -170,10 +170,10 @@ async def test_rate_limited_caller_is_dropped_and_admitted_on_redial() -> None:
 
 async def test_a_refused_flood_computes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     end = Endpoint.of(2)
-    end.links.pace = HandshakePace(lambda: 0.0)
+    end.links.pace = HandshakeRateLimiter(lambda: 0.0)
     while end.links.pace.admits("10.0.0.1"):
         pass
-    monkeypatch.setattr(links_module, "shake_hands", None)
+    monkeypatch.setattr(links_module, "run_handshake", None)
     for _ in range(100):
         local, remote = trio.testing.memory_stream_pair()
         await local.send_all(bytes(64))
@@ -211,7 +211,7 @@ class Wire:
             await end.links.serve_stream(stream, ("10.0.0.1", 1))
             return
         channel = end.links.keys.channel(outbound=True)
-        ready = await shake_hands(stream, channel, end.links.keys, expected=None)
+        ready = await run_handshake(stream, channel, end.links.keys, expected=None)
         await end.links._serve(stream, channel, ready, outbound=True, address=("10.0.0.2", 2))
 
 
@@ -340,7 +340,7 @@ async def test_dialled_peer_gets_the_full_handshake_timeout(autojump_clock: obje
     local, _remote = trio.testing.memory_stream_pair()
     started = trio.current_time()
     with pytest.raises(HandshakeFailed, match="no handshake within 5 s"):
-        await shake_hands(local, keys(1).channel(outbound=True), keys(1), expected=None)
+        await run_handshake(local, keys(1).channel(outbound=True), keys(1), expected=None)
     assert trio.current_time() - started == pytest.approx(HANDSHAKE_S_MAX)
 
 

@@ -41,7 +41,7 @@ trio.run(main)
 """
 
 
-class Refusals:
+class FailingDisk:
     """Makes the commits of one home's store fail."""
 
     def __init__(self, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -72,7 +72,7 @@ async def test_a_full_disk_refuses_writes_and_loses_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     home = founded(tmp_path / "a")
-    disk = Refusals(home, monkeypatch)
+    disk = FailingDisk(home, monkeypatch)
     async with open_node(home, listen=LOOPBACK, mdns=False) as alpha:
         ticket = await ticket_from(alpha)
         prepare_join(tmp_path / "b", ticket.encode(), "beta", wall_ms())

@@ -10,7 +10,7 @@ import trio
 from mesh.channel import pairing as p
 from mesh.core.errors import Denied, Unavailable
 from mesh.core.inputs import Address
-from mesh.node.pairing import ATTEMPTS_MAX, Newcomer, Offered, PairingChannel
+from mesh.node.pairing import ATTEMPTS_MAX, PairingChannel, PairingListener, PairingOffer
 from mesh.transport import tcp
 
 TICKET = "wnjoin-a-ticket"
@@ -49,12 +49,12 @@ async def test_matching_codes_admit_the_peer() -> None:
     listeners, address = await listening()
 
     async def join() -> None:
-        tickets.append(await Newcomer(screen).ticket(listeners))
+        tickets.append(await PairingListener(screen).ticket(listeners))
 
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(join)
-            offered = await Offered.to(address, "carl", mesh="acme", by="anna")
+            offered = await PairingOffer.to(address, "carl", mesh="acme", by="anna")
             await screen.seen.wait()
             assert screen.codes == [offered.code]
             await offered.admit(TICKET)
@@ -84,10 +84,10 @@ async def test_man_in_the_middle_causes_different_codes() -> None:
 
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(_denied, Newcomer(screen), listeners)
+            nursery.start_soon(_denied, PairingListener(screen), listeners)
             nursery.start_soon(tcp.serve, relay_listeners, relay, nursery)
             for _ in range(ATTEMPTS_MAX):
-                offered = await Offered.to(relay_address, "carl", mesh="acme", by="anna")
+                offered = await PairingOffer.to(relay_address, "carl", mesh="acme", by="anna")
                 codes.append(offered.code)
                 await screen.seen.wait()
                 screen.seen = trio.Event()
@@ -97,7 +97,7 @@ async def test_man_in_the_middle_causes_different_codes() -> None:
     assert not set(codes) & set(screen.codes)
 
 
-async def _denied(newcomer: Newcomer, listeners: list[trio.SocketListener]) -> None:
+async def _denied(newcomer: PairingListener, listeners: list[trio.SocketListener]) -> None:
     with pytest.raises(Denied, match="not confirmed"):
         await newcomer.ticket(listeners)
 
@@ -108,7 +108,7 @@ async def test_code_guessing_is_limited() -> None:
     listeners, address = await listening()
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(_denied, Newcomer(screen), listeners)
+            nursery.start_soon(_denied, PairingListener(screen), listeners)
             for _ in range(ATTEMPTS_MAX):
                 connection = await PairingChannel.begin(await tcp.dial(address), outbound=True)
                 await connection.send(p.OFFER, bytes(32), "acme", "anna")
@@ -116,7 +116,7 @@ async def test_code_guessing_is_limited() -> None:
                 await connection.end()
     assert screen.codes == []
     with pytest.raises(Unavailable, match="does not answer"):
-        await Offered.to(address, "carl", mesh="acme", by="anna")
+        await PairingOffer.to(address, "carl", mesh="acme", by="anna")
 
 
 async def test_nonce_that_breaks_its_commitment_is_refused() -> None:
@@ -124,7 +124,7 @@ async def test_nonce_that_breaks_its_commitment_is_refused() -> None:
     listeners, address = await listening()
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(_denied, Newcomer(screen), listeners)
+            nursery.start_soon(_denied, PairingListener(screen), listeners)
             for _ in range(ATTEMPTS_MAX):
                 connection = await PairingChannel.begin(await tcp.dial(address), outbound=True)
                 await connection.send(p.OFFER, bytes(32), "acme", "anna")

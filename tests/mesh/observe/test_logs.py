@@ -83,9 +83,9 @@ def test_a_log_goes_on_where_it_was_and_survives_a_disk_that_refuses(tmp_path: P
 def test_a_line_that_comes_again_and_again_is_counted_not_written() -> None:
     limiter = LogLimiter(lines_max=3, period_s=10)
     line = Log("warning", "link.refused")
-    passed = [limiter.pass_on(line, now_s=i * 0.1) for i in range(50)]
+    passed = [limiter.filter(line, now_s=i * 0.1) for i in range(50)]
     assert passed.count(None) == 47
-    assert limiter.pass_on(Log("info", "other"), now_s=5) is not None
-    again = limiter.pass_on(line, now_s=11)
+    assert limiter.filter(Log("info", "other"), now_s=5) is not None
+    again = limiter.filter(line, now_s=11)
     assert again is not None
     assert again.fields == (("swallowed_before", 47),)

@@ -27,14 +27,14 @@ def test_identity_from_ps_does_not_depend_on_the_time_zone(monkeypatch: pytest.M
     monkeypatch.setenv("TZ", "CET-1")
     process = processes.identity(os.getpid())
     monkeypatch.setenv("TZ", "EST5")
-    assert processes.lives(process)
+    assert processes.is_running(process)
     assert own_entry() == (os.getpid(), os.getppid(), os.getsid(0))
 
 
 def test_psutil_provides_identity_environment_and_usage(monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip("psutil")
     monkeypatch.setattr(processes, "_psutil", lambda: import_module("psutil"))
-    assert processes.lives(processes.identity(os.getpid()))
+    assert processes.is_running(processes.identity(os.getpid()))
     assert own_entry() == (os.getpid(), os.getppid(), os.getsid(0))
     name, value = next(iter(import_module("psutil").Process().environ().items()))
     assert processes.has_variable(os.getpid(), f"{name}={value}")

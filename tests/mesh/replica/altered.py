@@ -7,8 +7,8 @@ from typing import Any
 
 from capability.ids import WORKNODE_BYTES
 from crdt.codec import decode, encode
-from mesh.core.compression import expand
-from mesh.worknode.pages import apart
+from mesh.core.compression import decompress
+from mesh.worknode.pages import split_joined
 
 
 def altered(data: bytes, change: Callable[[bytes, bytes], bytes]) -> bytes:
@@ -16,7 +16,7 @@ def altered(data: bytes, change: Callable[[bytes, bytes], bytes]) -> bytes:
     value: Any = decode(data, size_max=len(data), depth_max=32)
     pages = []
     for nodes, leaves, marks, packed in value[5]:
-        rows = tuple(map(change, apart(nodes, WORKNODE_BYTES), _decoded(expand(packed))))
+        rows = tuple(map(change, split_joined(nodes, WORKNODE_BYTES), _decoded(decompress(packed))))
         pages.append((nodes, leaves, marks, encode(rows)))
     modified = encode((*value[:5], tuple(pages), *value[6:]), depth_max=32)
     assert modified != data

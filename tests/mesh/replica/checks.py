@@ -22,7 +22,7 @@ def observer(mesh: Mesh) -> Node:
 def deliver(node: Node, entries: Sequence[Entry], proofs: Sequence[Proof], random: Random) -> None:
     """Deliver shuffled, duplicated and in batches of any size, until nothing changes."""
     before = None
-    while before != (before := situation(node)):
+    while before != (before := observable_state(node)):
         waiting: list[Entry | Proof] = [*entries, *proofs]
         waiting += random.choices(waiting, k=len(waiting) // 4)
         random.shuffle(waiting)
@@ -42,7 +42,7 @@ def deliver(node: Node, entries: Sequence[Entry], proofs: Sequence[Proof], rando
             node.run(effects)
 
 
-def situation(node: Node) -> tuple[object, ...]:
+def observable_state(node: Node) -> tuple[object, ...]:
     """Return everything on which replicas with the same entries must agree."""
     replica = node.replica
     table = replica.table
@@ -71,7 +71,7 @@ def oracle_of(history: History, node: Node) -> Oracle:
 
 def check_against(oracle: Oracle, node: Node) -> None:
     """Check that the replica matches the oracle for every required entry."""
-    verdicts, rows, _, parked, _, state, state_hash = situation(node)
+    verdicts, rows, _, parked, _, state, state_hash = observable_state(node)
     result = oracle.result
     counted = {entry_id for entry_id, verdict in verdicts.items() if verdict == Verdict.COUNTS}
     assert result.required <= verdicts.keys() <= result.held

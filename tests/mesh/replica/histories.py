@@ -13,18 +13,18 @@ from capability.ids import TRASH, root_worknode, session_id
 from capability.ops import Op, WireDot
 from crdt.hlc import pack
 from tests.capability.oracle import Proof
-from tests.mesh.replica.hand import (
-    Hand,
+from tests.mesh.replica.raw_writer import (
+    RawWriter,
     add,
     append,
     create,
-    hand,
     inc,
     move,
     multi,
     put,
+    raw_writer,
     rem,
-    root_hand,
+    root_writer,
 )
 from tests.mesh.replica.world import TODAY_MS, Mesh, new_mesh
 
@@ -46,8 +46,8 @@ class History:
 class _Generator:
     random: Random
     history: History
-    root: Hand
-    writers: list[Hand] = field(factory=list)
+    root: RawWriter
+    writers: list[RawWriter] = field(factory=list)
     nodes: list[bytes] = field(factory=list)
     #: Every add so far: (entry, index, op).
     adds: list[tuple[Entry, int, Op]] = field(factory=list)
@@ -68,7 +68,9 @@ class _Generator:
         mesh = self.history.mesh
         root = root_worknode(mesh.id)
         self.keep(mesh.genesis)
-        bob, carol, dave, erin = (hand(mesh, name) for name in ("bob", "carol", "dave", "erin"))
+        bob, carol, dave, erin = (
+            raw_writer(mesh, name) for name in ("bob", "carol", "dave", "erin")
+        )
         for other in (bob, carol):
             self.keep(self.root.grant(other))
         first = create(root, shared=b"scope")
@@ -86,7 +88,7 @@ class _Generator:
             if self.chance(85):
                 self.write(self.random.choice((bob, carol)), [op])
 
-    def write(self, by: Hand, operations: list[Op], refs: list[bytes] | None = None) -> None:
+    def write(self, by: RawWriter, operations: list[Op], refs: list[bytes] | None = None) -> None:
         self.stamp += self.random.choice((0, 1, 1, 5))
         hlc = max(self.stamp, by.tips[LANE_DATA][2] + 1)
         session, leaf = b"", by.leaf
@@ -116,7 +118,7 @@ class _Generator:
             tip = self.random.choice(self.history.entries)
             self.keep(self.root.pin(tip))
         elif roll < 96 and by.leaf:
-            extra = hand(self.history.mesh, f"extra{self.random.randrange(3)}")
+            extra = raw_writer(self.history.mesh, f"extra{self.random.randrange(3)}")
             self.keep(by.grant(extra))
             self.writers.append(extra)
         elif roll < 98 and by.leaf and by.author not in self.sessions:
@@ -138,7 +140,7 @@ class _Generator:
             self.keep(by.cut(revoked.leaf, known))
             self.revoked.add(revoked.author)
 
-    def adopt(self, by: Hand) -> None:
+    def adopt(self, by: RawWriter) -> None:
         """Adopt an author's entries, whether or not they are valid."""
         data = [entry for entry in self.history.entries if entry.header.lane == LANE_DATA]
         if self.chance(80):
@@ -148,7 +150,7 @@ class _Generator:
             first = self.random.choice((1, tip.header.seq))
             self.keep((self.root if self.chance(60) else by).adopt(first, tip))
 
-    def fork(self, by: Hand) -> None:
+    def fork(self, by: RawWriter) -> None:
         """Fork an author's log here; for some forks only the proof is known."""
         twin = by.twin()
         if self.chance(30):
@@ -158,20 +160,20 @@ class _Generator:
             if self.chance(50):
                 self.keep(first)
         elif self.chance(30) and by.leaf:
-            self.keep(by.grant(hand(self.history.mesh, "one")))
-            self.keep(twin.grant(hand(self.history.mesh, "two")))
+            self.keep(by.grant(raw_writer(self.history.mesh, "one")))
+            self.keep(twin.grant(raw_writer(self.history.mesh, "two")))
             self.writers.append(twin)
         else:
             self.writers.append(twin)
             for writer in (by, twin, by.twin()):
                 self.ops(writer)
 
-    def ops(self, by: Hand) -> None:
+    def ops(self, by: RawWriter) -> None:
         refs: list[bytes] = []
         operations = [self.op(by, refs, at) for at in range(self.random.randrange(1, 5))]
         self.write(by, operations, refs)
 
-    def op(self, by: Hand, refs: list[bytes], index: int) -> Op:
+    def op(self, by: RawWriter, refs: list[bytes], index: int) -> Op:
         # Mostly the same few, so that writes conflict.
         node = self.random.choice(self.nodes[: 5 if self.chance(50) else None])
         name = self.random.choice("xy")
@@ -195,7 +197,7 @@ class _Generator:
             return inc(node, name, self.random.randrange(-5, 9), age)
         return append(node, name, roll, age)
 
-    def create_op(self, by: Hand, parent: bytes) -> Op:
+    def create_op(self, by: RawWriter, parent: bytes) -> Op:
         if self.chance(30):
             op = create(parent, shared=b"k%d" % self.random.randrange(4))
         else:
@@ -227,7 +229,7 @@ class _Generator:
 def history(seed: int, *, steps: int = 30) -> History:
     """One history, the same for the same seed."""
     mesh = new_mesh()
-    generator = _Generator(Random(seed), History(mesh), root_hand(mesh))
+    generator = _Generator(Random(seed), History(mesh), root_writer(mesh))
     generator.begin()
     for _ in range(steps):
         generator.step()

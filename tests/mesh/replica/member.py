@@ -12,25 +12,25 @@ from mesh.core.records import PutEntry
 from mesh.core.writes import Create, SetRegister, Write
 from mesh.replica.write.writer import Submitted
 from tests.mesh.replica.checks import observer
-from tests.mesh.replica.hand import Hand, hand, root_hand
 from tests.mesh.replica.oracle import state_of
+from tests.mesh.replica.raw_writer import RawWriter, raw_writer, root_writer
 from tests.mesh.replica.world import Mesh, Node, new_mesh, node_of
 
 
 @define
-class Desk:
+class MemberHarness:
     """Bob's node in a mesh of which he is a member, with one task."""
 
     mesh: Mesh = field(factory=new_mesh)
-    root: Hand = field(init=False)
-    bob: Hand = field(init=False)
+    root: RawWriter = field(init=False)
+    bob: RawWriter = field(init=False)
     node: Node = field(init=False)
     task: bytes = field(init=False)
     requests: int = 100
 
     def __attrs_post_init__(self) -> None:
-        self.root = root_hand(self.mesh)
-        self.bob = hand(self.mesh, "bob")
+        self.root = root_writer(self.mesh)
+        self.bob = raw_writer(self.mesh, "bob")
         self.node = node_of(self.mesh, self.bob.signer, [self.root.grant(self.bob)])
         reply = self.node.write(Create(self.top, "task", shared_key=b"task"))
         assert isinstance(reply, Submitted)
@@ -64,5 +64,5 @@ def entries_of(effects: list[Effect]) -> list[Entry]:
     return [r.entry for r in records if isinstance(r, PutEntry)]
 
 
-def field_of(harness: Desk, name: str, value: int | str = 1) -> SetRegister:
+def field_of(harness: MemberHarness, name: str, value: int | str = 1) -> SetRegister:
     return SetRegister(harness.task, 0, name, value)

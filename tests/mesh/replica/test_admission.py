@@ -10,27 +10,27 @@ from capability.keys import SeedSigner
 from mesh.core.limits import REFUSALS_KEPT_MAX
 from mesh.core.records import PutEntry
 from mesh.replica.admission import Admission, BadEntry, Outcome, Refusal
-from tests.mesh.replica.hand import Hand, hand, put
-from tests.mesh.replica.member import Desk
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.member import MemberHarness
+from tests.mesh.replica.raw_writer import RawWriter, put, raw_writer
+from tests.mesh.replica.scenario import Scenario
 from tests.mesh.replica.world import new_mesh, node_of, seed
 
 
 @pytest.fixture
-def scenario() -> Stage:
-    return Stage()
+def scenario() -> Scenario:
+    return Scenario()
 
 
-def admission_of(scenario: Stage) -> Admission:
+def admission_of(scenario: Scenario) -> Admission:
     return scenario.node.replica.admission
 
 
-def receive(scenario: Stage, *entries: Entry) -> Outcome:
+def receive(scenario: Scenario, *entries: Entry) -> Outcome:
     batch = [entry.encode() for entry in entries]
     return admission_of(scenario).receive(batch, wall_ms=scenario.node.now.wall_ms)
 
 
-def data(scenario: Stage, by: Hand | None = None, **options: object) -> Entry:
+def data(scenario: Scenario, by: RawWriter | None = None, **options: object) -> Entry:
     return (by or scenario.bob).data(put(scenario.task, "f", 1), **options)  # type: ignore[arg-type]
 
 
@@ -38,7 +38,7 @@ def position(entry: Entry) -> tuple[bytes, int, int]:
     return entry.header.author, entry.header.lane, entry.header.seq
 
 
-def test_entry_that_extends_its_log_is_stored_and_recorded(scenario: Stage) -> None:
+def test_entry_that_extends_its_log_is_stored_and_recorded(scenario: Scenario) -> None:
     entries = [data(scenario), data(scenario)]
     last = scenario.node.replica.table.last
     outcome = receive(scenario, *entries)
@@ -48,11 +48,11 @@ def test_entry_that_extends_its_log_is_stored_and_recorded(scenario: Stage) -> N
         for at, entry in enumerate(entries, start=1)
     ]
     positions = [position(entry) for entry in entries]
-    assert outcome == Outcome(held=entries, records=outcome.records, brought=positions)
+    assert outcome == Outcome(held=entries, records=outcome.records, new_positions=positions)
 
 
-def test_known_entry_is_only_noted_as_seen(scenario: Stage) -> None:
-    carol = hand(scenario.mesh, "carol")
+def test_known_entry_is_only_noted_as_seen(scenario: Scenario) -> None:
+    carol = raw_writer(scenario.mesh, "carol")
     early = data(scenario, carol)
     data(scenario)
     behind = data(scenario)
@@ -63,35 +63,35 @@ def test_known_entry_is_only_noted_as_seen(scenario: Stage) -> None:
     )
 
 
-def test_entry_after_a_gap_waits_until_it_is_filled(scenario: Stage) -> None:
+def test_entry_after_a_gap_waits_until_it_is_filled(scenario: Scenario) -> None:
     first, second, third = (data(scenario) for _ in range(3))
     outcome = receive(scenario, third, second)
     positions = [position(third), position(second)]
-    assert outcome == Outcome(gaps={(scenario.bob.author, LANE_DATA)}, brought=positions)
+    assert outcome == Outcome(gaps={(scenario.bob.author, LANE_DATA)}, new_positions=positions)
     # In order of arrival; none is examined again before the gap is filled.
     assert list(admission_of(scenario).deferred.entries) == [third.id, second.id]
     outcome = receive(scenario, first)
     # The sender of the first entry is not credited with the others, which it did not send.
-    assert (outcome.held, outcome.brought) == ([first, second, third], [position(first)])
+    assert (outcome.held, outcome.new_positions) == ([first, second, third], [position(first)])
     assert len(admission_of(scenario).deferred) == 0
 
 
-def test_entry_of_an_unknown_author_waits_for_admission(scenario: Stage) -> None:
-    carol = hand(scenario.mesh, "carol")
+def test_entry_of_an_unknown_author_waits_for_admission(scenario: Scenario) -> None:
+    carol = raw_writer(scenario.mesh, "carol")
     grant = scenario.root.grant(carol)
     first, second = data(scenario, carol), data(scenario, carol)
     pin = carol.pin(scenario.first)
     outcome = receive(scenario, second, first, pin)
     positions = [position(second), position(first), position(pin)]
-    assert outcome == Outcome(unknown={carol.author}, brought=positions)
+    assert outcome == Outcome(unknown={carol.author}, new_positions=positions)
     outcome = receive(scenario, grant)
     assert outcome.held == [grant, pin, first, second]
     assert outcome.introduced == [carol.author]
     assert len(admission_of(scenario).waiting) == 0
-    assert scenario.node.replica.held.newcomers == []
+    assert scenario.node.replica.entry_store.new_authors == []
 
 
-def test_conflicting_predecessor_is_reported(scenario: Stage) -> None:
+def test_conflicting_predecessor_is_reported(scenario: Scenario) -> None:
     twin = scenario.bob.twin()
     receive(scenario, data(scenario), data(scenario))
     twin.data(put(scenario.task, "g", 1))
@@ -103,7 +103,7 @@ def test_conflicting_predecessor_is_reported(scenario: Stage) -> None:
     assert elsewhere.id not in scenario.node.replica.table.number
 
 
-def test_known_fork_is_not_searched_for_again_above_it(scenario: Stage) -> None:
+def test_known_fork_is_not_searched_for_again_above_it(scenario: Scenario) -> None:
     key = (scenario.bob.author, LANE_DATA)
     early, twin, third = scenario.bob.twin(), scenario.bob.twin(), scenario.bob.twin()
     main = [data(scenario) for _ in range(3)]
@@ -118,7 +118,7 @@ def test_known_fork_is_not_searched_for_again_above_it(scenario: Stage) -> None:
     assert receive(scenario, below).mismatches == {key: 1}
 
 
-def test_permanent_rejection_has_a_reason(scenario: Stage) -> None:
+def test_permanent_rejection_has_a_reason(scenario: Scenario) -> None:
     stale = data(scenario, hlc=scenario.first.header.hlc)
     outcome = receive(scenario, stale)
     refusal = Refusal(*position(stale), "stamp not after the one before it")
@@ -128,7 +128,7 @@ def test_permanent_rejection_has_a_reason(scenario: Stage) -> None:
         receive(scenario, new_mesh("other").genesis)
 
 
-def test_stored_rejections_are_bounded(scenario: Stage) -> None:
+def test_stored_rejections_are_bounded(scenario: Scenario) -> None:
     for number in range(REFUSALS_KEPT_MAX + 2):
         admission_of(scenario).refuse(scenario.first, str(number), Outcome())
     reasons = [refusal.reason for refusal in admission_of(scenario).refusals]
@@ -136,19 +136,19 @@ def test_stored_rejections_are_bounded(scenario: Stage) -> None:
 
 
 def test_expected_entry_is_accepted_even_if_its_log_is_full(
-    scenario: Stage, monkeypatch: pytest.MonkeyPatch
+    scenario: Scenario, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(scenario.node.replica.held.ledger, "_branch_entries_max", 1)
+    monkeypatch.setattr(scenario.node.replica.entry_store.ledger, "_branch_entries_max", 1)
     twins = [scenario.bob.twin() for _ in range(3)]
     receive(scenario, data(scenario))
     branch = [twin.data(put(scenario.task, "g", at)) for at, twin in enumerate(twins)]
     outcome = receive(scenario, *branch[:2])
     assert [refusal.reason for refusal in outcome.refused] == ["lane is full"]
-    scenario.node.replica.held.expect([branch[2].id])
+    scenario.node.replica.entry_store.expect([branch[2].id])
     assert receive(scenario, branch[2]).held == [branch[2]]
 
 
-def test_entries_before_a_bad_one_are_stored_and_later_ones_are_not(scenario: Stage) -> None:
+def test_entries_before_a_bad_one_are_stored_and_later_ones_are_not(scenario: Scenario) -> None:
     good, after = data(scenario), data(scenario)
     forged = evolve(after, signature=bytes(64))
     with pytest.raises(BadEntry) as caught:
@@ -162,9 +162,9 @@ def test_entries_before_a_bad_one_are_stored_and_later_ones_are_not(scenario: St
 
 
 def test_others_cannot_write_to_the_own_log() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     replica = harness.node.replica
-    own_writer = Hand(harness.bob.signer, harness.mesh, harness.bob.leaf)
+    own_writer = RawWriter(harness.bob.signer, harness.mesh, harness.bob.leaf)
     own = harness.node.log()[-1]
     other = own_writer.data(put(harness.task, "f", 1))
     beyond = own_writer.data(put(harness.task, "f", 2))
@@ -180,16 +180,16 @@ def test_others_cannot_write_to_the_own_log() -> None:
     assert outcome.own_branch and outcome.held == [further]
     outcome = replica.admission.receive([own.encode()], wall_ms=harness.node.now.wall_ms)
     assert not outcome.own_branch
-    twin = Hand(harness.root.signer, harness.mesh, b"").data(put(harness.task, "f", 4))
+    twin = RawWriter(harness.root.signer, harness.mesh, b"").data(put(harness.task, "f", 4))
     outcome = replica.admission.receive([twin.encode()], wall_ms=harness.node.now.wall_ms)
     assert not outcome.own_branch
 
 
 def test_entry_buffered_behind_a_branch_of_the_own_log_is_not_examined() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     admission, own_writer = (
         harness.node.replica.admission,
-        Hand(harness.bob.signer, harness.mesh, harness.bob.leaf),
+        RawWriter(harness.bob.signer, harness.mesh, harness.bob.leaf),
     )
     _, second, third, fourth = (own_writer.data(put(harness.task, "f", at)) for at in range(4))
     for entry in (third, fourth, second):
@@ -202,17 +202,17 @@ def test_entry_buffered_behind_a_branch_of_the_own_log_is_not_examined() -> None
 # Proofs.
 
 
-def test_proof_reports_what_it_changed(scenario: Stage) -> None:
+def test_proof_reports_what_it_changed(scenario: Scenario) -> None:
     key = (scenario.bob.author, LANE_DATA)
     first, second = (data(scenario, scenario.bob.twin(), session=bytes([at]) * 16) for at in (1, 2))
     headers = (first.signed_header, second.signed_header)
     outcome = admission_of(scenario).receive_proof(*headers)
     assert outcome == Outcome(forked=[key], settled={key})
     assert admission_of(scenario).receive_proof(*headers) == Outcome()
-    assert key in scenario.node.replica.held.moved
+    assert key in scenario.node.replica.entry_store.moved
 
 
-def test_buffered_proof_above_another_entry_reveals_an_earlier_fork(scenario: Stage) -> None:
+def test_buffered_proof_above_another_entry_reveals_an_earlier_fork(scenario: Scenario) -> None:
     key = (scenario.bob.author, LANE_DATA)
     twin, distant = scenario.bob.twin(), scenario.bob.twin()
     receive(scenario, data(scenario), data(scenario))
@@ -226,7 +226,7 @@ def test_buffered_proof_above_another_entry_reveals_an_earlier_fork(scenario: St
     assert admission_of(scenario).receive_proof(pair[0], pair[1]) == Outcome()
 
 
-def test_invalid_proof_closes_the_link(scenario: Stage) -> None:
+def test_invalid_proof_closes_the_link(scenario: Scenario) -> None:
     first, second = (data(scenario, scenario.bob.twin(), session=bytes([at]) * 16) for at in (1, 2))
     good, other = first.signed_header, second.signed_header
     for one, two in (
@@ -241,8 +241,8 @@ def test_invalid_proof_closes_the_link(scenario: Stage) -> None:
     assert scenario.node.replica.forked() == []
 
 
-def test_proof_about_an_unknown_author_has_no_effect_yet(scenario: Stage) -> None:
-    carol = hand(scenario.mesh, "carol")
+def test_proof_about_an_unknown_author_has_no_effect_yet(scenario: Scenario) -> None:
+    carol = raw_writer(scenario.mesh, "carol")
     headers = [
         data(scenario, carol.twin(), session=bytes([at]) * 16).signed_header for at in (1, 2)
     ]

@@ -12,7 +12,7 @@ from capability.data_body import Data
 from capability.entry import KIND_GENESIS, KIND_PIN, LANE_DATA, Entry
 from capability.keys import SeedSigner
 from capability.limits import NEVER_MS
-from capability.notary import Notary, data_of
+from capability.verifier import Verifier, data_of
 from crdt.codec import encode
 from crdt.hlc import pack
 from mesh.core.effects import Effect, Emit, Log, Persist
@@ -24,11 +24,11 @@ from mesh.replica.admission import Outcome
 from mesh.replica.repair.recovery import META_RECOVER, WAIT_FOR_ALL
 from mesh.replica.replica import RULES_VERSION, Replica
 from mesh.replica.state import snapshot
-from mesh.replica.state.entry_store import PLACES_MS
+from mesh.replica.state.entry_store import DISPLACEMENT_CHECK_MS
 from tests.mesh.replica.checks import observer
-from tests.mesh.replica.hand import Hand, create, hand, move, put
-from tests.mesh.replica.member import Desk, entries_of
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.member import MemberHarness, entries_of
+from tests.mesh.replica.raw_writer import RawWriter, create, move, put, raw_writer
+from tests.mesh.replica.scenario import Scenario
 from tests.mesh.replica.world import Node, seed
 
 
@@ -41,7 +41,7 @@ def listen(node: Node, entries: Sequence[Entry]) -> list[Event]:
     replica = node.replica
     _, effects, _ = replica.receive([entry.encode() for entry in entries], node.now)
     replica.track_clocks(node.now)
-    node.tick(PLACES_MS)
+    node.tick(DISPLACEMENT_CHECK_MS)
     effects += replica.wake(node.now)
     node.run(effects)
     return [event for effect in effects if isinstance(effect, Emit) for event in effect.events]
@@ -51,7 +51,7 @@ def listen(node: Node, entries: Sequence[Entry]) -> list[Event]:
 
 
 def test_rejections_and_forks_are_logged() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     author = scenario.bob.author.hex()
     twin = scenario.bob.twin()
     stale = scenario.bob.twin().data(put(scenario.task, "f", 1), hlc=scenario.first.header.hlc)
@@ -70,8 +70,8 @@ def test_rejections_and_forks_are_logged() -> None:
 
 
 def test_a_home_that_is_a_copy_is_logged_as_an_error() -> None:
-    harness = Desk()
-    own_writer = Hand(harness.bob.signer, harness.mesh, harness.bob.leaf)
+    harness = MemberHarness()
+    own_writer = RawWriter(harness.bob.signer, harness.mesh, harness.bob.leaf)
     own = harness.node.log()[-1]
     own_writer.tips[LANE_DATA] = (own.header.seq, own.id, own.header.hlc)
     own_entry = own_writer.data(put(harness.task, "f", 1)).encode()
@@ -81,8 +81,8 @@ def test_a_home_that_is_a_copy_is_logged_as_an_error() -> None:
 
 def test_proof_is_stored_separately_only_if_the_log_lacks_a_half() -> None:
     """Whichever of two forked logs comes first."""
-    scenario = Stage()
-    carol, dave = hand(scenario.mesh, "carol"), hand(scenario.mesh, "dave")
+    scenario = Scenario()
+    carol, dave = raw_writer(scenario.mesh, "carol"), raw_writer(scenario.mesh, "dave")
     entries = [scenario.root.grant(author) for author in (carol, dave)]
     headers = {}
     for author in (carol, dave):
@@ -97,7 +97,7 @@ def test_proof_is_stored_separately_only_if_the_log_lacks_a_half() -> None:
     assert set(replica.forked()) == settled
     assert replica._proofs(Outcome(settled=settled)) == []
     for author in (carol, dave):
-        bare = Stage()
+        bare = Scenario()
         bare.node.receive(entries[:2])
         other = dave if author is carol else carol
         bare.node.receive([e for e in entries[2:] if e.header.author == other.author])
@@ -109,7 +109,7 @@ def test_proof_is_stored_separately_only_if_the_log_lacks_a_half() -> None:
 
 
 def test_each_use_of_a_ticket_in_a_batch_is_pinned_under_its_own_grant() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     now = harness.node.now
     harness.node.receive([harness.root.grant(harness.bob.author, perms=permissions.ALL)])
     ticket_keys, leaves = [], []
@@ -119,10 +119,10 @@ def test_each_use_of_a_ticket_in_a_batch_is_pinned_under_its_own_grant() -> None
         effects, grant_id = harness.node.replica.issue_grant(request, now)
         harness.node.run(effects)
         leaves.append(entries_of(effects)[0].header.leaf)
-        ticket_keys.append(Hand(ticket_key, harness.mesh, grant_id))
+        ticket_keys.append(RawWriter(ticket_key, harness.mesh, grant_id))
     assert len(set(leaves)) == 2
     uses = [
-        ticket_key.grant(hand(harness.mesh, "guest"), entry={"hlc": pack(now.wall_ms, 9)})
+        ticket_key.grant(raw_writer(harness.mesh, "guest"), entry={"hlc": pack(now.wall_ms, 9)})
         for ticket_key in ticket_keys
     ]
     _, effects, _ = harness.node.replica.receive([use.encode() for use in uses], now)
@@ -137,7 +137,7 @@ def test_each_use_of_a_ticket_in_a_batch_is_pinned_under_its_own_grant() -> None
 
 
 def test_event_numbering_continues_after_a_restart() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     cursors: list[int] = []
     for at in range(3):
         scenario.node.reload()
@@ -151,7 +151,7 @@ def test_event_numbering_continues_after_a_restart() -> None:
 
 
 def test_entry_waiting_for_its_grant_emits_events_once_valid() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     grant = scenario.root.grant(scenario.bob)
     creation = create(scenario.top, own=(scenario.bob.author, 2))
     task = scenario.task
@@ -178,7 +178,7 @@ def test_entry_waiting_for_its_grant_emits_events_once_valid() -> None:
 
 
 def test_entry_unparked_during_downtime_emits_events() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     node = scenario.node
     future = pack(node.now.wall_ms + SKEW_MS_MAX + 5_000, 0)
     entry = scenario.bob.data(put(scenario.task, "f", 1), hlc=future)
@@ -196,7 +196,7 @@ def test_entry_unparked_during_downtime_emits_events() -> None:
 
 def test_rollback_emits_events() -> None:
     """Otherwise a subscriber would forever show what a fork has undone."""
-    scenario = Stage()
+    scenario = Scenario()
     twin = scenario.bob.twin()
     events: list[Event] = []
 
@@ -222,8 +222,8 @@ def test_rollback_emits_events() -> None:
 
 def test_displaced_move_emits_an_event() -> None:
     """Two authors move two items under each other; all nodes apply only the older move."""
-    scenario = Stage()
-    carol = hand(scenario.mesh, "carol")
+    scenario = Scenario()
+    carol = raw_writer(scenario.mesh, "carol")
     first, second = (create(scenario.top, own=(scenario.bob.author, at)) for at in (2, 3))
     stamp = scenario.first.header.hlc
     scenario.node.receive([scenario.root.grant(carol), scenario.bob.data(first, second)])
@@ -243,7 +243,7 @@ def test_displaced_move_emits_an_event() -> None:
 
 
 def test_startup_reads_both_clocks() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     future = scenario.node.now.wall_ms + SKEW_MS_MAX + 5_000
     scenario.node.receive([scenario.bob.data(put(scenario.task, "f", 1), hlc=pack(future, 0))])
     scenario.node.now = Now(777, scenario.node.now.wall_ms + 1_000)
@@ -254,7 +254,7 @@ def test_startup_reads_both_clocks() -> None:
 @pytest.mark.parametrize("is_damaged", [False, True])
 def test_all_entry_reads_use_the_verifier_given_at_startup(*, is_damaged: bool) -> None:
     """Even if the snapshot is unusable and the whole log is replayed."""
-    scenario = Stage()
+    scenario = Scenario()
     node, last = scenario.node, scenario.node.replica.table.last
     if is_damaged:
         labels = (snapshot.FOLD_VERSION, RULES_VERSION, (bytes(last + 1), bytes(last + 1)), ())
@@ -265,10 +265,10 @@ def test_all_entry_reads_use_the_verifier_given_at_startup(*, is_damaged: bool) 
         seen.append(entry)
         return data_of(entry)
 
-    notary = Notary(data=data)
+    notary = Verifier(data=data)
     replica = Replica.load(node.store, signer=node.signer, now=node.now, notary=notary)
     assert seen
-    assert replica.held.data_of is data
+    assert replica.entry_store.data_of is data
     assert replica.admission.notary is notary
 
 
@@ -277,7 +277,7 @@ def test_all_entry_reads_use_the_verifier_given_at_startup(*, is_damaged: bool) 
 
 @pytest.mark.parametrize("label", ["", "Ann"])
 def test_awaited_peers_are_named_and_nothing_is_stored_twice(label: str) -> None:
-    harness = Desk()
+    harness = MemberHarness()
     node = harness.node
     node.receive([harness.root.grant(harness.root.author, label=label)])
     node.store.commit([PutMeta(META_RECOVER, WAIT_FOR_ALL)])

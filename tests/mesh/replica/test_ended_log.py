@@ -17,7 +17,7 @@ from mesh.replica.write import writer
 from mesh.replica.write.session_grants import ENDED, FULL
 from mesh.replica.write.writer import Submitted
 from tests.mesh.replica.checks import observer
-from tests.mesh.replica.hand import hand, root_hand
+from tests.mesh.replica.raw_writer import raw_writer, root_writer
 from tests.mesh.replica.world import Node, new_mesh, node_of
 
 DEAD_MAX = 5
@@ -33,9 +33,9 @@ class EndedLogNode:
     def __init__(self, writes: int = DEAD_MAX) -> None:
         self.mesh = new_mesh(limits=((LIMIT_VOID_SUFFIX, DEAD_MAX),))
         self.root, self.ann, bob = (
-            root_hand(self.mesh),
-            hand(self.mesh, "ann"),
-            hand(self.mesh, "b"),
+            root_writer(self.mesh),
+            raw_writer(self.mesh, "ann"),
+            raw_writer(self.mesh, "b"),
         )
         entries = [self.root.grant(self.ann)]
         twin = self.ann.twin()
@@ -74,7 +74,7 @@ def test_write_that_peers_would_reject_is_not_acknowledged(level: str) -> None:
     with pytest.raises(Precondition, match="log has ended") as refused:
         ended.node.write(ended.field("new"), level=level)
     assert refused.value.hint == "run `mesh doctor`"
-    assert ended.node.replica.writer.bar() == ENDED
+    assert ended.node.replica.writer.write_barrier() == ENDED
     assert len(ended.node.log()) == before
     # Its authority log has not ended, so it can still invite.
     request = IssueGrant(1, b"\1" * 32, 0, (root_worknode(ended.mesh.id),), 1, 8, 2**46)
@@ -106,7 +106,7 @@ def test_rows_wait_until_the_log_resumes() -> None:
     assert replica.counts()["pending"] == 1
     # The branch with the grant to Bob wins, so none of his entries was invalid.
     ended.node.receive([ended.root.pin(ended.granted)])
-    assert replica.writer.bar() == ""
+    assert replica.writer.write_barrier() == ""
     assert replica.pending.due_ms == ended.node.now.mono_ms
     assert ended.seal() and replica.counts()["pending"] == 0
     seen = observer(ended.mesh)
@@ -119,7 +119,7 @@ def test_rows_are_kept_over_a_restart() -> None:
     ended.readmit()
     ended.node.reload()
     ended.seal()
-    assert ended.node.replica.writer.bar() == ENDED
+    assert ended.node.replica.writer.write_barrier() == ENDED
     assert ended.node.replica.counts()["pending"] == 1
     # Start-up rows enter the log once a peer has reported, and only if the log has not ended.
     ended.node.replica.check_heads([None, None])
@@ -141,14 +141,14 @@ def test_writer_with_an_ended_log_reissues_nothing() -> None:
     ended.readmit()
     replica = ended.node.replica
     own_entries = [e for e in ended.node.log() if e.header.author == ended.bob.author]
-    reissue = Reissue(replica.held, replica.writer, WAIT_FOR_ONE, own_entries, frozenset())
+    reissue = Reissue(replica.entry_store, replica.writer, WAIT_FOR_ONE, own_entries, frozenset())
     assert not reissue.is_due([b"\2" * 32], ended.node.now)
 
 
 def nearly_full_member(room: int) -> Node:
     """Return a member whose authority log has space for *room* more entries."""
     mesh = new_mesh(limits=((LIMIT_AUTHORITY_SEQ, 4),))
-    root, bob = root_hand(mesh), hand(mesh, "b")
+    root, bob = root_writer(mesh), raw_writer(mesh, "b")
     node = node_of(mesh, bob.signer, [root.grant(bob)])
     for _ in range(4 - room):
         invite(node)
@@ -166,14 +166,17 @@ def test_full_authority_log_issues_no_grant_or_pin_and_sessions_use_the_nodes_gr
     node = nearly_full_member(0)
     with pytest.raises(Precondition, match="limit of grants and pins"):
         invite(node)
-    assert node.replica.writer.bar(LANE_AUTHORITY) == FULL and node.replica.writer.bar() == ""
+    assert (
+        node.replica.writer.write_barrier(LANE_AUTHORITY) == FULL
+        and node.replica.writer.write_barrier() == ""
+    )
     rows = [PinRow(bytes([number]) * 32, (1, b"\1" * 32), None) for number in range(3)]
     assert node.replica.writer.pin(rows, b"", node.now) == []
     root_id = root_worknode(node.replica.mesh_id)
     reply = node.write(Create(root_id, "task", shared_key=b"t"), session="one")
     assert isinstance(reply, Submitted)
     assert {e.header.lane for e in node.log() if e.id == reply.entry} == {1}
-    assert node.replica.writer.standing.tip(LANE_AUTHORITY)[0] == 4
+    assert node.replica.writer.session_grants.tip(LANE_AUTHORITY)[0] == 4
 
 
 def test_last_authority_entry_may_be_of_any_kind(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -181,10 +184,12 @@ def test_last_authority_entry_may_be_of_any_kind(monkeypatch: pytest.MonkeyPatch
     node = nearly_full_member(1)
     root_id = root_worknode(node.replica.mesh_id)
     node.write(Create(root_id, "task", shared_key=b"t"), session="one")
-    assert node.replica.writer.standing.tip(LANE_AUTHORITY)[0] == 4
+    assert node.replica.writer.session_grants.tip(LANE_AUTHORITY)[0] == 4
     # If the rows exceed one pin and only one may be signed, the first rows are pinned.
     monkeypatch.setattr(writer, "PIN_ROWS_MAX", 2)
     node = nearly_full_member(1)
     rows = [PinRow(bytes([number]) * 32, (1, b"\1" * 32), None) for number in range(3)]
-    node.run(node.replica.writer.pin(rows, node.replica.writer.standing.membership(), node.now))
-    assert node.replica.writer.standing.tip(LANE_AUTHORITY)[0] == 4
+    node.run(
+        node.replica.writer.pin(rows, node.replica.writer.session_grants.membership(), node.now)
+    )
+    assert node.replica.writer.session_grants.tip(LANE_AUTHORITY)[0] == 4

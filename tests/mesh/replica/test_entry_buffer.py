@@ -10,7 +10,7 @@ from capability.entry import Entry
 from capability.keys import SeedSigner
 from capability.ops import Op
 from mesh.replica.entry_buffer import EntryBuffer
-from tests.mesh.replica.hand import Hand, hand, put
+from tests.mesh.replica.raw_writer import RawWriter, put, raw_writer
 from tests.mesh.replica.world import new_mesh, seed
 
 MESH = new_mesh()
@@ -18,7 +18,7 @@ NODE = bytes(16)
 
 
 def entries_by(name: str, count: int, size: int = 1) -> list[Entry]:
-    by = hand(MESH, name)
+    by = raw_writer(MESH, name)
     return [by.data(_op(size)) for _ in range(count)]
 
 
@@ -64,7 +64,7 @@ def test_many_keys_evict_at_most_one_entry_each_from_a_light_author() -> None:
 
 def test_pending_entries_are_listed_by_log_and_position() -> None:
     buffer = EntryBuffer(20, 1 << 20)
-    by = hand(MESH, "ann")
+    by = raw_writer(MESH, "ann")
     twin = by.twin()
     first, second = by.data(_op(1)), by.data(_op(1))
     rival = twin.data(_op(2))
@@ -88,7 +88,7 @@ def test_pending_entries_are_listed_by_log_and_position() -> None:
 def test_shares_match_the_pending_entries(number: int) -> None:
     random = Random(number)
     buffer = EntryBuffer(12, 6_000)
-    writers = [Hand(SeedSigner(seed(name)), MESH) for name in "abcd"]
+    writers = [RawWriter(SeedSigner(seed(name)), MESH) for name in "abcd"]
     for _ in range(200):
         if buffer.entries and random.randrange(3) == 0:
             buffer.take(random.choice(list(buffer.entries)))

@@ -15,14 +15,14 @@ from crdt.codec import Value, encode
 from crdt.hlc import pack
 from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.writes import SetRegister
-from tests.mesh.replica.hand import add, create, hand, inc, move, multi, put, rem
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.raw_writer import add, create, inc, move, multi, put, raw_writer, rem
+from tests.mesh.replica.scenario import Scenario
 from tests.mesh.replica.world import TODAY_MS, new_mesh
 
 
 def test_entry_without_a_chain_waits_until_its_grant_arrives() -> None:
-    scenario = Stage()
-    carol = hand(scenario.mesh, "carol")
+    scenario = Scenario()
+    carol = raw_writer(scenario.mesh, "carol")
     grant = scenario.root.grant(carol)
     entry = carol.data(put(scenario.task, "f", "carol's", age=0), hlc=pack(TODAY_MS + 500, 0))
     scenario.assert_no_effect(entry)
@@ -35,8 +35,8 @@ def test_entry_without_a_chain_waits_until_its_grant_arrives() -> None:
 
 
 def test_a_broken_chain_is_void() -> None:
-    scenario = Stage()
-    carol = hand(scenario.mesh, "carol")
+    scenario = Scenario()
+    carol = raw_writer(scenario.mesh, "carol")
     grant = scenario.root.grant(carol)
     # Bob cites the grant to Carol, and one that does not exist.
     entries = [
@@ -50,18 +50,18 @@ def test_a_broken_chain_is_void() -> None:
 
 
 def test_child_grant_wider_than_its_parent_delegates_nothing() -> None:
-    scenario = Stage()
-    mallory = hand(scenario.mesh, "mallory")
+    scenario = Scenario()
+    mallory = raw_writer(scenario.mesh, "mallory")
     grant = scenario.bob.grant(mallory, perms=permissions.MEMBER | permissions.ADMIN)
     scenario.assert_no_effect(grant, reason="wider than its parent: permissions")
     scenario.assert_no_effect(mallory.data(put(scenario.task, "f", "bad")))
     assert scenario.node.replica.counts()["waiting"] == 0  # the restart has emptied it
-    assert not scenario.node.replica.held.ledger.introduced(mallory.author)
+    assert not scenario.node.replica.entry_store.ledger.introduced(mallory.author)
 
 
 def test_expiry_is_judged_by_the_entry_stamp() -> None:
-    scenario = Stage()
-    carol = hand(scenario.mesh, "carol")
+    scenario = Scenario()
+    carol = raw_writer(scenario.mesh, "carol")
     grant = scenario.root.grant(carol, exp_ms=TODAY_MS + 10)
     late = carol.data(put(scenario.task, "f", "bad"), hlc=pack(TODAY_MS + 10, 0))
     scenario.node.receive([grant])
@@ -71,7 +71,7 @@ def test_expiry_is_judged_by_the_entry_stamp() -> None:
 
 
 def test_an_entry_of_another_mesh_closes_the_link() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     other = new_mesh("other")
     scenario.assert_violation(
         scenario.bob.data(put(scenario.task, "f", "bad"), mesh_id=other.id).encode()
@@ -80,7 +80,7 @@ def test_an_entry_of_another_mesh_closes_the_link() -> None:
 
 
 def test_bytes_that_are_not_canonical_close_the_link() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     good = scenario.bob.data(put(scenario.task, "f", "bad"))
     header, signature, body = good.header_bytes, good.signature, good.body
     assert len(body) < 256
@@ -93,7 +93,7 @@ def test_bytes_that_are_not_canonical_close_the_link() -> None:
 
 
 def test_a_bit_flipped_anywhere_closes_the_link() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     data = scenario.bob.data(
         put(scenario.task, "f", "bad"), add(scenario.task, "s", "bad")
     ).encode()
@@ -104,8 +104,8 @@ def test_a_bit_flipped_anywhere_closes_the_link() -> None:
 
 
 def test_a_squatted_shared_key_needs_write_on_the_parent() -> None:
-    scenario = Stage()
-    carol = hand(scenario.mesh, "carol")
+    scenario = Scenario()
+    carol = raw_writer(scenario.mesh, "carol")
     grant = scenario.root.grant(carol, perms=permissions.READ | permissions.CREATE)
     reason = "a key that is not the author's own needs WRITE on the parent"
     scenario.node.receive([grant])
@@ -120,7 +120,7 @@ def test_a_squatted_shared_key_needs_write_on_the_parent() -> None:
 
 
 def test_kill_of_a_nonexistent_dot_has_no_effect() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     scenario.assert_no_effect(
         scenario.bob.data(
             rem(scenario.task, "s", [(1, 0), (1, 40), (2, 0)]), refs=[b"\7" * 32, scenario.first.id]
@@ -129,7 +129,7 @@ def test_kill_of_a_nonexistent_dot_has_no_effect() -> None:
 
 
 def test_a_kill_of_another_cells_dot_kills_nothing() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     twin = scenario.bob.data(add(scenario.task, "t", "b"), multi(scenario.task, "s", "c"))
     scenario.node.receive([twin])
     # The removals refer to "s" as a set, to "t", and to "s" as a multi-value register.
@@ -141,7 +141,7 @@ def test_a_kill_of_another_cells_dot_kills_nothing() -> None:
 
 
 def test_a_dot_before_the_first_entry_makes_the_op_malformed() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     scenario.node.receive([scenario.bob.data(add(scenario.task, "s", "bad", kills=[(-2, 0)]))])
     assert scenario.refused == {"cites an entry before the first": 1}
     # −1 is the entry in which "a" was added; it is on the author's own chain.
@@ -152,7 +152,7 @@ def test_a_dot_before_the_first_entry_makes_the_op_malformed() -> None:
 
 
 def test_a_strict_op_with_an_age_is_inert() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     scenario.node.receive(
         [scenario.bob.data(create(scenario.top, own=(scenario.bob.author, 2), age=1))]
     )
@@ -162,13 +162,13 @@ def test_a_strict_op_with_an_age_is_inert() -> None:
 
 
 def test_op_before_the_epoch_is_inert() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     scenario.node.receive([scenario.bob.data(inc(scenario.task, "n", 1, age=1 << 62))])
     assert scenario.refused == {"operation older than time": 1}
 
 
 def test_unknown_and_malformed_ops_block_no_others() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     rows: tuple[Value, ...] = (
         (99, 0, 0, ()),
         (3, 0, 0, (), 0, 0),
@@ -187,7 +187,7 @@ def test_unknown_and_malformed_ops_block_no_others() -> None:
 
 
 def test_unknown_kinds_and_malformed_bodies_are_stored_and_inert() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     later = [
         scenario.bob.write(KIND_ENCRYPTED, b"\x90"),
         scenario.bob.write(200, b"anything"),
@@ -203,15 +203,15 @@ def test_unknown_kinds_and_malformed_bodies_are_stored_and_inert() -> None:
 
 
 def test_a_move_of_the_root_is_inert() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     scenario.node.receive([scenario.bob.data(move(scenario.top, TRASH))])
     assert scenario.refused == {"the root Worknode does not move": 1}
     assert scenario.node.replica.store.parent(scenario.top) is None
 
 
 def test_scope_is_judged_by_origin_not_position() -> None:
-    scenario = Stage()
-    carol = hand(scenario.mesh, "carol")
+    scenario = Scenario()
+    carol = raw_writer(scenario.mesh, "carol")
     folder = create(scenario.top, shared=b"yard")
     grant = scenario.root.grant(carol, scopes=(Scope(0, ((1, b"yard"),), folder.node),))
     scenario.node.receive([grant, scenario.bob.data(folder, move(scenario.task, folder.node))])
@@ -223,7 +223,7 @@ def test_scope_is_judged_by_origin_not_position() -> None:
 
 
 def test_values_at_the_depth_limit_and_sums_beyond_63_bits_are_ordinary() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     deep: Value = 1
     for _ in range(VALUE_DEPTH_MAX):
         deep = (0, deep)
@@ -246,7 +246,7 @@ def test_values_at_the_depth_limit_and_sums_beyond_63_bits_are_ordinary() -> Non
 
 
 def test_non_increasing_stamp_is_permanently_rejected() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     stamp = scenario.first.header.hlc
     for hlc in (stamp, stamp - 1):
         outcome = scenario.node.receive(
@@ -261,10 +261,10 @@ def test_non_increasing_stamp_is_permanently_rejected() -> None:
 
 @pytest.mark.parametrize("buffer", ["deferred", "waiting"])
 def test_pending_buffers_evict_the_oldest_at_their_limit(buffer: str) -> None:
-    scenario = Stage()
+    scenario = Scenario()
     admission = scenario.node.replica.admission
     getattr(admission, buffer).entries_max = 3
-    writer = scenario.bob if buffer == "deferred" else hand(scenario.mesh, "stranger")
+    writer = scenario.bob if buffer == "deferred" else raw_writer(scenario.mesh, "stranger")
     writer.data(put(scenario.task, "f", 0))
     later = [writer.data(put(scenario.task, "f", at)) for at in range(4)]
     outcome = scenario.node.receive(later[:3])
@@ -277,7 +277,7 @@ def test_pending_buffers_evict_the_oldest_at_their_limit(buffer: str) -> None:
 
 
 def test_pending_buffers_are_bounded_in_bytes() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     scenario.bob.data(put(scenario.task, "f", 0))
     later = [scenario.bob.data(put(scenario.task, "f", "x" * 1000)) for _ in range(4)]
     buffer = scenario.node.replica.admission.deferred
@@ -287,7 +287,7 @@ def test_pending_buffers_are_bounded_in_bytes() -> None:
 
 
 def test_entry_after_a_gap_applies_when_the_gap_is_filled() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     entries = [scenario.bob.data(put(scenario.task, "f", at)) for at in range(5)]
     outcome = scenario.node.receive(entries[1:])
     assert outcome.gaps == {(scenario.bob.author, 1)}  # type: ignore[attr-defined]
@@ -299,7 +299,7 @@ def test_entry_after_a_gap_applies_when_the_gap_is_filled() -> None:
 
 @pytest.mark.parametrize("beyond", [0, 1])
 def test_maximum_skew_is_applied_and_a_millisecond_more_is_parked(beyond: int) -> None:
-    scenario = Stage()
+    scenario = Scenario()
     ahead = pack(scenario.node.now.wall_ms + SKEW_MS_MAX + beyond, 0)
     before = scenario.node.replica.state_hash()
     scenario.node.receive([scenario.bob.data(put(scenario.task, "f", "soon"), hlc=ahead)])
@@ -308,11 +308,11 @@ def test_maximum_skew_is_applied_and_a_millisecond_more_is_parked(beyond: int) -
 
 
 def test_future_entry_parks_only_its_tail_and_does_not_move_the_clock() -> None:
-    scenario = Stage()
-    carol = hand(scenario.mesh, "carol")
+    scenario = Scenario()
+    carol = raw_writer(scenario.mesh, "carol")
     scenario.node.receive([scenario.root.grant(carol)])
     ahead_ms = scenario.node.now.wall_ms + SKEW_MS_MAX + 1
-    clock = scenario.node.replica.held.clock.last
+    clock = scenario.node.replica.entry_store.clock.last
     child = create(scenario.task, own=(scenario.bob.author, 2))
     tail = [
         scenario.bob.data(put(scenario.task, "f", "later"), child, hlc=pack(ahead_ms, 0)),
@@ -322,7 +322,7 @@ def test_future_entry_parks_only_its_tail_and_does_not_move_the_clock() -> None:
     scenario.node.receive(tail)
     assert scenario.node.replica.counts()["parked"] == 2
     assert scenario.node.replica.state_hash() == before
-    assert scenario.node.replica.held.clock.last == clock
+    assert scenario.node.replica.entry_store.clock.last == clock
     # Its origins are still learned, and other logs continue.
     scenario.node.receive([carol.data(put(child.node, "g", 1), put(scenario.task, "g", 2))])
     assert scenario.node.replica.counts()["undecided"] == 0
@@ -341,8 +341,8 @@ def test_future_entry_parks_only_its_tail_and_does_not_move_the_clock() -> None:
 
 
 def test_a_node_does_not_learn_a_parked_stamp_from_its_own_next_write() -> None:
-    scenario = Stage()
-    own_writer = hand(scenario.mesh, "observer")
+    scenario = Scenario()
+    own_writer = raw_writer(scenario.mesh, "observer")
     scenario.node.receive([scenario.root.grant(own_writer)])
     future = pack(scenario.node.now.wall_ms + SKEW_MS_MAX * 2, 0)
     scenario.node.receive([scenario.bob.data(put(scenario.task, "f", "later"), hlc=future)])
@@ -351,8 +351,8 @@ def test_a_node_does_not_learn_a_parked_stamp_from_its_own_next_write() -> None:
 
 
 def test_own_branches_elsewhere_stop_the_writer() -> None:
-    scenario = Stage()
-    own_writer = hand(scenario.mesh, "observer")
+    scenario = Scenario()
+    own_writer = raw_writer(scenario.mesh, "observer")
     scenario.node.receive([scenario.root.grant(own_writer)])
     scenario.node.write(SetRegister(scenario.task, 0, "f", "mine"))
     outcome = scenario.node.receive([own_writer.data(put(scenario.task, "f", "doubled home"))])

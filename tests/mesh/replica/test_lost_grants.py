@@ -12,11 +12,11 @@ from capability.permissions import COMMENT, MEMBER, READ
 from capability.verdict import Verdict
 from crdt.codec import encode
 from mesh.core.records import PutEntry, PutMeta
-from mesh.replica.repair.rebuild import Rebuilt, Remains, rebuild
-from mesh.replica.repair.recovery import META_KEPT, WAIT_FOR_ONE, Recovery, encode_set_aside
-from tests.mesh.replica.hand import Hand, create, hand, put
-from tests.mesh.replica.member import Desk, field_of
-from tests.mesh.replica.stage import Stage
+from mesh.replica.repair.rebuild import RebuildResult, SalvagedHome, rebuild
+from mesh.replica.repair.recovery import META_SET_ASIDE, WAIT_FOR_ONE, Recovery, encode_set_aside
+from tests.mesh.replica.member import MemberHarness, field_of
+from tests.mesh.replica.raw_writer import RawWriter, create, put, raw_writer
+from tests.mesh.replica.scenario import Scenario
 
 LOST = b"\7" * 32
 
@@ -24,8 +24,8 @@ LOST = b"\7" * 32
 # Setting the entry aside.
 
 
-def rebuilt(scenario: Stage, sent: tuple[int, int], *more: Entry) -> Rebuilt:
-    salvaged = Remains(
+def rebuilt(scenario: Scenario, sent: tuple[int, int], *more: Entry) -> RebuildResult:
+    salvaged = SalvagedHome(
         mesh_id=scenario.mesh.id,
         entries=[*scenario.node.log(), *more],
         meta={"sent": encode(sent)},
@@ -39,17 +39,17 @@ def rebuilt(scenario: Stage, sent: tuple[int, int], *more: Entry) -> Rebuilt:
     return rebuild(salvaged, author=author, mode=WAIT_FOR_ONE, is_signed=lambda entry: True)
 
 
-def set_aside_by(result: Rebuilt) -> bytes | None:
+def set_aside_by(result: RebuildResult) -> bytes | None:
     metas = {r.key: r.value for r in result.records if isinstance(r, PutMeta)}
-    return metas.get(META_KEPT)
+    return metas.get(META_SET_ASIDE)
 
 
-def logged(result: Rebuilt) -> set[bytes]:
+def logged(result: RebuildResult) -> set[bytes]:
     return {r.entry.id for r in result.records if isinstance(r, PutEntry)}
 
 
 def test_own_data_is_set_aside_from_the_first_entry_with_a_lost_grant() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     before = scenario.bob.data(put(scenario.task, "f", 0))
     under_lost_grant = scenario.bob.data(put(scenario.task, "f", 1), leaf=LOST)
     after = scenario.bob.data(put(scenario.task, "f", 2))
@@ -62,7 +62,7 @@ def test_own_data_is_set_aside_from_the_first_entry_with_a_lost_grant() -> None:
 
 
 def test_sent_entry_stays_in_place_regardless_of_its_grant() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     under_lost_grant = scenario.bob.data(put(scenario.task, "f", 1), leaf=LOST)
     after = scenario.bob.data(put(scenario.task, "f", 2))
     result = rebuilt(scenario, (0, 2), under_lost_grant, after)
@@ -73,23 +73,23 @@ def test_sent_entry_stays_in_place_regardless_of_its_grant() -> None:
 # Appending the entry again.
 
 
-def recovered(harness: Desk, signer: SeedSigner, set_aside: Entry) -> Entry:
+def recovered(harness: MemberHarness, signer: SeedSigner, set_aside: Entry) -> Entry:
     """Return the entry that recovery appends for an own entry that was set aside."""
-    recovery = Recovery(harness.node.replica.held, signer.public, WAIT_FOR_ONE, (set_aside,))
+    recovery = Recovery(harness.node.replica.entry_store, signer.public, WAIT_FOR_ONE, (set_aside,))
     _, (appended,) = recovery.finish(signer, harness.mesh.id, lambda entry: entry.body)
     return appended
 
 
-def bobs_writer(harness: Desk) -> Hand:
+def bobs_writer(harness: MemberHarness) -> RawWriter:
     """Return a writer for Bob's key, positioned after his node's last entry."""
     last = harness.node.log()[-1]
-    own_writer = Hand(harness.bob.signer, harness.mesh, harness.bob.leaf)
+    own_writer = RawWriter(harness.bob.signer, harness.mesh, harness.bob.leaf)
     own_writer.tips[last.header.lane] = (last.header.seq, last.id, last.header.hlc)
     return own_writer
 
 
 def test_entry_is_reissued_under_the_node_grant_not_another_sessions() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     own_writer = bobs_writer(harness)
     caveats = ((CAVEAT_SESSION, session_id("other")),)
     harness.node.receive([own_writer.grant(own_writer.author, akind=SESSION, caveats=caveats)])
@@ -101,11 +101,11 @@ def test_entry_is_reissued_under_the_node_grant_not_another_sessions() -> None:
 
 
 def test_grant_that_makes_the_entry_valid_is_chosen() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     own_writer = bobs_writer(harness)
     # Anyone can issue this key a nearly useless grant, and it may come first.
     harness.node.receive([harness.root.grant(harness.bob.author, perms=READ) for _ in range(3)])
-    (_, first), *_ = harness.node.replica.held.ledger.grants_to(harness.bob.author)
+    (_, first), *_ = harness.node.replica.entry_store.ledger.grants_to(harness.bob.author)
     assert first.perms == READ
     data = own_writer.data(
         create(harness.task, own=(own_writer.author, 1)), put(harness.task, "f", 1), leaf=LOST
@@ -116,26 +116,26 @@ def test_grant_that_makes_the_entry_valid_is_chosen() -> None:
 
 
 def test_a_roots_sessions_need_no_grant_of_its_node() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     appended = recovered(
         harness, harness.root.signer, harness.root.data(put(harness.task, "f", 1), leaf=LOST)
     )
     assert appended.header.leaf == b""
-    verdict, _ = harness.node.replica.held.ledger.judge(appended.header, appended.id)
+    verdict, _ = harness.node.replica.entry_store.ledger.judge(appended.header, appended.id)
     assert verdict is Verdict.COUNTS
 
 
 def test_authority_entries_and_entries_without_another_grant_keep_theirs() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     pin = bobs_writer(harness).pin(harness.node.log()[0], leaf=LOST)
     assert recovered(harness, harness.bob.signer, pin) == pin
-    carol = hand(harness.mesh, "carol")
+    carol = raw_writer(harness.mesh, "carol")
     data = carol.data(put(harness.task, "f", 1), leaf=LOST)
     assert recovered(harness, carol.signer, data) == data
 
 
 def test_roots_own_entry_is_reissued_without_a_grant() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     harness.node.receive([harness.root.grant(harness.root.author)])
     set_aside = harness.root.data(put(harness.task, "f", 1))
     assert set_aside.header.leaf == b""
@@ -143,7 +143,7 @@ def test_roots_own_entry_is_reissued_without_a_grant() -> None:
 
 
 def test_reissued_entry_uses_a_grant_valid_at_that_time() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     short_lived = harness.root.grant(harness.bob.author, exp_ms=harness.node.now.wall_ms + 1_000)
     own_writer = bobs_writer(harness)
     harness.node.receive([short_lived])
@@ -157,12 +157,12 @@ def test_reissued_entry_uses_a_grant_valid_at_that_time() -> None:
 
 
 def test_unchanged_entry_keeps_a_grant_that_has_since_expired() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     short_lived = harness.root.grant(harness.bob.author, exp_ms=harness.node.now.wall_ms + 1_000)
     set_aside = bobs_writer(harness).data(put(harness.task, "f", 1), leaf=short_lived.id)
     harness.node.receive([short_lived])
     harness.node.tick(2_000)
-    harness.node.replica.held.clock.tick(harness.node.now.wall_ms)
+    harness.node.replica.entry_store.clock.tick(harness.node.now.wall_ms)
     assert recovered(harness, harness.bob.signer, set_aside) == set_aside
     assert harness.value("f") == 1
 
@@ -173,7 +173,7 @@ def test_unchanged_entry_keeps_a_grant_that_has_since_expired() -> None:
 def test_grant_validity_includes_its_start_and_excludes_its_end(
     nbf: int, exp: int, is_valid: bool
 ) -> None:
-    harness = Desk()
+    harness = MemberHarness()
     own_writer = bobs_writer(harness)
     harness.node.tick(5_000)
     at = harness.node.now.wall_ms
@@ -187,8 +187,8 @@ def test_grant_validity_includes_its_start_and_excludes_its_end(
 
 
 def test_chosen_grant_covers_the_entry_and_the_items_it_creates() -> None:
-    harness = Desk()
-    carol = hand(harness.mesh, "carol")
+    harness = MemberHarness()
+    carol = raw_writer(harness.mesh, "carol")
     first, second = (
         harness.root.grant(carol.author, perms=perms) for perms in (READ | COMMENT, MEMBER)
     )

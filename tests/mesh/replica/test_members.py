@@ -24,9 +24,9 @@ from mesh.core.writes import (
     Write,
 )
 from mesh.replica.write.writer import Submitted
-from tests.mesh.replica.checks import check_against, situation
-from tests.mesh.replica.hand import hand, root_hand
+from tests.mesh.replica.checks import check_against, observable_state
 from tests.mesh.replica.oracle import Oracle
+from tests.mesh.replica.raw_writer import raw_writer, root_writer
 from tests.mesh.replica.world import Node, new_mesh, node_of
 
 
@@ -110,17 +110,17 @@ class Members:
         elif roll < 9:
             node.run(node.replica.snapshot(least=1))
         else:
-            before = situation(node), dict(node.replica.pending.rows)
+            before = observable_state(node), dict(node.replica.pending.rows)
             node.reload()
-            assert (situation(node), node.replica.pending.rows) == before
+            assert (observable_state(node), node.replica.pending.rows) == before
 
 
 @given(st.integers(0, 1 << 32))
 def test_members_converge_after_any_history(number: int) -> None:
     random = Random(number)
     mesh = new_mesh()
-    root = root_hand(mesh)
-    members = [hand(mesh, name) for name in ("bob", "carol", "dave")]
+    root = root_writer(mesh)
+    members = [raw_writer(mesh, name) for name in ("bob", "carol", "dave")]
     grants = [root.grant(member) for member in members]
     nodes = [node_of(mesh, member.signer, grants) for member in members]
     party = Members(random, nodes, [root_worknode(mesh.id)])

@@ -9,11 +9,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.mesh.replica.checks import check_against, deliver, observer, oracle_of, situation
-from tests.mesh.replica.hand import hand, put
+from tests.mesh.replica.checks import check_against, deliver, observable_state, observer, oracle_of
 from tests.mesh.replica.histories import FUTURE_MS, history
 from tests.mesh.replica.oracle import state_of
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.raw_writer import put, raw_writer
+from tests.mesh.replica.scenario import Scenario
 
 seeds = st.integers(0, 1 << 32)
 
@@ -41,10 +41,10 @@ def test_a_restart_at_any_time_changes_nothing(number: int) -> None:
         deliver(node, subset, generated.proofs[: random.randrange(4)], random)
         if random.randrange(2):
             node.run(node.replica.snapshot(least=1))
-        before = situation(node)
+        before = observable_state(node)
         if random.randrange(2):
             node.reload()
-            assert situation(node) == before
+            assert observable_state(node) == before
         node.tick(random.choice((0, 1000, FUTURE_MS)))
         node.run(node.replica.wake(node.now))
     deliver(node, generated.entries, generated.proofs, random)
@@ -53,8 +53,8 @@ def test_a_restart_at_any_time_changes_nothing(number: int) -> None:
 
 
 def test_equal_stamps_are_settled_by_author_seq_and_index_and_not_by_arrival() -> None:
-    scenario = Stage()
-    carol = hand(scenario.mesh, "carol")
+    scenario = Scenario()
+    carol = raw_writer(scenario.mesh, "carol")
     stamp = scenario.first.header.hlc + 10
     high, low = sorted((scenario.bob, carol), key=lambda by: by.author, reverse=True)
     grant = scenario.root.grant(carol)

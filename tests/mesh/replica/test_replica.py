@@ -20,20 +20,20 @@ from mesh.core.records import PutMeta, PutSnapshot
 from mesh.core.writes import Increment
 from mesh.replica.repair.rebuild import PlacedLog
 from mesh.replica.repair.recovery import (
+    DIVERGED_STORED,
     META_BLOCKED,
-    META_KEPT,
     META_RECOVER,
-    PARTED,
+    META_SET_ASIDE,
     WAIT_FOR_ALL,
     encode_set_aside,
 )
 from mesh.replica.repair.reissue import META_REISSUE, META_REISSUED, META_STRANDED
-from mesh.replica.repair.startup_rows import META_FOUND
+from mesh.replica.repair.startup_rows import META_STARTUP_ROWS
 from mesh.replica.replica import RESTORED, SNAPSHOT_ENTRIES
 from mesh.replica.write.pending import META_EARLY
-from tests.mesh.replica.hand import Hand, create, hand, inc, put
-from tests.mesh.replica.member import Desk, entries_of, field_of
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.member import MemberHarness, entries_of, field_of
+from tests.mesh.replica.raw_writer import RawWriter, create, inc, put, raw_writer
+from tests.mesh.replica.scenario import Scenario
 from tests.mesh.replica.world import Node, node_of, seed
 
 TICKET_KEY = SeedSigner(seed("door"))
@@ -43,15 +43,15 @@ TICKET_KEY = SeedSigner(seed("door"))
 
 
 def test_one_hash_covers_both_frontiers() -> None:
-    replica = Stage().node.replica
+    replica = Scenario().node.replica
     authority, data = replica.port.roots()
     assert replica.frontier_hash() == authority[:16] + data[:16]
     assert len(replica.frontier_hash()) == 32
 
 
 def test_member_name_comes_from_its_member_grant() -> None:
-    scenario = Stage()
-    carol = hand(scenario.mesh, "carol")
+    scenario = Scenario()
+    carol = raw_writer(scenario.mesh, "carol")
     scenario.node.receive([scenario.root.grant(carol, akind=JOIN, label="door")])
     replica = scenario.node.replica
     assert replica.label(carol.author) == ""
@@ -62,8 +62,8 @@ def test_member_name_comes_from_its_member_grant() -> None:
 
 
 def test_stored_and_pending_entries_are_counted() -> None:
-    scenario = Stage()
-    carol = hand(scenario.mesh, "carol")
+    scenario = Scenario()
+    carol = raw_writer(scenario.mesh, "carol")
     creation = create(scenario.top, shared=b"later")
     early = scenario.bob.data(put(creation.node, "f", 1))
     parked = scenario.bob.data(
@@ -86,7 +86,7 @@ def test_stored_and_pending_entries_are_counted() -> None:
 
 
 def test_the_own_chain_is_that_of_a_member_not_of_a_session() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     replica = harness.node.replica
     member = replica.port.chain_of(harness.bob.leaf)
     assert replica.own_chain() == member
@@ -108,23 +108,23 @@ def invite(node: Node, scope: bytes) -> bytes:
     return grant_id
 
 
-def use(harness: Desk, leaf: bytes, name: str) -> tuple[Hand, Entry]:
-    ticket_writer, guest = Hand(TICKET_KEY, harness.mesh, leaf), hand(harness.mesh, name)
+def use(harness: MemberHarness, leaf: bytes, name: str) -> tuple[RawWriter, Entry]:
+    ticket_writer, guest = RawWriter(TICKET_KEY, harness.mesh, leaf), raw_writer(harness.mesh, name)
     now = pack(harness.node.now.wall_ms, 9)
     return guest, ticket_writer.grant(guest, entry={"hlc": now})
 
 
 def test_the_inviter_pins_the_first_use_of_a_ticket() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     guest, entry = use(harness, invite(harness.node, harness.top), "guest")
     _, effects, _ = harness.node.replica.receive([entry.encode()], harness.node.now)
     harness.node.run(effects)
     (pin,) = [e for e in entries_of(effects) if e.header.kind == KIND_PIN]
     assert decode_pin(pin.body) == Pin((PinRow(TICKET_KEY.public, (1, entry.id), None),), 0)
     assert pin.header.leaf == harness.bob.leaf
-    assert pin in harness.node.replica.take_fresh()
-    assert harness.node.replica.take_fresh() == []
-    assert guest.author in harness.node.replica.held.ledger.members()
+    assert pin in harness.node.replica.take_new_entries()
+    assert harness.node.replica.take_new_entries() == []
+    assert guest.author in harness.node.replica.entry_store.ledger.members()
     # The guest presents the pin with its chain, so that peers need not have seen the join.
     guest_node = node_of(harness.mesh, guest.signer, harness.node.log()[1:])
     chain = guest_node.replica.own_chain()
@@ -136,7 +136,7 @@ def test_the_inviter_pins_the_first_use_of_a_ticket() -> None:
 
 
 def test_a_root_pins_by_itself() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     root = node_of(harness.mesh, harness.root.signer, harness.node.log()[1:])
     root.reload()
     leaf = invite(root, harness.top)
@@ -147,7 +147,7 @@ def test_a_root_pins_by_itself() -> None:
 
 
 def test_pin_rows_are_sorted_and_a_stopped_writer_makes_no_pin() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     writer, now = harness.node.replica.writer, harness.node.now
     rows = [PinRow(key * 32, (1, key * 32), None) for key in (b"b", b"a")]
     (pin,) = entries_of(writer.pin(rows, harness.bob.leaf, now))
@@ -156,16 +156,16 @@ def test_pin_rows_are_sorted_and_a_stopped_writer_makes_no_pin() -> None:
     assert writer.pin(rows, harness.bob.leaf, now) == []
     writer.blocked = ""
     headers = [
-        Hand(harness.bob.signer, harness.mesh, harness.bob.leaf).pin(entry).signed_header
+        RawWriter(harness.bob.signer, harness.mesh, harness.bob.leaf).pin(entry).signed_header
         for entry in harness.node.log()[:2]
     ]
     harness.node.replica.receive_proof(headers[0], headers[1], now)
-    assert writer.standing.has_forked(LANE_AUTHORITY)
+    assert writer.session_grants.has_forked(LANE_AUTHORITY)
     assert writer.pin(rows, harness.bob.leaf, now) == []
 
 
 def test_first_covering_grant_is_delegated() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     extra = harness.root.grant(harness.bob.author, perms=permissions.ALL)
     mask = ((CAVEAT_CHILD_PERMS, permissions.READ),)
     harness.node.receive(
@@ -186,42 +186,42 @@ def test_first_covering_grant_is_delegated() -> None:
 # Work that waits for peers.
 
 
-def with_row(harness: Desk) -> None:
+def with_row(harness: MemberHarness) -> None:
     harness.node.run(harness.submit(Increment(harness.task, 0, "n", 1), level=LOCAL))
     harness.node.reload()
 
 
 def test_startup_rows_are_released_when_a_peer_is_in_sync_and_the_writer_runs() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     with_row(harness)
     replica, now = harness.node.replica, harness.node.now
     assert replica.found.is_waiting
-    assert replica.say_again(list, now) == []
+    assert replica.resume_reissue(list, now) == []
     assert replica.found.is_waiting
     replica.writer.blocked = "because"
-    replica.say_again(lambda: [b"p" * 32], now)
+    replica.resume_reissue(lambda: [b"p" * 32], now)
     assert replica.found.is_waiting
     replica.writer.blocked = ""
-    assert replica.say_again(lambda: [b"p" * 32], now) == []
+    assert replica.resume_reissue(lambda: [b"p" * 32], now) == []
     assert not replica.found.is_waiting
     assert replica.pending.due_ms == 0
     harness.node.run(replica.seal_pending(now))
     assert replica.counts()["pending"] == 0
-    assert not any(map(harness.node.store.meta, (META_FOUND, META_EARLY)))
+    assert not any(map(harness.node.store.meta, (META_STARTUP_ROWS, META_EARLY)))
 
 
 def test_peer_sync_state_is_not_queried_while_nothing_waits() -> None:
-    harness = Desk()
+    harness = MemberHarness()
 
     def nobody() -> list[bytes]:
         raise AssertionError("asked")
 
-    assert harness.node.replica.say_again(nobody, harness.node.now) == []
+    assert harness.node.replica.resume_reissue(nobody, harness.node.now) == []
 
 
 def test_old_keys_writes_are_reissued_when_due() -> None:
-    harness = Desk()
-    carol = hand(harness.mesh, "carol")
+    harness = MemberHarness()
+    carol = raw_writer(harness.mesh, "carol")
     entries = [carol.data(inc(harness.task, "n", 1)) for _ in range(2)]
     harness.node.store.commit(
         [PutMeta(META_STRANDED, encode_set_aside(entries)), PutMeta(META_REISSUE, WAIT_FOR_ALL)]
@@ -229,8 +229,8 @@ def test_old_keys_writes_are_reissued_when_due() -> None:
     harness.node.reload()
     replica = harness.node.replica
     assert replica.reissue.is_active
-    assert replica.say_again(list, harness.node.now) == []
-    effects = replica.say_again(lambda: [harness.root.author], harness.node.now)
+    assert replica.resume_reissue(list, harness.node.now) == []
+    effects = replica.resume_reissue(lambda: [harness.root.author], harness.node.now)
     harness.node.run(effects)
     assert len(entries_of(effects)) == 2
     assert any(isinstance(effect, Emit) for effect in effects)
@@ -239,7 +239,7 @@ def test_old_keys_writes_are_reissued_when_due() -> None:
 
 
 def test_replica_wakes_for_parked_entries_and_reissues() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     replica = scenario.node.replica
     assert replica.wake_mono_ms is None
     replica.reissue.due_ms = 70
@@ -262,10 +262,10 @@ def test_replica_wakes_for_parked_entries_and_reissues() -> None:
 # A home that recovers.
 
 
-def recovering(harness: Desk, *set_aside: Entry) -> Node:
+def recovering(harness: MemberHarness, *set_aside: Entry) -> Node:
     metas = [PutMeta(META_RECOVER, WAIT_FOR_ALL)]
     if set_aside:
-        metas.append(PutMeta(META_KEPT, encode_set_aside(set_aside)))
+        metas.append(PutMeta(META_SET_ASIDE, encode_set_aside(set_aside)))
     harness.node.store.commit(metas)
     harness.node.reload()
     return harness.node
@@ -273,8 +273,8 @@ def recovering(harness: Desk, *set_aside: Entry) -> Node:
 
 @pytest.mark.parametrize("is_recovered", [False, True])
 def test_recovering_home_reports_awaited_peers_and_then_resumes(is_recovered: bool) -> None:
-    harness = Desk()
-    set_aside = Hand(harness.bob.signer, harness.mesh, harness.bob.leaf)
+    harness = MemberHarness()
+    set_aside = RawWriter(harness.bob.signer, harness.mesh, harness.bob.leaf)
     own = harness.node.log()[-1]
     set_aside.tips[LANE_DATA] = (own.header.seq, own.id, own.header.hlc)
     with_row(harness)
@@ -294,7 +294,7 @@ def test_recovering_home_reports_awaited_peers_and_then_resumes(is_recovered: bo
     node.run(effects)
     assert replica.writer.blocked == ""
     assert [effect.event for effect in effects if isinstance(effect, Log)] == ["node.recovered"]
-    assert entries_of(effects) == replica.take_fresh() == ([] if is_recovered else [extra])
+    assert entries_of(effects) == replica.take_new_entries() == ([] if is_recovered else [extra])
     cell = replica.store.cell(harness.task, (0, "n", COUNTER))
     assert isinstance(cell, CounterCell) and cell.total == 5
     assert replica.port.own_heads(harness.bob.author)[1] == extra.header.seq
@@ -308,20 +308,22 @@ def test_recovering_home_reports_awaited_peers_and_then_resumes(is_recovered: bo
 
 
 def test_fork_of_the_own_log_is_recorded_permanently() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     node = recovering(harness)
-    other = Hand(harness.bob.signer, harness.mesh, harness.bob.leaf).data(put(harness.task, "f", 1))
+    other = RawWriter(harness.bob.signer, harness.mesh, harness.bob.leaf).data(
+        put(harness.task, "f", 1)
+    )
     assert node.replica.check_heads([None, other.signed_header], harness.root.author) == RESTORED
-    assert node.replica.writer.blocked == PARTED
+    assert node.replica.writer.blocked == DIVERGED_STORED
     node.run(node.replica.finish())
-    assert node.replica.writer.blocked == PARTED, "no sentence takes its place"
-    assert node.store.meta(META_BLOCKED) == PARTED.encode()
+    assert node.replica.writer.blocked == DIVERGED_STORED, "no sentence takes its place"
+    assert node.store.meta(META_BLOCKED) == DIVERGED_STORED.encode()
 
 
 def test_home_behind_its_peers_stops_once() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     replica = harness.node.replica
-    extra = Hand(harness.bob.signer, harness.mesh, harness.bob.leaf)
+    extra = RawWriter(harness.bob.signer, harness.mesh, harness.bob.leaf)
     own = harness.node.log()[-1]
     extra.tips[LANE_DATA] = (own.header.seq, own.id, own.header.hlc)
     entries = [extra.data(put(harness.task, "f", at)) for at in range(2)]
@@ -340,7 +342,7 @@ def test_home_behind_its_peers_stops_once() -> None:
 
 
 def test_snapshot_is_made_after_enough_entries() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     replica = scenario.node.replica
     assert replica.snapshot() == []
     last = replica.table.last
@@ -362,15 +364,15 @@ def test_snapshot_is_made_after_enough_entries() -> None:
 
 
 def test_origins_stated_only_by_an_unauthorized_own_entry_are_forgotten() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     twin = scenario.bob.twin()
     creation = create(scenario.top, shared=b"stray")
     stray, rival = scenario.bob.data(creation), twin.data(put(scenario.task, "f", 1))
     scenario.node.receive([stray, rival])
-    entry_store = scenario.node.replica.held
+    entry_store = scenario.node.replica.entry_store
     n = entry_store.table.number[stray.id]
     entry_store.table.required[n] = 1
-    entry_store.fold.learn_birth(creation.node, creation.payload)  # type: ignore[arg-type]
+    entry_store.fold.learn_origin(creation.node, creation.payload)  # type: ignore[arg-type]
     entry_store.cover(n)
     assert entry_store.table.required[n] == 0
     assert creation.node == worknode_id(scenario.top, 1, b"stray")
@@ -381,7 +383,7 @@ def test_origins_stated_only_by_an_unauthorized_own_entry_are_forgotten() -> Non
 
 
 def test_expected_entries_are_bounded_and_the_oldest_is_evicted() -> None:
-    entry_store = Stage().node.replica.held
+    entry_store = Scenario().node.replica.entry_store
     ids = [at.to_bytes(32, "big") for at in range(EXPECTED_MAX + 1)]
     entry_store.expect(ids[:-1])
     entry_store.expect(ids[:1])
@@ -392,9 +394,9 @@ def test_expected_entries_are_bounded_and_the_oldest_is_evicted() -> None:
 
 
 def test_a_log_is_placed_in_parts() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     first, second, third = (scenario.bob.data(put(scenario.task, "f", at)) for at in range(3))
-    log = PlacedLog(scenario.node.replica.held.ledger)
+    log = PlacedLog(scenario.node.replica.entry_store.ledger)
     log.take([third])
     log.take([second])
     assert (log.placed, log.left) == ([], [third, second])

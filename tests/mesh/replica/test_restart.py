@@ -11,22 +11,22 @@ from crdt.hlc import pack
 from mesh.core.effects import Emit
 from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.records import PutMeta, PutSnapshot
-from mesh.replica.repair.recovery import META_BLOCKED, META_RECOVER, PARTED, WAIT_FOR_ONE
+from mesh.replica.repair.recovery import DIVERGED_STORED, META_BLOCKED, META_RECOVER, WAIT_FOR_ONE
 from mesh.replica.state import snapshot
-from tests.mesh.replica.checks import situation
-from tests.mesh.replica.hand import Hand, hand, inc, put
-from tests.mesh.replica.member import Desk
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.checks import observable_state
+from tests.mesh.replica.member import MemberHarness
+from tests.mesh.replica.raw_writer import RawWriter, inc, put, raw_writer
+from tests.mesh.replica.scenario import Scenario
 
 
-def carol_of(scenario: Stage) -> tuple[Hand, Entry]:
-    carol = hand(scenario.mesh, "carol")
+def carol_of(scenario: Scenario) -> tuple[RawWriter, Entry]:
+    carol = raw_writer(scenario.mesh, "carol")
     return carol, scenario.root.grant(carol)
 
 
 def test_tail_after_a_snapshot_is_applied_once() -> None:
     # If the tail changes an entry's validity, its Worknodes are rebuilt from the whole log.
-    scenario = Stage()
+    scenario = Scenario()
     carol, grant = carol_of(scenario)
     scenario.node.receive([grant])
     second = scenario.root.grant(carol)
@@ -34,15 +34,15 @@ def test_tail_after_a_snapshot_is_applied_once() -> None:
     scenario.node.receive([undecided])
     scenario.node.run(scenario.node.replica.snapshot(least=1))
     scenario.node.receive([second, scenario.bob.data(inc(scenario.task, "n", 10))])
-    before = situation(scenario.node)
+    before = observable_state(scenario.node)
     scenario.node.reload()
-    assert situation(scenario.node) == before
+    assert observable_state(scenario.node) == before
     cell = scenario.node.replica.store.cell(scenario.task, (0, "n", 7))
     assert (cell.total, cell.writes) == (11, 2)  # type: ignore[union-attr]
 
 
 def test_restart_emits_only_new_events() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     scenario.node.receive([scenario.bob.data(inc(scenario.task, "n", 1))])
     scenario.node.reload()
     assert scenario.node.replica.finish() == []
@@ -53,21 +53,21 @@ def test_restart_emits_only_new_events() -> None:
 
 
 def test_proof_whose_entries_are_not_stored_survives() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     first, second = (scenario.bob.twin().data(put(scenario.task, "f", at)) for at in (1, 2))
     scenario.node.receive([scenario.bob.data(put(scenario.task, "f", 3))])
     _, effects, _ = scenario.node.replica.receive_proof(
         first.signed_header, second.signed_header, scenario.node.now
     )
     scenario.node.run(effects)
-    before = situation(scenario.node)
+    before = observable_state(scenario.node)
     assert scenario.node.replica.forked() == [(scenario.bob.author, 1)]
     scenario.node.reload()
-    assert situation(scenario.node) == before
+    assert observable_state(scenario.node) == before
 
 
 def test_a_proof_that_waited_for_its_prev_survives() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     between = scenario.bob.data(put(scenario.task, "f", 0))
     first, second = (scenario.bob.twin().data(put(scenario.task, "f", at)) for at in (1, 2))
     replica = scenario.node.replica
@@ -76,14 +76,14 @@ def test_a_proof_that_waited_for_its_prev_survives() -> None:
     )
     assert effects == []
     scenario.node.receive([between])
-    before = situation(scenario.node)
+    before = observable_state(scenario.node)
     assert replica.forked() == [(scenario.bob.author, 1)]
     scenario.node.reload()
-    assert situation(scenario.node) == before
+    assert observable_state(scenario.node) == before
 
 
 def test_a_lesser_proof_of_the_same_fork_survives() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     headers = sorted(
         (scenario.bob.twin().data(put(scenario.task, "f", at)).signed_header for at in range(4)),
         key=lambda half: half.id,
@@ -93,13 +93,13 @@ def test_a_lesser_proof_of_the_same_fork_survives() -> None:
             headers[pair[0]], headers[pair[1]], scenario.node.now
         )
         scenario.node.run(effects)
-    before = situation(scenario.node)
+    before = observable_state(scenario.node)
     scenario.node.reload()
-    assert situation(scenario.node) == before
+    assert observable_state(scenario.node) == before
 
 
 def test_applied_entry_is_parked_after_the_clock_steps_back() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     future = pack(scenario.node.now.wall_ms + 2 * SKEW_MS_MAX, 0)
     before = scenario.node.replica.state_hash()
     scenario.node.receive([scenario.bob.data(inc(scenario.task, "n", 1), hlc=future)])
@@ -118,8 +118,8 @@ def test_applied_entry_is_parked_after_the_clock_steps_back() -> None:
 
 @pytest.mark.parametrize("damage", ["version", "rules", "bytes", "ahead", "births", "worknodes"])
 def test_a_snapshot_that_does_not_fit_is_not_used(damage: str) -> None:
-    scenario = Stage()
-    before = situation(scenario.node)
+    scenario = Scenario()
+    before = observable_state(scenario.node)
     (persist,) = scenario.node.replica.snapshot(least=1)
     (record,) = persist.records  # type: ignore[union-attr]
     assert isinstance(record, PutSnapshot)
@@ -142,24 +142,24 @@ def test_a_snapshot_that_does_not_fit_is_not_used(damage: str) -> None:
             n += 1
     scenario.node.store.commit([PutSnapshot(n, data)])
     scenario.node.reload()
-    assert situation(scenario.node) == before
+    assert observable_state(scenario.node) == before
 
 
 def test_duplicated_home_stays_stopped_despite_peers_that_are_behind() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     node, head = harness.node, harness.node.log()[-1].signed_header
-    marks = (PutMeta(META_BLOCKED, PARTED.encode()), PutMeta(META_RECOVER, WAIT_FOR_ONE))
+    marks = (PutMeta(META_BLOCKED, DIVERGED_STORED.encode()), PutMeta(META_RECOVER, WAIT_FOR_ONE))
     node.store.commit(marks)
     node.reload()
     assert node.replica.check_heads([None, head], harness.root.author) == ""
     node.run(node.replica.finish())
-    assert node.replica.writer.blocked == PARTED
+    assert node.replica.writer.blocked == DIVERGED_STORED
 
 
 def test_a_fork_proof_outlasts_a_restart_while_its_author_is_not_introduced() -> None:
     """Otherwise the forked author would resume writing once its grant is valid again."""
-    harness = Desk()
-    ann, cec = hand(harness.mesh, "ann"), hand(harness.mesh, "cec")
+    harness = MemberHarness()
+    ann, cec = raw_writer(harness.mesh, "ann"), raw_writer(harness.mesh, "cec")
     harness.node.receive([harness.root.grant(ann)])
     twin = ann.twin()
     harness.node.receive([granted := ann.grant(cec)])
@@ -170,10 +170,10 @@ def test_a_fork_proof_outlasts_a_restart_while_its_author_is_not_introduced() ->
     )
     harness.node.run(effects)
     harness.node.receive([twin.grant(b"\1" * 32)])
-    assert not harness.node.replica.held.ledger.introduced(cec.author)
+    assert not harness.node.replica.entry_store.ledger.introduced(cec.author)
     harness.node.reload()
     harness.node.receive([harness.root.pin(granted)])
-    ledger = harness.node.replica.held.ledger
+    ledger = harness.node.replica.entry_store.ledger
     assert ledger.introduced(cec.author)
     assert (cec.author, LANE_DATA) in harness.node.replica.forked()
     assert ledger.judge(first.header, first.id) == (Verdict.VOID, Reason.FORKED)
@@ -183,7 +183,7 @@ def test_a_fork_proof_outlasts_a_restart_while_its_author_is_not_introduced() ->
 
 
 def test_damaged_stop_reason_still_stops_the_writer() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     harness.node.store.commit([PutMeta(META_BLOCKED, b"\xff")])
     harness.node.reload()
     assert harness.node.replica.writer.blocked == "\N{REPLACEMENT CHARACTER}"

@@ -7,28 +7,28 @@ import pytest
 from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry, decode_entry
 from capability.frontier import FrontierRow
 from mesh.replica.serving import Serving
-from tests.mesh.replica.hand import hand, put
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.raw_writer import put, raw_writer
+from tests.mesh.replica.scenario import Scenario
 
 ALL = 1 << 20
 
 
 @pytest.fixture
-def scenario() -> Stage:
-    return Stage()
+def scenario() -> Scenario:
+    return Scenario()
 
 
-def port(scenario: Stage) -> Serving:
+def port(scenario: Scenario) -> Serving:
     return scenario.node.replica.port
 
 
-def write(scenario: Stage, count: int) -> list[Entry]:
+def write(scenario: Scenario, count: int) -> list[Entry]:
     entries = [scenario.bob.data(put(scenario.task, "f", at)) for at in range(count)]
     scenario.node.receive(entries)
     return [scenario.first, *entries]
 
 
-def fork(scenario: Stage) -> tuple[list[Entry], list[Entry]]:
+def fork(scenario: Scenario) -> tuple[list[Entry], list[Entry]]:
     """Fork Bob's log after its first entry; the first branch returned is the main chain."""
     twin = scenario.bob.twin()
     main = [scenario.bob.data(put(scenario.task, "f", at)) for at in range(3)]
@@ -45,7 +45,7 @@ def row(entry: Entry, proof: bytes = b"") -> FrontierRow:
 # Rows.
 
 
-def test_rows_are_listed_by_log_and_author(scenario: Stage) -> None:
+def test_rows_are_listed_by_log_and_author(scenario: Scenario) -> None:
     grant = next(e for e in scenario.node.log() if e.header.seq == 2)
     assert port(scenario).rows(LANE_AUTHORITY) == [row(grant)]
     assert port(scenario).rows(LANE_DATA) == [row(scenario.first)]
@@ -54,9 +54,9 @@ def test_rows_are_listed_by_log_and_author(scenario: Stage) -> None:
     assert port(scenario).row(scenario.bob.author, LANE_AUTHORITY) == nothing
 
 
-def test_changed_rows_are_listed_by_log_first(scenario: Stage) -> None:
+def test_changed_rows_are_listed_by_log_first(scenario: Scenario) -> None:
     since = port(scenario).version
-    carol, dave = hand(scenario.mesh, "carol"), hand(scenario.mesh, "dave")
+    carol, dave = raw_writer(scenario.mesh, "carol"), raw_writer(scenario.mesh, "dave")
     grants = [scenario.root.grant(carol), scenario.root.grant(dave)]
     data = [writer.data(put(scenario.task, "f", 1)) for writer in (dave, carol)]
     scenario.node.receive([*grants, *data])
@@ -65,7 +65,7 @@ def test_changed_rows_are_listed_by_log_first(scenario: Stage) -> None:
     assert port(scenario).rows_since(port(scenario).version) == []
 
 
-def test_heads_cover_all_stored_entries(scenario: Stage) -> None:
+def test_heads_cover_all_stored_entries(scenario: Scenario) -> None:
     fork(scenario)
     assert port(scenario).own_heads(scenario.bob.author) == (0, 4)
     assert port(scenario).own_heads(scenario.root.author) == (2, 0)
@@ -74,7 +74,7 @@ def test_heads_cover_all_stored_entries(scenario: Stage) -> None:
 # Entries.
 
 
-def test_range_is_truncated_to_the_required_set(scenario: Stage) -> None:
+def test_range_is_truncated_to_the_required_set(scenario: Scenario) -> None:
     entries = write(scenario, 4)
     author = scenario.bob.author
 
@@ -94,14 +94,14 @@ def test_range_is_truncated_to_the_required_set(scenario: Stage) -> None:
     assert port(scenario).read_range(b"?" * 32, LANE_DATA, 1, 9, ALL) == []
 
 
-def test_range_has_its_own_limit(scenario: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_range_has_its_own_limit(scenario: Scenario, monkeypatch: pytest.MonkeyPatch) -> None:
     entries = write(scenario, 4)
     monkeypatch.setattr("mesh.replica.serving._ENTRIES_AT_ONCE_MAX", 2)
     served = port(scenario).read_range(scenario.bob.author, LANE_DATA, 2, 5, ALL)
     assert served == [entry.encode() for entry in entries[1:3]]
 
 
-def test_forked_log_serves_the_winning_branch(scenario: Stage) -> None:
+def test_forked_log_serves_the_winning_branch(scenario: Scenario) -> None:
     main, branch = fork(scenario)
     author = scenario.bob.author
     first = scenario.first.encode()
@@ -128,14 +128,14 @@ class CountingBranches(dict[bytes, tuple[int, bytes, int, bytes]]):
         return super().__getitem__(entry_id)
 
 
-def test_a_header_of_a_long_branch_does_not_walk_it(scenario: Stage) -> None:
+def test_a_header_of_a_long_branch_does_not_walk_it(scenario: Scenario) -> None:
     """A peer that fetches a day-long branch requests all its headers, sixteen at a time."""
     twin = scenario.bob.twin()
     main = [scenario.bob.data(put(scenario.task, "f", 0))]
     branch = [twin.data(put(scenario.task, "g", at)) for at in range(50)]
     scenario.node.receive([*main, *branch, scenario.root.pin(branch[-1])])
     author = scenario.bob.author
-    lane = scenario.node.replica.held.ledger.lane(author, LANE_DATA)
+    lane = scenario.node.replica.entry_store.ledger.lane(author, LANE_DATA)
     assert lane is not None
     lane.branches = walked = CountingBranches(lane.branches)
     for entry in branch:
@@ -144,7 +144,7 @@ def test_a_header_of_a_long_branch_does_not_walk_it(scenario: Stage) -> None:
     assert walked.count <= len(branch)
 
 
-def test_entries_are_served_by_id_in_request_order(scenario: Stage) -> None:
+def test_entries_are_served_by_id_in_request_order(scenario: Scenario) -> None:
     entries = write(scenario, 3)
     ids = [entries[2].id, b"?" * 32, entries[0].id, entries[1].id]
     expected = [entries[at].encode() for at in (2, 0, 1)]
@@ -158,7 +158,7 @@ def test_entries_are_served_by_id_in_request_order(scenario: Stage) -> None:
 # Forks.
 
 
-def test_fork_proof_has_both_headers_whether_stored_or_not(scenario: Stage) -> None:
+def test_fork_proof_has_both_headers_whether_stored_or_not(scenario: Scenario) -> None:
     author = scenario.bob.author
     assert port(scenario).fork_proof(author, LANE_DATA) is None
     assert port(scenario).fork_proof(b"?" * 32, LANE_DATA) is None
@@ -174,7 +174,7 @@ def test_fork_proof_has_both_headers_whether_stored_or_not(scenario: Stage) -> N
     assert port(scenario).signed_header(b"?" * 32, LANE_DATA, b"?" * 32) is None
 
 
-def test_entry_lookup_covers_every_branch(scenario: Stage) -> None:
+def test_entry_lookup_covers_every_branch(scenario: Scenario) -> None:
     main, branch = fork(scenario)
     author = scenario.bob.author
     for entry in (scenario.first, *main, *branch):
@@ -185,7 +185,7 @@ def test_entry_lookup_covers_every_branch(scenario: Stage) -> None:
     assert not port(scenario).holds(b"?" * 32, LANE_DATA, 1, scenario.first.id)
 
 
-def test_missing_pinned_tip_is_awaited_and_expected(scenario: Stage) -> None:
+def test_missing_pinned_tip_is_awaited_and_expected(scenario: Scenario) -> None:
     _, branch = fork(scenario)
     twin = scenario.bob.twin()
     twin.tips[LANE_DATA] = (3, branch[1].id, branch[1].header.hlc)
@@ -195,7 +195,7 @@ def test_missing_pinned_tip_is_awaited_and_expected(scenario: Stage) -> None:
     assert port(scenario).awaits(row(tip))
     assert not port(scenario).awaits(row(branch[1]))
     port(scenario).expect([tip.id])
-    assert list(scenario.node.replica.held.expected) == [tip.id]
+    assert list(scenario.node.replica.entry_store.expected) == [tip.id]
     scenario.node.receive([tip])
     assert not port(scenario).awaits(row(tip))
 
@@ -203,8 +203,8 @@ def test_missing_pinned_tip_is_awaited_and_expected(scenario: Stage) -> None:
 # Chains.
 
 
-def test_a_chain_leads_from_the_genesis_through_each_link(scenario: Stage) -> None:
-    carol = hand(scenario.mesh, "carol")
+def test_a_chain_leads_from_the_genesis_through_each_link(scenario: Scenario) -> None:
+    carol = raw_writer(scenario.mesh, "carol")
     link = scenario.bob.grant(carol)
     scenario.node.receive([link])
     member = next(e for e in scenario.node.log() if e.id == scenario.bob.leaf)
@@ -215,5 +215,5 @@ def test_a_chain_leads_from_the_genesis_through_each_link(scenario: Stage) -> No
     assert port(scenario).chain_of(b"?" * 32) == ()
 
 
-def test_log_without_a_cutoff_stays_open(scenario: Stage) -> None:
+def test_log_without_a_cutoff_stays_open(scenario: Scenario) -> None:
     assert port(scenario).end(scenario.bob.author, LANE_DATA) is None

@@ -18,26 +18,26 @@ from mesh.core.writes import (
     Create,
     SetRegister,
 )
-from tests.mesh.replica.hand import hand, put
-from tests.mesh.replica.member import Desk, entries_of, field_of
+from tests.mesh.replica.member import MemberHarness, entries_of, field_of
+from tests.mesh.replica.raw_writer import put, raw_writer
 from tests.mesh.replica.world import node_of
 
 
 def test_session_gets_one_grant_per_node_grant_it_uses() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     harness.node.receive(
         [harness.root.grant(harness.bob.author, perms=permissions.ALL ^ permissions.WRITE)]
     )
     for _ in range(2):
         harness.node.write(field_of(harness, "a"), session="agent")
         harness.node.write(SetRegister(harness.task, 6, "setting", 1), session="agent")
-    grants = [a for _, a in harness.node.replica.held.ledger.grants_to(harness.bob.author)]
+    grants = [a for _, a in harness.node.replica.entry_store.ledger.grants_to(harness.bob.author)]
     assert [a.akind for a in grants].count(SESSION) == 2
     harness.agrees()
 
 
 def test_issued_grants_are_persisted_as_own_entries() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     request = IssueGrant(1, b"\1" * 32, 0, (harness.task,), permissions.READ, 8, NEVER_MS)
     effects, _ = harness.node.replica.issue_grant(request, harness.node.now)
     records = [r for e in effects if isinstance(e, Persist) for r in e.records]
@@ -48,8 +48,8 @@ def test_issued_grants_are_persisted_as_own_entries() -> None:
     "caveat", [(CAVEAT_CHILD_PERMS, permissions.READ), (CAVEAT_GRANTS, 0)], ids=str
 )
 def test_node_grant_is_used_when_no_session_grant_is_possible(caveat: tuple[int, int]) -> None:
-    harness = Desk()
-    carol = hand(harness.mesh, "carol")
+    harness = MemberHarness()
+    carol = raw_writer(harness.mesh, "carol")
     grant = harness.root.grant(carol, caveats=(caveat,))
     node = node_of(harness.mesh, carol.signer, [*harness.node.log()[1:], grant])
     for at in range(2):
@@ -62,7 +62,7 @@ def test_node_grant_is_used_when_no_session_grant_is_possible(caveat: tuple[int,
 
 
 def test_the_grant_made_for_a_local_write_shows_in_the_frontier() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     effects = harness.submit(field_of(harness, "a"), level=LOCAL, session="agent")
     harness.node.run(effects + harness.node.replica.seal())
     before = harness.node.replica.port.roots()
@@ -73,7 +73,7 @@ def test_the_grant_made_for_a_local_write_shows_in_the_frontier() -> None:
 
 def test_sessions_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("mesh.replica.write.session_grants.SESSIONS_MAX", 1)
-    harness = Desk()
+    harness = MemberHarness()
     harness.node.write(field_of(harness, "a"), session="one")
     with pytest.raises(BackPressure):
         harness.submit(field_of(harness, "a"), session="two")
@@ -81,8 +81,8 @@ def test_sessions_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_own_grant_unblocks_pending_entries() -> None:
-    harness = Desk()
-    carol = hand(harness.mesh, "carol")
+    harness = MemberHarness()
+    carol = raw_writer(harness.mesh, "carol")
     perms = permissions.READ | permissions.WRITE
     scopes = (Scope(0, ((1, b"task"),), harness.task),)
     twin = harness.node.replica
@@ -92,7 +92,7 @@ def test_own_grant_unblocks_pending_entries() -> None:
     issued = next(e for e in entries_of(effects) if e.id == grant_id)
     assert issued.body[:40] and scopes[0].id == harness.task
     # The same grant, issued after its audience's first entry has arrived.
-    harness = Desk()
+    harness = MemberHarness()
     early = carol.data(put(harness.task, "f", "early"), leaf=grant_id)
     harness.node.receive([early])
     assert harness.node.replica.counts()["waiting"] == 1
@@ -104,12 +104,15 @@ def test_own_grant_unblocks_pending_entries() -> None:
     assert harness.node.replica.counts()["waiting"] == 0
     assert harness.value("f") == "early"
     # Its author may have sent it to this node only.
-    assert [entry.id for entry in harness.node.replica.take_fresh()][-2:] == [grant_id, early.id]
+    assert [entry.id for entry in harness.node.replica.take_new_entries()][-2:] == [
+        grant_id,
+        early.id,
+    ]
     harness.agrees()
 
 
 def test_the_reply_needs_no_send() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     effects = harness.submit(field_of(harness, "row"), level=LOCAL)
     assert [type(e) for e in effects] == [Persist, Reply]
     effects = harness.submit(field_of(harness, "a")) + harness.node.replica.seal()
@@ -118,14 +121,14 @@ def test_the_reply_needs_no_send() -> None:
 
 
 def test_appends_and_values_are_encoded_as_they_were_given() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     harness.node.write(Append(harness.task, 0, "log", (0, 1, "two")))
     assert encode((0, 1, "two")) in harness.node.log()[-1].body
 
 
 def test_a_session_does_not_rename_its_node() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     root = node_of(harness.mesh, harness.root.signer, [])
     root.write(Create(harness.top, "task", shared_key=b"made by an agent"), session="agent")
-    assert root.replica.held.ledger.grants_to(harness.root.author)
+    assert root.replica.entry_store.ledger.grants_to(harness.root.author)
     assert root.replica.label(harness.root.author) == ""

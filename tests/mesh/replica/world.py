@@ -126,7 +126,7 @@ class Node:
         """Act as the driver: commit all records at once, then run the other effects."""
         records = [r for e in effects if isinstance(e, Persist) for r in e.records]
         self.store.commit(records)
-        self.replica.held.committed()
+        self.replica.entry_store.committed()
         for effect in effects:
             if isinstance(effect, Reply):
                 self.replies[effect.request] = effect.value

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from capability.entry import Entry
-from mesh.core.chunks import META_BEHIND
+from mesh.core.chunks import META_BACKFILL
 from mesh.core.errors import StorageError
 from mesh.core.records import PutEntry, PutLent, PutMeta
 from mesh.storage import SqliteStore, transaction
@@ -55,7 +55,7 @@ def test_entries_of_all_kinds_round_trip(number: int) -> None:
     Random(number).shuffle(entries)
     assert unpack_entries(pack_entries(entries), len(entries)) == entries
     bundle = Bundle(pack_entries(entries), len(entries))
-    previews = [bundle.glance(at) for at in range(len(bundle))]
+    previews = [bundle.peek(at) for at in range(len(bundle))]
     assert [(e.header.kind, e.body) for e in previews] == [(e.header.kind, e.body) for e in entries]
 
 
@@ -99,10 +99,10 @@ def test_backfill_in_progress_does_not_pack_newer_entries(store: SqliteStore) ->
     entries = [an_entry(seq, b"some words %d" % seq) for seq in range(1, 10)]
     rows = [PutEntry(n, entry, (), own=False) for n, entry in enumerate(entries, 1)]
     # The bootstrap covers entries up to 5; later ones were written meanwhile, and soon become old.
-    store.commit([*rows[:5], PutMeta(META_BEHIND, b"somebody")])
+    store.commit([*rows[:5], PutMeta(META_BACKFILL, b"somebody")])
     store.commit([PutLent(1, 2, pack_entries(entries[:2]))])
     store.commit(rows[5:8])
-    store.commit([PutLent(3, 5, pack_entries(entries[2:5])), PutMeta(META_BEHIND, b"")])
+    store.commit([PutLent(3, 5, pack_entries(entries[2:5])), PutMeta(META_BACKFILL, b"")])
     assert [stored.entry for stored in store.entries()] == entries[:8]
     store.commit(rows[8:])
     # After the backfill they are bundled like any others.

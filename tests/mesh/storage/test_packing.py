@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from crdt.codec import Value, encode
 from crdt.errors import CodecError
-from mesh.core.compression import expand, squeeze
+from mesh.core.compression import compress, decompress
 from mesh.core.events import Event
 from mesh.storage.packing import (
     EVENTS_PER_ROW,
@@ -86,30 +86,30 @@ def test_truncated_number_is_refused(size: int) -> None:
 @given(st.binary(max_size=300), st.integers(1, 500))
 def test_compressed_data_round_trips(data: bytes, times: int) -> None:
     data = encode((data * times,))
-    assert expand(squeeze(data)) == data
+    assert decompress(compress(data)) == data
 
 
 def test_hashes_are_left_as_they_are_and_the_rest_is_packed() -> None:
     random = Random(1)
     words = [b"%d words " % number for number in range(20_000)]
     data = b"".join(words) + random.randbytes(300_000) + b"".join(words)
-    packed = squeeze(data)
-    assert expand(packed) == data
+    packed = compress(data)
+    assert decompress(packed) == data
     assert len(packed) < 460_000
 
 
 def test_decompression_bomb_is_refused() -> None:
     with pytest.raises(CodecError, match="beyond the limit"):
-        expand(zlib.compress(bytes(10_000_000)))
+        decompress(zlib.compress(bytes(10_000_000)))
     small = zlib.compress(bytes(60_000))
     bomb = b"\x01" + (b"\x01" + len(small).to_bytes(8, "big") + small) * 1_000
     with pytest.raises(CodecError, match="beyond the limit"):
-        expand(bomb)
-    runs = squeeze(b"".join(b"%d words " % number for number in range(10_000)))
+        decompress(bomb)
+    runs = compress(b"".join(b"%d words " % number for number in range(10_000)))
     for bad in (runs[:-1], runs[:1] + b"\x02" + runs[2:], runs[:8] + b"\xff" + runs[9:]):
         with pytest.raises(CodecError):
-            expand(bad)
-    good = squeeze(encode((b"a" * 1_000,)))
+            decompress(bad)
+    good = compress(encode((b"a" * 1_000,)))
     for bad in (good[:-1], good[:9] + b"\xff" + good[10:]):
         with pytest.raises(CodecError):
-            expand(bad)
+            decompress(bad)

@@ -9,7 +9,7 @@ from capability.limits import NEVER_MS
 from capability.ticket import Ticket, verify_ticket
 from mesh.core.inputs import IssueGrant
 from mesh.core.records import PutEntry, PutMeta
-from mesh.replica.write.genesis import member_grant, membership
+from mesh.replica.write.genesis import member_grant, member_records
 from mesh.storage.memory import MemoryStore
 from tests.mesh.replica.world import Mesh, seed
 from tests.mesh.swarm.host import Host
@@ -65,5 +65,5 @@ def joiner_store(ticket: Ticket, name: str, wall_ms: int) -> MemoryStore:
     facts = verify_ticket(ticket)
     key = SeedSigner(seed(name)).public
     grant = member_grant(ticket, facts, key, name, wall_ms)
-    store.commit(membership(ticket, facts, grant, store.last_n() + 1, name=name))
+    store.commit(member_records(ticket, facts, grant, store.last_n() + 1, name=name))
     return store

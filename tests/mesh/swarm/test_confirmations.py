@@ -13,7 +13,7 @@ from mesh.core.limits import BEAT_MS
 from mesh.core.writes import ClaimTask, Create
 from mesh.engine import hello
 from mesh.swarm.confirmations import CONFIRM_MS_MAX, FEATURE_CONFIRM
-from mesh.swarm.selection import HEARD_S
+from mesh.swarm.selection import PROPAGATION_S
 from simulations.host import Host
 from simulations.watch import Watcher
 from simulations.world import World
@@ -59,7 +59,7 @@ class Scene(Watcher):
 
     def answered(self, host: Host, reply: Reply) -> None:
         store, key = host.running.replica.store, (host.number, reply.request)
-        claims = {task: store.course(task).holder for task in self.tasks}
+        claims = {task: store.task_state(task).holder for task in self.tasks}
         self.replies[key] = self.world.now_s
         self.holders[key] = {t: store.order(dot_entry(c.at))[0] for t, c in claims.items() if c}
 
@@ -76,7 +76,7 @@ def test_concurrent_claimants_agree_on_the_winner_when_confirmed(latency_ms: int
 @pytest.mark.parametrize("hosts", [1, 3])
 def test_confirmation_has_no_fixed_delay(hosts: int) -> None:
     scene = Scene.of(hosts, latency_ms=1)
-    assert scene.confirmation_s(scene.world.hosts[0], scene.tasks[0]) < HEARD_S
+    assert scene.confirmation_s(scene.world.hosts[0], scene.tasks[0]) < PROPAGATION_S
 
 
 def test_a_peer_that_does_not_answer_is_awaited_once() -> None:
@@ -84,10 +84,14 @@ def test_a_peer_that_does_not_answer_is_awaited_once() -> None:
     scene.world.partition({0}, {1})
     first, second = (scene.confirmation_s(scene.world.hosts[0], task) for task in scene.tasks)
     assert first == pytest.approx(CONFIRM_MS_MAX / 1000, abs=0.1)
-    assert second < HEARD_S
+    assert second < PROPAGATION_S
 
 
 def test_older_peers_are_given_a_fixed_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(hello, "FEATURES", hello.FEATURES & ~FEATURE_CONFIRM)
     scene = Scene.of(2, latency_ms=1)
-    assert HEARD_S <= scene.confirmation_s(scene.world.hosts[0], scene.tasks[0]) < 2 * HEARD_S
+    assert (
+        PROPAGATION_S
+        <= scene.confirmation_s(scene.world.hosts[0], scene.tasks[0])
+        < 2 * PROPAGATION_S
+    )

@@ -242,7 +242,7 @@ def test_local_downtime_is_not_counted(paused: Now) -> None:
     beats.tick(at(0))
     beats.handle(1, signed(CEC, TODAY_MS), at(1))
     beats.tick(paused)
-    assert (beats.counted_ms, beats.alone_ms) == (0, 0)
+    assert (beats.counted_ms, beats.isolated_ms) == (0, 0)
 
 
 PERIODS = st.lists(

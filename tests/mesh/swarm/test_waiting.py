@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from mesh.swarm.waiting import IDLE_TIMEOUT_MS, WAITING_MAX, Waiting
+from mesh.swarm.waiting import IDLE_TIMEOUT_MS, WAITING_MAX, IdleAgents
 
 
 def test_agent_that_stops_asking_is_no_longer_waiting() -> None:
-    waiting = Waiting()
+    waiting = IdleAgents()
     waiting.found_none("a", 0)
     waiting.found_none("b", 10)
     waiting.found_none("a", IDLE_TIMEOUT_MS - 1)
@@ -19,7 +19,7 @@ def test_agent_that_stops_asking_is_no_longer_waiting() -> None:
 
 
 def test_waiting_agents_are_bounded() -> None:
-    waiting = Waiting()
+    waiting = IdleAgents()
     for number in range(WAITING_MAX + 10):
         waiting.found_none(str(number), 0)
     assert waiting.count(0) == WAITING_MAX

@@ -11,7 +11,7 @@ from mesh.transport.rate_limit import (
     HANDSHAKE_RATE_LOOPBACK_MAX,
     HANDSHAKE_RATE_MAX,
     HANDSHAKE_RATE_PER_HOST_MAX,
-    HandshakePace,
+    HandshakeRateLimiter,
     TokenBucket,
 )
 
@@ -61,7 +61,7 @@ def test_a_clock_that_stands_still_or_goes_back_gives_nothing() -> None:
 
 def test_one_address_gets_its_burst_and_not_one_more() -> None:
     clock = Clock()
-    pace = HandshakePace(clock)
+    pace = HandshakeRateLimiter(clock)
     assert all(pace.admits("10.0.0.1") for _ in range(HANDSHAKE_BURST_PER_HOST_MAX))
     assert not pace.admits("10.0.0.1")
     assert pace.refused == 1
@@ -72,7 +72,7 @@ def test_one_address_gets_its_burst_and_not_one_more() -> None:
 
 def test_all_addresses_together_get_their_burst_and_not_one_more() -> None:
     clock = Clock()
-    pace = HandshakePace(clock)
+    pace = HandshakeRateLimiter(clock)
     assert all(pace.admits(host(n)) for n in range(HANDSHAKE_BURST_MAX))
     assert not pace.admits(host(HANDSHAKE_BURST_MAX))
     clock.s += 1.001
@@ -81,7 +81,7 @@ def test_all_addresses_together_get_their_burst_and_not_one_more() -> None:
 
 def test_local_machine_has_its_own_rate_which_leaves_room_for_others() -> None:
     clock = Clock()
-    pace = HandshakePace(clock)
+    pace = HandshakeRateLimiter(clock)
     here = ["127.0.0.1", "127.0.0.2", "::1", "::ffff:127.0.0.1"]
     let_in = sum(pace.admits(here[n % 4]) for n in range(10 * HANDSHAKE_BURST_LOOPBACK_MAX))
     assert let_in == HANDSHAKE_BURST_LOOPBACK_MAX
@@ -93,7 +93,7 @@ def test_local_machine_has_its_own_rate_which_leaves_room_for_others() -> None:
 def test_a_flood_from_one_address_costs_nobody_else_a_token() -> None:
     """An honest node that dials with its normal backoff is always admitted."""
     clock = Clock()
-    pace = HandshakePace(clock)
+    pace = HandshakeRateLimiter(clock)
     for _ in range(60):
         assert not all(pace.admits("10.9.9.9") for _ in range(5_000))
         assert pace.admits("10.0.0.1")
@@ -103,7 +103,7 @@ def test_a_flood_from_one_address_costs_nobody_else_a_token() -> None:
 def test_many_nodes_behind_one_address_are_admitted_before_the_second_longest_pause() -> None:
     """Sixty nodes share one NAT address, and each redials after the longest backoff."""
     clock = Clock()
-    pace = HandshakePace(clock)
+    pace = HandshakeRateLimiter(clock)
     outside = 60
     for _ in range(2):
         outside -= sum(pace.admits("192.0.2.1") for _ in range(outside))
@@ -114,7 +114,7 @@ def test_many_nodes_behind_one_address_are_admitted_before_the_second_longest_pa
 
 def test_the_table_of_addresses_is_bounded() -> None:
     clock = Clock()
-    pace = HandshakePace(clock)
+    pace = HandshakeRateLimiter(clock)
     for n in range(HANDSHAKE_HOSTS_MAX):
         assert pace.admits(host(n))
         clock.s += 1 / HANDSHAKE_RATE_MAX + 1e-6
@@ -124,7 +124,7 @@ def test_the_table_of_addresses_is_bounded() -> None:
 
 
 def test_a_refused_host_takes_no_room_in_the_table() -> None:
-    pace = HandshakePace(Clock())
+    pace = HandshakeRateLimiter(Clock())
     for n in range(10 * HANDSHAKE_HOSTS_MAX):
         pace.admits(host(n))
     assert len(pace) == HANDSHAKE_BURST_MAX
@@ -133,7 +133,7 @@ def test_a_refused_host_takes_no_room_in_the_table() -> None:
 def test_other_addresses_cannot_evict_an_empty_bucket() -> None:
     """An attacker with many addresses cannot reset a limit by evicting it from the table."""
     clock = Clock()
-    pace = HandshakePace(clock)
+    pace = HandshakeRateLimiter(clock)
     while pace.admits(host(0)):
         pass
     until_full_s = HANDSHAKE_BURST_PER_HOST_MAX / HANDSHAKE_RATE_PER_HOST_MAX

@@ -15,15 +15,15 @@ from mesh.worknode.backlog import Backlog, Holders
 from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.task_state import Step
 from tests.mesh.replica.checks import observer
-from tests.mesh.replica.member import Desk
+from tests.mesh.replica.member import MemberHarness
 
 NOW_MS = 2_000_000_000_000
 ANNA, BEN = b"anna", b"ben"
 
 
-def with_history(random: Random) -> Desk:
+def with_history(random: Random) -> MemberHarness:
     """Return a restarted node with nested and dependent tasks, most of them finished."""
-    harness = Desk()
+    harness = MemberHarness()
     tasks = [harness.task]
     for at in range(24):
         above = random.choice([harness.top, *tasks[-3:]])
@@ -76,7 +76,7 @@ def test_finished_tasks_are_loaded_on_demand(seed: int) -> None:
 @pytest.mark.timeout(20)
 def test_subtrees_that_swap_positions_can_be_read_one_by_one() -> None:
     """Between two reads each may appear to be below the other, with a task below both."""
-    harness = Desk()
+    harness = MemberHarness()
     backlog = Backlog(harness.node.replica.store)
 
     def create(above: bytes, kind: str) -> bytes:
@@ -107,13 +107,13 @@ def test_subtrees_that_swap_positions_can_be_read_one_by_one() -> None:
     ],
 )
 def test_wait_reason_follows_status(status, reason):
-    harness = Desk()
+    harness = MemberHarness()
     harness.node.write(SetRegister(harness.task, 1, "status", status))
     assert Backlog(harness.node.replica.store).waits(harness.task, NOW_MS).reason is reason
 
 
 def test_wait_reason_distinguishes_subtasks_dependencies_and_cycles():
-    harness = Desk()
+    harness = MemberHarness()
     backlog = Backlog(harness.node.replica.store)
     (child,) = harness.node.write(Create(harness.task, "task", shared_key=b"child")).created
     assert backlog.waits(harness.task, NOW_MS).reason is WaitReason.SUBTASKS
@@ -154,4 +154,4 @@ def test_a_takeover_changes_who_holds_a_task() -> None:
     assert holders.authors() == {BEN}
     assert list(holders.tasks((ANNA,))) == []
     assert list(holders.tasks(None)) == [b"a"]
-    assert list(holders.lately) == [first_claim, second_claim]
+    assert list(holders.recent_claims) == [first_claim, second_claim]

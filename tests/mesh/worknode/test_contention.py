@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from capability.ops import NS_PLAIN
 from crdt.cells import MULTI, dot
-from mesh.worknode.contention import CHANGES_MAX, TALLY_PREFIX, Tally, counted, tally_of
+from mesh.worknode.contention import CHANGES_MAX, TALLY_PREFIX, Tally, tally_of, tally_write
 from mesh.worknode.store import Store
 
 ROOT, SHOP = b"r" * 16, b"s" * 16
@@ -15,7 +15,7 @@ def test_concurrent_writers_contend() -> None:
     cell = (NS_PLAIN, TALLY_PREFIX + "live", MULTI)
 
     def change(n: int, *seen: int) -> None:
-        value = counted(store, SHOP, "live").value
+        value = tally_write(store, SHOP, "live").value
         store.kill(SHOP, cell, n, dot(n, 0), [(dot(other, 0), b"") for other in seen])
         store.add(SHOP, cell, n, dot(n, 0), value)
 
@@ -23,7 +23,7 @@ def test_concurrent_writers_contend() -> None:
     change(2, 1)
     assert tally_of(store, SHOP, "live") == Tally(2, 0)
     # Both have seen the second write, but not each other.
-    value = counted(store, SHOP, "live").value
+    value = tally_write(store, SHOP, "live").value
     store.kill(SHOP, cell, 3, dot(3, 0), [(dot(2, 0), b"")])
     for n in (3, 4):
         store.add(SHOP, cell, n, dot(n, 0), value)
@@ -32,7 +32,7 @@ def test_concurrent_writers_contend() -> None:
     assert tally_of(store, SHOP, "live") == Tally(5, 1)
     for n in range(6, 6 + CHANGES_MAX):
         change(n, n - 1)
-    assert tally_of(store, SHOP, "live").met == 0, "it is long ago"
+    assert tally_of(store, SHOP, "live").concurrent == 0, "it is long ago"
 
 
 def test_other_fields_record_no_contention() -> None:

@@ -25,7 +25,17 @@ from mesh.core.writes import AddToSet, Append, Increment, RemoveFromSet, SetMult
 from mesh.worknode import reading
 from mesh.worknode.deltas import Fields, entry_deltas
 from tests.mesh.replica.checks import observer
-from tests.mesh.replica.hand import add, append, create, hand, inc, multi, put, rem, root_hand
+from tests.mesh.replica.raw_writer import (
+    add,
+    append,
+    create,
+    inc,
+    multi,
+    put,
+    raw_writer,
+    rem,
+    root_writer,
+)
 from tests.mesh.replica.world import TODAY_MS, new_mesh, node_of
 
 # True and 1 are equal in Python but are different values to a replica.
@@ -39,8 +49,8 @@ class Cluster:
 
     def __init__(self):
         self.mesh = new_mesh()
-        self.root = root_hand(self.mesh)
-        self.authors = [hand(self.mesh, name) for name in "abc"]
+        self.root = root_writer(self.mesh)
+        self.authors = [raw_writer(self.mesh, name) for name in "abc"]
         creates = [create(root_worknode(self.mesh.id), shared=key) for key in (b"x", b"y")]
         self.tasks = [op.node for op in creates]
         self.setup = [*map(self.root.grant, self.authors), self.root.data(*creates)]
@@ -216,7 +226,7 @@ def test_snapshots_restarts_and_rebuilds_apply_nothing_twice(seed):
         if random.random() < 0.4:
             node.reload()
         if random.random() < 0.2:
-            node.replica.held.fold.fold_again(cluster.tasks)
+            node.replica.entry_store.fold.fold_again(cluster.tasks)
         cluster.check(node, state_of(node.log()))
     node.receive(entries)
     cluster.check(node, state_of(entries))

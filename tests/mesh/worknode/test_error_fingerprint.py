@@ -7,12 +7,12 @@ import time
 import pytest
 
 from mesh.worknode.error_fingerprint import (
-    ALIKE,
     SAME,
+    SIMILAR,
     TEXT_CHARACTERS_MAX,
+    fingerprint_of,
+    fingerprint_similarity,
     headline,
-    likeness,
-    words_of,
 )
 
 RUST = """   Compiling shop v0.1.0 (/home/ada/shop)
@@ -90,7 +90,7 @@ FAILED tests/test_shop.py::test_{} - assert {}
     ],
 )
 def test_paths_numbers_and_addresses_do_not_matter(first: str, second: str) -> None:
-    assert likeness(words_of(first), words_of(second)) >= SAME
+    assert fingerprint_similarity(fingerprint_of(first), fingerprint_of(second)) >= SAME
 
 
 @pytest.mark.parametrize(
@@ -103,7 +103,7 @@ def test_paths_numbers_and_addresses_do_not_matter(first: str, second: str) -> N
     ],
 )
 def test_different_errors_do_not_match(first: str, second: str) -> None:
-    assert likeness(words_of(first), words_of(second)) < ALIKE
+    assert fingerprint_similarity(fingerprint_of(first), fingerprint_of(second)) < SIMILAR
 
 
 @pytest.mark.parametrize(
@@ -119,8 +119,8 @@ def test_different_errors_do_not_match(first: str, second: str) -> None:
     ],
 )
 def test_same_error_with_a_different_subject_is_distinct(text: str, one: str, other: str) -> None:
-    first, second = (words_of(text.replace("{}", name)) for name in (one, other))
-    assert likeness(first, second) < SAME
+    first, second = (fingerprint_of(text.replace("{}", name)) for name in (one, other))
+    assert fingerprint_similarity(first, second) < SAME
 
 
 def test_significant_line_is_extracted() -> None:
@@ -138,5 +138,5 @@ def test_significant_line_is_extracted() -> None:
 def test_cost_is_linear_in_message_length() -> None:
     for text in ("a" * 10**7, "a." * 10**6, "/" * 10**6, "'" * 10**6, "error: " + "f0" * 10**6):
         began = time.process_time()
-        assert len(words_of(text)) <= 64
+        assert len(fingerprint_of(text)) <= 64
         assert time.process_time() - began < 2, f"{len(text)} of {TEXT_CHARACTERS_MAX}"

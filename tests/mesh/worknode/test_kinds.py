@@ -11,7 +11,7 @@ from capability.values import check_value
 from crdt.codec import Value
 from mesh.core.errors import UsageError
 from mesh.core.writes import SetRegister
-from mesh.worknode.kinds import COMMON, SHIPPED, TASK_STATUSES, KindRegistry
+from mesh.worknode.kinds import BUILT_IN_KINDS, COMMON, TASK_STATUSES, KindRegistry
 from mesh.worknode.schema import Field, Kind, SchemaError
 from mesh.worknode.text import from_json
 from mesh.worknode.view import worknode_view
@@ -45,12 +45,12 @@ NAMES = [
 
 
 def test_every_required_kind_ships() -> None:
-    assert sorted(SHIPPED) == sorted(NAMES)
+    assert sorted(BUILT_IN_KINDS) == sorted(NAMES)
 
 
 @pytest.mark.parametrize("name", NAMES)
 def test_shipped_kind_has_the_common_fields_once_and_round_trips(name: str) -> None:
-    kind = SHIPPED[name]
+    kind = BUILT_IN_KINDS[name]
     names = [field.name for field in kind.fields]
     assert len(set(names)) == len(names)
     assert {field.name for field in COMMON} <= set(names)
@@ -59,13 +59,13 @@ def test_shipped_kind_has_the_common_fields_once_and_round_trips(name: str) -> N
 
 
 def test_task_kind_has_the_task_lifecycle() -> None:
-    status = SHIPPED["task"].field("status")
+    status = BUILT_IN_KINDS["task"].field("status")
     assert status is not None
     assert (status.choices, status.ns, status.default) == (TASK_STATUSES, NS_WORK, "pending")
 
 
 def test_agents_self_reported_fields_are_owner_only() -> None:
-    heartbeat = SHIPPED["agent"].field("heartbeat")
+    heartbeat = BUILT_IN_KINDS["agent"].field("heartbeat")
     assert heartbeat is not None and heartbeat.ns == NS_SELF
 
 

@@ -13,12 +13,12 @@ from mesh.worknode.levels import (
     LEVEL_PREFIX,
     Level,
     decided_values,
+    latest_index,
     level_of,
     levels_for,
-    seen,
 )
 from mesh.worknode.record import Creation
-from mesh.worknode.store import Birth, Store
+from mesh.worknode.store import Origin, Store
 
 ROOT, TEAM, SHOP = b"r" * 16, b"t" * 16, b"s" * 16
 OLD, NEW = SeedSigner(b"o" * 32), SeedSigner(b"n" * 32)
@@ -32,7 +32,7 @@ class Mesh:
         self.store = Store(ROOT, order=lambda n: (b"", n, b""), dot_id=lambda at: at.to_bytes(8))
         self.n = 0
         for node, parent, kind in ((TEAM, ROOT, "folder"), (SHOP, TEAM, "project")):
-            self.store.birth(node, Birth(parent, 0, b""))
+            self.store.birth(node, Origin(parent, 0, b""))
             self.store.create(node, self.next(), Creation(kind, 1, 0, b"", self.n))
 
     def next(self) -> int:
@@ -86,10 +86,12 @@ def test_new_voters_continue_from_the_previous_decisions() -> None:
     mesh.decide(OLD, 9, "b")
     level = level_of(mesh.store, SHOP, "live")
     assert level is not None and mesh.decided_value() == "b"
-    assert seen(mesh.store, SHOP, level, NS_PLAIN, "live") == 0, "it is the first for the new ones"
+    assert latest_index(mesh.store, SHOP, level, NS_PLAIN, "live") == 0, (
+        "it is the first for the new ones"
+    )
     mesh.decide(NEW, 2, "c")
     mesh.decide(OLD, 10, "late")
     assert mesh.decided_value() == "c"
-    assert seen(mesh.store, SHOP, level, NS_PLAIN, "live") == 2
+    assert latest_index(mesh.store, SHOP, level, NS_PLAIN, "live") == 2
     mesh.set_level(ROOT, "live", Level("auto", ROOT, GROUPS))
     assert mesh.decided_value() is None, "the register tells it"

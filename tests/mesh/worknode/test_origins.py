@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from mesh.worknode import origins as module
-from mesh.worknode.origins import Birth, Births, Stops
+from mesh.worknode.origins import Origin, Origins, Stops
 
 ROOT = bytes(16)
 TOP = frozenset({ROOT})
@@ -18,16 +18,16 @@ def name(number: int) -> bytes:
     return number.to_bytes(16, "big")
 
 
-def below(parent: int) -> Birth:
-    return Birth(name(parent), 1, b"key")
+def below(parent: int) -> Origin:
+    return Origin(name(parent), 1, b"key")
 
 
-def chain(depth: int) -> dict[bytes, Birth]:
+def chain(depth: int) -> dict[bytes, Origin]:
     """Return origins 1 to *depth*, each below the previous one and the first below the root."""
     return {name(number): below(number - 1) for number in range(1, depth + 1)}
 
 
-class Counting(dict[bytes, Birth]):
+class Counting(dict[bytes, Origin]):
     """A mapping of origins that counts its lookups."""
 
     looked_up = 0
@@ -37,7 +37,7 @@ class Counting(dict[bytes, Birth]):
         return super().get(key, default)
 
 
-def naive(origins: Births, node: bytes, stop: frozenset[bytes]) -> tuple[bool, bytes | None]:
+def naive(origins: Origins, node: bytes, stop: frozenset[bytes]) -> tuple[bool, bytes | None]:
     while node not in stop:
         if node == ROOT:
             return False, None
@@ -57,7 +57,7 @@ def test_a_walk_ends_where_the_naive_one_does(seed: int) -> None:
         known[name(number)] = below(parent)
     order = list(known)
     random.shuffle(order)
-    origins = Births(ROOT, {})
+    origins = Origins(ROOT, {})
     of = origins.of
     assert isinstance(of, dict)
     stops = Stops({ROOT})
@@ -82,7 +82,7 @@ def test_chain_longer_than_the_cache_is_walked_once(
     """Regression: a chain of 270,000 was walked in full for each query, taking 130 ms."""
     monkeypatch.setattr(module, "_ENDS_MAX", 300)
     depth = 9_000
-    origins = Births(ROOT, Counting(chain(depth)))
+    origins = Origins(ROOT, Counting(chain(depth)))
     assert isinstance(origins.of, Counting)
     for _ in range(1_000):
         assert origins.missing_ancestor(name(depth), TOP) == (True, None)
@@ -94,7 +94,7 @@ def test_chain_cost_is_linear_wherever_walks_begin(
     pick: Callable[[int, int], int] | None,
 ) -> None:
     depth, random = 4_000, Random(1)
-    origins = Births(ROOT, Counting(chain(depth)))
+    origins = Origins(ROOT, Counting(chain(depth)))
     assert isinstance(origins.of, Counting)
     for number in range(1, depth + 1):
         origins.missing_ancestor(
@@ -106,7 +106,7 @@ def test_chain_cost_is_linear_wherever_walks_begin(
 
 def test_chain_learned_bottom_up_is_not_walked_per_origin() -> None:
     depth, random = 4_000, Random(1)
-    origins = Births(ROOT, Counting())
+    origins = Origins(ROOT, Counting())
     assert isinstance(origins.of, Counting)
     for number in range(depth, 0, -1):
         origins.of[name(number)] = below(number - 1)
@@ -119,7 +119,7 @@ def test_chain_learned_bottom_up_is_not_walked_per_origin() -> None:
 @pytest.mark.parametrize("width", [1, 64])
 def test_cache_is_bounded_for_ever_new_targets(monkeypatch: pytest.MonkeyPatch, width: int) -> None:
     monkeypatch.setattr(module, "_ENDS_MAX", 1_000)
-    origins = Births(ROOT, chain(200))
+    origins = Origins(ROOT, chain(200))
     for number in range(1_000):
         stop = frozenset(name(10_000 + number * width + at) for at in range(width))
         origins.missing_ancestor(name(200), stop)
@@ -132,7 +132,7 @@ def test_cache_is_bounded_for_growing_stop_sets(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(module, "_ENDS_MAX", 100)
-    origins, stops = Births(ROOT, chain(9_000)), Stops({ROOT})
+    origins, stops = Origins(ROOT, chain(9_000)), Stops({ROOT})
     for number in range(40, 9_001, 40):
         assert stops.missing_ancestor(name(number), origins) == (True, None)
         assert len(stops.ends) <= 120
@@ -140,14 +140,14 @@ def test_cache_is_bounded_for_growing_stop_sets(
 
 
 def test_added_stop_ends_walks_that_passed_it() -> None:
-    origins, stops = Births(ROOT, chain(200)), Stops(set())
+    origins, stops = Origins(ROOT, chain(200)), Stops(set())
     assert stops.missing_ancestor(name(200), origins) == (False, None)
     stops.add([name(100)], origins)
     assert stops.missing_ancestor(name(200), origins) == (True, None)
 
 
 def test_known_or_uncreated_stops_keep_the_cache() -> None:
-    origins, stops = Births(ROOT, chain(200)), Stops({name(100)})
+    origins, stops = Origins(ROOT, chain(200)), Stops({name(100)})
     assert stops.missing_ancestor(name(200), origins) == (True, None)
     before = dict(stops.ends)
     assert before
@@ -165,7 +165,7 @@ def test_far_below_all_scopes_a_walk_ends_where_the_naive_one_does(seed: int) ->
     if seed % 2:
         # Learned in pieces, so that many walks end in between.
         random.shuffle(numbers)
-    origins = Births(ROOT, {})
+    origins = Origins(ROOT, {})
     assert isinstance(origins.of, dict)
     stops = Stops({ROOT})
     for at, number in enumerate(numbers):
@@ -185,7 +185,7 @@ def test_far_below_all_scopes_a_walk_ends_where_the_naive_one_does(seed: int) ->
 def test_a_long_chain_is_not_walked_for_each_set_of_scopes() -> None:
     """Regression: each grant with its own scopes cost 100 ms below a chain of 100,000 items."""
     depth, grants = 20_000, 200
-    origins, stops = Births(ROOT, Counting(chain(depth))), Stops({ROOT})
+    origins, stops = Origins(ROOT, Counting(chain(depth))), Stops({ROOT})
     assert isinstance(origins.of, Counting)
     for number in range(1, grants + 1):
         assert origins.missing_ancestor(name(depth), frozenset({name(number)})) == (True, None)

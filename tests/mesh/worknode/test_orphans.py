@@ -6,7 +6,7 @@ from capability.ids import TRASH
 from crdt.tree import Move
 from mesh.worknode.orphans import OrphanIndex
 from mesh.worknode.record import Creation
-from mesh.worknode.store import Birth, Store
+from mesh.worknode.store import Origin, Store
 
 ROOT, FOLDER, OLD, NEW, BELOW = (bytes((n,)) * 16 for n in range(1, 6))
 ANNA, BO = b"a" * 32, b"b" * 32
@@ -22,7 +22,7 @@ class Mesh:
 
     def create(self, node: bytes, parent: bytes, *, hlc: int) -> None:
         self._entries += 1
-        self.store.birth(node, Birth(parent, 0, b""))
+        self.store.birth(node, Origin(parent, 0, b""))
         self.store.create(node, self._entries << 16, Creation("task", 1, 0, b"", hlc))
 
     def move(self, node: bytes, to: bytes, *, hlc: int, by: bytes = ANNA) -> None:

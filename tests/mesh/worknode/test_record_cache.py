@@ -132,7 +132,7 @@ def test_reads_open_pages_and_writes_rebuild_them(
     assert warm is not None
     warm.updated = (9, 9)
     cache[node(8)] = Worknode(updated=(8, 8))
-    assert sorted(cache.resting(lambda _: True)) == [node(0), node(1), node(3), node(4)]
+    assert sorted(cache.packed_matching(lambda _: True)) == [node(0), node(1), node(3), node(4)]
     second = list(cache.pages({}))
     assert second[:2] == [first[0], first[2]]
     assert [tuple(page.nodes) for page in second[2:]] == [(node(3),), (node(2), node(8))]

@@ -10,7 +10,7 @@ from crdt.tree import Move
 from mesh.worknode import siblings
 from mesh.worknode.record import Creation
 from mesh.worknode.siblings import Siblings
-from mesh.worknode.store import Birth, Store
+from mesh.worknode.store import Origin, Store
 
 ROOT = b"r" * 16
 PARENTS = (ROOT, b"p" * 16, b"q" * 16)
@@ -29,7 +29,7 @@ def apply_action(store: Store, at: int, action: tuple[str, bytes, object]) -> No
     kind, node, argument = action
     if kind == "born" and node not in store.births:
         assert isinstance(argument, bytes)
-        store.birth(node, Birth(argument, 0, b""))
+        store.birth(node, Origin(argument, 0, b""))
     elif kind == "created":
         assert isinstance(argument, int)
         store.create(node, at << 16, Creation("task", 1, 0, bytes((argument,)), at % 5))
@@ -52,7 +52,7 @@ def test_cached_order_equals_the_sorted_order(
         patch.setattr(siblings, "KEPT_MIN", cached_min)
         patch.setattr(siblings, "PARENTS_MAX", 2)
         for parent in PARENTS[1:]:
-            store.birth(parent, Birth(ROOT, 0, b""))
+            store.birth(parent, Origin(ROOT, 0, b""))
         for at, action in enumerate(history, 1):
             apply_action(store, at, action)
         for parent in PARENTS:

@@ -88,8 +88,8 @@ def state_of(history: Sequence[Action], order: Sequence[int] | None = None) -> T
     record, steps = Worknode(), steps_of(history)
     for at in range(len(history)) if order is None else order:
         record.step(steps[at])
-        record.course(entry_order)
-    return record.course(entry_order)
+        record.task_state(entry_order)
+    return record.task_state(entry_order)
 
 
 def summary(history: Sequence[Action], order: Sequence[int] | None = None) -> dict[str, object]:
@@ -104,7 +104,7 @@ def summary(history: Sequence[Action], order: Sequence[int] | None = None) -> di
         "result": at(state.result),
         "alternates": [at(step) for step in state.alternates],
         "counts": (state.failures, state.lapses, state.top),
-        "told": [state.fates[step.at] for step in steps_of(history)],
+        "told": [state.outcomes[step.at] for step in steps_of(history)],
     }
 
 

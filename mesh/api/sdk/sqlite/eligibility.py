@@ -14,9 +14,9 @@ from crdt.classes import frozen
 from mesh.core import sessions
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.obstacles import (
+    Obstacle,
     WaitReason,
-    Waits,
-    inherited_needs,
+    inherited_dependencies,
     inherited_obstacle,
     own_obstacle,
 )
@@ -25,7 +25,7 @@ from mesh.worknode.task_state import ENDED
 from mesh.worknode.text import id_bytes, id_text, parse_nanoseconds
 
 if TYPE_CHECKING:
-    from mesh.api.sdk.sqlite.views import Desk
+    from mesh.api.sdk.sqlite.views import Transaction
 
 _OPEN_NEEDS: Final = """
 SELECT o.id FROM waits JOIN worknodes AS o ON o.id = waits.other
@@ -52,7 +52,7 @@ def _id(text: str) -> WorknodeId:
 
 @frozen
 class _Graph:
-    tx: Desk
+    tx: Transaction
 
     def parent(self, node: WorknodeId) -> WorknodeId | None:
         parent = self.tx.scalar("SELECT parent FROM worknodes WHERE id = ?", id_text(node))
@@ -65,11 +65,13 @@ class _Graph:
         return map(_id, self.tx.below(id_text(node)))
 
 
-def obstacle(tx: Desk, task: sqlite3.Row) -> Waits | None:
+def obstacle(tx: Transaction, task: sqlite3.Row) -> Obstacle | None:
     """Return why nobody is offered the task now; None if it is ready."""
     needs = () if task["status"] in ENDED else tx.query(_OPEN_NEEDS, task["id"])
     if needs:
-        return Waits(WaitReason.DEPENDENCIES, "waits for", tuple(_id(row["id"]) for row in needs))
+        return Obstacle(
+            WaitReason.DEPENDENCIES, "waits for", tuple(_id(row["id"]) for row in needs)
+        )
     own = own_obstacle(
         task["status"],
         is_claimed=task["holder"] is not None,
@@ -80,7 +82,7 @@ def obstacle(tx: Desk, task: sqlite3.Row) -> Waits | None:
     return own or next(filter(None, _inherited(tx, task)), None)
 
 
-def _inherited(tx: Desk, task: sqlite3.Row) -> Iterator[Waits | None]:
+def _inherited(tx: Transaction, task: sqlite3.Row) -> Iterator[Obstacle | None]:
     for ancestor in _ancestors(tx, task):
         ancestor_id, status = _id(ancestor["id"]), ancestor["status"]
         not_before = json.loads(ancestor["fields"]).get("not_before")
@@ -94,16 +96,16 @@ def _inherited(tx: Desk, task: sqlite3.Row) -> Iterator[Waits | None]:
         if ancestor["is_open"] or ancestor["urgency"] is None:
             rows = tx.database.execute(_OPEN_LINKS, {"id": ancestor["id"]})
             needs = [_id(row[0]) for row in rows]
-            yield inherited_needs(_Graph(tx), _id(task["id"]), ancestor_id, needs)
+            yield inherited_dependencies(_Graph(tx), _id(task["id"]), ancestor_id, needs)
 
 
-def _ancestors(tx: Desk, row: sqlite3.Row) -> Iterator[sqlite3.Row]:
+def _ancestors(tx: Transaction, row: sqlite3.Row) -> Iterator[sqlite3.Row]:
     while row["parent"]:
         [row] = tx.query("SELECT * FROM worknodes WHERE id = ?", row["parent"])
         yield row
 
 
-def stage(tx: Desk, row: sqlite3.Row) -> Stage | None:
+def stage(tx: Transaction, row: sqlite3.Row) -> Stage | None:
     """Return the stage of a task; None for any other Worknode."""
     if row["urgency"] is None:
         return None
@@ -112,7 +114,7 @@ def stage(tx: Desk, row: sqlite3.Row) -> Stage | None:
     return END_STAGES.get(row["status"]) or stage_by_obstacle(obstacle(tx, row))
 
 
-def assigned_to_others(tx: Desk, task: sqlite3.Row) -> list[str]:
+def assigned_to_others(tx: Transaction, task: sqlite3.Row) -> list[str]:
     """Return the task's assignees, unless the caller is one of them."""
     assignees: list[str] = json.loads(task["fields"]).get("assignees", [])
     names = {sessions.label(tx.session)}
@@ -121,7 +123,7 @@ def assigned_to_others(tx: Desk, task: sqlite3.Row) -> list[str]:
     return assignees if {*map(searchable, names)}.isdisjoint(map(searchable, assignees)) else []
 
 
-def is_offered(tx: Desk, task: sqlite3.Row, *, respect_assignees: bool) -> bool:
+def is_offered(tx: Transaction, task: sqlite3.Row, *, respect_assignees: bool) -> bool:
     """Return whether the caller is offered the task."""
     if obstacle(tx, task) is not None:
         return False
@@ -132,6 +134,6 @@ def is_offered(tx: Desk, task: sqlite3.Row, *, respect_assignees: bool) -> bool:
     return not next(settings, respect_assignees)
 
 
-def describe(obstacle: Waits) -> str:
+def describe(obstacle: Obstacle) -> str:
     """Return the obstacle as a phrase, with the ids that it names."""
     return f"{obstacle.why} {', '.join(map(id_text, obstacle.on[:3]))}".rstrip()

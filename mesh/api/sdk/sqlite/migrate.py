@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from mesh.api.sdk.sqlite.schema import TaskFile
-from mesh.api.sdk.sqlite.views import Desk, session_label
+from mesh.api.sdk.sqlite.views import Transaction, session_label
 from mesh.core.errors import Precondition
 from mesh.features.imports.items import Item
 from mesh.features.imports.lists.exported import item_of
@@ -18,7 +18,7 @@ from mesh.features.imports.lists.exported import item_of
 SOURCE: Final = "SQLite"
 
 
-def leave(path: Path, *, is_forced: bool, is_dry: bool) -> list[Item]:
+def export_for_migration(path: Path, *, is_forced: bool, is_dry: bool) -> list[Item]:
     """
     Return the file's contents as import items, and close the file to further work.
 
@@ -33,7 +33,7 @@ def leave(path: Path, *, is_forced: bool, is_dry: bool) -> list[Item]:
     file = TaskFile(path, may_create=False, may_have_moved=True)
     try:
         with file.writing() as database:
-            tx = Desk.of(database, {"session": None}, path.stem)
+            tx = Transaction.of(database, {"session": None}, path.stem)
             claims = tx.query(
                 "SELECT w.id, c.session FROM worknodes AS w JOIN claims AS c ON c.number = w.holder"
             )
@@ -50,7 +50,7 @@ def leave(path: Path, *, is_forced: bool, is_dry: bool) -> list[Item]:
         file.close()
 
 
-def _items(tx: Desk) -> Iterator[Item]:
+def _items(tx: Transaction) -> Iterator[Item]:
     needs = _needs(tx)
     for row in tx.query("SELECT * FROM worknodes ORDER BY number"):
         fields: dict[str, Any] = json.loads(row["fields"])
@@ -61,7 +61,7 @@ def _items(tx: Desk) -> Iterator[Item]:
         yield from _results(tx, row)
 
 
-def _needs(tx: Desk) -> dict[str, set[str]]:
+def _needs(tx: Transaction) -> dict[str, set[str]]:
     """Return each task's unwaived dependencies, whichever end of the link declared them."""
     links = {(row["name"], row["node"], row["other"]) for row in tx.query("SELECT * FROM links")}
     needs: dict[str, set[str]] = {}
@@ -78,7 +78,7 @@ def _imported_status(row: sqlite3.Row) -> str | None:
     return "pending" if row["holder"] is not None else row["status"]
 
 
-def _results(tx: Desk, row: sqlite3.Row) -> Iterator[Item]:
+def _results(tx: Transaction, row: sqlite3.Row) -> Iterator[Item]:
     """Yield a task's results as child documents; the losing ones are marked as superseded."""
     claims = tx.query(
         "SELECT * FROM claims WHERE node = ? AND is_delivered ORDER BY ended", row["id"]

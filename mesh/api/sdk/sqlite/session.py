@@ -15,7 +15,7 @@ from crdt.classes import define
 from mesh.api.sdk.session import Caller, ConnectedSession, SessionState
 from mesh.api.sdk.sqlite import work, worknodes
 from mesh.api.sdk.sqlite.schema import TaskFile
-from mesh.api.sdk.sqlite.views import Desk, session_label
+from mesh.api.sdk.sqlite.views import Transaction, session_label
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.operations.arguments import check
 from mesh.operations.specs import OPERATIONS
@@ -31,7 +31,7 @@ REAP_S: Final = 1.0
 #: Events per read.
 _EVENTS_PER_READ: Final = 256
 
-Handler = Callable[[Desk, dict[str, Any]], Any]
+Handler = Callable[[Transaction, dict[str, Any]], Any]
 HANDLERS: Final[Mapping[str, Handler]] = {
     "create": worknodes.create,
     "list": worknodes.list_,
@@ -114,7 +114,7 @@ class FileSession(ConnectedSession):
         is_read = OPERATIONS[operation].effect == "read" and not args.get("claim")
         self._release_dead_claims(args)
         with self._file.reading() if is_read else self._file.writing() as database:
-            return HANDLERS[operation](Desk.of(database, args, self._path.stem), args)
+            return HANDLERS[operation](Transaction.of(database, args, self._path.stem), args)
 
     def _release_dead_claims(self, args: dict[str, Any]) -> None:
         """Release the claims of exited processes, unless that was checked recently."""
@@ -125,7 +125,7 @@ class FileSession(ConnectedSession):
             elapsed_ms = time.time() * 1000 - self._file.last_run_ms("looked")
         if elapsed_ms >= REAP_S * 1000:
             with self._file.writing() as database:
-                work.release_dead_claims(Desk.of(database, args, self._path.stem))
+                work.release_dead_claims(Transaction.of(database, args, self._path.stem))
 
     async def follow(self, arguments: dict[str, Any]) -> FileEvents:
         args = check(OPERATIONS["watch"].arguments, arguments)
@@ -151,7 +151,7 @@ class FileEvents:
     def begin(cls, file: TaskFile, name: str, args: dict[str, Any]) -> FileEvents:
         """Start after the cursor in *args*, or from now on if there is none."""
         with file.reading() as database:
-            tx = Desk.of(database, args, name)
+            tx = Transaction.of(database, args, name)
             last = tx.scalar("SELECT coalesce(max(cursor), 0) FROM events")
             cursor = last if args["cursor"] is None else args["cursor"]
             return cls(file, name, args, tx.resolve_subtree(args["node"]), cursor, [])
@@ -165,7 +165,7 @@ class FileEvents:
 
     def _read(self) -> list[dict[str, Any]]:
         with self._file.reading() as database:
-            tx = Desk.of(database, self._args, self._name)
+            tx = Transaction.of(database, self._args, self._name)
             rows = tx.query(
                 "SELECT * FROM events WHERE cursor > ? ORDER BY cursor LIMIT ?",
                 *(self._cursor, _EVENTS_PER_READ),
@@ -185,7 +185,7 @@ class FileEvents:
         """Do nothing; the stream holds no resources."""
 
 
-def _event(tx: Desk, row: Any) -> dict[str, Any]:
+def _event(tx: Transaction, row: Any) -> dict[str, Any]:
     author = session_label(row["session"]) if row["session"] else None
     fields = tx.scalar("SELECT fields FROM worknodes WHERE id = ?", row["node"])
     return {

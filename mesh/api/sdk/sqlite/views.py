@@ -28,7 +28,7 @@ SELECT id FROM below
 
 
 @frozen
-class Desk:
+class Transaction:
     """One transaction and its caller."""
 
     database: sqlite3.Connection
@@ -39,7 +39,7 @@ class Desk:
     name: str
 
     @classmethod
-    def of(cls, database: sqlite3.Connection, args: dict[str, Any], name: str) -> Desk:
+    def of(cls, database: sqlite3.Connection, args: dict[str, Any], name: str) -> Transaction:
         """Create the transaction context for a request with the arguments *args*."""
         process = args.get("process")
         return cls(database, args["session"] or "", process, round(time.time() * 1000), name)

@@ -10,16 +10,16 @@ from typing import Any, Final
 from capability.ids import NONCE_BYTES, WorknodeId
 from capability.values import TAG_PAIRS
 from mesh.api.sdk.sqlite.eligibility import assigned_to_others, describe, is_offered, obstacle
-from mesh.api.sdk.sqlite.views import ROOT, Desk, session_label
+from mesh.api.sdk.sqlite.views import ROOT, Transaction, session_label
 from mesh.api.sdk.sqlite.worknodes import apply, is_open, refresh_urgency
 from mesh.core import sessions
 from mesh.core.errors import Conflict, Precondition, UsageError
 from mesh.core.writes import Append, SetRegister
-from mesh.observe.processes import lives
+from mesh.observe.processes import is_running
 from mesh.worknode.obstacles import column_of
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.task import RETRIES_DEFAULT, RETRY_MS_MAX
-from mesh.worknode.task_state import MARKS
+from mesh.worknode.task_state import STARTED
 from mesh.worknode.text import id_text, instant_value, iso, parse_duration
 
 #: Tasks that are ready unless deferred. The terms match the index `worknodes_free` exactly.
@@ -37,7 +37,7 @@ ORDER BY w.urgency, w.number
 
 
 def _matching(
-    tx: Desk, args: dict[str, Any], statement: str, *values: object
+    tx: Transaction, args: dict[str, Any], statement: str, *values: object
 ) -> Iterator[sqlite3.Row]:
     """Yield the tasks below `under` that require no skills beyond `skills`."""
     subtree = tx.resolve_subtree(args["under"]) if args["under"] else ROOT
@@ -52,7 +52,7 @@ def _matching(
             yield row
 
 
-def ready(tx: Desk, args: dict[str, Any]) -> Any:
+def ready(tx: Transaction, args: dict[str, Any]) -> Any:
     """List the ready tasks, most urgent first; with `claim`, claim the first."""
     offered = (
         row["id"]
@@ -65,7 +65,7 @@ def ready(tx: Desk, args: dict[str, Any]) -> Any:
     return [tx.view(node) for _, node in zip(range(args["limit"]), offered, strict=False)]
 
 
-def backlog(tx: Desk, args: dict[str, Any]) -> dict[str, int]:
+def backlog(tx: Transaction, args: dict[str, Any]) -> dict[str, int]:
     """Count the open tasks by state."""
     counts = dict.fromkeys(("ready", "claimed", "later", "waiting", "stuck"), 0)
     statement = "SELECT * FROM worknodes WHERE urgency IS NOT NULL AND is_open"
@@ -79,7 +79,7 @@ def backlog(tx: Desk, args: dict[str, Any]) -> dict[str, int]:
     return counts
 
 
-def show(tx: Desk, args: dict[str, Any]) -> Any:
+def show(tx: Transaction, args: dict[str, Any]) -> Any:
     """Return a Worknode; for a task, include its holder and dependencies."""
     row = tx.find(args["node"])
     if row["kind"] not in CLAIMABLE:
@@ -104,7 +104,7 @@ def show(tx: Desk, args: dict[str, Any]) -> Any:
 # -- holding ------------------------------------------------------------------------------------
 
 
-def _own_claim(tx: Desk, node: str) -> sqlite3.Row | None:
+def _own_claim(tx: Transaction, node: str) -> sqlite3.Row | None:
     """Return the caller's latest claim on a task."""
     rows = tx.query(
         "SELECT * FROM claims WHERE node = ? AND session = ? ORDER BY attempt DESC LIMIT 1",
@@ -113,13 +113,13 @@ def _own_claim(tx: Desk, node: str) -> sqlite3.Row | None:
     return rows[0] if rows else None
 
 
-def _already_claimed_error(tx: Desk, row: sqlite3.Row) -> Conflict:
+def _already_claimed_error(tx: Transaction, row: sqlite3.Row) -> Conflict:
     session = tx.scalar("SELECT session FROM claims WHERE number = ?", row["holder"])
     state = f"claimed by {session_label(session)}" if session is not None else row["status"]
     return Conflict(f"{row['id'][:8]} is {state}", hint="take another task: ready()")
 
 
-def _require_claim_not_lost(tx: Desk, row: sqlite3.Row) -> None:
+def _require_claim_not_lost(tx: Transaction, row: sqlite3.Row) -> None:
     own = _own_claim(tx, row["id"])
     if own is not None and own["number"] != row["holder"]:
         raise Conflict(
@@ -128,7 +128,7 @@ def _require_claim_not_lost(tx: Desk, row: sqlite3.Row) -> None:
         )
 
 
-def _insert_claim(tx: Desk, node: str) -> Any:
+def _insert_claim(tx: Transaction, node: str) -> Any:
     """Claim an unclaimed task."""
     last = tx.scalar("SELECT max(attempt) FROM claims WHERE node = ?", node) or 0
     cursor = tx.database.execute(
@@ -144,7 +144,7 @@ def _insert_claim(tx: Desk, node: str) -> Any:
     return tx.task_view(node)
 
 
-def claim(tx: Desk, args: dict[str, Any]) -> Any:
+def claim(tx: Transaction, args: dict[str, Any]) -> Any:
     """Claim a task exclusively."""
     row = tx.find(args["node"])
     if row["kind"] not in CLAIMABLE:
@@ -165,14 +165,14 @@ def claim(tx: Desk, args: dict[str, Any]) -> Any:
     return _insert_claim(tx, row["id"])
 
 
-def renew(tx: Desk, args: dict[str, Any]) -> Any:
+def renew(tx: Transaction, args: dict[str, Any]) -> Any:
     """Check that the caller's claim is still valid."""
     row = tx.find(args["node"])
     _require_claim_not_lost(tx, row)
     return tx.task_view(row["id"])
 
 
-def progress(tx: Desk, args: dict[str, Any]) -> Any:
+def progress(tx: Transaction, args: dict[str, Any]) -> Any:
     """Record a percentage and a note. Raises Conflict if the caller has lost the claim."""
     row = tx.find(args["node"])
     _require_claim_not_lost(tx, row)
@@ -188,7 +188,7 @@ def _note(node: WorknodeId, args: dict[str, Any]) -> list[Any]:
     )
 
 
-def _end(tx: Desk, row: sqlite3.Row, fate: str, status: str, *, not_before: int = 0) -> None:
+def _end(tx: Transaction, row: sqlite3.Row, fate: str, status: str, *, not_before: int = 0) -> None:
     """End the task's current claim."""
     tx.database.execute(
         "UPDATE claims SET fate = ?, ended = ? WHERE number = ?", (fate, tx.now_ms, row["holder"])
@@ -204,10 +204,10 @@ def _requeued(row: sqlite3.Row) -> str:
     return "blocked" if row["status"] == "blocked" else "pending"
 
 
-def release(tx: Desk, args: dict[str, Any]) -> Any:
+def release(tx: Transaction, args: dict[str, Any]) -> Any:
     """Release a claim, so that the task is offered to others."""
     row, own = tx.find(args["node"]), _own_claim(tx, args["node"])
-    if row["holder"] is None and row["status"] not in MARKS:
+    if row["holder"] is None and row["status"] not in STARTED:
         raise Precondition(
             f"no agent has claimed {row['id'][:8]}", hint="agents() lists the claims"
         )
@@ -230,7 +230,7 @@ def release(tx: Desk, args: dict[str, Any]) -> Any:
 # -- ending -------------------------------------------------------------------------------------
 
 
-def done(tx: Desk, args: dict[str, Any]) -> Any:
+def done(tx: Transaction, args: dict[str, Any]) -> Any:
     """Deliver the caller's work; an unclaimed task is claimed and finished in one step."""
     if args["claim_next"]:
         raise UsageError("a task file does not support claim_next", hint="use ready(claim=True)")
@@ -259,7 +259,7 @@ def done(tx: Desk, args: dict[str, Any]) -> Any:
     return tx.task_view(row["id"])
 
 
-def fail(tx: Desk, args: dict[str, Any]) -> Any:
+def fail(tx: Transaction, args: dict[str, Any]) -> Any:
     """Record a failed attempt; the task is offered again after a delay."""
     row = tx.find(args["node"])
     _require_claim_not_lost(tx, row)
@@ -293,7 +293,7 @@ WHERE w.holder IS NOT NULL ORDER BY w.urgency, w.number
 """
 
 
-def agents(tx: Desk, _: dict[str, Any]) -> Any:
+def agents(tx: Transaction, _: dict[str, Any]) -> Any:
     """List the agents and the tasks that they are working on."""
     views = []
     for claim_ in tx.query(_HELD):
@@ -315,7 +315,7 @@ def agents(tx: Desk, _: dict[str, Any]) -> Any:
     return views
 
 
-def release_dead_claims(tx: Desk) -> None:
+def release_dead_claims(tx: Transaction) -> None:
     """Release the claims of exited processes. Cost: one check per process that has a claim."""
     refresh_urgency(tx)
     alive: dict[str, bool] = {}
@@ -324,7 +324,7 @@ def release_dead_claims(tx: Desk) -> None:
         process = sessions.read_process(claim_["process"] or "")
         if process is None:
             continue
-        if alive.setdefault(claim_["process"], lives(process)):
+        if alive.setdefault(claim_["process"], is_running(process)):
             continue
         task = tx.find(claim_["node"])
         _end(tx, task, "released", _requeued(task))

@@ -10,14 +10,14 @@ from typing import Any, Final
 
 from capability.ids import NONCE_BYTES, NodeKey, WorknodeId
 from mesh.api.sdk.errors import log_warning
-from mesh.api.sdk.sqlite.views import ROOT, Desk, session_label
+from mesh.api.sdk.sqlite.views import ROOT, Transaction, session_label
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Append, Create, Increment, RemoveFromSet, SetRegister, Write
 from mesh.operations.local_time import LocalZone
 from mesh.operations.shorthands import changes_of
-from mesh.worknode.compose import create_writes, refuse_other, shared_key, update_writes
+from mesh.worknode.compose import check_expected, create_writes, shared_key, update_writes
 from mesh.worknode.fuzzy_match import choice_of, unaccented
-from mesh.worknode.kinds import SHIPPED, KindRegistry
+from mesh.worknode.kinds import BUILT_IN_KINDS, KindRegistry
 from mesh.worknode.parsing import ParseContext
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.task import SETTLED
@@ -41,7 +41,7 @@ SELECT 1 FROM way WHERE id = ?
 """
 
 
-def _parse_context(tx: Desk) -> ParseContext:
+def _parse_context(tx: Transaction) -> ParseContext:
     def find(text: str) -> WorknodeId:
         parsed = id_bytes(tx.find(text)["id"])
         assert parsed is not None, "ids are written by this module"
@@ -50,7 +50,7 @@ def _parse_context(tx: Desk) -> ParseContext:
     return ParseContext(KindRegistry(), tx.now_ms, LocalZone(), find, log_warning)
 
 
-def create(tx: Desk, args: dict[str, Any]) -> Any:
+def create(tx: Transaction, args: dict[str, Any]) -> Any:
     """Create a Worknode, or return the parent's existing one with this key."""
     fields = changes_of(args, session_label(tx.session), is_create=True).initial()
     parent = tx.resolve_subtree(args["under"])
@@ -70,7 +70,7 @@ def create(tx: Desk, args: dict[str, Any]) -> Any:
     if not existed:
         creation = composed.writes[0]
         assert isinstance(creation, Create), "a create comes first"
-        status = SHIPPED[creation.kind].field("status")
+        status = BUILT_IN_KINDS[creation.kind].field("status")
         # `apply` computes the urgency; a non-NULL value first marks the row as a task.
         urgency = tx.now_ms if creation.kind in CLAIMABLE else None
         tx.database.execute(
@@ -86,25 +86,27 @@ def create(tx: Desk, args: dict[str, Any]) -> Any:
     return {**tx.view(node), "existed": existed}
 
 
-def update(tx: Desk, args: dict[str, Any]) -> Any:
+def update(tx: Transaction, args: dict[str, Any]) -> Any:
     """Set fields, and add or remove set members."""
     row = tx.find(args["node"])
     changes, add, remove = changes_of(args, session_label(tx.session))
     node, fields = id_bytes(row["id"]) or WorknodeId(b""), json.loads(row["fields"])
     for name, expected in args["expect"]:
         current = row["status"] if name == "status" else fields.get(name)
-        refuse_other(SHIPPED[row["kind"]], name, expected, current, _parse_context(tx))
+        check_expected(BUILT_IN_KINDS[row["kind"]], name, expected, current, _parse_context(tx))
     writes = update_writes(
         _parse_context(tx), row["kind"], node, set=changes, add=add, remove=remove
     )
     if not writes and not changes:
         raise UsageError("nothing to update", hint="use --set, --add or --remove")
-    set_fields = {field.name for field in SHIPPED[row["kind"]].fields if field.type == "set"}
+    set_fields = {field.name for field in BUILT_IN_KINDS[row["kind"]].fields if field.type == "set"}
     apply(tx, row["id"], writes, emptied=set_fields & changes.keys())
     return tx.view(row["id"])
 
 
-def apply(tx: Desk, node: str, writes: Iterable[Write], *, emptied: Iterable[str] = ()) -> None:
+def apply(
+    tx: Transaction, node: str, writes: Iterable[Write], *, emptied: Iterable[str] = ()
+) -> None:
     """Apply field writes as a mesh would. The *emptied* sets lose their previous members."""
     row = tx.query("SELECT * FROM worknodes WHERE id = ?", node)[0]
     fields: dict[str, Any] = json.loads(row["fields"])
@@ -131,7 +133,7 @@ def apply(tx: Desk, node: str, writes: Iterable[Write], *, emptied: Iterable[str
     tx.record_event("node.updated", node, list(dict.fromkeys(names)))
 
 
-def _change(tx: Desk, fields: dict[str, Any], write: Write) -> None:
+def _change(tx: Transaction, fields: dict[str, Any], write: Write) -> None:
     name, value = getattr(write, "name", ""), to_json(getattr(write, "value", None))
     match write:
         case AddToSet():
@@ -149,7 +151,7 @@ def _change(tx: Desk, fields: dict[str, Any], write: Write) -> None:
             fields[name] = value
 
 
-def _update_links(tx: Desk, node: str, write: Write) -> None:
+def _update_links(tx: Transaction, node: str, write: Write) -> None:
     """Mirror a link in the link tables, and refuse a dependency cycle."""
     if not isinstance(write, AddToSet | RemoveFromSet) or write.name not in _LINKS:
         return
@@ -167,7 +169,7 @@ def _update_links(tx: Desk, node: str, write: Write) -> None:
     tx.database.execute("INSERT OR IGNORE INTO links VALUES (?, ?, ?)", (node, write.name, other))
 
 
-def _set_status(tx: Desk, row: sqlite3.Row, status: str) -> str:
+def _set_status(tx: Transaction, row: sqlite3.Row, status: str) -> str:
     """Handle a manually set status, notifying the task's holder."""
     if row["urgency"] is not None and (status in FREE or status in ENDED):
         fate = "freed" if status in FREE else status
@@ -183,7 +185,9 @@ def _set_status(tx: Desk, row: sqlite3.Row, status: str) -> str:
     return status
 
 
-def _store(tx: Desk, row: sqlite3.Row, fields: Mapping[str, Any], status: str | None) -> None:
+def _store(
+    tx: Transaction, row: sqlite3.Row, fields: Mapping[str, Any], status: str | None
+) -> None:
     """Store the row, with the columns that are derived from its fields."""
     is_task = row["kind"] in CLAIMABLE
     created_ms = _instant(fields.get("created_at")) or row["created"]
@@ -206,13 +210,13 @@ def _store(tx: Desk, row: sqlite3.Row, fields: Mapping[str, Any], status: str | 
     )
 
 
-def _urgency(tx: Desk, row: sqlite3.Row, fields: Mapping[str, Any]) -> int:
+def _urgency(tx: Transaction, row: sqlite3.Row, fields: Mapping[str, Any]) -> int:
     since_ms = _instant(fields.get("created_at")) or row["created"]
     priority = fields.get("priority", PRIORITY_DEFAULT)
     return urgency_of(since_ms, priority, _instant(fields.get("due")), tx.now_ms)
 
 
-def refresh_urgency(tx: Desk) -> None:
+def refresh_urgency(tx: Transaction) -> None:
     """Update the stored order of open tasks, which changes with time, at most once a minute."""
     if tx.now_ms - (tx.scalar("SELECT at FROM notes WHERE name = 'ranked'") or 0) < _RANK_MS:
         return
@@ -234,9 +238,9 @@ def _instant(text: str | None) -> int | None:
     return None if text is None else parse_nanoseconds(text) // 1_000_000
 
 
-def list_(tx: Desk, args: dict[str, Any]) -> Any:
+def list_(tx: Transaction, args: dict[str, Any]) -> Any:
     """List Worknodes in creation order."""
-    kind = args["kind"] and KindRegistry().meant(args["kind"])
+    kind = args["kind"] and KindRegistry().canonical_name(args["kind"])
     query, past = unaccented(args["text"] or ""), 0
     if args["past"]:
         past = tx.find(args["past"])["number"]

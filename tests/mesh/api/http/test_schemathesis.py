@@ -24,7 +24,7 @@ from hypothesis import strategies as st
 from mesh.api.http import openapi
 from mesh.operations.spec import Argument
 from mesh.operations.specs import OPERATIONS
-from tests.cli.machine import APART, Machine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.mesh.api.generated_calls import ELSEWHERE, PARENT, TARGET, calls_of_operation
 
 schemathesis = pytest.importorskip("schemathesis")
@@ -83,7 +83,7 @@ class Target:
         with socket.create_server(("127.0.0.1", 0)) as probe:
             address = f"127.0.0.1:{probe.getsockname()[1]}"
         machine.ok("init", "--name", "fuzz")
-        machine.ok("up", *APART, "--http", address, cwd=self.folder)
+        machine.ok("up", *LOOPBACK_ONLY, "--http", address, cwd=self.folder)
         self.url = f"http://{address}"
         secret = machine.ok("token", "create", "--may", "all")["token"]
         self.http.headers["Authorization"] = f"Bearer {secret}"

@@ -87,10 +87,12 @@ async def test_refused_operation_has_a_reason(tmp_path: Path) -> None:
         carl = await mesh.join("carl", role="observer")
         # Sign the entry directly, because the node itself would refuse this write.
         replica = carl.node.replica
-        (leaf, _), *_ = replica.held.ledger.grants_to(replica.author)
+        (leaf, _), *_ = replica.entry_store.ledger.grants_to(replica.author)
         op = next(
             op
-            for entry in map(replica.held.read, replica.held.touching(bytes.fromhex(_hex(plan))))
+            for entry in map(
+                replica.entry_store.read, replica.entry_store.touching(bytes.fromhex(_hex(plan)))
+            )
             for op in _ops(entry)
         )
         entry = make_entry(
@@ -120,7 +122,7 @@ def _hex(node: str) -> str:
 
 def _ops(entry: Any) -> list[Any]:
     from capability.data_body import parse_op
-    from capability.notary import data_of
+    from capability.verifier import data_of
 
     data = data_of(entry)
     return [] if data is None else [parse_op(data, index) for index in range(len(data.ops))]
@@ -201,7 +203,7 @@ def test_standalone_verifier_agrees_with_the_ledger(number: int) -> None:
     node = observer(generated.mesh)
     deliver(node, generated.entries, generated.proofs, Random(number))
     replica, table = node.replica, node.replica.table
-    entries = [replica.held.read(n) for n in range(1, table.last + 1)]
+    entries = [replica.entry_store.read(n) for n in range(1, table.last + 1)]
     proofs = [replica.port.fork_proof(*key) or () for key in replica.forked()]
     headers = [entry.signed_header for entry in entries if entry.header.lane]
     export = {

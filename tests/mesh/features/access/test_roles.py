@@ -8,7 +8,7 @@ import pytest
 
 from capability import permissions
 from mesh.core.errors import Denied, Precondition, UsageError
-from mesh.worknode.roles import SHIPPED, Role
+from mesh.worknode.roles import BUILT_IN_ROLES, Role
 from tests.mesh.features.members import Member, mesh_of
 
 HOUR_MS = 3_600_000
@@ -53,7 +53,7 @@ async def test_task_grant_allows_read_and_write_for_an_hour(tmp_path: Path) -> N
         assert not await may(carl, "update", node=task, set=[["title", "mine"]])
         grant = await mesh.anna.do("grant", who="carl", on=task)
         assert (grant["allows"], grant["role"]) == (["read", "write"], None)
-        body = mesh.anna.node.replica.held.ledger.grant(bytes.fromhex(grant["grant"]))
+        body = mesh.anna.node.replica.entry_store.ledger.grant(bytes.fromhex(grant["grant"]))
         assert body is not None
         remaining_ms = body.exp_ms - mesh.anna.node.now().wall_ms
         assert HOUR_MS - 60_000 < remaining_ms <= HOUR_MS
@@ -80,7 +80,7 @@ async def test_roles_are_read_and_changed_for_the_whole_mesh(tmp_path: Path) -> 
             "shipped": False,
             "model": None,
         }
-        assert roles["worker"]["help"] == SHIPPED["worker"].help
+        assert roles["worker"]["help"] == BUILT_IN_ROLES["worker"].help
         assert (await mesh.anna.do("invite", role="reviewer"))["role"] == "reviewer"
         await mesh.anna.do("role", name="reviewer", model="opus")
         assert (await mesh.anna.do("role", name="reviewer"))["allows"] == ["read", "comment"]
@@ -123,6 +123,6 @@ def test_unreadable_definition_changes_no_role(value: object) -> None:
 
 
 def test_role_definition_round_trips() -> None:
-    for role in SHIPPED.values():
+    for role in BUILT_IN_ROLES.values():
         parsed = Role.from_value(role.name, role.to_value())
         assert parsed is not None and (parsed.perms, parsed.help) == (role.perms, role.help)

@@ -9,7 +9,14 @@ import pytest
 
 from mesh.core.errors import Precondition, UsageError
 from mesh.features.automation.runner import Runner
-from tests.mesh.features.automation.test_triggers import HOUR_S, Clock, clock, fail, look, titles
+from tests.mesh.features.automation.test_triggers import (
+    HOUR_S,
+    Clock,
+    clock,
+    fail,
+    run_until_idle,
+    titles,
+)
 from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 
 __all__ = ["clock"]
@@ -33,8 +40,8 @@ async def test_each_step_is_notified_once_ending_with_a_person(
         await mesh.do("escalate", node=task, reason="Which colour?")
         for hours, whom in ((0, 1), (1, 1), (2, 2), (3, 2), (4, 3), (90, 3)):
             clock.ahead_s = hours * HOUR_S + 60
-            await look(runner)
-            await look(Runner(mesh.context.node))
+            await run_until_idle(runner)
+            await run_until_idle(Runner(mesh.context.node))
             assert await notified(mesh) == ["all", "@Anna", "@board"][:whom]
         (message,) = (
             message for message in await mesh.do("inbox", "anna") if "@anna" in message["to"]
@@ -51,8 +58,8 @@ async def test_escalation_ends_with_its_cause_or_manually(tmp_path: Path, clock:
         for title in ("redriven", "cancelled", "ended"):
             await mesh.new(title, set=[["max_retries", "0"]])
             await fail(mesh, title, 1)
-        await look(runner)
-        await look(runner)
+        await run_until_idle(runner)
+        await run_until_idle(runner)
         alerts = {
             escalation["title"]: escalation["id"]
             for escalation in (await mesh.do("escalation_show"))["open"]
@@ -64,8 +71,8 @@ async def test_escalation_ends_with_its_cause_or_manually(tmp_path: Path, clock:
         await mesh.do("update", node="cancelled", set=[["status", "cancelled"]])
         await mesh.do("escalation_end", alert=alerts["Failed permanently: ended"], note="it was me")
         clock.ahead_s = 3 * HOUR_S
-        await look(runner)
-        await look(runner)
+        await run_until_idle(runner)
+        await run_until_idle(runner)
         assert await notified(mesh) == []
         messages = await mesh.do("list", kind="message")
         assert {message["fields"]["recipients"][0] for message in messages} == {"all"}
@@ -124,8 +131,8 @@ async def test_approaching_date_notifies_then_escalates_then_creates_work(
         seen = []
         for hours in (23, 25, 37, 43):
             clock.ahead_s = hours * HOUR_S
-            await look(runner)
-            await look(runner)
+            await run_until_idle(runner)
+            await run_until_idle(runner)
             seen.append([len(await titles(mesh, kind)) for kind in ("message", "alert", "task")])
         assert seen == [[0, 0, 1], [1, 0, 1], [2, 1, 1], [2, 1, 2]]
 
@@ -137,8 +144,8 @@ async def test_escalation_stops_when_work_resumes(tmp_path: Path, clock: Clock) 
         runner, task = Runner(mesh.context.node), await mesh.new("x")
         for hours, whom in ((3, []), (5, ["all"]), (6, ["all"])):
             clock.ahead_s = hours * HOUR_S
-            await look(runner)
-            await look(runner)
+            await run_until_idle(runner)
+            await run_until_idle(runner)
             assert await notified(mesh) == whom
         (alert,) = (await mesh.do("escalation_show"))["open"]
         # Writes are stamped by the log's clock, which the test does not control.
@@ -146,8 +153,8 @@ async def test_escalation_stops_when_work_resumes(tmp_path: Path, clock: Clock) 
         await mesh.do("progress", node=task, percent=10)
         await mesh.context.node.seal()
         clock.ahead_s = 90 * HOUR_S
-        await look(runner)
-        await look(runner)
+        await run_until_idle(runner)
+        await run_until_idle(runner)
         assert alert["id"] not in {
             escalation["id"] for escalation in (await mesh.do("escalation_show"))["open"]
         }

@@ -13,7 +13,7 @@ from mesh.core.errors import Denied
 from mesh.features.automation.expiry import clean_up
 from mesh.features.automation.runner import Runner
 from mesh.operations.specs import OPERATIONS
-from tests.mesh.features.automation.test_triggers import Clock, clock, look
+from tests.mesh.features.automation.test_triggers import Clock, clock, run_until_idle
 from tests.mesh.features.members import Member, mesh_of, until
 
 __all__ = ["clock"]
@@ -156,6 +156,6 @@ async def test_an_ended_grant_loses_its_claims_and_triggers(
         await anna.new("go")
         controllers = Runner(anna.node)
         for _ in range(2):
-            await look(controllers)
+            await run_until_idle(controllers)
             clock.ahead_s += 10
         assert ("echo" in await ready(anna)) == (ending == "renewed")

@@ -17,7 +17,7 @@ from mesh.features.automation.runner import Runner
 from mesh.triggers.trigger import APPROVED
 from mesh.triggers.triggers import CHAINED_PER_MINUTE_MAX
 from mesh.worknode.text import id_bytes
-from tests.mesh.features.automation.test_triggers import Clock, clock, look
+from tests.mesh.features.automation.test_triggers import Clock, clock, run_until_idle
 from tests.mesh.features.members import Member, mesh_of
 
 __all__ = ["clock"]
@@ -47,7 +47,7 @@ async def add_spawn_trigger(owner: Member, **more: Any) -> str:
 async def fire(owner: Member, clock: Clock, title: str, **more: Any) -> None:
     clock.ahead_s += 1
     await owner.new(title, **{"priority": "0", **more})
-    await look(Runner(owner.node))
+    await run_until_idle(Runner(owner.node))
 
 
 async def test_tokens_and_other_members_cannot_create_or_change_one(tmp_path: Path) -> None:
@@ -131,9 +131,9 @@ async def test_a_chain_that_fans_out_is_rate_limited(tmp_path: Path, clock: Cloc
         await anna.new("first")
         controllers = Runner(anna.node)
         for _ in range(20):
-            await look(controllers)
+            await run_until_idle(controllers)
         created = len(await anna.do("list", kind="task")) - 1
         assert created == len(names) * (1 + CHAINED_PER_MINUTE_MAX)
         clock.ahead_s += 61
-        await look(controllers)
+        await run_until_idle(controllers)
         assert len(await anna.do("list", kind="task")) - 1 > created, "delayed, not dropped"

@@ -14,7 +14,7 @@ from mesh.core.writes import SetRegister
 from mesh.features.automation.runner import Runner
 from mesh.features.processes.service import supervise, supervisor_of
 from mesh.worknode.text import from_json, id_bytes
-from tests.mesh.features.automation.test_triggers import Clock, clock, look
+from tests.mesh.features.automation.test_triggers import Clock, clock, run_until_idle
 from tests.mesh.features.members import Member, mesh_of, until
 
 __all__ = ["clock"]
@@ -53,11 +53,11 @@ async def test_program_starts_once_and_only_on_the_creating_machine(
         await anna.new("a fire; rm -rf x", priority="0")
         await members.agree(anna, bob)
         for member in (bob, anna, bob, anna):
-            await look(Runner(member.node))
+            await run_until_idle(Runner(member.node))
         await until(output.exists)
         (process,) = supervisor_of(anna.node).processes.values()
         await process.finished.wait()
-        await look(Runner(anna.node))
+        await run_until_idle(Runner(anna.node))
         assert output.read_text() == "a fire; rm -rf x\n", (
             "the title is one argument, not a command"
         )

@@ -50,7 +50,7 @@ async def titles(mesh: SingleNode, kind: str = "task") -> list[str]:
     return sorted(task["title"] for task in await mesh.do("list", kind=kind))
 
 
-async def look(runner: Runner) -> None:
+async def run_until_idle(runner: Runner) -> None:
     """Step the runner until no work remains."""
     while await runner.step():
         pass
@@ -73,18 +73,18 @@ async def test_schedule_fires_on_time_and_catches_up_the_last_missed_firing(
         )
         assert added["next"].endswith(":00:00.000Z")
         runner = Runner(mesh.context.node)
-        await look(runner)
+        await run_until_idle(runner)
         assert await titles(mesh) == []
         clock.ahead_s = HOUR_S
-        await look(runner)
-        await look(runner)
+        await run_until_idle(runner)
+        await run_until_idle(runner)
         (task,) = await mesh.do("list", kind="task")
         assert task["title"] == "Review"
         assert task["fields"]["labels"] == ["a", "b"]
         assert task["fields"]["trigger"] == added["id"]
         assert task["parent"] == project
         clock.ahead_s = 5 * HOUR_S
-        await look(Runner(mesh.context.node))
+        await run_until_idle(Runner(mesh.context.node))
         assert await titles(mesh) == ["Review"] * 2, "only the last missed firing is made up"
 
 
@@ -94,14 +94,14 @@ async def test_paused_trigger_does_not_catch_up(tmp_path: Path, clock: Clock) ->
         runner = Runner(mesh.context.node)
         assert (await mesh.do("trigger_pause", node=added["id"]))["next"] is None
         clock.ahead_s = HOUR_S
-        await look(runner)
+        await run_until_idle(runner)
         clock.ahead_s = 0
         assert (await mesh.do("trigger_resume", node=added["id"]))["status"] == "enabled"
-        await look(runner)
+        await run_until_idle(runner)
         assert await titles(mesh) == []
         clock.ahead_s = HOUR_S
         await mesh.do("trigger_remove", node=added["id"])
-        await look(runner)
+        await run_until_idle(runner)
         assert await titles(mesh) == []
         assert await mesh.do("trigger_list") == []
         with pytest.raises(Precondition, match="removed"):
@@ -125,16 +125,16 @@ async def test_an_event_fires_once_for_each_worknode_and_again_when_it_was_redri
         runner, task = Runner(mesh.context.node), await mesh.new("flaky")
         for times in (1, 1, 1):
             await fail(mesh, task, times)
-            await look(runner)
+            await run_until_idle(runner)
         assert await titles(mesh) == ["Mend flaky", "flaky", "old"]
         await mesh.do("update", node=task, set=[["status", "pending"]])
-        await look(runner)
+        await run_until_idle(runner)
         await fail(mesh, task, 2)
-        await look(runner)
-        await look(Runner(mesh.context.node))
+        await run_until_idle(runner)
+        await run_until_idle(Runner(mesh.context.node))
         assert await titles(mesh) == ["Mend flaky", "Mend flaky", "flaky", "old"]
         await fail(mesh, next(task["id"] for task in await mesh.do("ready")), 2)
-        await look(runner)
+        await run_until_idle(runner)
         assert len(await titles(mesh)) == 4, "its own tasks do not fire it"
 
 
@@ -146,10 +146,10 @@ async def test_event_trigger_can_require_a_duration(tmp_path: Path, clock: Clock
         for title in ("short", "long"):
             task = await mesh.new(title)
             await mesh.do("update", node=task, set=[["status", "blocked"]])
-        await look(runner)
+        await run_until_idle(runner)
         await mesh.do("update", node="short", set=[["status", "pending"]])
         clock.ahead_s = 4 * HOUR_S
-        await look(runner)
+        await run_until_idle(runner)
         assert await titles(mesh, "message") == ["long is stuck"]
         assert [message["text"] for message in await mesh.do("inbox", "anna")] == ["long is stuck"]
         assert await mesh.do("inbox", "bob") == []
@@ -163,15 +163,15 @@ async def test_assignee_is_notified_of_an_approaching_date(tmp_path: Path, clock
             fields = [["due", "2d"], ["assignees", "ada"]]
             await mesh.new(title, set=fields if title != "other" else [["due", "9d"]])
         await mesh.do("done", node="done")
-        await look(runner)
+        await run_until_idle(runner)
         assert await titles(mesh, "message") == []
         clock.ahead_s = DAY_S + 60
-        await look(runner)
+        await run_until_idle(runner)
         (message,) = await mesh.do("inbox", "ada")
         assert message["from"] == "trigger tell assignees"
         await mesh.do("update", node="late", set=[["due", "2d"]])
         clock.ahead_s = 3 * DAY_S
-        await look(runner)
+        await run_until_idle(runner)
         assert len(await mesh.do("inbox", "ada")) == 1, "it has a new date"
 
 
@@ -180,13 +180,13 @@ async def test_stalled_work_is_reported_once(tmp_path: Path, clock: Clock) -> No
         runner = Runner(mesh.context.node)
         await mesh.do("trigger_add", type="idle", when="4h", notify=["all"], text="asleep?")
         clock.ahead_s = 5 * HOUR_S
-        await look(runner)
+        await run_until_idle(runner)
         assert await titles(mesh, "message") == [], "there is nothing to do"
         clock.ahead_s = 0
         await mesh.new("x")
         for hours, expected in ((3, 0), (5, 1), (8, 1), (50, 1)):
             clock.ahead_s = hours * HOUR_S
-            await look(runner)
+            await run_until_idle(runner)
             assert len(await titles(mesh, "message")) == expected
 
 
@@ -199,9 +199,9 @@ async def test_two_triggers_do_not_loop_forever(tmp_path: Path, clock: Clock) ->
         await mesh.new("x")
         runner = Runner(mesh.context.node)
         for _ in range(20):
-            await look(runner)
+            await run_until_idle(runner)
         count = len(await titles(mesh))
-        await look(runner)
+        await run_until_idle(runner)
         assert len(await titles(mesh)) == count < 50
 
 
@@ -253,7 +253,7 @@ async def test_estimate_overrun_is_reported_once_per_attempt(tmp_path: Path, clo
         await mesh.do("done", node="quick")
         for hours, expected in ((11, []), (12, ["long"]), (13, ["long"])):
             clock.ahead_s = hours * HOUR_S
-            await look(runner)
+            await run_until_idle(runner)
             assert await titles(mesh, "message") == expected
 
 
@@ -265,7 +265,7 @@ async def test_trigger_fires_on_a_published_event(tmp_path: Path, clock: Clock) 
         runner = Runner(mesh.context.node)
         for event_type in ("build.failed", "build.done", "build.failed"):
             await mesh.do("emit", type=event_type)
-        await look(runner)
+        await run_until_idle(runner)
         assert await titles(mesh) == ["Look at build.failed"] * 2
 
 
@@ -307,7 +307,7 @@ async def test_malformed_trigger_from_a_member_crashes_no_node(
         await mesh.do("claim", node="x")
         for hours in (0, 1, 1_000_000):
             clock.ahead_s = hours * HOUR_S
-            await look(runner)
+            await run_until_idle(runner)
         assert "good" in await titles(mesh)
         assert await mesh.do("trigger_list")
         await mesh.do("escalation_show")
@@ -343,7 +343,7 @@ async def test_internal_error_does_not_stop_the_node(
         monkeypatch.setattr(controlling, "controllers_of", fail)
         monkeypatch.setattr(controlling, "POLL_S", 0.0)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(controlling.control, mesh.context.node)
+            nursery.start_soon(controlling.run_controllers, mesh.context.node)
             await until(lambda: len(calls) > 2)
             nursery.cancel_scope.cancel()
         assert mesh.context.node.home.log_path.read_text().count("a mistake") == 1

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import pytest
 
-from mesh.features.coding_agents.hook_formats import MOMENTS, Said, moment_of, output
+from mesh.features.coding_agents.hook_formats import MOMENTS, HookResponse, moment_of, output
 from mesh.operations.specs.memory import TOOLS
 from tests.mesh.features.documented import CHARACTERS_MAX, DOCUMENTED, read, text_in
 from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
@@ -17,8 +17,12 @@ CASES: Final = [(tool, event) for tool, events in DOCUMENTED.items() for event i
 
 
 @pytest.mark.parametrize(("tool", "event"), CASES)
-@pytest.mark.parametrize("response", [Said(), Said('a "text"\n'), Said("halt", halts=True)])
-def test_each_agent_gets_its_documented_format(tool: str, event: str, response: Said) -> None:
+@pytest.mark.parametrize(
+    "response", [HookResponse(), HookResponse('a "text"\n'), HookResponse("halt", halts=True)]
+)
+def test_each_agent_gets_its_documented_format(
+    tool: str, event: str, response: HookResponse
+) -> None:
     document = read(tool, event, output(tool, event, response))
     assert text_in(document) in {"", response.text}
     if moment_of(event) == "use":
@@ -144,7 +148,7 @@ async def test_session_is_recognized_by_each_of_its_names(tmp_path: Path) -> Non
 
 def test_every_agent_has_hook_formats() -> None:
     assert {*DOCUMENTED, "opencode"} == set(TOOLS)
-    assert json.loads(output("opencode", "use", Said("x", halts=True))) == {
+    assert json.loads(output("opencode", "use", HookResponse("x", halts=True))) == {
         "text": "x",
         "halts": True,
     }

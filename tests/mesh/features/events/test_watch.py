@@ -15,8 +15,8 @@ from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.worknode.text import TRASH_NAME
 from tests.mesh.node.test_node import LOOPBACK, founded
-from tests.mesh.replica.hand import create, put
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.raw_writer import create, put
+from tests.mesh.replica.scenario import Scenario
 
 #: Long enough to read a test's few events, which are already stored.
 LISTEN_S = 0.5
@@ -43,7 +43,7 @@ async def watched_events(
 
 def test_events_of_items_without_a_location_reach_all_subscribers() -> None:
     """A fork can undo a Worknode's creation, and with it its position in the tree."""
-    stage = Stage()
+    stage = Scenario()
     twin = stage.bob.twin()
     creation = create(stage.task, own=(stage.bob.author, 2))
     stage.node.receive([stage.bob.data(creation)])

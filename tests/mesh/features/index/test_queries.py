@@ -122,7 +122,7 @@ async def check_mesh(member: Member, budgets: list[WorknodeId]) -> None:
         used = spending_on(member.node, subtree)[0].used
         cost = round((usage["cost_usd"] or 0) * 1_000_000)
         assert used == (usage["runs"], usage["tokens"] or 0, cost, usage["unpriced_runs"])
-    results = sum(store.course(node).result is not None for node in store.worknodes)
+    results = sum(store.task_state(node).result is not None for node in store.worknodes)
     assert sum(agent["completed"] for agent in (await member.do("stats"))["agents"]) == results
 
 

@@ -48,7 +48,7 @@ async def evict(member: Member) -> None:
     """Move the finished tasks out of memory."""
     await member.node.seal()
     await member.node.settled()
-    for _ in prepare_snapshot(member.node.replica.held):
+    for _ in prepare_snapshot(member.node.replica.entry_store):
         pass
     assert member.node.replica.store.worknodes.finished
 

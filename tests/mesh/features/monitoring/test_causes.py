@@ -19,13 +19,13 @@ from mesh.features.monitoring.monitor import run_check
 from mesh.node.node import Node
 from mesh.replica.repair.recovery import META_BLOCKED
 from mesh.storage import Home, SqliteStore
-from tests.crash.homes import found, full
+from tests.crash.homes import disk_full, found_mesh
 from tests.worst.homes import up, write
 
 
 @asynccontextmanager
 async def disk_is_full(node: Node) -> AsyncIterator[None]:
-    with full(node):
+    with disk_full(node):
         for _ in range(3):
             with pytest.raises(MeshError):
                 await write(node, "x" * 60_000)
@@ -45,13 +45,13 @@ async def raised(node: Node, name: str, folder: str = "") -> tuple[str, str]:
 
 
 async def test_unwritable_disk_raises_an_alert(tmp_path: Path) -> None:
-    async with up(found(tmp_path / "a")) as node, disk_is_full(node):
+    async with up(found_mesh(tmp_path / "a")) as node, disk_is_full(node):
         message, remedy = await raised(node, "storage")
         assert "cannot write to the disk" in message and "free up space" in remedy
 
 
 async def test_unresponsive_node_raises_an_alert(tmp_path: Path) -> None:
-    async with up(found(tmp_path / "a")) as node:
+    async with up(found_mesh(tmp_path / "a")) as node:
         driver, resume = node._parts.driver, trio.Event()
         in_thread = driver._in_thread
 
@@ -79,12 +79,12 @@ async def test_low_machine_resources_raise_an_alert(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, limit: Any, expected: str
 ) -> None:
     monkeypatch.setattr(checks, *limit)
-    async with up(found(tmp_path / "a")) as node:
+    async with up(found_mesh(tmp_path / "a")) as node:
         assert expected in (await raised(node, name))[1]
 
 
 async def test_node_that_may_not_write_raises_an_alert(tmp_path: Path) -> None:
-    home = found(tmp_path / "a")
+    home = found_mesh(tmp_path / "a")
     with SqliteStore(Home(home).database_path) as store:
         store.commit([PutMeta(META_BLOCKED, b"it was copied")])
     async with up(home) as node:
@@ -95,6 +95,6 @@ async def test_node_that_may_not_write_raises_an_alert(tmp_path: Path) -> None:
 
 
 async def test_missing_backup_folder_raises_an_alert(tmp_path: Path) -> None:
-    async with up(found(tmp_path / "a")) as node:
+    async with up(found_mesh(tmp_path / "a")) as node:
         message, remedy = await raised(node, "backups", str(tmp_path / "gone"))
         assert "cannot make a backup" in message and "mount" in remedy

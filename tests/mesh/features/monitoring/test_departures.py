@@ -59,7 +59,7 @@ async def test_an_ephemeral_machine_vanishes_quietly_and_may_return(tmp_path: Pa
         await kill(mesh, runner, anna, bert)
         assert down(anna) == down(bert) == set()
         for member in (anna, bert):
-            mesh.nursery.start_soon(monitor.watch_over, member.node, dict)
+            mesh.nursery.start_soon(monitor.run_monitor, member.node, dict)
         await until(lambda: all(key not in member.node.peer_names() for member in (anna, bert)))
         assert (await bert.do("status"))["members"] == 2
 
@@ -74,7 +74,7 @@ async def test_an_administrator_makes_all_nodes_forget_a_member(tmp_path: Path) 
     async with mesh_of(tmp_path) as mesh:
         anna, bert, carl = mesh.anna, await mesh.join("bert"), await mesh.join("carl")
         key = carl.node.node_key
-        mesh.nursery.start_soon(monitor.watch_over, bert.node, dict)
+        mesh.nursery.start_soon(monitor.run_monitor, bert.node, dict)
         await kill(mesh, carl, anna, bert)
         assert down(bert) == {key.hex()}
         with pytest.raises(Denied):

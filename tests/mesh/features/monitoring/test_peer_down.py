@@ -52,7 +52,7 @@ async def test_one_peer_reports_the_outage_and_the_recovery(tmp_path: Path) -> N
 
         async with trio.open_nursery() as nursery:
             for node in others:
-                nursery.start_soon(monitor.watch_over, node, dict)
+                nursery.start_soon(monitor.run_monitor, node, dict)
             async with open_node(tmp_path / "c", **options) as third:
                 key = third.node_key
                 with trio.fail_after(60):
@@ -80,7 +80,7 @@ async def test_alert_clears_after_the_reporting_node_restarts(tmp_path: Path) ->
             await first.submit(writes)
             (alert,) = peer_down._alerts(first.replica, problem.subject)
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(monitor.watch_over, first, dict)
+                nursery.start_soon(monitor.run_monitor, first, dict)
                 with trio.fail_after(60):
                     while read_fields(first.replica, alert).register(*STATUS) != "over":  # noqa: ASYNC110
                         await trio.sleep(0.05)

@@ -16,9 +16,9 @@ from mesh.features.access.history import _skipped
 from mesh.node.node import Node, open_node
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
-from mesh.worknode.store import Birth, Store
+from mesh.worknode.store import Origin, Store
 from tests.mesh.node.test_node import LOOPBACK, founded
-from tests.mesh.node.test_node_failures import Refusals
+from tests.mesh.node.test_node_failures import FailingDisk
 
 
 @asynccontextmanager
@@ -27,7 +27,7 @@ async def failing_during_read(
 ) -> AsyncIterator[Context]:
     """Yield a node whose disk fails *write* at the first checkpoint of the next read."""
     home = founded(path)
-    disk = Refusals(home, monkeypatch)
+    disk = FailingDisk(home, monkeypatch)
     async with open_node(home, listen=LOOPBACK, mdns=False) as node:
         context = Context(node, is_running=True)
         calls = 0
@@ -74,7 +74,7 @@ def test_move_that_would_create_a_cycle_is_distinguished() -> None:
     root, first, other = b"r" * 16, b"1" * 16, b"2" * 16
     store = Store(root, order=lambda n: (b"", n, b""), dot_id=lambda at: at.to_bytes(8, "big"))
     for node in (first, other):
-        store.birth(node, Birth(root, 0, b""))
+        store.birth(node, Origin(root, 0, b""))
     for hlc, node, to in ((1, first, other), (2, other, first)):
         entry = bytes((hlc,)) * 32
         store.move([(Move((hlc, b"", hlc, entry, 0), node, to, b""), hlc, hlc << 16)])

@@ -13,7 +13,7 @@ from mesh.core.sessions import Process
 from mesh.core.workers import FREE_RELEASES_MAX, job_session
 from mesh.features.tasks import claim_reaper
 from mesh.observe.process_tree import WORKER_MARKER
-from mesh.observe.processes import identity, look
+from mesh.observe.processes import identity, inspect_process
 from mesh.storage import spool
 from mesh.storage.worker_registry import Registration, registrations
 from tests.mesh.features.members import mesh_of, until
@@ -27,7 +27,7 @@ async def test_agents_whose_process_ended_long_ago_leave_the_tree(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with single_node(tmp_path) as mesh:
-        node, here = mesh.context.node, look(os.getpid())
+        node, here = mesh.context.node, inspect_process(os.getpid())
         assert here is not None
         for name, process in (("gone", "1:1"), ("here", here.process.text()), ("own", "")):
             await mesh.do("done", name, node=await mesh.new(name), process=process)
@@ -108,7 +108,7 @@ async def test_running_reaper_tidies_files_and_keeps_releasing(tmp_path: Path) -
     async with mesh_of(tmp_path) as mesh:
         anna, home = mesh.anna, mesh.anna.node.home.path
         Registration(home, DEAD).write()
-        mesh.nursery.start_soon(claim_reaper.keep, anna.node)
+        mesh.nursery.start_soon(claim_reaper.run_reaper, anna.node)
         await until(lambda: not registrations(home))
         await anna.do("claim", JOB, node=await anna.new("task"), process=DEAD.text())
         await until(lambda: not anna.node.tasks.claimed())

@@ -14,7 +14,7 @@ from capability.permissions import CLAIM, DELEGATE
 from mesh.core.errors import Denied, UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.tasks import delegation
-from mesh.swarm.delegation import GRANT_MS, OPT_IN, Rights
+from mesh.swarm.delegation import GRANT_MS, OPT_IN, Permissions
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import WAIT_S_MAX, Member, Members, mesh_of, until
 
@@ -29,14 +29,14 @@ class Regions:
     helper: Member
     swarm: str
 
-    def rights(self) -> Rights:
+    def rights(self) -> Permissions:
         return delegation.rights_of(self.mesh.anna.node)
 
     def can_claim(self) -> bool:
         node = self.helper.node
         return bool(delegation.rights_of(node).on(node.node_key, id_bytes(self.swarm), CLAIM))
 
-    def is_offered(self, member: Member, rights: Rights | None = None) -> bool:
+    def is_offered(self, member: Member, rights: Permissions | None = None) -> bool:
         keys = self.mesh.anna.node.node_key, member.node.node_key
         return (rights or self.rights()).offer(*keys, id_bytes(self.swarm)) is not None
 

@@ -18,7 +18,7 @@ async def test_persons_claim_survives_while_the_machine_is_off(tmp_path: Path) -
         await bob.do("claim", "coder", node=by_agent)
         await mesh.agree(anna, bob)
         await mesh.close("bob")
-        anna.node.beats.alone_ms = 7 * 86_400_000
+        anna.node.beats.isolated_ms = 7 * 86_400_000
         states = {agent["task"]["title"]: agent["state"] for agent in await anna.do("agents")}
         assert states == {"his": "away", "its": "silent"}
         assert (await anna.do("show", node=by_person))["claim"]["away"]

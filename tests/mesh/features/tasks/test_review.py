@@ -228,7 +228,7 @@ async def test_record_marked_as_finished_still_blocks_while_in_review(tmp_path, 
         await mesh.new("next", after=[task])
         await bypass(mesh, task)
         node = mesh.context.node
-        deque(prepare_snapshot(node.replica.held), maxlen=0)
+        deque(prepare_snapshot(node.replica.entry_store), maxlen=0)
         # As after an upgrade: the snapshots of 0.1.0 do not list such tasks.
         node.replica.store.maybe_unapproved.clear()
         backlog = Backlog(node.replica.store, enforcement=node.tasks.enforcement)

@@ -143,7 +143,7 @@ async def test_duplicate_that_finishes_after_a_partition_is_kept_as_an_alternate
         if not claims_first:
             await claim_offline()
         ben = await mesh.open("ben")
-        await until(lambda: ben.node.replica.store.course(id_bytes(task)).result is not None)
+        await until(lambda: ben.node.replica.store.task_state(id_bytes(task)).result is not None)
         assert (await ben.do("worker_status", "a", node=task, attempt=1))["state"] == "superseded"
         view = await ben.do("done", "a", node=task, result="second")
         assert [result["text"] for result in (view["result"], *view["alternates"])] == [

@@ -19,7 +19,7 @@ from mesh.core.inputs import Stands
 from mesh.core.writes import AddToSet, SetMulti, SetRegister
 from mesh.features.voting import field_writes
 from mesh.worknode.contention import TALLY_PREFIX, Tally
-from mesh.worknode.levels import DECISIONS, level_of, signed
+from mesh.worknode.levels import DECISIONS, level_of, stored_decisions
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import Member, mesh_of
 from tests.mesh.features.voting.test_voters import three_voters
@@ -176,7 +176,7 @@ async def test_field_uses_voters_while_its_writers_contend(tmp_path: Path) -> No
             "3 of the last 20 changes were concurrent with another",
         )
         await anna.do("update", node=shop, set=[["live", "3"]])
-        assert signed(anna.node.replica.store, id_bytes(shop))
+        assert stored_decisions(anna.node.replica.store, id_bytes(shop))
 
 
 async def test_local_writes_are_buffered_and_replicated_together(tmp_path: Path) -> None:

@@ -112,7 +112,7 @@ async def test_claim_without_a_quorum_certificate_is_invalid_everywhere(tmp_path
             await bert.node.submit([SetRegister(task, NS_SELF, VOTERS[1], mine)])
         await mesh.agree(anna, bert, carl)
         for member in (anna, bert, carl):
-            assert member.node.replica.store.course(task).holder is None
+            assert member.node.replica.store.task_state(task).holder is None
 
 
 async def test_voters_must_be_configured_first(tmp_path: Path) -> None:
@@ -162,7 +162,7 @@ async def test_swarm_uses_voters_while_its_agents_contend(tmp_path: Path) -> Non
             # Two claims of the same attempt, as from partitioned machines.
             task = id_bytes(await anna.new(f"task {number}", under=swarm))
             for session in ("one", "two"):
-                holder = anna.node.replica.store.course(task).holder
+                holder = anna.node.replica.store.task_state(task).holder
                 claim = ClaimTask(task, 0, over=holder and holder.at, attempt=1)
                 await anna.node.submit([claim], session=session)
             await anna.do("done", "one", node=id_text(task))

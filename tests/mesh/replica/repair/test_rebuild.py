@@ -14,24 +14,24 @@ from mesh.core.errors import StorageError
 from mesh.core.records import PutEntry, PutMeta, PutPeer, PutPending, PutProof
 from mesh.core.writes import Create
 from mesh.replica.repair import rebuild as rebuilding
-from mesh.replica.repair.rebuild import Rebuilt, Remains, rebuild, sent_heights
+from mesh.replica.repair.rebuild import RebuildResult, SalvagedHome, rebuild, sent_heights
 from mesh.replica.repair.recovery import (
     META_BLOCKED,
-    META_KEPT,
     META_RECOVER,
+    META_SET_ASIDE,
     WAIT_FOR_ALL,
     WAIT_FOR_ONE,
     encode_set_aside,
 )
 from mesh.storage.memory import MemoryStore
-from tests.mesh.replica.hand import hand, put
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.raw_writer import put, raw_writer
+from tests.mesh.replica.scenario import Scenario
 from tests.mesh.swarm import check
 from tests.mesh.swarm.host import Host
 from tests.mesh.swarm.world import World
 
 
-def rebuilt(host: Host, *, is_damaged: bool = False, **meta: bytes) -> Rebuilt:
+def rebuilt(host: Host, *, is_damaged: bool = False, **meta: bytes) -> RebuildResult:
     mesh_id = host.store.meta("mesh_id")
     assert mesh_id is not None
 
@@ -43,7 +43,7 @@ def rebuilt(host: Host, *, is_damaged: bool = False, **meta: bytes) -> Rebuilt:
         return True
 
     sent = host.store.meta("sent")
-    remains = Remains(
+    remains = SalvagedHome(
         mesh_id=mesh_id,
         entries=[stored.entry for stored in host.store.entries()],
         meta={**({"sent": sent} if sent is not None else {}), **meta},
@@ -110,7 +110,7 @@ def test_the_genesis_stays_in_its_place() -> None:
 # Built directly: the salvaged contents of Bob's home, with his first entry and two more.
 
 
-def salvaged_home(scenario: Stage, *entries: Entry, **overrides: object) -> Remains:
+def salvaged_home(scenario: Scenario, *entries: Entry, **overrides: object) -> SalvagedHome:
     fields = {
         "mesh_id": scenario.mesh.id,
         "entries": [*scenario.node.log(), *entries],
@@ -121,24 +121,26 @@ def salvaged_home(scenario: Stage, *entries: Entry, **overrides: object) -> Rema
         "unreadable": 0,
         "is_damaged": False,
     }
-    return Remains(**(fields | overrides))  # type: ignore[arg-type]
+    return SalvagedHome(**(fields | overrides))  # type: ignore[arg-type]
 
 
-def rebuild_as_bob(scenario: Stage, salvaged: Remains, *, signed: bool = True) -> Rebuilt:
+def rebuild_as_bob(
+    scenario: Scenario, salvaged: SalvagedHome, *, signed: bool = True
+) -> RebuildResult:
     author = scenario.bob.author
     return rebuild(salvaged, author=author, mode=WAIT_FOR_ONE, is_signed=lambda entry: signed)
 
 
-def metas(result: Rebuilt) -> dict[str, bytes]:
+def metas(result: RebuildResult) -> dict[str, bytes]:
     return {r.key: r.value for r in result.records if isinstance(r, PutMeta)}
 
 
-def logged(result: Rebuilt) -> list[bytes]:
+def logged(result: RebuildResult) -> list[bytes]:
     return [r.entry.id for r in result.records if isinstance(r, PutEntry)]
 
 
 def test_intact_home_is_copied_completely() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     result = rebuild_as_bob(scenario, salvaged_home(scenario))
     entries = [r for r in result.records if isinstance(r, PutEntry)]
     assert [(r.n, r.entry, r.own) for r in entries] == [
@@ -161,13 +163,13 @@ def test_intact_home_is_copied_completely() -> None:
 
 
 def test_unsent_own_entries_are_set_aside() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     extra = [scenario.bob.data(put(scenario.task, "f", at)) for at in range(2)]
     grant = scenario.bob.grant(b"k" * 32)
     meta = {"sent": encode((0, 2))}
     result = rebuild_as_bob(scenario, salvaged_home(scenario, *extra, grant, meta=meta))
     assert (result.entries, result.kept) == (4, 2)
-    assert metas(result)[META_KEPT] == encode_set_aside([extra[1], grant])
+    assert metas(result)[META_SET_ASIDE] == encode_set_aside([extra[1], grant])
     assert extra[0].id in logged(result)
     # A damaged home may have lost entries in between, so none that fits the log is set aside.
     damaged = rebuild_as_bob(
@@ -177,7 +179,7 @@ def test_unsent_own_entries_are_set_aside() -> None:
 
 
 def test_out_of_order_entries_are_placed_correctly() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     extra = [scenario.bob.data(put(scenario.task, "f", at)) for at in range(3)]
     salvaged = salvaged_home(scenario)
     shuffled = evolve(salvaged, entries=[extra[2], extra[0], *reversed(salvaged.entries), extra[1]])
@@ -188,42 +190,44 @@ def test_out_of_order_entries_are_placed_correctly() -> None:
 
 
 def test_only_own_disconnected_entries_are_kept() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     scenario.bob.data(put(scenario.task, "f", 1))
     own_entry = scenario.bob.data(put(scenario.task, "f", 2))
-    carol = hand(scenario.mesh, "carol").data(put(scenario.task, "f", 3))
+    carol = raw_writer(scenario.mesh, "carol").data(put(scenario.task, "f", 3))
     result = rebuild_as_bob(scenario, salvaged_home(scenario, own_entry, carol, is_damaged=True))
-    assert metas(result)[META_KEPT] == encode_set_aside([own_entry])
+    assert metas(result)[META_SET_ASIDE] == encode_set_aside([own_entry])
     assert (result.entries, result.kept) == (3, 1)
 
 
 def test_signed_entries_set_aside_by_an_earlier_repair_are_kept() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     set_aside = scenario.bob.data(put(scenario.task, "f", 1))
-    meta = {"sent": encode((0, 9)), META_KEPT: encode_set_aside([set_aside, scenario.first])}
+    meta = {"sent": encode((0, 9)), META_SET_ASIDE: encode_set_aside([set_aside, scenario.first])}
     salvaged = salvaged_home(scenario, meta=meta)
-    assert metas(rebuild_as_bob(scenario, salvaged))[META_KEPT] == encode_set_aside([set_aside])
-    assert META_KEPT not in metas(rebuild_as_bob(scenario, salvaged, signed=False))
-    broken = evolve(salvaged, meta={**meta, META_KEPT: b"\xc1"}, unreadable=2)
+    assert metas(rebuild_as_bob(scenario, salvaged))[META_SET_ASIDE] == encode_set_aside(
+        [set_aside]
+    )
+    assert META_SET_ASIDE not in metas(rebuild_as_bob(scenario, salvaged, signed=False))
+    broken = evolve(salvaged, meta={**meta, META_SET_ASIDE: b"\xc1"}, unreadable=2)
     result = rebuild_as_bob(scenario, broken)
     assert (result.unreadable, result.kept) == (3, 0)
-    assert META_KEPT not in metas(result)
+    assert META_SET_ASIDE not in metas(result)
 
 
-def lone_founder(scenario: Stage, **overrides: object) -> Remains:
+def lone_founder(scenario: Scenario, **overrides: object) -> SalvagedHome:
     """Return a founder's home with the genesis and the entries of its only member."""
     root = scenario.root.data(put(scenario.task, "f", 1))
     fields = {"entries": [scenario.mesh.genesis, root], "peers": (), "meta": {}}
     return salvaged_home(scenario, **(fields | overrides))
 
 
-def rebuild_as_founder(scenario: Stage, salvaged: Remains) -> Rebuilt:
+def rebuild_as_founder(scenario: Scenario, salvaged: SalvagedHome) -> RebuildResult:
     author = scenario.root.author
     return rebuild(salvaged, author=author, mode=WAIT_FOR_ALL, is_signed=lambda entry: True)
 
 
 def test_home_without_known_peers_does_not_wait() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     blocked = {META_BLOCKED: b"because", META_RECOVER: b"", "sent": encode((0, 0))}
     salvaged = lone_founder(scenario, meta=blocked, entries=[scenario.mesh.genesis])
     result = rebuild_as_founder(scenario, salvaged)
@@ -246,13 +250,13 @@ def test_home_without_known_peers_does_not_wait() -> None:
 
 
 def test_lone_founder_waits_if_own_entries_are_set_aside() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     result = rebuild_as_founder(scenario, lone_founder(scenario))
     assert (result.entries, result.kept, result.waits) == (1, 1, True)
 
 
 def test_sent_marks_are_two_numbers_or_unknown() -> None:
-    scenario = Stage()
+    scenario = Scenario()
 
     def marks(data: bytes | None, *, is_damaged: bool = False) -> tuple[int, int] | None:
         meta = {} if data is None else {"sent": data}
@@ -268,7 +272,7 @@ def test_sent_marks_are_two_numbers_or_unknown() -> None:
 
 
 def test_set_aside_entries_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    scenario = Stage()
+    scenario = Scenario()
     extra = scenario.bob.data(put(scenario.task, "f", 1))
     salvaged = salvaged_home(scenario, extra, meta={"sent": encode((0, 1))})
     size = len(encode_set_aside([extra]))

@@ -26,21 +26,31 @@ from mesh.replica.repair.recovery import (
     FORMER_KEYS_MAX,
     META_BLOCKED,
     META_FORMER_KEYS,
-    META_KEPT,
     META_RECOVER,
     META_RESTORED,
+    META_SET_ASIDE,
     WAIT_FOR_ALL,
     WAIT_FOR_ONE,
     Recovery,
     add_former_key,
-    decode_kept,
+    decode_set_aside,
     encode_set_aside,
     former_keys,
     read_set_aside,
 )
 from mesh.storage.memory import MemoryStore
-from tests.mesh.replica.hand import Hand, add, create, hand, inc, move, multi, put, rem
-from tests.mesh.replica.member import Desk
+from tests.mesh.replica.member import MemberHarness
+from tests.mesh.replica.raw_writer import (
+    RawWriter,
+    add,
+    create,
+    inc,
+    move,
+    multi,
+    put,
+    raw_writer,
+    rem,
+)
 
 
 def body(entry: Entry) -> bytes:
@@ -51,12 +61,14 @@ class RecoveringHome:
     """Bob's recovering home; `own_writer` signs the entries that Bob wrote after its last one."""
 
     def __init__(self, mode: bytes = WAIT_FOR_ALL, set_aside: tuple[Entry, ...] = ()) -> None:
-        self.harness = Desk()
-        self.held = self.harness.node.replica.held
+        self.harness = MemberHarness()
+        self.held = self.harness.node.replica.entry_store
         self.author = self.harness.bob.author
         self.recovery = Recovery(self.held, self.author, mode, set_aside)
         self.own = self.harness.node.log()[-1]
-        self.own_writer = Hand(self.harness.bob.signer, self.harness.mesh, self.harness.bob.leaf)
+        self.own_writer = RawWriter(
+            self.harness.bob.signer, self.harness.mesh, self.harness.bob.leaf
+        )
         self.own_writer.tips[LANE_DATA] = (self.own.header.seq, self.own.id, self.own.header.hlc)
 
     def finish(self, *set_aside: Entry) -> tuple[Persist, list[Entry], dict[str, object]]:
@@ -77,7 +89,7 @@ class RecoveringHome:
 
 def test_every_other_member_must_report() -> None:
     home = RecoveringHome()
-    root, carol = home.harness.root, hand(home.harness.mesh, "carol")
+    root, carol = home.harness.root, raw_writer(home.harness.mesh, "carol")
     home.harness.node.receive([root.grant(carol)])
     assert home.recovery.absent() == sorted((root.author, carol.author))
     assert not home.recovery.is_over()
@@ -118,10 +130,10 @@ def test_reported_entries_must_have_arrived() -> None:
     ahead = home.own_writer.data(put(home.harness.task, "f", 1))
     assert home.recovery.note(b"p" * 32, (None, ahead.signed_header))
     assert home.recovery.note(b"q" * 32, (None, home.own.signed_header))
-    assert not home.recovery.holds_all_stated()
+    assert not home.recovery.has_all_reported()
     assert not home.recovery.is_over()
     home.harness.node.receive([ahead])
-    assert home.recovery.holds_all_stated()
+    assert home.recovery.has_all_reported()
     assert home.recovery.is_over()
 
 
@@ -135,7 +147,7 @@ def test_latest_report_of_a_peer_wins() -> None:
 
 def test_two_entries_at_one_position_are_a_fork() -> None:
     home = RecoveringHome()
-    other = hand(home.harness.mesh, "bob")
+    other = raw_writer(home.harness.mesh, "bob")
     other.leaf = home.harness.bob.leaf
     elsewhere = other.data(put(home.harness.task, "f", 1))
     assert not home.recovery.note(b"p" * 32, (None, elsewhere.signed_header))
@@ -161,7 +173,7 @@ def test_log_is_unchanged_when_nothing_is_set_aside() -> None:
     assert home.recovery.is_active
     persist, fresh, fields = home.finish()
     assert persist.records == tuple(
-        PutMeta(key, b"") for key in (META_RECOVER, META_KEPT, META_BLOCKED, META_RESTORED)
+        PutMeta(key, b"") for key in (META_RECOVER, META_SET_ASIDE, META_BLOCKED, META_RESTORED)
     )
     assert (fresh, fields) == ([], {"entries": 0, "signed_anew": 0})
     assert not home.recovery.is_active
@@ -335,7 +347,7 @@ def test_only_outstanding_writes_are_reissued() -> None:
 
 def test_the_first_entry_of_a_log_follows_the_mesh() -> None:
     home = RecoveringHome()
-    carol = hand(home.harness.mesh, "carol")
+    carol = raw_writer(home.harness.mesh, "carol")
     home.harness.node.receive([home.harness.root.grant(carol)])
     set_aside = carol.data(create(home.harness.top, shared=b"new"), prev=b"p" * 32)
     recovery = Recovery(home.held, carol.author, WAIT_FOR_ONE, (set_aside,))
@@ -349,14 +361,14 @@ def test_the_first_entry_of_a_log_follows_the_mesh() -> None:
 def test_set_aside_entries_round_trip() -> None:
     home = RecoveringHome()
     set_aside = tuple(home.own_writer.data(put(home.harness.task, "f", at)) for at in range(2))
-    assert decode_kept(encode_set_aside(set_aside)) == set_aside
-    assert decode_kept(encode_set_aside(())) == ()
-    assert decode_kept(encode(7)) == ()
-    assert decode_kept(encode((7, set_aside[0].encode()))) == set_aside[:1]
+    assert decode_set_aside(encode_set_aside(set_aside)) == set_aside
+    assert decode_set_aside(encode_set_aside(())) == ()
+    assert decode_set_aside(encode(7)) == ()
+    assert decode_set_aside(encode((7, set_aside[0].encode()))) == set_aside[:1]
     with pytest.raises(CodecError):
-        decode_kept(b"\xc1")
+        decode_set_aside(b"\xc1")
     with pytest.raises(CapabilityError):
-        decode_kept(encode((b"no entry",)))
+        decode_set_aside(encode((b"no entry",)))
 
 
 def test_recovery_state_is_loaded_after_a_restart() -> None:
@@ -367,7 +379,7 @@ def test_recovery_state_is_loaded_after_a_restart() -> None:
     store.commit(
         [
             PutMeta(META_RECOVER, WAIT_FOR_ONE),
-            PutMeta(META_KEPT, encode_set_aside((set_aside,))),
+            PutMeta(META_SET_ASIDE, encode_set_aside((set_aside,))),
             PutMeta(META_FORMER_KEYS, b"a" * 32 + b"b" * 32),
         ]
     )
@@ -390,11 +402,11 @@ def test_home_with_a_peer_or_sent_entries_is_not_alone() -> None:
 
 def test_damaged_set_aside_entry_is_reported_with_a_remedy() -> None:
     store = MemoryStore()
-    store.commit([PutMeta(META_KEPT, b"\xc1")])
+    store.commit([PutMeta(META_SET_ASIDE, b"\xc1")])
     with pytest.raises(
         StorageError, match="entries that the repair set aside cannot be read: "
     ) as caught:
-        read_set_aside(store, META_KEPT)
+        read_set_aside(store, META_SET_ASIDE)
     assert caught.value.hint == "the log is damaged; run `mesh doctor`"
 
 

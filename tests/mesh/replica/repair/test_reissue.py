@@ -32,8 +32,8 @@ from mesh.replica.repair.reissue import (
     reissue_order,
 )
 from mesh.replica.repair.rekeyed_rows import META_STRANDED_ROWS, SealedRowFilter
-from tests.mesh.replica.hand import Hand, add, append, create, hand, inc, put, rem
-from tests.mesh.replica.member import Desk, entries_of
+from tests.mesh.replica.member import MemberHarness, entries_of
+from tests.mesh.replica.raw_writer import RawWriter, add, append, create, inc, put, raw_writer, rem
 
 DONE = tuple(PutMeta(key, b"") for key in (META_STRANDED, META_REISSUE, META_REISSUED))
 
@@ -42,16 +42,18 @@ class RekeyedNode:
     """Bob's node, whose former key is Carol's; her entries have not arrived here."""
 
     def __init__(self) -> None:
-        self.harness = Desk()
+        self.harness = MemberHarness()
         self.replica = self.harness.node.replica
-        self.old: Hand = hand(self.harness.mesh, "carol")
+        self.old: RawWriter = raw_writer(self.harness.mesh, "carol")
         self.harness.node.receive([self.harness.root.grant(self.old)])
         self.task = self.harness.task
         self.seen = 0
 
     def reissue_of(self, *entries: Entry, mode: bytes = WAIT_FOR_ALL) -> Reissue:
         former = frozenset({self.old.author})
-        return Reissue(self.replica.held, self.replica.writer, mode, reissue_order(entries), former)
+        return Reissue(
+            self.replica.entry_store, self.replica.writer, mode, reissue_order(entries), former
+        )
 
     def run(self, reissue: Reissue, now: Now | None = None) -> tuple[list[Entry], list[Effect]]:
         effects = reissue.run(now or self.harness.node.now)
@@ -89,7 +91,7 @@ def test_all_members_except_former_keys_are_awaited(rekeyed: RekeyedNode) -> Non
 
 def test_reissue_is_due_once_every_peer_has_been_in_sync(rekeyed: RekeyedNode) -> None:
     now, root = rekeyed.harness.node.now, rekeyed.harness.root.author
-    dan = hand(rekeyed.harness.mesh, "dan")
+    dan = raw_writer(rekeyed.harness.mesh, "dan")
     rekeyed.harness.node.receive([rekeyed.harness.root.grant(dan)])
     reissue = rekeyed.reissue_of(rekeyed.old.data(put(rekeyed.task, "f", 1)))
     assert not reissue.is_due([], now)
@@ -122,7 +124,7 @@ def test_stopped_or_ungranted_writer_reissues_nothing(rekeyed: RekeyedNode) -> N
     assert not reissue.is_due([root], now)
     rekeyed.replica.writer.blocked = ""
     assert reissue.is_due([root], now)
-    rekeyed.replica.writer.standing.author = b"?" * 32
+    rekeyed.replica.writer.session_grants.author = b"?" * 32
     assert not reissue.is_due([root], now)
 
 
@@ -167,7 +169,7 @@ def test_reissue_state_is_cleared_on_completion(rekeyed: RekeyedNode) -> None:
 def test_row_marks_are_cleared_on_completion(rekeyed: RekeyedNode) -> None:
     entry = rekeyed.old.data(put(rekeyed.task, "f", 1))
     reissue = rekeyed.reissue_of(entry)
-    reissue.row_filter = SealedRowFilter(rekeyed.replica.held, frozenset({entry.id}))
+    reissue.row_filter = SealedRowFilter(rekeyed.replica.entry_store, frozenset({entry.id}))
     _, effects = rekeyed.run(reissue)
     assert effects[-2] == Persist((*DONE, PutMeta(META_STRANDED_ROWS, b"")))
 
@@ -266,7 +268,7 @@ def test_a_session_keeps_its_name(rekeyed: RekeyedNode) -> None:
     grant, written = rekeyed.reissued(entry)
     assert decode_data(written.body).session == session
     assert written.header.leaf == grant.id
-    under = rekeyed.replica.held.ledger.grant(grant.id)
+    under = rekeyed.replica.entry_store.ledger.grant(grant.id)
     assert under is not None and (under.akind, under.label) == (SESSION, "agent")
 
 
@@ -301,7 +303,7 @@ def test_one_grant_covers_an_entry_and_the_items_it_creates(rekeyed: RekeyedNode
         label += 1
     creation = create(harness.top, own=(rekeyed.old.author, 1))
     entry = rekeyed.old.data(creation, put(creation.node, "x", 1, ns=6))
-    first = rekeyed.replica.writer.standing.candidates(b"", harness.node.now)[0]
+    first = rekeyed.replica.writer.session_grants.candidates(b"", harness.node.now)[0]
     (written,) = rekeyed.reissued(entry)
     assert (written.header.leaf == first.leaf) is bool(first.perms & permissions.ADMIN)
     assert rekeyed.replica.store.cell(creation.node, (6, "x", 3)) is not None
@@ -331,7 +333,7 @@ def test_steps_record_progress_and_resume_after_a_restart(
     own_seq = rekeyed.replica.port.own_heads(rekeyed.harness.bob.author)[1]
     states = []
     for step in range(3):
-        reissue = Reissue.load(node.store, rekeyed.replica.held, rekeyed.replica.writer)
+        reissue = Reissue.load(node.store, rekeyed.replica.entry_store, rekeyed.replica.writer)
         assert reissue.entries == (counted, *adds, broken, last)
         assert (reissue.mode, reissue.former_keys) == (WAIT_FOR_ONE, {rekeyed.old.author})
         _, effects = rekeyed.run(reissue, Now(step, node.now.wall_ms))
@@ -372,7 +374,7 @@ def test_same_instance_resumes_from_its_position(
 
 
 def test_entries_are_reissued_by_author_and_position(rekeyed: RekeyedNode) -> None:
-    mal = hand(rekeyed.harness.mesh, "mal")
+    mal = raw_writer(rekeyed.harness.mesh, "mal")
     entries = [rekeyed.old.data(put(rekeyed.task, "f", at)) for at in range(2)]
     entries += [mal.data(put(rekeyed.task, "f", at)) for at in range(2)]
     twin = mal.twin()

@@ -20,7 +20,7 @@ from mesh.replica.repair.reissue import (
     already_reissued,
 )
 from mesh.replica.repair.rekeyed_rows import SealedRowFilter
-from tests.mesh.replica.hand import add, create, inc, put, rem
+from tests.mesh.replica.raw_writer import add, create, inc, put, rem
 from tests.mesh.replica.repair.test_reissue import RekeyedNode, operations_of
 
 STARTED = encode((1, 0, ()))
@@ -33,7 +33,7 @@ def rekeyed() -> RekeyedNode:
 
 def matches_of(rekeyed: RekeyedNode, *entries: Entry) -> list[tuple[int, int]]:
     return already_reissued(
-        SealedRowFilter(rekeyed.replica.held), rekeyed.harness.bob.author, entries
+        SealedRowFilter(rekeyed.replica.entry_store), rekeyed.harness.bob.author, entries
     )
 
 
@@ -50,7 +50,7 @@ def test_each_entry_matches_once_and_no_other_write_matches_it(rekeyed: RekeyedN
         rekeyed.old.data(rem(task, "s", [(-1, 0)])),
         rekeyed.old.data(inc(task, "n", 2), hlc=(rekeyed.harness.node.now.wall_ms + 9_999) << 16),
     ]
-    entry_store = rekeyed.replica.held
+    entry_store = rekeyed.replica.entry_store
     assert already_reissued(SealedRowFilter(entry_store), bob, entries) == []
     first = rekeyed.replica.port.own_heads(bob)[1] + 1
     rekeyed.reissued(*entries)
@@ -105,7 +105,7 @@ def test_started_reissue_waits_for_a_peer_after_a_restart(rekeyed: RekeyedNode) 
     store.commit(
         [PutMeta(META_STRANDED, encode_set_aside(entries)), PutMeta(META_REISSUED, STARTED)]
     )
-    reissue = Reissue.load(store, rekeyed.replica.held, rekeyed.replica.writer)
+    reissue = Reissue.load(store, rekeyed.replica.entry_store, rekeyed.replica.writer)
     assert not reissue.is_due([], now)
     assert reissue.is_due([rekeyed.harness.root.author], now)
     assert reissue.is_due([], now), "once"
@@ -122,7 +122,7 @@ def test_only_the_remainder_is_reissued_after_a_repair(rekeyed: RekeyedNode) -> 
             PutMeta(META_REISSUED, IN_DOUBT),
         ]
     )
-    reissue = Reissue.load(store, rekeyed.replica.held, rekeyed.replica.writer)
+    reissue = Reissue.load(store, rekeyed.replica.entry_store, rekeyed.replica.writer)
     assert not reissue.is_due([], rekeyed.harness.node.now), "the log has to be back first"
     (written,), _ = rekeyed.run(reissue)
     assert [op.payload for op in operations_of(written)] == [ops.Increment(0, "n", 3)]

@@ -17,14 +17,19 @@ from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.records import PutEntry, PutMeta, PutPeer, PutProof
 from mesh.core.writes import Increment
 from mesh.replica.repair import rekey
-from mesh.replica.repair.rebuild import Remains
-from mesh.replica.repair.recovery import META_BLOCKED, META_KEPT, META_RECOVER, encode_set_aside
+from mesh.replica.repair.rebuild import SalvagedHome
+from mesh.replica.repair.recovery import (
+    META_BLOCKED,
+    META_RECOVER,
+    META_SET_ASIDE,
+    encode_set_aside,
+)
 from mesh.replica.repair.reissue import META_REISSUE, META_REISSUED, META_STRANDED
 from mesh.replica.repair.rekey import RetiredKeyData
 from mesh.replica.repair.rekeyed_rows import META_STRANDED_ROWS
 from mesh.replica.write.pending import Row
-from tests.mesh.replica.hand import put
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.raw_writer import put
+from tests.mesh.replica.scenario import Scenario
 from tests.mesh.replica.world import TODAY_MS
 
 WALL_MS = TODAY_MS + 60_000
@@ -36,7 +41,7 @@ class OldHome:
     """The home of Bob's old key, with the mesh's first entries and Bob's from the scenario."""
 
     def __init__(self) -> None:
-        self.scenario = Stage()
+        self.scenario = Scenario()
         self.bob = self.scenario.bob
         self.log = self.scenario.node.log()
         self.meta: dict[str, bytes] = {"sent": ALL_SENT}
@@ -49,7 +54,7 @@ class OldHome:
         return self.bob.data(put(self.scenario.task, "f", value), **options)  # type: ignore[arg-type]
 
     def retire(self, *more: Entry, signed: bool = True) -> RetiredKeyData:
-        salvaged = Remains(
+        salvaged = SalvagedHome(
             mesh_id=self.scenario.mesh.id,
             entries=[*self.log, *more],
             meta=self.meta,
@@ -168,7 +173,7 @@ def test_a_log_that_has_forked_is_in_doubt(home: OldHome) -> None:
 def test_earlier_set_aside_entries_are_kept_once(home: OldHome) -> None:
     set_aside, stranded = home.data(1), home.data(2)
     grant = home.bob.grant(b"k" * 32)
-    home.meta[META_KEPT] = encode_set_aside([set_aside, grant, home.scenario.first])
+    home.meta[META_SET_ASIDE] = encode_set_aside([set_aside, grant, home.scenario.first])
     home.meta[META_STRANDED] = encode_set_aside([stranded, set_aside])
     retired = home.retire()
     assert [e.id for e in retired.stranded] == [home.scenario.first.id, set_aside.id, stranded.id]
@@ -189,7 +194,7 @@ def test_reissued_entries_are_not_reissued_twice(home: OldHome) -> None:
 def test_unreadable_entries_are_counted(home: OldHome) -> None:
     home.unreadable = 3
     assert home.retire().unreadable == 3
-    home.meta[META_KEPT] = b"\xc1"
+    home.meta[META_SET_ASIDE] = b"\xc1"
     assert home.retire().unreadable == 4
     home.meta[META_STRANDED] = b"\xc1"
     assert home.retire().unreadable == 5

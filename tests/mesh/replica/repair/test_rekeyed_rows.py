@@ -18,12 +18,12 @@ from mesh.replica.repair.rekeyed_rows import (
     encode_row_marker,
     entries_of,
 )
-from mesh.replica.repair.startup_rows import META_FOUND
+from mesh.replica.repair.startup_rows import META_STARTUP_ROWS
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.pending import META_EARLY, Row
-from tests.mesh.replica.hand import inc, put
+from tests.mesh.replica.raw_writer import inc, put
 from tests.mesh.replica.repair.test_reissue import RekeyedNode, operations_of
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.scenario import Scenario
 
 SOME = b"a" * 32
 
@@ -44,7 +44,7 @@ def entries(rekeyed: RekeyedNode, *rows: Row, after: int = 0) -> list[Entry]:
 
 def remaining(row_filter: SealedRowFilter, entry: Entry) -> list[int]:
     """Return the indexes of the operations that still have to be reissued."""
-    data = row_filter.held.data_of(entry)
+    data = row_filter.entry_store.data_of(entry)
     assert isinstance(data, Data)
     return [at for at, _ in row_filter.left(entry, data)]
 
@@ -52,7 +52,7 @@ def remaining(row_filter: SealedRowFilter, entry: Entry) -> list[int]:
 def filter_for(
     rekeyed: RekeyedNode, entry: Entry, *, old_until: int = 0, oldest: int = 0
 ) -> SealedRowFilter:
-    return SealedRowFilter(rekeyed.replica.held, frozenset({entry.id}), old_until, oldest)
+    return SealedRowFilter(rekeyed.replica.entry_store, frozenset({entry.id}), old_until, oldest)
 
 
 # Which pending writes still have to be reissued.
@@ -84,7 +84,7 @@ def test_writes_that_were_not_rows_are_all_kept(rekeyed: RekeyedNode) -> None:
     rekeyed.harness.node.receive([sealed])
     (entry,) = entries(rekeyed, row(rekeyed, 1, sealed.header.hlc))
     assert remaining(filter_for(rekeyed, entry), entry) == []
-    assert remaining(SealedRowFilter(rekeyed.replica.held), entry) == [0]
+    assert remaining(SealedRowFilter(rekeyed.replica.entry_store), entry) == [0]
 
 
 def test_copied_row_may_have_grown_before_it_was_sealed(rekeyed: RekeyedNode) -> None:
@@ -105,7 +105,7 @@ def test_invalid_entry_seals_nothing(rekeyed: RekeyedNode) -> None:
 
 def test_key_without_a_stored_log_has_sealed_nothing(rekeyed: RekeyedNode) -> None:
     (entry,) = entries(rekeyed, row(rekeyed, 1, 5))
-    assert rekeyed.replica.held.ledger.lane(rekeyed.old.author, 1) is None
+    assert rekeyed.replica.entry_store.ledger.lane(rekeyed.old.author, 1) is None
     assert remaining(filter_for(rekeyed, entry), entry) == [0]
 
 
@@ -138,7 +138,7 @@ def test_rows_follow_set_aside_entries_grouped_by_session(rekeyed: RekeyedNode) 
     converted = entries(rekeyed, *rows, row(rekeyed, 1, 8, session="c"), after=4)
     assert [entry.header.seq for entry in converted] == [5, 6, 7]
     assert [stamps(entry) for entry in converted] == [[7], [5, 6], [8]]
-    sessions = [data.session for e in converted if (data := rekeyed.replica.held.data_of(e))]
+    sessions = [data.session for e in converted if (data := rekeyed.replica.entry_store.data_of(e))]
     assert sessions == [b"", session_id("b"), session_id("c")]
 
 
@@ -203,10 +203,10 @@ def test_mark_of_an_earlier_rekey_is_carried_over(rekeyed: RekeyedNode) -> None:
 @pytest.mark.parametrize(
     ("keys", "until"),
     [
-        ((META_FOUND,), 9),
+        ((META_STARTUP_ROWS,), 9),
         ((META_BLOCKED,), 9),
-        ((META_FOUND, META_BLOCKED), 6),
-        ((META_FOUND, META_RECOVER), 6),
+        ((META_STARTUP_ROWS, META_BLOCKED), 6),
+        ((META_STARTUP_ROWS, META_RECOVER), 6),
     ],
 )
 def test_row_written_before_a_repair_cannot_have_grown_elsewhere(
@@ -217,7 +217,7 @@ def test_row_written_before_a_repair_cannot_have_grown_elsewhere(
 
 
 def test_mark_round_trips(rekeyed: RekeyedNode) -> None:
-    entry_store = rekeyed.replica.held
+    entry_store = rekeyed.replica.entry_store
     assert SealedRowFilter.load(entry_store, encode((7, 5, (SOME, 1)))) == SealedRowFilter(
         entry_store, frozenset({SOME}), 7, 5
     )
@@ -225,14 +225,14 @@ def test_mark_round_trips(rekeyed: RekeyedNode) -> None:
 
 @pytest.mark.parametrize("marker", [None, b"", b"\xc1", encode(5), encode((7, "a", (SOME,)))])
 def test_unreadable_mark_lists_nothing(rekeyed: RekeyedNode, marker: bytes | None) -> None:
-    entry_store = rekeyed.replica.held
+    entry_store = rekeyed.replica.entry_store
     assert SealedRowFilter.load(entry_store, marker) == SealedRowFilter(
         entry_store, frozenset(), 0, 0
     )
 
 
 def test_a_restart_knows_which_entries_were_rows() -> None:
-    node = Stage().node
+    node = Scenario().node
     node.store.commit([PutMeta(META_STRANDED_ROWS, encode((7, 3, (b"row",))))])
     node.reload()
     row_filter = node.replica.reissue.row_filter

@@ -23,10 +23,10 @@ from capability.permissions import (
     names,
 )
 from capability.verdict import Verdict
-from mesh.replica.state.authorize import Judgement, judge
-from mesh.worknode.store import Births
-from tests.mesh.replica.hand import create, inc, move, put
-from tests.mesh.replica.stage import Stage
+from mesh.replica.state.authorize import Authorization, authorize_op
+from mesh.worknode.store import Origins
+from tests.mesh.replica.raw_writer import create, inc, move, put
+from tests.mesh.replica.scenario import Scenario
 
 MESH = b"m" * 32
 ME, OTHER = b"a" * 32, b"b" * 32
@@ -34,31 +34,33 @@ REQUIRED = {0: WRITE, 1: WRITE, 2: COMMENT, 3: PLAN, 4: APPROVE, 6: ADMIN}
 
 
 @pytest.fixture(scope="module")
-def scenario() -> Stage:
+def scenario() -> Scenario:
     """Bob owns `task`; `below` is its child, with a shared key that names no owner."""
-    scenario = Stage()
+    scenario = Scenario()
     scenario.node.receive([scenario.bob.data(create(scenario.task, shared=b"below"))])
     return scenario
 
 
-def origins_of(scenario: Stage) -> Births:
-    return scenario.node.replica.store.judging_births()
+def origins_of(scenario: Scenario) -> Origins:
+    return scenario.node.replica.store.authorization_origins()
 
 
-def authority_with(perms: int, *scopes: bytes, scenario: Stage, **overrides: object) -> Authority:
+def authority_with(
+    perms: int, *scopes: bytes, scenario: Scenario, **overrides: object
+) -> Authority:
     root = root_authority(scenario.mesh.id)
     return evolve(root, perms=perms, **({"scopes": scopes} if scopes else {}), **overrides)
 
 
 def authorize(
-    scenario: Stage, op: Op, authority: Authority, *, author: bytes = ME, session: bytes = b""
-) -> Judgement:
-    return judge(
+    scenario: Scenario, op: Op, authority: Authority, *, author: bytes = ME, session: bytes = b""
+) -> Authorization:
+    return authorize_op(
         op, authority=authority, author=author, session=session, seq=1, births=origins_of(scenario)
     )
 
 
-def is_valid(scenario: Stage, op: Op, perms: int, *, author: bytes = ME) -> bool:
+def is_valid(scenario: Scenario, op: Op, perms: int, *, author: bytes = ME) -> bool:
     return (
         authorize(scenario, op, authority_with(perms, scenario=scenario), author=author).verdict
         is Verdict.COUNTS
@@ -66,7 +68,7 @@ def is_valid(scenario: Stage, op: Op, perms: int, *, author: bytes = ME) -> bool
 
 
 @pytest.mark.parametrize("ns", sorted(REQUIRED))
-def test_field_requires_the_permission_of_its_namespace(scenario: Stage, ns: int) -> None:
+def test_field_requires_the_permission_of_its_namespace(scenario: Scenario, ns: int) -> None:
     op = put(scenario.task, "f", 1, ns=ns)
     assert is_valid(scenario, op, REQUIRED[ns])
     assert not is_valid(scenario, op, ALL & ~REQUIRED[ns])
@@ -78,14 +80,14 @@ def test_field_requires_the_permission_of_its_namespace(scenario: Stage, ns: int
 
 
 @pytest.mark.parametrize("ns", range(7))
-def test_owner_may_write_owner_fields(scenario: Stage, ns: int) -> None:
+def test_owner_may_write_owner_fields(scenario: Scenario, ns: int) -> None:
     op = put(scenario.task, "f", 1, ns=ns)
     assert is_valid(scenario, op, OWN, author=scenario.bob.author) is (ns in {0, 1, 2, 5})
     assert not is_valid(scenario, op, OWN, author=OTHER)
     assert not is_valid(scenario, op, 0, author=scenario.bob.author)
 
 
-def test_owner_only_field_is_denied_to_others_despite_grants(scenario: Stage) -> None:
+def test_owner_only_field_is_denied_to_others_despite_grants(scenario: Scenario) -> None:
     op = put(scenario.task, "f", 1, ns=5)
     assert not is_valid(scenario, op, ALL, author=OTHER)
     assert not is_valid(scenario, op, ALL & ~OWN, author=scenario.bob.author)
@@ -98,27 +100,27 @@ def test_owner_only_field_is_denied_to_others_despite_grants(scenario: Stage) ->
     assert not is_valid(scenario, below, ALL, author=scenario.bob.author)
 
 
-def test_ownership_check_waits_for_the_origin(scenario: Stage) -> None:
+def test_ownership_check_waits_for_the_origin(scenario: Scenario) -> None:
     unknown = b"?" * 16
     for op in (put(unknown, "f", 1, ns=5), put(unknown, "f", 1), inc(unknown, "n", 1)):
         result = authorize(scenario, op, authority_with(OWN, scenario=scenario))
-        assert result == Judgement(Verdict.UNDECIDED, "birth path unknown", unknown)
+        assert result == Authorization(Verdict.UNDECIDED, "birth path unknown", unknown)
 
 
-def test_a_namespace_of_a_later_version_is_void(scenario: Stage) -> None:
+def test_a_namespace_of_a_later_version_is_void(scenario: Scenario) -> None:
     result = authorize(
         scenario, put(scenario.task, "f", 1, ns=7), authority_with(ALL, scenario=scenario)
     )
-    assert result == Judgement(Verdict.VOID, "unknown namespace 7")
+    assert result == Authorization(Verdict.VOID, "unknown namespace 7")
 
 
-def test_origin_path_must_reach_a_scope(scenario: Stage) -> None:
+def test_origin_path_must_reach_a_scope(scenario: Scenario) -> None:
     below = worknode_id(scenario.task, 1, b"below")
     inside = authority_with(WRITE, scenario.task, scenario=scenario)
     assert authorize(scenario, put(below, "f", 1), inside).verdict is Verdict.COUNTS
     assert authorize(scenario, put(scenario.task, "f", 1), inside).verdict is Verdict.COUNTS
     outside = authorize(scenario, put(scenario.top, "f", 1), inside)
-    assert outside == Judgement(Verdict.VOID, "outside the grant's scope")
+    assert outside == Authorization(Verdict.VOID, "outside the grant's scope")
     assert (
         authorize(
             scenario, put(below, "f", 1), authority_with(WRITE, below, scenario=scenario)
@@ -128,7 +130,7 @@ def test_origin_path_must_reach_a_scope(scenario: Stage) -> None:
     assert authorize(scenario, put(b"?" * 16, "f", 1), inside).missing == b"?" * 16
 
 
-def test_create_needs_create_for_own_ids_and_write_for_others(scenario: Stage) -> None:
+def test_create_needs_create_for_own_ids_and_write_for_others(scenario: Scenario) -> None:
     own, shared = create(scenario.task, own=(ME, 1)), create(scenario.task, shared=b"k")
     foreign = create(scenario.task, own=(OTHER, 1))
     assert is_valid(scenario, own, CREATE) and not is_valid(scenario, own, ALL & ~CREATE)
@@ -155,7 +157,7 @@ def test_create_needs_create_for_own_ids_and_write_for_others(scenario: Stage) -
     assert own_key(ME, (1).to_bytes(16, "big")) == own.payload.key  # type: ignore[union-attr]
 
 
-def test_move_needs_write_on_both_parents_and_archive_when_archiving(scenario: Stage) -> None:
+def test_move_needs_write_on_both_parents_and_archive_when_archiving(scenario: Scenario) -> None:
     below = worknode_id(scenario.task, 1, b"below")
     inside = authority_with(WRITE, scenario.task, scenario=scenario)
     assert is_valid(scenario, move(below, scenario.top), WRITE)
@@ -181,24 +183,24 @@ def test_move_needs_write_on_both_parents_and_archive_when_archiving(scenario: S
     ]
 
 
-def test_the_root_does_not_move(scenario: Stage) -> None:
+def test_the_root_does_not_move(scenario: Scenario) -> None:
     for parent in (scenario.task, TRASH):
         result = authorize(
             scenario, move(scenario.top, parent), authority_with(ALL, scenario=scenario)
         )
-        assert result == Judgement(Verdict.VOID, "the root Worknode does not move")
+        assert result == Authorization(Verdict.VOID, "the root Worknode does not move")
     assert root_worknode(scenario.mesh.id) == scenario.top
 
 
-def test_strict_operations_have_no_age(scenario: Stage) -> None:
+def test_strict_operations_have_no_age(scenario: Scenario) -> None:
     for op in (create(scenario.top, shared=b"k"), move(scenario.task, scenario.top)):
         assert is_valid(scenario, op, ALL)
         result = authorize(scenario, evolve(op, age=1), authority_with(ALL, scenario=scenario))
-        assert result == Judgement(Verdict.VOID, "a strict operation is stamped at sealing")
+        assert result == Authorization(Verdict.VOID, "a strict operation is stamped at sealing")
     assert is_valid(scenario, put(scenario.task, "f", 1, age=1), ALL)
 
 
-def test_caveats_check_code_name_session_and_seq(scenario: Stage) -> None:
+def test_caveats_check_code_name_session_and_seq(scenario: Scenario) -> None:
     op = put(scenario.task, "f", 1)
     for caveat, denies in (
         ((4, (3,)), False),
@@ -220,7 +222,7 @@ def test_caveats_check_code_name_session_and_seq(scenario: Stage) -> None:
     assert authorize(scenario, creation, only_f).verdict is Verdict.COUNTS, "it writes no field"
 
 
-def test_task_state_changes_need_the_claim_permission(scenario: Stage) -> None:
+def test_task_state_changes_need_the_claim_permission(scenario: Scenario) -> None:
     claim = Op(ops.OP_CLAIM, 0, scenario.task, (), ops.Claim(1, 60))
     release = Op(ops.OP_RELEASE, 0, scenario.task, (), ops.Release(()))
     result = Op(ops.OP_RESULT, 0, scenario.task, (), ops.Result(1, ok=True, value=None))
@@ -235,9 +237,9 @@ def test_task_state_changes_need_the_claim_permission(scenario: Stage) -> None:
         )
 
 
-def test_reserved_operations_are_inert(scenario: Stage) -> None:
+def test_reserved_operations_are_inert(scenario: Scenario) -> None:
     event = Op(ops.OP_EMIT, 0, scenario.task, (), ops.EmitEvent("x", 1))
     attest = Op(ops.OP_ATTEST, 0, scenario.task, (), ops.Reserved(ops.OP_ATTEST, (1, None)))
     for op in (event, attest):
         result = authorize(scenario, op, authority_with(ALL, scenario=scenario))
-        assert result == Judgement(Verdict.VOID, "inert in this version")
+        assert result == Authorization(Verdict.VOID, "inert in this version")

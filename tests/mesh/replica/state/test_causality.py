@@ -40,7 +40,7 @@ def test_order_matches_vector_clocks(run: int) -> None:
             nodes[at].receive(nodes[other].log())
             seen[at] = [max(pair) for pair in zip(seen[at], seen[other], strict=True)]
     nodes[0].receive([entry for node in nodes[1:] for entry in node.log()])
-    entry_store = nodes[0].replica.held
+    entry_store = nodes[0].replica.entry_store
     for first, clock in clocks.items():
         for second, other in clocks.items():
             is_before = all(a <= b for a, b in zip(clock, other, strict=True))

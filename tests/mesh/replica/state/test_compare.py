@@ -12,21 +12,21 @@ from hypothesis import strategies as st
 
 from mesh.core.records import PutSnapshot
 from mesh.replica.state import causality, paged_index
-from mesh.replica.state.compare import difference, waits_alike
+from mesh.replica.state.compare import difference, same_waiting_ops
 from mesh.replica.state.entry_store import EntryStore
-from mesh.replica.state.load import load_held
+from mesh.replica.state.load import load_entry_store
 from mesh.worknode import origin_index
 from tests.mesh.replica.checks import deliver, observer
-from tests.mesh.replica.hand import put
 from tests.mesh.replica.histories import FUTURE_MS, history
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.raw_writer import put
+from tests.mesh.replica.scenario import Scenario
 from tests.mesh.replica.world import Node
 
 
 def loaded(node: Node) -> EntryStore:
     """Load the state that a restart would find on the disk of *node*."""
     replica = node.replica
-    return load_held(
+    return load_entry_store(
         *(node.store,), mesh_id=replica.mesh_id, author=b"", wall_ms=node.now.wall_ms, rules=1
     )
 
@@ -35,7 +35,7 @@ def loaded(node: Node) -> EntryStore:
 def test_snapshot_restart_equals_full_replay(number: int, page: int) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(paged_index, "PAGE_ENTRIES", page)
-        patch.setattr(origin_index, "PAGE_BIRTHS", min(page, origin_index.PAGE_BIRTHS))
+        patch.setattr(origin_index, "PAGE_ORIGINS", min(page, origin_index.PAGE_ORIGINS))
         _restart_both_ways(number)
 
 
@@ -81,7 +81,7 @@ def _restart_both_ways(number: int) -> None:
     ],
 )
 def test_difference_is_reported(change: object, expected: str) -> None:
-    scenario = Stage()
+    scenario = Scenario()
     first, other = loaded(scenario.node), loaded(scenario.node)
     assert difference(first, other) == ""
     change(other)  # type: ignore[operator]
@@ -89,15 +89,15 @@ def test_difference_is_reported(change: object, expected: str) -> None:
 
 
 def test_different_pending_dependencies_are_detected() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     first, other = loaded(scenario.node), loaded(scenario.node)
-    assert waits_alike(first, other)
+    assert same_waiting_ops(first, other)
     other.fold.waiting[b"n"] = {(2, 0): None}
-    assert not waits_alike(first, other)
+    assert not same_waiting_ops(first, other)
 
 
 def test_different_value_is_a_different_state() -> None:
-    scenario, other = Stage(), Stage()
+    scenario, other = Scenario(), Scenario()
     scenario.node.receive([scenario.bob.data(put(scenario.task, "f", 1))])
     other.node.receive([other.bob.data(put(other.task, "f", 2))])
     first, second = loaded(scenario.node), loaded(other.node)

@@ -8,17 +8,17 @@ from capability.bodies import LIMIT_VOID_SUFFIX, Pin, PinRow
 from capability.data_body import Data
 from capability.entry import KIND_PIN, LANE_AUTHORITY, LANE_DATA, Entry
 from capability.ids import root_worknode
-from capability.notary import Notary, data_of
 from capability.ops import NS_PLAIN
+from capability.verifier import Verifier, data_of
 from crdt.hlc import pack
 from mesh.core.effects import Persist
 from mesh.core.inputs import EVENTUAL, Submit
 from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.writes import SetRegister
 from mesh.replica.replica import Replica
-from tests.mesh.replica.checks import observer, situation
-from tests.mesh.replica.hand import create, hand, put
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.checks import observable_state, observer
+from tests.mesh.replica.raw_writer import create, put, raw_writer
+from tests.mesh.replica.scenario import Scenario
 from tests.mesh.replica.world import new_mesh, node_of
 
 
@@ -27,27 +27,27 @@ def test_entry_is_indexed_once_at_every_stage_of_its_commit() -> None:
     root_node = node_of(mesh, mesh.root)
     root = root_worknode(mesh.id)
     root_node.write(SetRegister(root, NS_PLAIN, "notes", "before"))
-    before = root_node.replica.held.touching(root)
+    before = root_node.replica.entry_store.touching(root)
     assert len(before) == 1
 
     write = SetRegister(root, NS_PLAIN, "notes", "now")
     effects = root_node.replica.submit(Submit(99, (write,), EVENTUAL, ""), root_node.now)
     effects += root_node.replica.seal()
-    uncommitted = root_node.replica.held.touching(root)
+    uncommitted = root_node.replica.entry_store.touching(root)
     assert uncommitted == [*before, before[-1] + 1]
     # The transaction has ended, but the engine does not know yet; readers can run in between.
     root_node.store.commit([r for e in effects if isinstance(e, Persist) for r in e.records])
-    assert root_node.replica.held.touching(root) == uncommitted
-    root_node.replica.held.committed()
-    assert root_node.replica.held.touching(root) == uncommitted
+    assert root_node.replica.entry_store.touching(root) == uncommitted
+    root_node.replica.entry_store.committed()
+    assert root_node.replica.entry_store.touching(root) == uncommitted
 
 
 def test_log_with_a_different_head_has_a_different_row() -> None:
     """Even though its author, unlike another, was not dropped and none of its entries arrived."""
-    scenario = Stage(new_mesh("short", limits=((LIMIT_VOID_SUFFIX, 3),)))
-    carol = hand(scenario.mesh, "carol")
+    scenario = Scenario(new_mesh("short", limits=((LIMIT_VOID_SUFFIX, 3),)))
+    carol = raw_writer(scenario.mesh, "carol")
     twin = scenario.bob.twin()
-    erin = hand(scenario.mesh, "erin")
+    erin = raw_writer(scenario.mesh, "erin")
     grants = [
         scenario.root.grant(carol),
         scenario.bob.grant(carol.author),
@@ -65,17 +65,17 @@ def test_log_with_a_different_head_has_a_different_row() -> None:
     table = scenario.node.replica.table
     required = [bool(table.required[table.number[e.id]]) for e in (own, *others, lost)]
     assert required == [True] * 4 + [False] * 3
-    before = situation(scenario.node)
+    before = observable_state(scenario.node)
     scenario.node.reload()
-    assert situation(scenario.node) == before
+    assert observable_state(scenario.node) == before
     other = observer(scenario.mesh)
     other.receive([e for e in scenario.node.log()[1:] if e not in others[3:]])
     assert other.replica.port.roots() == scenario.node.replica.port.roots()
 
 
 def test_pin_of_several_logs_applies_to_each() -> None:
-    scenario = Stage()
-    writers = [hand(scenario.mesh, name) for name in ("carol", "dave", "erin")]
+    scenario = Scenario()
+    writers = [raw_writer(scenario.mesh, name) for name in ("carol", "dave", "erin")]
     scenario.node.receive([scenario.root.grant(writer) for writer in writers])
     tips, creates = [], []
     for writer in writers:
@@ -96,8 +96,8 @@ def _author(row: PinRow) -> bytes:
 
 
 def test_future_stamp_is_parked_only_in_data_logs_of_others() -> None:
-    scenario = Stage()
-    entry_store, now = scenario.node.replica.held, scenario.node.now.wall_ms
+    scenario = Scenario()
+    entry_store, now = scenario.node.replica.entry_store, scenario.node.now.wall_ms
     for lane, ahead_ms, is_applied in (
         (LANE_DATA, SKEW_MS_MAX, True),
         (LANE_DATA, SKEW_MS_MAX + 1, False),
@@ -118,7 +118,7 @@ def test_future_stamp_is_parked_only_in_data_logs_of_others() -> None:
 
 
 def test_reapplied_entries_are_read_through_the_verifier() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     seen: list[Entry] = []
 
     def data(entry: Entry) -> Data | None:
@@ -127,8 +127,8 @@ def test_reapplied_entries_are_read_through_the_verifier() -> None:
 
     node = scenario.node
     entry_store = Replica.load(
-        node.store, signer=node.signer, now=node.now, notary=Notary(data=data)
-    ).held
+        node.store, signer=node.signer, now=node.now, notary=Verifier(data=data)
+    ).entry_store
     seen.clear()
     entry_store.fold.fold_again([scenario.task])
     assert seen == [scenario.first]

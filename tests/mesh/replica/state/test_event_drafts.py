@@ -5,10 +5,10 @@ from __future__ import annotations
 from capability import ops
 from capability.ids import TRASH
 from capability.ops import Op
-from mesh.replica.state.event_drafts import Draft, EventDrafts, Facts
-from tests.mesh.replica.hand import add, create, move, put
+from mesh.replica.state.event_drafts import Draft, EntryInfo, EventDrafts
+from tests.mesh.replica.raw_writer import add, create, move, put
 
-FACTS = Facts(7, b"i" * 32, b"a" * 32, 3, 99, b"l" * 32)
+FACTS = EntryInfo(7, b"i" * 32, b"a" * 32, 3, 99, b"l" * 32)
 ONE, TWO = b"1" * 16, b"2" * 16
 
 

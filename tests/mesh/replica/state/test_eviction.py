@@ -24,13 +24,13 @@ from mesh.core.writes import (
 from mesh.replica.state import entry_index, eviction, paged_index
 from mesh.replica.state.compare import difference
 from mesh.replica.state.eviction import prepare_snapshot
-from mesh.replica.state.load import load_held
+from mesh.replica.state.load import load_entry_store
 from mesh.replica.state.snapshot import FOLD_VERSION, FOLD_VERSION_UNPAGED
 from mesh.worknode import finished_tasks, origin_index
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.names import short_id
 from tests.mesh.replica.checks import observer
-from tests.mesh.replica.member import Desk
+from tests.mesh.replica.member import MemberHarness
 from tests.mesh.replica.oracle import state_of
 from tests.mesh.worknode.test_backlog import query_results
 
@@ -40,7 +40,7 @@ def _small_pages(monkeypatch):
     monkeypatch.setattr(finished_tasks, "PAGE_TASKS", 3)
     monkeypatch.setattr(finished_tasks, "_CACHED_PAGES_MAX", 1)
     monkeypatch.setattr(eviction, "PAGE_RECORDS", 4)
-    monkeypatch.setattr(origin_index, "PAGE_BIRTHS", 4)
+    monkeypatch.setattr(origin_index, "PAGE_ORIGINS", 4)
     monkeypatch.setattr(origin_index, "_RECENT_MAX", 2)
     monkeypatch.setattr(origin_index, "_DECODED_PAGES_MAX", 1)
     monkeypatch.setattr(paged_index, "PAGE_ENTRIES", 7)
@@ -64,7 +64,7 @@ def save(harness):
 
 
 def with_finished(count):
-    harness = Desk()
+    harness = MemberHarness()
     tasks = [create(harness) for _ in range(count)]
     for task in tasks:
         finish(harness, task)
@@ -74,7 +74,7 @@ def with_finished(count):
 def load(harness):
     node = harness.node
     mesh_id, wall_ms = node.replica.mesh_id, node.now.wall_ms
-    return load_held(node.store, mesh_id=mesh_id, author=b"", wall_ms=wall_ms, rules=1)
+    return load_entry_store(node.store, mesh_id=mesh_id, author=b"", wall_ms=wall_ms, rules=1)
 
 
 def change_at_random(harness, tasks, random):
@@ -102,7 +102,7 @@ def change_at_random(harness, tasks, random):
 
 @pytest.mark.parametrize("seed", range(12))
 def test_eviction_between_writes_changes_no_answer(seed):
-    random, harness = Random(seed), Desk()
+    random, harness = Random(seed), MemberHarness()
     tasks, most_evicted = [harness.task], 0
     backlog, steps = Backlog(harness.node.replica.store), iter(())
     for _ in range(150):
@@ -110,7 +110,7 @@ def test_eviction_between_writes_changes_no_answer(seed):
         with suppress(LocalError):
             change_at_random(harness, tasks, random)
         if next(steps, True) and random.random() < 0.2:
-            steps = prepare_snapshot(harness.node.replica.held)
+            steps = prepare_snapshot(harness.node.replica.entry_store)
         if random.random() < 0.3:
             backlog.refresh(random.choice([1, 100]))
         if random.random() < 0.1:
@@ -133,7 +133,7 @@ def test_eviction_between_writes_changes_no_answer(seed):
         assert replica.store.siblings(task) == reference.replica.store.siblings(task)
     for n, entry in enumerate(harness.node.log(), 1):
         assert replica.table.number[entry.id] == n
-        lane = replica.held.ledger.lane(entry.header.author, entry.header.lane)
+        lane = replica.entry_store.ledger.lane(entry.header.author, entry.header.lane)
         assert lane.at(entry.header.seq) == entry.id
     assert bytes(32) not in replica.table.number
 
@@ -145,7 +145,7 @@ def test_eviction_between_writes_changes_no_answer(seed):
 
 def test_snapshot_frees_records_hashes_rows_and_entries():
     harness, tasks = with_finished(20)
-    entry_store = harness.node.replica.held
+    entry_store = harness.node.replica.entry_store
     backlog = Backlog(entry_store.store)
     backlog.refresh()
     save(harness)
@@ -188,8 +188,8 @@ def test_later_snapshots_do_not_write_finished_tasks_again():
 def test_pages_stay_in_memory_until_their_snapshot_is_committed():
     harness, tasks = with_finished(20)
     harness.node.replica.snapshot(least=0)
-    harness.node.replica.held.committed()
-    assert all(harness.node.replica.store.course(task).result for task in tasks)
+    harness.node.replica.entry_store.committed()
+    assert all(harness.node.replica.store.task_state(task).result for task in tasks)
     assert len(list(harness.node.replica.table.ids)) == harness.node.replica.table.last + 1
 
 
@@ -207,7 +207,7 @@ def test_damaged_page_is_reported_on_read(damage):
     n, data = harness.node.store.snapshot()
     harness.node.store.commit([PutSnapshot(n, data, ((-1, damage),))])
     with pytest.raises(DamagedRecord, match="page 0 fails its checksum"):
-        load(harness).store.course(tasks[0])
+        load(harness).store.task_state(tasks[0])
 
 
 def test_task_listed_twice_in_a_received_index_is_detected():

@@ -13,13 +13,13 @@ from capability import permissions
 from capability.bodies import CAVEAT_FIELDS, CAVEAT_SEQ
 from capability.entry import Entry
 from capability.ids import root_worknode
-from capability.notary import data_of
+from capability.verifier import data_of
 from mesh.replica.state import entry_store, fast_path, fold
-from mesh.replica.state.fast_path import Coverage, PlainFold, fields_count
-from mesh.replica.state.fold import facts_of
-from mesh.worknode.store import Births
-from tests.mesh.replica.hand import create, hand, put, root_hand
-from tests.mesh.replica.stage import Stage
+from mesh.replica.state.fast_path import Coverage, PlainFold, may_write_fields
+from mesh.replica.state.fold import entry_info
+from mesh.worknode.store import Origins
+from tests.mesh.replica.raw_writer import create, put, raw_writer, root_writer
+from tests.mesh.replica.scenario import Scenario
 from tests.mesh.replica.world import Mesh, Node, new_mesh, node_of
 
 PERMS = (permissions.ALL, permissions.MEMBER, permissions.READ | permissions.OWN, permissions.PLAN)
@@ -32,7 +32,7 @@ CAVEATS: tuple[tuple[tuple[int, object], ...], ...] = (
 
 def random_entries(random: Random) -> tuple[Mesh, list[Entry]]:
     mesh = new_mesh()
-    root, author = root_hand(mesh), hand(mesh, "author")
+    root, author = root_writer(mesh), raw_writer(mesh, "author")
     grant = root.grant(author, perms=random.choice(PERMS), caveats=random.choice(CAVEATS))
     outside = create(b"\x00" * 16, shared=b"x").node
     creates = [create(root_worknode(mesh.id), shared=b"%d" % i) for i in range(4)]
@@ -66,7 +66,7 @@ class NoFastPath:
 
 
 def observed(node: Node) -> tuple[object, ...]:
-    fold, store = node.replica.held.fold, node.replica.store
+    fold, store = node.replica.entry_store.fold, node.replica.store
     records = {at: (r.updated, r.cells) for at, r in store.worknodes.items()}
     state = (node.replica.state_hash(), records, fold.refused, fold.waiting)
     return (*state, node.store.events(0, 9999))
@@ -76,7 +76,7 @@ def observed(node: Node) -> tuple[object, ...]:
 def test_bulk_apply_equals_individual_apply(number: int) -> None:
     mesh, entries = random_entries(Random(number))
     in_bulk, single = node_of(mesh, mesh.root), node_of(mesh, mesh.root)
-    single.replica.held.fold._plain = NoFastPath()  # type: ignore[assignment]
+    single.replica.entry_store.fold._plain = NoFastPath()  # type: ignore[assignment]
     Random(number).shuffle(entries)
     for node in (in_bulk, single):
         node.receive(entries)
@@ -100,8 +100,8 @@ def test_caches_may_be_cleared_at_any_time(number: int, monkeypatch: pytest.Monk
     assert observed(narrow) == observed(roomy)
     narrow.reload()
     assert narrow.replica.state_hash() == roomy.replica.state_hash()
-    assert len(narrow.replica.held.recent) <= 1
-    assert len(narrow.replica.held.fold._allowed) <= 1
+    assert len(narrow.replica.entry_store.recent) <= 1
+    assert len(narrow.replica.entry_store.fold._allowed) <= 1
 
 
 # The fast path must be taken where possible: the result is the same, at a tenth of the cost.
@@ -109,11 +109,13 @@ def test_caches_may_be_cleared_at_any_time(number: int, monkeypatch: pytest.Monk
 
 def test_scope_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fast_path, "_COVERED_MAX", 2)
-    scenario = Stage()
+    scenario = Scenario()
     creates = [create(scenario.top, shared=b"%d" % at) for at in range(3)]
     scenario.node.receive([scenario.root.data(*creates)])
-    origins = scenario.node.replica.store.judging_births()
-    authority = scenario.node.replica.held.ledger.authority(scenario.bob.leaf, scenario.bob.author)
+    origins = scenario.node.replica.store.authorization_origins()
+    authority = scenario.node.replica.entry_store.ledger.authority(
+        scenario.bob.leaf, scenario.bob.author
+    )
     assert authority is not None
     first, second, third = (op.node for op in creates)
     coverage = Coverage()
@@ -121,7 +123,7 @@ def test_scope_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     assert coverage.covers(authority, (first,), origins)
     assert coverage.covers(authority, (first, second), origins)
     # Answered from the cache: none of these origins leads there.
-    nothing = Births(scenario.top, {}, {})
+    nothing = Origins(scenario.top, {}, {})
     assert coverage.covers(authority, (second, first), nothing)
     assert not coverage.covers(authority, (first, third), nothing)
     assert coverage.covers(authority, (third,), origins)
@@ -135,21 +137,23 @@ def test_scope_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_fields_are_valid_if_each_is_permitted() -> None:
-    scenario = Stage()
-    authority = scenario.node.replica.held.ledger.authority(scenario.bob.leaf, scenario.bob.author)
+    scenario = Scenario()
+    authority = scenario.node.replica.entry_store.ledger.authority(
+        scenario.bob.leaf, scenario.bob.author
+    )
     assert authority is not None
     for fields, is_valid in (
         ({(0, "f"), (1, "g"), (2, "h")}, True),
         ({(0, "f"), (5, "own")}, False),
         ({(0, "f"), (6, "setting")}, False),
     ):
-        assert fields_count(authority, fields, session=b"", seq=1) is is_valid
+        assert may_write_fields(authority, fields, session=b"", seq=1) is is_valid
 
 
 def test_bulk_apply_works_down_to_the_earliest_timestamp() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     hlc = scenario.bob.tips[1][2] + 1
-    store, ledger = scenario.node.replica.store, scenario.node.replica.held.ledger
+    store, ledger = scenario.node.replica.store, scenario.node.replica.entry_store.ledger
     authority = ledger.authority(scenario.bob.leaf, scenario.bob.author)
     assert authority is not None
     for age, fields in ((0, ["f", "g"]), (hlc, ["f", "g"]), (hlc + 1, None)):
@@ -157,19 +161,21 @@ def test_bulk_apply_works_down_to_the_earliest_timestamp() -> None:
         entry = scenario.bob.twin().data(*writes, hlc=hlc)
         data, n = data_of(entry), scenario.node.replica.table.append(entry.id, entry.header)
         assert data is not None
-        written = PlainFold(store).fold(facts_of(n, entry), data, authority, store.judging_births())
+        written = PlainFold(store).fold(
+            entry_info(n, entry), data, authority, store.authorization_origins()
+        )
         assert (written and list(written)) == (fields and [(scenario.task, f) for f in fields])
 
 
 def test_fast_path_is_used_only_if_the_whole_entry_applies() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     seen: list[int] = []
 
     class Seeing(NoFastPath):
         def fold(self, *_: object) -> None:
             seen.append(1)
 
-    fold = scenario.node.replica.held.fold
+    fold = scenario.node.replica.entry_store.fold
     fold._plain = Seeing()  # type: ignore[assignment]
     other = create(scenario.top, shared=b"other")
     scenario.node.receive([scenario.root.data(other)])

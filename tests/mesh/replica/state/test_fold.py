@@ -9,14 +9,14 @@ import pytest
 from capability.bodies import Scope
 from capability.entry import LANE_DATA, Entry
 from capability.ids import CLASS_SHARED
-from capability.notary import data_of
 from capability.ops import OP_REGISTER, Op, Register
+from capability.verifier import data_of
 from crdt.cells import REGISTER, SET, DotCell, RegisterCell
 from mesh.replica.state import fold as module
-from mesh.replica.state.authorize import Judgement, judge
+from mesh.replica.state.authorize import Authorization, authorize_op
 from tests.mesh.replica.checks import observer
-from tests.mesh.replica.hand import add, create, hand, inc, put, rem
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.raw_writer import add, create, inc, put, raw_writer, rem
+from tests.mesh.replica.scenario import Scenario
 from tests.mesh.replica.world import Node
 
 
@@ -30,7 +30,7 @@ def items(node: Node, task: bytes) -> list[object]:
 @pytest.mark.parametrize("is_main", [False, True])
 def test_own_entry_reference_is_resolved_along_the_branch(distance: int, is_main: bool) -> None:
     """Whether or not the winning branch is the node's main chain."""
-    scenario = Stage()
+    scenario = Scenario()
     before = scenario.bob.data(add(scenario.task, "s", "before"))
     twin = scenario.bob.twin()
     other = [scenario.bob.data(add(scenario.task, "s", f"other {n}")) for n in range(4)]
@@ -42,7 +42,7 @@ def test_own_entry_reference_is_resolved_along_the_branch(distance: int, is_main
     node.receive(scenario.node.log()[1:])
     main, side = (branch, other) if is_main else (other, branch)
     node.receive([before, *main, *side, pin])
-    lane = node.replica.held.ledger.lane(scenario.bob.author, LANE_DATA)
+    lane = node.replica.entry_store.ledger.lane(scenario.bob.author, LANE_DATA)
     assert lane is not None and lane.tip == tip_of(main[-1])
     values = ["a", "before", "branch 0", "branch 1"]
     del values[-distance]
@@ -50,8 +50,8 @@ def test_own_entry_reference_is_resolved_along_the_branch(distance: int, is_main
 
 
 def test_reapplying_emits_no_events() -> None:
-    scenario = Stage()
-    fold = scenario.node.replica.held.fold
+    scenario = Scenario()
+    fold = scenario.node.replica.entry_store.fold
     before = scenario.node.replica.state_hash()
     assert fold.drafts == []
     fold.fold_again([scenario.task])
@@ -64,18 +64,18 @@ def test_pending_operation_moves_up_its_path_without_revalidation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A member could queue thousands of operations, and reveal their path from below."""
-    scenario = Stage()
+    scenario = Scenario()
     creates = [create(scenario.top, shared=b"0")]
     for at in range(1, 4):
         creates.append(create(creates[-1].node, shared=b"%d" % at))
     scenario.node.receive([scenario.bob.data(put(creates[-1].node, "f", at)) for at in range(3)])
-    fold = scenario.node.replica.held.fold
+    fold = scenario.node.replica.entry_store.fold
 
     def unexpected(*_: object, **__: object) -> None:
         raise AssertionError("judged")
 
     with monkeypatch.context() as patch:
-        patch.setattr(module, "judge", unexpected)
+        patch.setattr(module, "authorize_op", unexpected)
         for at in (3, 2, 1):
             scenario.node.receive([scenario.root.data(creates[at], leaf=b"\7" * 32)])
             assert {node: len(ops) for node, ops in fold.waiting.items()} == {
@@ -89,15 +89,15 @@ def test_pending_operation_moves_up_its_path_without_revalidation(
 @pytest.mark.parametrize("before", [False, True])
 def test_pending_operation_applies_once_its_scope_is_reached(*, before: bool) -> None:
     """However much of the path above is unknown, and whether or not others are waiting."""
-    scenario = Stage()
+    scenario = Scenario()
     high = create(scenario.top, shared=b"high")
     scope = create(high.node, shared=b"scope")
     low, other = create(scope.node, shared=b"low"), create(high.node, shared=b"other")
-    carol = hand(scenario.mesh, "carol")
+    carol = raw_writer(scenario.mesh, "carol")
     steps = ((CLASS_SHARED, b"high"), (CLASS_SHARED, b"scope"))
     grant = scenario.root.grant(carol, scopes=(Scope(0, steps, scope.node),))
     scenario.node.receive([grant])
-    fold = scenario.node.replica.held.fold
+    fold = scenario.node.replica.entry_store.fold
     if before:
         scenario.node.receive([scenario.bob.data(put(other.node, "f", 1))])
         scenario.node.receive([scenario.root.data(other, leaf=b"\7" * 32)])
@@ -112,8 +112,8 @@ def test_pending_operation_applies_once_its_scope_is_reached(*, before: bool) ->
 
 def test_bodies_are_cached_temporarily(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "_BODIES_MAX", 2)
-    scenario = Stage()
-    fold = scenario.node.replica.held.fold
+    scenario = Scenario()
+    fold = scenario.node.replica.entry_store.fold
     for n in (1, 2, 3, 3):
         entry = scenario.node.log()[n - 1]
         assert fold._body(n) == data_of(entry)
@@ -121,7 +121,7 @@ def test_bodies_are_cached_temporarily(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_allowed_operation_is_not_authorized_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    scenario = Stage()
+    scenario = Scenario()
     # The scenario's own Worknode is cached too.
     monkeypatch.setattr(module, "_ALLOWED_MAX", 3)
     creates = [create(scenario.top, shared=b"%d" % at) for at in range(3)]
@@ -129,11 +129,11 @@ def test_allowed_operation_is_not_authorized_again(monkeypatch: pytest.MonkeyPat
     first, second, third = (op.node for op in creates)
     authorized: list[bytes] = []
 
-    def recording(op: Op, **options: object) -> Judgement:
+    def recording(op: Op, **options: object) -> Authorization:
         authorized.append(op.node)
-        return judge(op, **options)  # type: ignore[arg-type]
+        return authorize_op(op, **options)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(module, "judge", recording)
+    monkeypatch.setattr(module, "authorize_op", recording)
     for node in (first, first, second, first, third, third):
         scenario.node.receive([scenario.bob.data(inc(node, "n", 1))])
     # The cache was cleared when it exceeded the limit.
@@ -142,19 +142,19 @@ def test_allowed_operation_is_not_authorized_again(monkeypatch: pytest.MonkeyPat
 
 
 def test_permission_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    scenario = Stage()
+    scenario = Scenario()
     monkeypatch.setattr(module, "_ALLOWED_GRANTS_MAX", 2)
-    allowed = scenario.node.replica.held.fold._allowed
+    allowed = scenario.node.replica.entry_store.fold._allowed
     assert list(allowed) == [(scenario.bob.leaf, scenario.bob.author)]
     scenario.node.receive([scenario.root.data(inc(scenario.task, "n", 1))])
     assert len(allowed) == 2
-    carol = hand(scenario.mesh, "carol")
+    carol = raw_writer(scenario.mesh, "carol")
     scenario.node.receive([scenario.root.grant(carol), carol.data(inc(scenario.task, "n", 1))])
     assert list(allowed) == [(carol.leaf, carol.author)]
 
 
 def test_reference_before_the_first_entry_is_invalid() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     for distance in (1, 2, 3):
         cited = Op(OP_REGISTER, 0, scenario.task, ((-distance, 5),), Register(0, "f", distance))
         entry = scenario.bob.twin().data(cited)
@@ -162,18 +162,18 @@ def test_reference_before_the_first_entry_is_invalid() -> None:
         node = observer(scenario.mesh)
         node.receive([*scenario.node.log()[1:], entry])
         refused = {} if distance == 1 else {"cites an entry before the first": 1}
-        assert node.replica.held.fold.refused == refused
+        assert node.replica.entry_store.fold.refused == refused
 
 
 def test_no_operation_predates_the_epoch() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     hlc = scenario.first.header.hlc + 1
     for age in (hlc, hlc + 1):
         node = observer(scenario.mesh)
         entry = scenario.bob.twin().data(inc(scenario.task, "n", 1, age=age), hlc=hlc)
         node.receive([*scenario.node.log()[1:], entry])
         refused = {} if age == hlc else {"operation older than time": 1}
-        assert node.replica.held.fold.refused == refused
+        assert node.replica.entry_store.fold.refused == refused
 
 
 def tip_of(entry: Entry) -> tuple[int, bytes]:
@@ -183,13 +183,13 @@ def tip_of(entry: Entry) -> tuple[int, bytes]:
 @pytest.mark.parametrize("write", [inc, put])
 def test_permission_through_an_origin_is_lost_with_it(write: Callable[..., Op]) -> None:
     """Otherwise a node that had seen the origin would apply what another node leaves pending."""
-    scenario = Stage()
-    carol, twin = hand(scenario.mesh, "carol"), scenario.bob.twin()
+    scenario = Scenario()
+    carol, twin = raw_writer(scenario.mesh, "carol"), scenario.bob.twin()
     scenario.node.receive([scenario.root.grant(carol)])
     creation = create(scenario.task, own=(scenario.bob.author, 2))
     scenario.node.receive([scenario.bob.data(creation), carol.data(write(creation.node, "f", 1))])
     scenario.node.receive([twin.data(put(scenario.task, "f", 2))])
-    fold = scenario.node.replica.held.fold
+    fold = scenario.node.replica.entry_store.fold
     assert fold.undecided == 1
     scenario.node.receive([carol.data(write(creation.node, "f", 2))])
     assert fold.undecided == 2

@@ -21,13 +21,13 @@ from mesh.replica.state.entry_store import EntryStore
 from mesh.storage.memory import MemoryStore
 from mesh.storage.sqlite import SqliteStore
 from tests.mesh.replica.altered import altered
-from tests.mesh.replica.checks import situation
-from tests.mesh.replica.hand import hand, inc, put
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.checks import observable_state
+from tests.mesh.replica.raw_writer import inc, put, raw_writer
+from tests.mesh.replica.scenario import Scenario
 from tests.mesh.replica.world import TODAY_MS
 
 
-def on_disk(scenario: Stage, path: Path) -> int:
+def on_disk(scenario: Scenario, path: Path) -> int:
     """Write the scenario's log to a database, and return its number of entries."""
     with SqliteStore(path) as store:
         store.commit([PutMeta("mesh_id", scenario.mesh.id)])
@@ -36,7 +36,7 @@ def on_disk(scenario: Stage, path: Path) -> int:
         return store.last_n()
 
 
-def load(scenario: Stage, path: Path) -> Replica:
+def load(scenario: Scenario, path: Path) -> Replica:
     with SqliteStore(path) as store:
         return Replica.load(store, signer=scenario.node.signer, now=scenario.node.now)
 
@@ -47,7 +47,7 @@ def change(path: Path, statement: str) -> None:
 
 
 def test_a_home_without_a_mesh_says_how_to_get_one() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     with pytest.raises(StorageError, match="does not belong to a mesh") as caught:
         Replica.load(MemoryStore(), signer=scenario.node.signer, now=scenario.node.now)
     assert "`mesh init`" in caught.value.hint and "`mesh join`" in caught.value.hint
@@ -63,10 +63,10 @@ def test_a_home_without_a_mesh_says_how_to_get_one() -> None:
     ],
 )
 def test_missing_log_row_is_reported(tmp_path: Path, lost: int, message: str) -> None:
-    scenario = Stage()
+    scenario = Scenario()
     for value in (1, 2):
         scenario.node.receive([scenario.bob.data(put(scenario.task, "f", value))])
-    scenario.node.receive([scenario.root.grant(hand(scenario.mesh, "carol"))])
+    scenario.node.receive([scenario.root.grant(raw_writer(scenario.mesh, "carol"))])
     path = tmp_path / "mesh.db"
     assert on_disk(scenario, path) == 6
     original = path.read_bytes()
@@ -83,7 +83,7 @@ def test_missing_log_row_is_reported(tmp_path: Path, lost: int, message: str) ->
 @pytest.mark.parametrize("cut", [1, 5])
 def test_snapshot_with_a_bad_record_unpacked_by_the_tail_is_not_used(cut: int) -> None:
     """Records are loaded packed, so damage surfaces only when an operation is applied to one."""
-    scenario = Stage()
+    scenario = Scenario()
     (persist,) = scenario.node.replica.snapshot(least=1)
     assert isinstance(persist, Persist)
     (record,) = persist.records
@@ -93,14 +93,14 @@ def test_snapshot_with_a_bad_record_unpacked_by_the_tail_is_not_used(cut: int) -
     scenario.node.receive(
         [scenario.bob.data(inc(scenario.task, "n", 10), put(scenario.task, "f", "new"))]
     )
-    before = situation(scenario.node)
+    before = observable_state(scenario.node)
     scenario.node.reload()
-    assert situation(scenario.node) == before
+    assert observable_state(scenario.node) == before
 
 
 @pytest.mark.parametrize("is_kept", [True, False], ids=["snapshot", "log alone"])
 def test_parked_entries_wake_after_a_restart(*, is_kept: bool) -> None:
-    scenario = Stage()
+    scenario = Scenario()
     ahead = TODAY_MS + 3 * SKEW_MS_MAX
     before = scenario.node.replica.state_hash()
     parked = [
@@ -110,7 +110,7 @@ def test_parked_entries_wake_after_a_restart(*, is_kept: bool) -> None:
     if is_kept:
         scenario.node.run(scenario.node.replica.snapshot(least=1))
     scenario.node.reload()
-    entry_store = scenario.node.replica.held
+    entry_store = scenario.node.replica.entry_store
     assert entry_store.next_wake_ms() == ahead - SKEW_MS_MAX
     assert scenario.node.replica.state_hash() == before
     assert entry_store.wake_parked(ahead + 1 - SKEW_MS_MAX) == 2
@@ -126,7 +126,7 @@ def test_parked_entries_wake_after_a_restart(*, is_kept: bool) -> None:
 def test_only_the_tail_after_a_snapshot_is_applied(
     tail_length: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    scenario = Stage()
+    scenario = Scenario()
     scenario.node.receive([scenario.bob.data(inc(scenario.task, "n", 1))])
     last, fold_one = scenario.node.replica.table.last, loading._fold_one
     folded: list[int] = []
@@ -144,7 +144,7 @@ def test_only_the_tail_after_a_snapshot_is_applied(
         [scenario.bob.data(inc(scenario.task, "n", 10)) for _ in range(tail_length)]
     )
     folded.clear()
-    before = situation(scenario.node)
+    before = observable_state(scenario.node)
     scenario.node.reload()
     assert folded == list(range(last + 1, last + 1 + tail_length))
-    assert situation(scenario.node) == before
+    assert observable_state(scenario.node) == before

@@ -20,9 +20,9 @@ from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.snapshot import FOLD_VERSION, FOLD_VERSION_UNPAGED, Basis, Unreadable
 from mesh.worknode import origin_index as born_pages
 from mesh.worknode.store import Store
-from tests.mesh.replica.checks import observer, situation
-from tests.mesh.replica.hand import create, hand, move, put
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.checks import observable_state, observer
+from tests.mesh.replica.raw_writer import create, move, put, raw_writer
+from tests.mesh.replica.scenario import Scenario
 from tests.mesh.replica.world import Node
 
 
@@ -31,22 +31,22 @@ def value_of(node: Node, worknode: bytes) -> object:
     return cell.value if isinstance(cell, RegisterCell) else None
 
 
-def settled(scenario: Stage, worknode: bytes, *more: Entry) -> tuple[object, object]:
+def settled(scenario: Scenario, worknode: bytes, *more: Entry) -> tuple[object, object]:
     """Return the value at a snapshot, and after a restart from it and the later entries."""
     node = scenario.node
     node.run(node.replica.snapshot(least=1))
     before = value_of(node, worknode)
     node.receive(more)
-    running = situation(node)
+    running = observable_state(node)
     node.reload()
-    assert situation(node) == running
+    assert observable_state(node) == running
     other = observer(scenario.mesh)
     other.receive(node.log()[1:])
     assert other.replica.state_hash() == node.replica.state_hash()
     return before, value_of(node, worknode)
 
 
-def untouched_item(scenario: Stage) -> bytes:
+def untouched_item(scenario: Scenario) -> bytes:
     """Return a Worknode whose origin is known, but that no valid entry touches."""
     op = create(scenario.top, shared=b"lone")
     scenario.node.receive([scenario.root.data(op, leaf=b"\7" * 32)])
@@ -54,7 +54,7 @@ def untouched_item(scenario: Stage) -> bytes:
 
 
 def test_newly_invalid_entry_is_removed() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     lone = untouched_item(scenario)
     twin = scenario.bob.twin()
     scenario.node.receive([scenario.bob.data(put(lone, "f", 1))])
@@ -62,7 +62,7 @@ def test_newly_invalid_entry_is_removed() -> None:
 
 
 def test_newly_valid_entry_is_applied() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     lone = untouched_item(scenario)
     twin = scenario.bob.twin()
     own_entry = scenario.bob.data(put(lone, "f", 1))
@@ -71,7 +71,7 @@ def test_newly_valid_entry_is_applied() -> None:
 
 
 def test_newly_valid_entry_on_an_untouched_item_is_applied() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     op = create(scenario.top, shared=b"new")
     twin = scenario.bob.twin()
     own_entry = scenario.bob.data(op, put(op.node, "f", 1))
@@ -80,7 +80,7 @@ def test_newly_valid_entry_on_an_untouched_item_is_applied() -> None:
 
 
 def test_unparked_entry_is_applied() -> None:
-    scenario = Stage()
+    scenario = Scenario()
     lone = untouched_item(scenario)
     future = pack(scenario.node.now.wall_ms + 2 * SKEW_MS_MAX, 0)
     scenario.node.receive([scenario.bob.data(put(lone, "f", 1), hlc=future)])
@@ -93,8 +93,8 @@ def test_unparked_entry_is_applied() -> None:
 
 
 def test_newly_required_origin_unblocks_pending_operations() -> None:
-    scenario = Stage()
-    carol = hand(scenario.mesh, "carol")
+    scenario = Scenario()
+    carol = raw_writer(scenario.mesh, "carol")
     op = create(scenario.top, shared=b"new")
     twin = scenario.bob.twin()
     own_entry = scenario.bob.data(op)
@@ -105,8 +105,8 @@ def test_newly_required_origin_unblocks_pending_operations() -> None:
 
 
 def test_operation_is_pending_again_when_its_origin_is_not_required() -> None:
-    scenario = Stage()
-    carol = hand(scenario.mesh, "carol")
+    scenario = Scenario()
+    carol = raw_writer(scenario.mesh, "carol")
     op = create(scenario.top, shared=b"new")
     twin = scenario.bob.twin()
     grant = scenario.root.grant(carol)
@@ -115,8 +115,8 @@ def test_operation_is_pending_again_when_its_origin_is_not_required() -> None:
 
 
 def test_entry_valid_under_its_author_again_loses_the_adopters_permissions() -> None:
-    scenario = Stage()
-    anna, dan = hand(scenario.mesh, "anna"), hand(scenario.mesh, "dan")
+    scenario = Scenario()
+    anna, dan = raw_writer(scenario.mesh, "anna"), raw_writer(scenario.mesh, "dan")
     op = create(scenario.top, shared=b"lone")
     annas_grant = scenario.root.grant(anna, perms=permissions.ALL)
     below = Scope(
@@ -142,10 +142,10 @@ def test_entry_valid_under_its_author_again_loses_the_adopters_permissions() -> 
 RULES = 7
 
 
-def full_scenario() -> Stage:
+def full_scenario() -> Scenario:
     """Return a scenario with every kind of content that a snapshot stores."""
-    scenario = Stage()
-    carol = hand(scenario.mesh, "carol")
+    scenario = Scenario()
+    carol = raw_writer(scenario.mesh, "carol")
     below, missing = create(scenario.task, shared=b"below"), create(scenario.top, shared=b"unborn")
     scenario.node.receive(
         [
@@ -162,9 +162,9 @@ def full_scenario() -> Stage:
     return scenario
 
 
-def empty(scenario: Stage) -> EntryStore:
+def empty(scenario: Scenario) -> EntryStore:
     """Return the log of *scenario*, with nothing applied."""
-    entry_store = scenario.node.replica.held
+    entry_store = scenario.node.replica.entry_store
     store = Store(scenario.top, entry_store.table.order, entry_store.table.dot_id)
     return EntryStore(
         entry_store.ledger,
@@ -191,9 +191,9 @@ def changed(data: bytes, at: int, value: Value) -> bytes:
 
 @pytest.mark.parametrize("page", [1, 3, 512])
 def test_materialized_state_round_trips(page: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(born_pages, "PAGE_BIRTHS", page)
+    monkeypatch.setattr(born_pages, "PAGE_ORIGINS", page)
     scenario = full_scenario()
-    entry_store, restored_store = scenario.node.replica.held, empty(scenario)
+    entry_store, restored_store = scenario.node.replica.entry_store, empty(scenario)
     table, origins = entry_store.table, entry_store.store.births
     saved = snapshot.dump(entry_store, rules=RULES)
     scenario.node.store.commit([saved])
@@ -216,7 +216,7 @@ def test_materialized_state_round_trips(page: int, monkeypatch: pytest.MonkeyPat
 
 def test_snapshot_of_another_version_or_length_is_ignored() -> None:
     scenario = full_scenario()
-    entry_store, restored_store = scenario.node.replica.held, empty(scenario)
+    entry_store, restored_store = scenario.node.replica.entry_store, empty(scenario)
     last, good = entry_store.table.last, snapshot.dump(entry_store, rules=RULES).data
     verdicts, required = bytes(entry_store.table.verdicts), bytes(entry_store.table.required)
     for data, n in (
@@ -240,7 +240,7 @@ def test_snapshot_of_another_version_or_length_is_ignored() -> None:
 
 def test_old_layout_snapshot_is_rebuilt_from_the_log() -> None:
     node = full_scenario().node
-    state, saved = node.replica.state_hash(), snapshot.dump(node.replica.held, rules=1)
+    state, saved = node.replica.state_hash(), snapshot.dump(node.replica.entry_store, rules=1)
     node.store.commit([PutSnapshot(saved.n, changed(saved.data, 0, FOLD_VERSION_UNPAGED - 1))])
     node.reload()
     assert node.replica.state_hash() == state
@@ -261,7 +261,7 @@ def test_origins_that_do_not_form_a_tree_are_refused(
     nodes: str, parents: Any, message: str
 ) -> None:
     scenario = full_scenario()
-    entry_store = scenario.node.replica.held
+    entry_store = scenario.node.replica.entry_store
     runs = tuple((name.encode() * 16, count) for name, count in parents)
     page = (b"".join(name.encode() * 16 for name in nodes), runs, b"")
     bad = changed(snapshot.dump(entry_store, rules=RULES).data, 4, (page,))
@@ -272,7 +272,7 @@ def test_origins_that_do_not_form_a_tree_are_refused(
 @pytest.mark.parametrize("at", range(3, 9))
 def test_malformed_current_version_snapshot_is_reported(at: int) -> None:
     scenario = full_scenario()
-    entry_store = scenario.node.replica.held
+    entry_store = scenario.node.replica.entry_store
     bad = changed(snapshot.dump(entry_store, rules=RULES).data, at, 7)
     with pytest.raises(Unreadable, match="TypeError: "):
         restored(empty(scenario), bad, entry_store.table.last)

@@ -20,9 +20,9 @@ from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.index_page import TablePage, TableRow
 from mesh.replica.state.snapshot import dump
 from mesh.storage.memory import MemoryStore
-from tests.mesh.replica.checks import observer, situation
-from tests.mesh.replica.hand import hand, put
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.checks import observable_state, observer
+from tests.mesh.replica.raw_writer import put, raw_writer
+from tests.mesh.replica.scenario import Scenario
 from tests.mesh.replica.state.test_compare import loaded
 
 numbers = st.integers(0, 2**63 - 1)
@@ -66,10 +66,10 @@ def test_entry_with_a_dangling_reference_is_refused() -> None:
 
 
 @pytest.fixture
-def scenario(monkeypatch: pytest.MonkeyPatch) -> Stage:
+def scenario(monkeypatch: pytest.MonkeyPatch) -> Scenario:
     """Two authors have alternated over many pages, and the node has restarted from a snapshot."""
     monkeypatch.setattr(paged_index, "PAGE_ENTRIES", 4)
-    prepared = Stage()
+    prepared = Scenario()
     write(prepared, 30)
     prepared.node.run(prepared.node.replica.snapshot(least=1))
     prepared.node.reload()
@@ -77,42 +77,42 @@ def scenario(monkeypatch: pytest.MonkeyPatch) -> Stage:
     return prepared
 
 
-def write(scenario: Stage, rounds: int) -> None:
+def write(scenario: Scenario, rounds: int) -> None:
     both = (scenario.root, scenario.bob)
     scenario.node.receive(
         [by.data(put(scenario.task, "f", i)) for i in range(rounds) for by in both]
     )
 
 
-def from_log(scenario: Stage) -> EntryStore:
+def from_log(scenario: Scenario) -> EntryStore:
     scenario.node.store.commit([PutSnapshot(0, b"")])
     return loaded(scenario.node)
 
 
 def test_neither_a_start_nor_a_new_member_reads_pages_or_old_entries(
-    scenario: Stage, monkeypatch: pytest.MonkeyPatch
+    scenario: Scenario, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for name in ("table_page", "entry", "glance"):
+    for name in ("table_page", "entry", "peek"):
         monkeypatch.setattr(MemoryStore, name, lambda _, n: pytest.fail(f"{n} was read"))
     scenario.node.reload()
     last = scenario.node.replica.table.last
     scenario.node.receive(
-        [scenario.root.grant(hand(scenario.mesh, "carol")), scenario.root.grant(scenario.bob)]
+        [scenario.root.grant(raw_writer(scenario.mesh, "carol")), scenario.root.grant(scenario.bob)]
     )
     assert scenario.node.replica.table.last == last + 2
 
 
-def test_a_full_page_is_written_once(scenario: Stage) -> None:
-    entry_store = scenario.node.replica.held
+def test_a_full_page_is_written_once(scenario: Scenario) -> None:
+    entry_store = scenario.node.replica.entry_store
     full = entry_store.table.last // 4
     assert dump(entry_store, rules=1).pages == ()
     write(scenario, 4)
     assert [number for number, _ in dump(entry_store, rules=1).pages] == [full, full + 1]
 
 
-def test_old_entries_are_found_by_id_position_grant_and_time(scenario: Stage) -> None:
+def test_old_entries_are_found_by_id_position_grant_and_time(scenario: Scenario) -> None:
     write(scenario, 3)
-    entry_store, log = scenario.node.replica.held, list(enumerate(scenario.node.log(), 1))
+    entry_store, log = scenario.node.replica.entry_store, list(enumerate(scenario.node.log(), 1))
     assert entry_store.table.number.get(log[8][1].id[16:] + log[9][1].id[:16]) is None
     for n, entry in log:
         header = entry.header
@@ -128,7 +128,7 @@ def test_old_entries_are_found_by_id_position_grant_and_time(scenario: Stage) ->
         )
 
 
-def test_repeated_misses_read_no_page_again(scenario: Stage) -> None:
+def test_repeated_misses_read_no_page_again(scenario: Scenario) -> None:
     table = scenario.node.replica.table
     assert bytes(32) not in table.number
     table.past.opened.clear()
@@ -136,7 +136,7 @@ def test_repeated_misses_read_no_page_again(scenario: Stage) -> None:
     assert not table.past.opened
 
 
-def test_revocation_reaches_paged_entries(scenario: Stage) -> None:
+def test_revocation_reaches_paged_entries(scenario: Scenario) -> None:
     node = scenario.node
     last = node.log()[-1].header
     assert last.lane == LANE_DATA and last.leaf
@@ -145,22 +145,22 @@ def test_revocation_reaches_paged_entries(scenario: Stage) -> None:
     assert sum(not table.counts(n) for n in table.citing(last.leaf)) >= 30
     other.receive(node.log()[1:])
     assert other.replica.state_hash() == node.replica.state_hash()
-    running = situation(node)
+    running = observable_state(node)
     node.reload()
-    assert situation(node) == running
+    assert observable_state(node) == running
 
 
 @pytest.mark.parametrize("data", [b"", b"something else"])
-def test_damaged_page_is_reported_and_rebuilt_from_the_log(scenario: Stage, data: bytes) -> None:
+def test_damaged_page_is_reported_and_rebuilt_from_the_log(scenario: Scenario, data: bytes) -> None:
     node = scenario.node
-    node.store.commit([evolve(dump(node.replica.held, rules=1), pages=((2, data),))])
+    node.store.commit([evolve(dump(node.replica.entry_store, rules=1), pages=((2, data),))])
     with pytest.raises(DamagedRecord, match="page 2 is not the one"):
         loaded(node).table.order(9)
     node.store.commit([dump(from_log(scenario), rules=1)])
     assert loaded(node).table.ids[9] == node.log()[8].id
 
 
-def test_page_cannot_move_an_entry_out_of_its_log(scenario: Stage) -> None:
+def test_page_cannot_move_an_entry_out_of_its_log(scenario: Scenario) -> None:
     old = scenario.node.replica.table.past
     page = old.page(3)
     with pytest.raises(DamagedRecord, match="a duplicate name"):
@@ -187,9 +187,9 @@ def _forges_a_grant(entry_store: EntryStore) -> None:
     [(_hides_a_page, "which page"), (_shifts_a_lane, "which page"), (_forges_a_grant, "the acts")],
 )
 def test_false_index_is_detected_against_the_log(
-    scenario: Stage, falsify: Callable[[EntryStore], None], expected: str
+    scenario: Scenario, falsify: Callable[[EntryStore], None], expected: str
 ) -> None:
-    entry_store = scenario.node.replica.held
+    entry_store = scenario.node.replica.entry_store
     assert difference(loaded(scenario.node), from_log(scenario)) == ""
     falsify(entry_store)
     scenario.node.store.commit([dump(entry_store, rules=1)])

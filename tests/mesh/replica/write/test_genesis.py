@@ -27,8 +27,8 @@ from crdt.codec import decode
 from crdt.hlc import milliseconds, pack
 from mesh.core.errors import Denied
 from mesh.core.records import PutEntry, PutMeta
-from mesh.replica.write.genesis import founding, genesis_entry, member_grant, membership
-from tests.mesh.replica.hand import hand, root_hand
+from mesh.replica.write.genesis import founder_records, genesis_entry, member_grant, member_records
+from tests.mesh.replica.raw_writer import raw_writer, root_writer
 from tests.mesh.replica.world import TODAY_MS, admit, new_mesh, node_of, seed
 
 ME = SeedSigner(seed("me"))
@@ -66,7 +66,7 @@ def test_genesis_has_one_root_and_records_the_limits() -> None:
 
 def test_a_founders_home_begins_with_the_genesis_as_its_own() -> None:
     genesis = genesis_entry(ME, "acme", nonce=bytes(16), wall_ms=TODAY_MS)
-    assert founding(genesis, 1, mesh_name="acmé", name="me") == [
+    assert founder_records(genesis, 1, mesh_name="acmé", name="me") == [
         PutEntry(1, genesis, (), own=True),
         PutMeta("mesh_id", genesis.id),
         PutMeta("mesh_name", "acmé".encode()),
@@ -77,7 +77,7 @@ def test_a_founders_home_begins_with_the_genesis_as_its_own() -> None:
 def test_a_members_home_keeps_its_chain_beside_the_log() -> None:
     ticket, facts = ticket_of()
     grant = admit_self(ticket, facts)
-    entry, chain, *metas = membership(ticket, facts, grant, 1, name="mé")
+    entry, chain, *metas = member_records(ticket, facts, grant, 1, name="mé")
     assert entry == PutEntry(1, facts.entries[0], (), own=False)
     assert isinstance(chain, PutMeta) and chain.key == "join_chain"
     assert decode(chain.value, size_max=9_999) == (*ticket.chain, grant.encode())
@@ -138,8 +138,8 @@ def test_member_grant_follows_its_parent_despite_a_slow_clock() -> None:
 
 def test_member_grant_derives_from_the_last_grant_of_the_chain() -> None:
     mesh = new_mesh()
-    inviter = hand(mesh, "inviter")
-    root = root_hand(mesh)
+    inviter = raw_writer(mesh, "inviter")
+    root = root_writer(mesh)
     link = root.grant(inviter)
     last = inviter.grant(TICKET_KEY.public, akind=JOIN, entry={"hlc": pack(TODAY_MS + 70_000, 3)})
     chain = tuple(entry.encode() for entry in (mesh.genesis, link, last))
@@ -152,7 +152,7 @@ def test_self_admitted_member_is_valid() -> None:
     ticket, facts = ticket_of()
     mesh = new_mesh()
     node = node_of(mesh, ME, [*facts.entries[1:], admit_self(ticket, facts)])
-    assert ME.public in node.replica.held.ledger.members()
+    assert ME.public in node.replica.entry_store.ledger.members()
 
 
 @pytest.mark.parametrize(

@@ -20,7 +20,7 @@ from mesh.replica.write.grants import (
     session_of,
 )
 from mesh.replica.write.writer import Submitted
-from tests.mesh.replica.member import Desk
+from tests.mesh.replica.member import MemberHarness
 
 MESH = b"m" * 32
 KEY = b"k" * 32
@@ -43,13 +43,13 @@ def test_permissions_can_be_delegated_up_to_the_chain_limit() -> None:
     assert not may_issue(authority_with(caveats=((CAVEAT_SESSION, bytes(16)),)), permissions.READ)
 
 
-def grant_request(harness: Desk, *scopes: bytes, **overrides: object) -> IssueGrant:
+def grant_request(harness: MemberHarness, *scopes: bytes, **overrides: object) -> IssueGrant:
     fields = {"perms": permissions.READ, "max_depth": 8, "exp_ms": NEVER_MS}
     return IssueGrant(1, KEY, MEMBER, scopes, **(fields | overrides))  # type: ignore[arg-type]
 
 
 def test_grant_is_the_request_limited_to_held_permissions() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     under = evolve(authority_with(nbf_ms=5, exp_ms=9_000), scopes=(harness.top,))
     store = harness.node.replica.store
     request = grant_request(harness, harness.top, caveats=((11, 7), (9, 1)), label="door")
@@ -66,7 +66,7 @@ def test_grant_is_the_request_limited_to_held_permissions() -> None:
 
 
 def test_scopes_are_reached_through_origin_paths() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     reply = harness.node.write(Create(harness.task, "task", shared_key=b"below"))
     assert isinstance(reply, Submitted)
     (below,) = reply.created

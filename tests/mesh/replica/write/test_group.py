@@ -14,10 +14,10 @@ from capability.verdict import Verdict
 from crdt.cells import dot
 from mesh.core.limits import GROUP_BYTES_MAX, GROUP_OPS_MAX
 from mesh.replica.state.entry_index import EntryTable
-from mesh.replica.state.event_drafts import Facts
+from mesh.replica.state.event_drafts import EntryInfo
 from mesh.replica.write.group import Group
-from tests.mesh.replica.hand import put
-from tests.mesh.replica.stage import Stage
+from tests.mesh.replica.raw_writer import put
+from tests.mesh.replica.scenario import Scenario
 
 NODE = b"n" * 16
 ROOT = root_authority(b"m" * 32)
@@ -38,7 +38,7 @@ def table() -> EntryTable:
 
 def group_of(table: EntryTable) -> Group:
     n = table.append(b"", header(b"a" * 32, LANE_DATA, 4))
-    return Group(Facts(n, b"", b"a" * 32, 4, 9, b""), b"s" * 16, ROOT, table)
+    return Group(EntryInfo(n, b"", b"a" * 32, 4, 9, b""), b"s" * 16, ROOT, table)
 
 
 def test_batch_accepts_writes_of_its_leaf_and_session_within_limits(table: EntryTable) -> None:
@@ -98,7 +98,7 @@ def test_valid_unparked_entry_is_applied(table: EntryTable) -> None:
 
 
 def test_open_entry_gets_its_id_once() -> None:
-    entry = Stage().first
+    entry = Scenario().first
     table = EntryTable()
     n = table.append(b"", entry.header)
     assert table.number == {}

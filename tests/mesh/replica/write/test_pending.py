@@ -15,20 +15,20 @@ from mesh.core.writes import AddToSet, Append, Create, Increment, SetRegister
 from mesh.replica.write.pending import META_EARLY, PendingRows, Row, decode_row
 from mesh.replica.write.writer import Submitted
 from tests.mesh.replica.checks import observer
-from tests.mesh.replica.hand import hand, put
-from tests.mesh.replica.member import Desk, entries_of, field_of
+from tests.mesh.replica.member import MemberHarness, entries_of, field_of
+from tests.mesh.replica.raw_writer import put, raw_writer
 from tests.mesh.replica.world import node_of
 
 NODE = b"n" * 16
 
 
-def stamp_of(harness: Desk, name: str) -> int:
+def stamp_of(harness: MemberHarness, name: str) -> int:
     cell = harness.node.replica.store.cell(harness.task, (0, name, 3))
     return cell.hlc  # type: ignore[union-attr]
 
 
 def test_a_row_is_durable_before_its_reply_and_not_in_the_state_hash() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     before = harness.node.replica.state_hash()
     effects = harness.submit(field_of(harness, "a"), level=LOCAL)
     assert [type(e) for e in effects] == [Persist, Reply]
@@ -44,7 +44,7 @@ def test_a_row_is_durable_before_its_reply_and_not_in_the_state_hash() -> None:
 
 
 def test_rows_of_a_session_coalesce() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     for at in range(3):
         harness.node.write(
             field_of(harness, "a", at),
@@ -71,7 +71,7 @@ def test_rows_of_a_session_coalesce() -> None:
     assert list(harness.node.replica.pending.rows.values()) == before
     replica = harness.node.replica
     assert replica.check_heads((None, None)) == ""
-    assert replica.pending.found_until, "who knows nothing of this log can tell nothing"
+    assert replica.pending.startup_until, "who knows nothing of this log can tell nothing"
     assert replica.check_heads(replica.port.heads_of(replica.author)) == ""
     harness.node.run(harness.node.replica.seal_pending(harness.node.now))
     cell = harness.node.replica.store.cell(harness.task, (0, "n", 7))
@@ -80,7 +80,7 @@ def test_rows_of_a_session_coalesce() -> None:
 
 
 def test_increments_that_would_leave_the_range_do_not_coalesce() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     big = (1 << 63) - 1
     for _ in range(2):
         harness.node.write(Increment(harness.task, 0, "n", big), level=LOCAL)
@@ -98,7 +98,7 @@ def test_rows_coalesce_up_to_the_end_of_the_range_and_with_the_first_that_has_ro
 
 
 def test_startup_rows_do_not_coalesce() -> None:
-    rows = PendingRows(found_until=1)
+    rows = PendingRows(startup_until=1)
     rows.load([(1, Row("", 1, Increment(NODE, 0, "n", 5)).encode())])
     slots = [rows.add(Row("", at, Increment(NODE, 0, "n", 1)))[0] for at in (2, 3)]
     assert slots == [2, 2]
@@ -106,8 +106,8 @@ def test_startup_rows_do_not_coalesce() -> None:
 
 
 def test_startup_rows_drain_first_and_each_part_by_session() -> None:
-    def loaded(found_until: int) -> PendingRows:
-        rows = PendingRows(found_until=found_until)
+    def loaded(startup_until: int) -> PendingRows:
+        rows = PendingRows(startup_until=startup_until)
         for slot, session in enumerate("baba", start=1):
             rows.load([(slot, Row(session, slot, Append(NODE, 0, "log", slot)).encode())])
         return rows
@@ -119,7 +119,7 @@ def test_startup_rows_drain_first_and_each_part_by_session() -> None:
 
 
 def test_entries_of_startup_rows_are_recorded_with_them() -> None:
-    rows = PendingRows(found_until=2)
+    rows = PendingRows(startup_until=2)
     first, second = b"a" * 32, b"b" * 32
     assert rows.sealed(first, [1, 2]) == [
         DeletePending((1, 2)),
@@ -131,7 +131,7 @@ def test_entries_of_startup_rows_are_recorded_with_them() -> None:
 
 
 def test_an_eventual_write_to_the_worknode_seals_its_rows_first_in_one_commit() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     harness.node.write(field_of(harness, "a"), level=LOCAL)
     (row,) = harness.node.replica.pending.of_node(harness.task)
     harness.node.tick(5_000)
@@ -148,7 +148,7 @@ def test_an_eventual_write_to_the_worknode_seals_its_rows_first_in_one_commit() 
 
 
 def test_a_write_elsewhere_leaves_the_rows() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     harness.node.write(field_of(harness, "a"), level=LOCAL)
     harness.node.write(SetRegister(harness.top, 0, "b", 1))
     assert harness.node.replica.counts()["pending"] == 1
@@ -157,7 +157,7 @@ def test_a_write_elsewhere_leaves_the_rows() -> None:
 
 
 def test_local_submit_with_other_writes_also_seals_rows() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     harness.node.write(field_of(harness, "a"), level=LOCAL)
     reply = harness.node.write(AddToSet(harness.task, 0, "s", 1), level=LOCAL)
     assert isinstance(reply, Submitted) and reply.entry
@@ -166,7 +166,7 @@ def test_local_submit_with_other_writes_also_seals_rows() -> None:
 
 def test_a_row_written_after_the_group_was_opened_goes_into_a_later_entry() -> None:
     # An operation is never younger than its entry: its age is unsigned.
-    harness = Desk()
+    harness = MemberHarness()
     effects = harness.submit(field_of(harness, "a", "first"))
     effects += harness.submit(field_of(harness, "a", "second"), level=LOCAL)
     effects += harness.submit(field_of(harness, "b"))
@@ -178,7 +178,7 @@ def test_a_row_written_after_the_group_was_opened_goes_into_a_later_entry() -> N
 
 
 def test_older_row_loses_to_a_newer_write() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     harness.node.write(field_of(harness, "a", "row"), level=LOCAL)
     harness.node.tick(2_000)
     later = harness.root.data(put(harness.task, "a", "later"), hlc=harness.node.now.wall_ms << 16)
@@ -191,7 +191,7 @@ def test_older_row_loses_to_a_newer_write() -> None:
 
 def test_rows_are_sealed_at_their_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("mesh.replica.write.writer.PENDING_ROWS_MAX", 3)
-    harness = Desk()
+    harness = MemberHarness()
     for at in range(3):
         harness.node.write(Append(harness.task, 0, "log", at), level=LOCAL)
     assert (
@@ -201,18 +201,18 @@ def test_rows_are_sealed_at_their_limit(monkeypatch: pytest.MonkeyPatch) -> None
     harness.agrees()
 
 
-def startup_row(harness: Desk) -> None:
+def startup_row(harness: MemberHarness) -> None:
     """Leave a LOCAL write pending across a restart; only a peer can tell if it was logged."""
     harness.node.write(Increment(harness.task, 0, "n", 1), level=LOCAL)
     harness.node.reload()
-    assert harness.node.replica.pending.found_until
+    assert harness.node.replica.pending.startup_until
 
 
 @pytest.mark.parametrize("by", ["bound", "write"])
 def test_startup_rows_get_their_own_entry_when_they_cannot_wait(
     by: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    harness = Desk()
+    harness = MemberHarness()
     startup_row(harness)
     harness.node.write(field_of(harness, "a"), level=LOCAL)
     if by == "bound":
@@ -235,7 +235,7 @@ def test_startup_rows_get_their_own_entry_when_they_cannot_wait(
 def test_many_small_rows_make_entries_of_bounded_size(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    harness = Desk()
+    harness = MemberHarness()
     for at in range(12):
         harness.node.write(Append(harness.task, 0, "log", "x" * 20_000 + str(at)), level=LOCAL)
     before = len(harness.node.log())
@@ -253,7 +253,7 @@ def test_many_small_rows_make_entries_of_bounded_size(
 
 
 def test_sealing_a_large_backlog_makes_entries_of_bounded_size() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     for at in range(12):
         harness.node.write(Append(harness.task, 0, "log", "x" * 60_000 + str(at)), level=LOCAL)
     harness.node.run(harness.node.replica.seal_pending(harness.node.now))
@@ -263,7 +263,7 @@ def test_sealing_a_large_backlog_makes_entries_of_bounded_size() -> None:
 
 
 def test_unsealable_rows_are_kept() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     for name in ("a", "b"):
         harness.node.write(field_of(harness, name), level=LOCAL)
     # The root's authority log forks before the grant, so this node loses all permissions.
@@ -271,7 +271,7 @@ def test_unsealable_rows_are_kept() -> None:
     twin = harness.root.twin()
     twin.tips[0] = (1, first.id, first.header.hlc)
     harness.node.receive([twin.grant(b"\1" * 32)])
-    assert not harness.node.replica.held.ledger.grants_to(harness.bob.author)
+    assert not harness.node.replica.entry_store.ledger.grants_to(harness.bob.author)
     effects = harness.node.replica.seal_pending(harness.node.now)
     logged = [(e.level, e.event, dict(e.fields)) for e in effects if isinstance(e, Log)]
     reason = "permission denied: this node has no valid grant"
@@ -285,8 +285,8 @@ def test_unsealable_rows_are_kept() -> None:
 
 
 def test_kept_rows_are_sealed_when_permission_returns() -> None:
-    harness = Desk()
-    ann, cec = hand(harness.mesh, "ann"), hand(harness.mesh, "cec")
+    harness = MemberHarness()
+    ann, cec = raw_writer(harness.mesh, "ann"), raw_writer(harness.mesh, "cec")
     node = node_of(harness.mesh, cec.signer, harness.node.log()[1:])
     node.receive([harness.root.grant(ann)])
     twin = ann.twin()
@@ -303,8 +303,8 @@ def test_kept_rows_are_sealed_when_permission_returns() -> None:
 
 @pytest.mark.parametrize("left_ms", [2 * FLUSH_INTERVAL_MS, 2 * FLUSH_INTERVAL_MS + 1])
 def test_a_local_write_is_sealed_before_its_grant_ends(left_ms: int) -> None:
-    harness = Desk()
-    cec = hand(harness.mesh, "cec")
+    harness = MemberHarness()
+    cec = raw_writer(harness.mesh, "cec")
     node = node_of(harness.mesh, cec.signer, harness.node.log()[1:])
     node.receive([harness.root.grant(cec, exp_ms=node.now.wall_ms + left_ms)])
     node.write(field_of(harness, "a"), level=LOCAL)
@@ -312,12 +312,12 @@ def test_a_local_write_is_sealed_before_its_grant_ends(left_ms: int) -> None:
     node.tick(left_ms)
     node.run(node.replica.seal_pending(node.now) + node.replica.seal())
     last = node.log()[-1]
-    verdict, _ = node.replica.held.ledger.judge(last.header, last.id)
+    verdict, _ = node.replica.entry_store.ledger.judge(last.header, last.id)
     assert (verdict is Verdict.COUNTS) == (left_ms == 2 * FLUSH_INTERVAL_MS)
 
 
 def test_a_restart_never_repeats_a_stamp_though_the_wall_clock_stepped_back() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     harness.node.write(field_of(harness, "a"))
     harness.node.write(field_of(harness, "b"), level=LOCAL)
     row = max(row.hlc for row in harness.node.replica.pending.rows.values())
@@ -334,7 +334,7 @@ def test_a_restart_never_repeats_a_stamp_though_the_wall_clock_stepped_back() ->
 
 
 def test_rows_round_trip() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     for write in (
         field_of(harness, "a", "x"),
         Increment(harness.task, 1, "n", -3),
@@ -360,7 +360,7 @@ def test_rows_round_trip() -> None:
     ],
 )
 def test_damaged_row_is_reported_at_startup(data: bytes) -> None:
-    harness = Desk()
+    harness = MemberHarness()
     harness.node.store.commit([PutPending(1, data)])
     with pytest.raises(StorageError, match="a pending local write cannot be read") as caught:
         harness.node.reload()
@@ -369,7 +369,7 @@ def test_damaged_row_is_reported_at_startup(data: bytes) -> None:
 
 @pytest.mark.parametrize("data", [b"no proof", encode((b"", b"")), encode(((b"", b""),) * 2)])
 def test_damaged_fork_proof_is_reported_at_startup(data: bytes) -> None:
-    harness = Desk()
+    harness = MemberHarness()
     harness.node.store.commit([PutProof(harness.bob.author, 1, data)])
     with pytest.raises(StorageError, match="forked log cannot be read") as caught:
         harness.node.reload()
@@ -382,7 +382,7 @@ def test_recorded_early_entries_are_bounded(monkeypatch: pytest.MonkeyPatch) -> 
     rows = PendingRows()
     ids = [bytes([number]) * 32 for number in range(4)]
     for slot, entry_id in enumerate(ids, start=1):
-        rows.found_until = slot
+        rows.startup_until = slot
         records = rows.sealed(entry_id, [slot])
         assert records[0] == DeletePending((slot,))
         assert len(records) == (2 if slot <= 2 else 1)

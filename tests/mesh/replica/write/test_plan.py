@@ -26,20 +26,20 @@ from mesh.core.writes import (
     Write,
 )
 from mesh.replica.write.plan import Planner, check_text
-from mesh.worknode.store import Birth
-from tests.mesh.replica.member import Desk
+from mesh.worknode.store import Origin
+from tests.mesh.replica.member import MemberHarness
 
 
 @pytest.fixture
-def harness() -> Desk:
-    return Desk()
+def harness() -> MemberHarness:
+    return MemberHarness()
 
 
-def planner(harness: Desk) -> Planner:
+def planner(harness: MemberHarness) -> Planner:
     return Planner(harness.node.replica.store, harness.bob.author)
 
 
-def check(harness: Desk, *writes: Write) -> None:
+def check(harness: MemberHarness, *writes: Write) -> None:
     planner(harness).check(writes)
 
 
@@ -59,7 +59,7 @@ def test_texts_are_bounded_in_bytes() -> None:
             check_text("name", text)
 
 
-def test_a_create_is_checked_in_every_part(harness: Desk) -> None:
+def test_a_create_is_checked_in_every_part(harness: MemberHarness) -> None:
     root = harness.top
     check(
         harness,
@@ -80,7 +80,7 @@ def test_a_create_is_checked_in_every_part(harness: Desk) -> None:
         check(harness, Create(b"?" * 16, "task", shared_key=b""))
 
 
-def test_tree_depth_is_limited(harness: Desk) -> None:
+def test_tree_depth_is_limited(harness: MemberHarness) -> None:
     writes: list[Write] = []
     parent = harness.top
     for _ in range(TREE_DEPTH_MAX):
@@ -96,7 +96,7 @@ def test_tree_depth_is_limited(harness: Desk) -> None:
     assert caught.value.hint
 
 
-def test_a_move_is_checked_in_every_part(harness: Desk) -> None:
+def test_a_move_is_checked_in_every_part(harness: MemberHarness) -> None:
     below = Create(harness.task, "task", shared_key=b"below")
     harness.node.write(below)
     node = worknode_id(harness.task, CLASS_SHARED, b"below")
@@ -117,7 +117,7 @@ def test_a_move_is_checked_in_every_part(harness: Desk) -> None:
             check(harness, write)
 
 
-def test_a_field_is_checked_in_every_part(harness: Desk) -> None:
+def test_a_field_is_checked_in_every_part(harness: MemberHarness) -> None:
     task = harness.task
     for ns in (0, 6):
         check(harness, SetRegister(task, ns, "f", None), Increment(task, ns, "n", 0))
@@ -147,27 +147,27 @@ def test_a_field_is_checked_in_every_part(harness: Desk) -> None:
 # The operations that writes become.
 
 
-def test_origins_use_a_shared_key_or_the_own_key(harness: Desk) -> None:
+def test_origins_use_a_shared_key_or_the_own_key(harness: MemberHarness) -> None:
     plan = planner(harness)
     shared = Create(harness.task, "task", shared_key=b"k")
     own = Create(harness.task, "task", nonce=b"n" * 16)
     key = own_key(harness.bob.author, b"n" * 16)
     assert plan.identify(shared) == (
         worknode_id(harness.task, CLASS_SHARED, b"k"),
-        Birth(harness.task, CLASS_SHARED, b"k"),
+        Origin(harness.task, CLASS_SHARED, b"k"),
     )
     node, origin = plan.identify(own)
     assert (node, origin) == (
         worknode_id(harness.task, CLASS_OWN, key),
-        Birth(harness.task, 0, key),
+        Origin(harness.task, 0, key),
     )
     assert plan.origin_of(node) is None
     plan.check([own])
     assert plan.origin_of(node) == origin
-    assert plan.origin_of(harness.task) == Birth(harness.top, CLASS_SHARED, b"task")
+    assert plan.origin_of(harness.task) == Origin(harness.top, CLASS_SHARED, b"task")
 
 
-def test_each_write_is_one_operation_if_it_changes_anything(harness: Desk) -> None:
+def test_each_write_is_one_operation_if_it_changes_anything(harness: MemberHarness) -> None:
     task, plan = harness.task, planner(harness)
     new = Create(task, "kind", shared_key=b"k", schema=3, position=b"p")
     node = worknode_id(task, CLASS_SHARED, b"k")
@@ -190,7 +190,7 @@ def test_each_write_is_one_operation_if_it_changes_anything(harness: Desk) -> No
     assert plan.created == [node, task]
 
 
-def test_write_replaces_the_live_dots_of_the_same_value(harness: Desk) -> None:
+def test_write_replaces_the_live_dots_of_the_same_value(harness: MemberHarness) -> None:
     task = harness.task
     harness.node.write(*(AddToSet(task, 0, "s", value) for value in (1, True, "1", b"1")))
     harness.node.write(SetMulti(task, 0, "m", "old"))
@@ -215,7 +215,7 @@ def test_write_replaces_the_live_dots_of_the_same_value(harness: Desk) -> None:
 
 
 def test_oldest_dots_are_killed_first_when_over_the_limit(
-    harness: Desk, monkeypatch: pytest.MonkeyPatch
+    harness: MemberHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("mesh.replica.write.plan.KILLS_MAX", 2)
     assert KILLS_MAX > 2
@@ -236,7 +236,7 @@ def test_oldest_dots_are_killed_first_when_over_the_limit(
     assert taken == sorted(cell.dots)[:2]  # type: ignore[union-attr]
 
 
-def test_draft_reports_the_size_of_its_citations(harness: Desk) -> None:
+def test_draft_reports_the_size_of_its_citations(harness: MemberHarness) -> None:
     task = harness.task
     harness.node.write(AddToSet(task, 0, "s", 1))
     harness.node.write(AddToSet(task, 0, "s", 2))

@@ -17,7 +17,7 @@ from capability.bodies import (
 )
 from capability.entry import LANE_AUTHORITY, LANE_DATA
 from capability.ids import session_id
-from capability.links import Act
+from capability.links import AuthorityEntry
 from capability.ops import Op
 from capability.verdict import Verdict
 from mesh.core.errors import BackPressure, Denied
@@ -26,42 +26,44 @@ from mesh.core.records import PutMeta
 from mesh.engine.hello import read_chain
 from mesh.replica.write.grants import session_grant
 from mesh.replica.write.session_grants import SessionGrants
-from tests.mesh.replica.hand import hand, put
-from tests.mesh.replica.member import Desk, field_of
+from tests.mesh.replica.member import MemberHarness, field_of
+from tests.mesh.replica.raw_writer import put, raw_writer
 from tests.mesh.replica.world import TODAY_MS, node_of, seed
 
 
 @pytest.fixture
-def harness() -> Desk:
-    return Desk()
+def harness() -> MemberHarness:
+    return MemberHarness()
 
 
-def grants_of(harness: Desk) -> SessionGrants:
-    return harness.node.replica.writer.standing
+def grants_of(harness: MemberHarness) -> SessionGrants:
+    return harness.node.replica.writer.session_grants
 
 
 def leaves(authorities: list[Authority]) -> list[bytes]:
     return [authority.leaf for authority in authorities]
 
 
-def test_tip_is_the_head_of_each_own_log(harness: Desk) -> None:
+def test_tip_is_the_head_of_each_own_log(harness: MemberHarness) -> None:
     own = harness.node.log()[-1]
     assert grants_of(harness).tip(LANE_DATA) == (own.header.seq, own.id)
     assert grants_of(harness).tip(LANE_AUTHORITY) == (0, harness.mesh.id)
 
 
-def test_the_next_stamp_is_later_than_the_last_and_not_before_the_wall(harness: Desk) -> None:
-    last_ms = harness.node.replica.held.clock.last >> 16
+def test_the_next_stamp_is_later_than_the_last_and_not_before_the_wall(
+    harness: MemberHarness,
+) -> None:
+    last_ms = harness.node.replica.entry_store.clock.last >> 16
     assert grants_of(harness).stamp_ms(Now(0, last_ms + 7)) == last_ms + 7
     assert grants_of(harness).stamp_ms(Now(0, last_ms - 7)) == last_ms
     # When the clock's counter overflows, the timestamp moves on by a millisecond.
     for counter, ms in ((0xFFFE, last_ms), (0xFFFF, last_ms + 1)):
-        harness.node.replica.held.clock.last = last_ms << 16 | counter
+        harness.node.replica.entry_store.clock.last = last_ms << 16 | counter
         assert grants_of(harness).stamp_ms(Now(0, 0)) == ms
 
 
 def test_grant_validity_includes_its_start_and_excludes_its_end(
-    harness: Desk,
+    harness: MemberHarness,
 ) -> None:
     now = harness.node.now
     at = grants_of(harness).stamp_ms(now)
@@ -75,16 +77,18 @@ def test_grant_validity_includes_its_start_and_excludes_its_end(
     assert sorted(chosen) == sorted([harness.bob.leaf, issued["now"].id])
 
 
-def test_root_prefers_its_own_authority(harness: Desk) -> None:
+def test_root_prefers_its_own_authority(harness: MemberHarness) -> None:
     root = node_of(harness.mesh, harness.root.signer, [])
     grant = harness.root.grant(harness.root.author)
     root.receive([harness.node.log()[1], grant])
-    chosen = SessionGrants(root.replica.held, harness.root.author).candidates(b"", root.now)
+    chosen = SessionGrants(root.replica.entry_store, harness.root.author).candidates(b"", root.now)
     assert leaves(chosen) == [b"", grant.id]
-    assert SessionGrants(root.replica.held, b"?" * 32).candidates(b"", root.now) == []
+    assert SessionGrants(root.replica.entry_store, b"?" * 32).candidates(b"", root.now) == []
 
 
-def test_session_prefers_its_own_grant_and_never_uses_another_sessions(harness: Desk) -> None:
+def test_session_prefers_its_own_grant_and_never_uses_another_sessions(
+    harness: MemberHarness,
+) -> None:
     for name in ("one", "two"):
         harness.node.write(field_of(harness, name), session=name)
     chosen = grants_of(harness).candidates(session_id("one"), harness.node.now)
@@ -94,10 +98,10 @@ def test_session_prefers_its_own_grant_and_never_uses_another_sessions(harness: 
     assert len(grants_of(harness).candidates(session_id("new"), harness.node.now)) == 1
 
 
-def test_first_grant_that_covers_the_draft_is_chosen(harness: Desk) -> None:
+def test_first_grant_that_covers_the_draft_is_chosen(harness: MemberHarness) -> None:
     admin = harness.root.grant(harness.bob.author, perms=permissions.ALL)
     harness.node.receive([admin])
-    origins = harness.node.replica.store.judging_births()
+    origins = harness.node.replica.store.authorization_origins()
     plain, config = put(harness.task, "f", 1), put(harness.task, "x", 1, ns=6)
 
     def covering(*draft: Op) -> bytes:
@@ -113,14 +117,14 @@ def test_first_grant_that_covers_the_draft_is_chosen(harness: Desk) -> None:
     assert caught.value.hint
 
 
-def test_draft_is_authorized_at_its_future_seq(harness: Desk) -> None:
+def test_draft_is_authorized_at_its_future_seq(harness: MemberHarness) -> None:
     bob = harness.bob.author
     seq = grants_of(harness).tip(LANE_DATA)[0] + 1
     perms = permissions.ALL
     beyond = harness.root.grant(bob, perms=perms, caveats=((CAVEAT_SEQ, seq - 1),))
     within = harness.root.grant(bob, perms=perms, caveats=((CAVEAT_SEQ, seq),))
     harness.node.receive([beyond])
-    origins = harness.node.replica.store.judging_births()
+    origins = harness.node.replica.store.authorization_origins()
     draft = [put(harness.task, "x", 1, ns=6)]
     with pytest.raises(Denied):
         grants_of(harness).covering(draft, b"", harness.node.now, births=origins)
@@ -132,7 +136,7 @@ def test_draft_is_authorized_at_its_future_seq(harness: Desk) -> None:
         grants_of(harness).covering(draft, b"", harness.node.now, births=origins, ahead=1)
 
 
-def test_a_session_is_granted_what_it_lacks_and_may_have(harness: Desk) -> None:
+def test_a_session_is_granted_what_it_lacks_and_may_have(harness: MemberHarness) -> None:
     now, session = harness.node.now, session_id("agent")
     (under,) = grants_of(harness).candidates(b"", now)
     needed = grants_of(harness).needed_grant(under, session, "agent", now)
@@ -150,7 +154,7 @@ def test_a_session_is_granted_what_it_lacks_and_may_have(harness: Desk) -> None:
     assert grants_of(harness).needed_grant(under, session_id("b"), "b", now) is None
 
 
-def test_non_delegable_grant_makes_no_session(harness: Desk) -> None:
+def test_non_delegable_grant_makes_no_session(harness: MemberHarness) -> None:
     now, bob = harness.node.now, harness.bob.author
     at = grants_of(harness).stamp_ms(now)
     bare = permissions.ALL & ~permissions.DELEGATE
@@ -167,14 +171,14 @@ def test_non_delegable_grant_makes_no_session(harness: Desk) -> None:
     ):
         entry = harness.root.grant(bob, perms=perms, caveats=caveats)
         harness.node.receive([entry])
-        under = harness.node.replica.held.ledger.authority(entry.id, bob)
+        under = harness.node.replica.entry_store.ledger.authority(entry.id, bob)
         assert under is not None
         issued = grants_of(harness).needed_grant(under, session_id("s"), "s", now)
         assert (issued is not None) is is_allowed, (caveats, perms)
 
 
 def test_sessions_are_granted_up_to_the_limit(
-    harness: Desk, monkeypatch: pytest.MonkeyPatch
+    harness: MemberHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("mesh.replica.write.session_grants.SESSIONS_MAX", 2)
     now = harness.node.now
@@ -187,18 +191,18 @@ def test_sessions_are_granted_up_to_the_limit(
 
 
 def test_write_does_not_scan_every_grant_issued_to_this_node(
-    harness: Desk, monkeypatch: pytest.MonkeyPatch
+    harness: MemberHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Regression: with 10,000 grants, each write, and later each one after a grant, took 67 ms."""
-    mal = hand(harness.mesh, "mal")
+    mal = raw_writer(harness.mesh, "mal")
     harness.node.receive([harness.root.grant(mal)])
     twin, signed = mal.twin(), [mal.grant(harness.bob) for _ in range(30)]
     caveats = ((CAVEAT_SESSION, session_id("0")),)
     forged = [mal.grant(harness.bob, akind=SESSION, caveats=caveats) for _ in range(9)]
     examined: list[bytes] = []
-    real = Act.counts
+    real = AuthorityEntry.counts
 
-    def counts(self: Act) -> bool:
+    def counts(self: AuthorityEntry) -> bool:
         examined.append(self.id)
         return bool(real.__get__(self))
 
@@ -207,20 +211,20 @@ def test_write_does_not_scan_every_grant_issued_to_this_node(
     for number in range(5):
         harness.node.receive([signed[number - 5]])
         with monkeypatch.context() as patch:
-            patch.setattr(Act, "counts", property(counts))
+            patch.setattr(AuthorityEntry, "counts", property(counts))
             effects = harness.submit(field_of(harness, "f", number), session=f"{number % 2}")
         harness.node.run(effects + harness.node.replica.seal())
     assert examined
     assert not {grant.id for grant in signed}.intersection(examined)
     chosen = grants_of(harness).candidates(b"", harness.node.now)
     assert leaves(chosen) == [harness.bob.leaf, *(grant.id for grant in signed[:30])]
-    harness.node.receive([twin.grant(hand(harness.mesh, "guest"))])
+    harness.node.receive([twin.grant(raw_writer(harness.mesh, "guest"))])
     assert leaves(grants_of(harness).candidates(b"", harness.node.now)) == [harness.bob.leaf]
 
 
-def test_longest_lived_membership_grant_is_presented(harness: Desk) -> None:
+def test_longest_lived_membership_grant_is_presented(harness: MemberHarness) -> None:
     """Otherwise anyone could get the node rejected, with a narrow or short-lived grant."""
-    newcomer = node_of(harness.mesh, hand(harness.mesh, "new").signer).replica
+    newcomer = node_of(harness.mesh, raw_writer(harness.mesh, "new").signer).replica
     narrow = [harness.root.grant(harness.bob.author, perms=permissions.COMMENT) for _ in range(3)]
     short_lived = [harness.root.grant(harness.bob.author, exp_ms=TODAY_MS) for _ in range(3)]
     joins = [harness.root.grant(harness.bob.author, akind=JOIN)]
@@ -233,30 +237,30 @@ def test_longest_lived_membership_grant_is_presented(harness: Desk) -> None:
     assert evidence.member is not None and evidence.member.id == harness.bob.leaf
 
 
-def test_non_membership_grant_is_never_presented(harness: Desk) -> None:
-    carol = hand(harness.mesh, "carol")
+def test_non_membership_grant_is_never_presented(harness: MemberHarness) -> None:
+    carol = raw_writer(harness.mesh, "carol")
     own = harness.root.grant(carol, exp_ms=TODAY_MS + 10**9)
     narrow = harness.root.grant(carol.author, perms=permissions.COMMENT)
     join = harness.root.grant(carol.author, akind=JOIN)
     harness.node.receive([own, narrow, join])
-    carols_grants = SessionGrants(harness.node.replica.held, carol.author)
+    carols_grants = SessionGrants(harness.node.replica.entry_store, carol.author)
     assert (carols_grants.membership(), carols_grants.memberships()) == (own.id, [own.id])
 
 
 def test_earliest_grants_are_ordered_by_longest_membership(
-    harness: Desk, monkeypatch: pytest.MonkeyPatch
+    harness: MemberHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("mesh.replica.write.session_grants.MEMBERSHIPS_MAX", 2)
-    carol = hand(harness.mesh, "carol")
+    carol = raw_writer(harness.mesh, "carol")
     issued = [harness.root.grant(carol.author, exp_ms=TODAY_MS + 10**9 + at) for at in (2, 3, 9)]
     harness.node.receive(issued)
-    carols_grants = SessionGrants(harness.node.replica.held, carol.author)
+    carols_grants = SessionGrants(harness.node.replica.entry_store, carol.author)
     assert carols_grants.memberships() == [issued[1].id, issued[0].id]
     assert carols_grants.membership() == issued[2].id
 
 
 def test_incoming_connection_does_not_trigger_a_grant_scan(
-    harness: Desk, monkeypatch: pytest.MonkeyPatch
+    harness: MemberHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Regression: anyone can connect, and with 2,000 grants each connection took 1 ms."""
     own = grants_of(harness)
@@ -264,42 +268,44 @@ def test_incoming_connection_does_not_trigger_a_grant_scan(
     with monkeypatch.context() as patch:
         patch.setattr(SessionGrants, "_of_node", lambda _: pytest.fail("they are looked at again"))
         assert own.membership() == harness.bob.leaf
-    mal, carol = hand(harness.mesh, "mal"), hand(harness.mesh, "carol")
+    mal, carol = raw_writer(harness.mesh, "mal"), raw_writer(harness.mesh, "carol")
     harness.node.receive([harness.root.grant(mal)])
     twin, sole_grant = mal.twin(), mal.grant(carol)
-    carols_grants = SessionGrants(harness.node.replica.held, carol.author)
+    carols_grants = SessionGrants(harness.node.replica.entry_store, carol.author)
     assert carols_grants.membership() == b""
     harness.node.receive([sole_grant])
     assert carols_grants.membership() == sole_grant.id
-    harness.node.receive([twin.grant(hand(harness.mesh, "guest"))])
+    harness.node.receive([twin.grant(raw_writer(harness.mesh, "guest"))])
     assert carols_grants.membership() == b""
     second_grant = harness.root.grant(carol.author)
     harness.node.receive([second_grant])
     assert carols_grants.membership() == second_grant.id
 
 
-def test_node_without_a_grant_presents_none(harness: Desk) -> None:
-    assert SessionGrants(harness.node.replica.held, b"?" * 32).membership() == b""
+def test_node_without_a_grant_presents_none(harness: MemberHarness) -> None:
+    assert SessionGrants(harness.node.replica.entry_store, b"?" * 32).membership() == b""
 
 
-def test_writes_do_not_depend_on_another_issuers_grant(harness: Desk) -> None:
+def test_writes_do_not_depend_on_another_issuers_grant(harness: MemberHarness) -> None:
     """Otherwise a member above its inviter could invalidate its writes by forking its own log."""
-    ann, mal, cec = (hand(harness.mesh, name) for name in ("ann", "mal", "cec"))
+    ann, mal, cec = (raw_writer(harness.mesh, name) for name in ("ann", "mal", "cec"))
     node = node_of(harness.mesh, cec.signer, harness.node.log()[1:])
     node.receive([harness.root.grant(mal), harness.bob.grant(ann), ann.grant(cec)])
     twin = mal.twin()
     node.receive([mal.grant(cec)])
-    ranks = [authority.rank for _, authority in node.replica.held.ledger.grants_to(cec.author)]
+    ranks = [
+        authority.rank for _, authority in node.replica.entry_store.ledger.grants_to(cec.author)
+    ]
     assert ranks == [2, 3]
     node.write(field_of(harness, "f", 7))
     last = node.log()[-1]
     assert last.header.leaf == cec.leaf
-    node.receive([twin.grant(hand(harness.mesh, "guest"))])
-    assert node.replica.held.ledger.judge(last.header, last.id)[0] is Verdict.COUNTS
+    node.receive([twin.grant(raw_writer(harness.mesh, "guest"))])
+    assert node.replica.entry_store.ledger.judge(last.header, last.id)[0] is Verdict.COUNTS
 
 
-def test_a_later_grant_by_somebody_else_does_not_rename_a_member(harness: Desk) -> None:
-    mal, cec = hand(harness.mesh, "mal"), hand(harness.mesh, "cec")
+def test_a_later_grant_by_somebody_else_does_not_rename_a_member(harness: MemberHarness) -> None:
+    mal, cec = raw_writer(harness.mesh, "mal"), raw_writer(harness.mesh, "cec")
     harness.node.receive([harness.root.grant(mal), harness.bob.grant(cec, label="cec")])
     by_mal = [mal.grant(cec, label=f"a thief {number}") for number in range(4)]
     harness.node.receive(by_mal)
@@ -308,9 +314,9 @@ def test_a_later_grant_by_somebody_else_does_not_rename_a_member(harness: Desk) 
     assert harness.node.replica.label(b"?" * 32) == ""
 
 
-def test_new_member_writes_under_its_ticket_despite_earlier_grants(harness: Desk) -> None:
+def test_new_member_writes_under_its_ticket_despite_earlier_grants(harness: MemberHarness) -> None:
     """Otherwise its first peer could deliver its own grant first, and later void its writes."""
-    mal, ticket_key, cec = (hand(harness.mesh, name) for name in ("mal", "door", "cec"))
+    mal, ticket_key, cec = (raw_writer(harness.mesh, name) for name in ("mal", "door", "cec"))
     before = [harness.root.grant(mal), mal.grant(cec)]
     cec.leaf = b""
     joining = [harness.bob.grant(ticket_key, akind=JOIN), ticket_key.grant(cec)]
@@ -322,6 +328,6 @@ def test_new_member_writes_under_its_ticket_despite_earlier_grants(harness: Desk
     assert node.log()[-1].header.leaf == before[-1].id
     node.receive(joining)
     node.write(field_of(harness, "f", 2))
-    own = node.replica.writer.standing
+    own = node.replica.writer.session_grants
     assert node.log()[-1].header.leaf == own.membership() == cec.leaf
     assert leaves(own.candidates(b"", node.now)) == [cec.leaf, before[-1].id]

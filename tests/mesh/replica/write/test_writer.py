@@ -27,16 +27,16 @@ from mesh.core.writes import (
     Write,
 )
 from mesh.replica.write.writer import Submitted
-from tests.mesh.replica.hand import create, hand, put
-from tests.mesh.replica.member import Desk, entries_of, field_of
+from tests.mesh.replica.member import MemberHarness, entries_of, field_of
 from tests.mesh.replica.oracle import state_of
+from tests.mesh.replica.raw_writer import create, put, raw_writer
 from tests.mesh.replica.world import TODAY_MS, new_mesh, node_of
 
 # -- groups ---------------------------------------------------------------------------------------
 
 
 def test_writes_of_one_session_share_an_entry_and_are_answered_after_it() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     assert harness.submit(field_of(harness, "a")) == []
     assert harness.submit(field_of(harness, "b")) == []
     effects = harness.node.replica.seal()
@@ -51,7 +51,7 @@ def test_writes_of_one_session_share_an_entry_and_are_answered_after_it() -> Non
 
 
 def test_another_session_or_leaf_begins_another_entry() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     harness.node.receive([harness.root.grant(harness.bob.author, perms=permissions.ADMIN)])
     effects = harness.submit(field_of(harness, "a"))
     effects += harness.submit(SetRegister(harness.task, 6, "setting", 1))
@@ -67,7 +67,7 @@ def test_another_session_or_leaf_begins_another_entry() -> None:
 
 
 def test_a_write_sees_those_before_it_in_the_same_submit() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     child = Create(harness.top, "task", shared_key=b"child")
     node = worknode_id(harness.top, 1, b"child")
     harness.node.write(
@@ -94,7 +94,7 @@ def test_a_write_sees_those_before_it_in_the_same_submit() -> None:
 
 
 def test_nothing_is_written_when_nothing_changes() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     before = harness.node.replica.table.last
     reply = harness.node.write(Create(harness.top, "task", shared_key=b"task"))
     assert isinstance(reply, Submitted) and reply.created == (harness.task,) and reply.entry == b""
@@ -103,7 +103,7 @@ def test_nothing_is_written_when_nothing_changes() -> None:
 
 
 def test_large_groups_stay_below_the_size_of_an_entry() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     for at in range(6):
         effects = harness.submit(field_of(harness, f"f{at}", "x" * 60_000), level=LOCAL)
         harness.node.run(effects)
@@ -119,7 +119,7 @@ def test_large_groups_stay_below_the_size_of_an_entry() -> None:
 
 
 def test_submits_accumulate_up_to_the_batch_size() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     effects = []
     for at in range(12):
         effects += harness.submit(field_of(harness, f"f{at}", "x" * 20_000))
@@ -130,7 +130,7 @@ def test_submits_accumulate_up_to_the_batch_size() -> None:
 
 
 def test_a_submit_may_be_as_large_as_the_bound(monkeypatch: pytest.MonkeyPatch) -> None:
-    harness = Desk()
+    harness = MemberHarness()
     write = field_of(harness, "f", "x" * 1_000)
     harness.submit(write)
     group = harness.node.replica.writer.group
@@ -143,13 +143,13 @@ def test_a_submit_may_be_as_large_as_the_bound(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_empty_submit_has_no_stamp() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     assert harness.node.write(level=LOCAL) == Submitted((), 0)
 
 
 # -- all or nothing -------------------------------------------------------------------------------
 
-BAD: list[tuple[type[Exception], Callable[[Desk], Write]]] = [
+BAD: list[tuple[type[Exception], Callable[[MemberHarness], Write]]] = [
     (NotFound, lambda d: SetRegister(b"\7" * 16, 0, "f", 1)),
     (UsageError, lambda d: SetRegister(d.task, 0, "", 1)),
     (UsageError, lambda d: SetRegister(d.task, 0, "\ud800", 1)),
@@ -171,7 +171,7 @@ BAD: list[tuple[type[Exception], Callable[[Desk], Write]]] = [
 
 @pytest.mark.parametrize("at", range(len(BAD)))
 def test_a_submit_that_fails_changes_nothing(at: int) -> None:
-    harness = Desk()
+    harness = MemberHarness()
     harness.node.run(harness.submit(field_of(harness, "waits"), level=LOCAL))
     replica = harness.node.replica
     before = (
@@ -181,7 +181,7 @@ def test_a_submit_that_fails_changes_nothing(at: int) -> None:
         dict(replica.store.births),
         dict(replica.store.worknodes),
         dict(replica.pending.rows),
-        replica.held.clock.last,
+        replica.entry_store.clock.last,
     )
     error, make = BAD[at]
     new = Create(harness.top, "task", shared_key=b"new")
@@ -194,7 +194,7 @@ def test_a_submit_that_fails_changes_nothing(at: int) -> None:
         dict(replica.store.births),
         dict(replica.store.worknodes),
         dict(replica.pending.rows),
-        replica.held.clock.last,
+        replica.entry_store.clock.last,
     )
     assert replica.writer.group is None
     # Earlier writes of the same batch are unaffected too.
@@ -208,7 +208,7 @@ def test_a_submit_that_fails_changes_nothing(at: int) -> None:
 
 
 def test_unstorable_session_name_is_refused() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     for name in ("x" * 129, "\ud800"):
         with pytest.raises(UsageError):
             harness.submit(field_of(harness, "a"), level=LOCAL, session=name)
@@ -216,7 +216,7 @@ def test_unstorable_session_name_is_refused() -> None:
 
 def test_origin_that_was_only_planned_is_unknown() -> None:
     # Otherwise only this node would know the origin path of others' operations below it.
-    harness = Desk()
+    harness = MemberHarness()
     planned = create(harness.top, shared=b"new")
     with pytest.raises(Denied):
         harness.submit(
@@ -229,7 +229,7 @@ def test_origin_that_was_only_planned_is_unknown() -> None:
 
 
 def test_a_failed_commit_leaves_nothing() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     before = harness.node.replica.state_hash()
     effects = harness.submit(field_of(harness, "row"), level=LOCAL)
     effects += harness.submit(field_of(harness, "a"), session="agent") + harness.node.replica.seal()
@@ -247,8 +247,8 @@ def test_a_failed_commit_leaves_nothing() -> None:
 
 
 def test_invalid_own_entry_is_not_in_the_state() -> None:
-    harness = Desk(new_mesh("short"))
-    carol = hand(harness.mesh, "carol")
+    harness = MemberHarness(new_mesh("short"))
+    carol = raw_writer(harness.mesh, "carol")
     grant = harness.root.grant(carol, exp_ms=TODAY_MS + 30_000)
     node = node_of(harness.mesh, carol.signer, [*harness.node.log()[1:], grant])
     write = SetRegister(harness.task, 0, "f", "late")
@@ -273,7 +273,7 @@ def test_invalid_own_entry_is_not_in_the_state() -> None:
 
 
 def test_home_with_a_forked_log_stops_writing() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     first, second = (harness.bob.twin().data(put(harness.task, "f", at)) for at in (1, 2))
     own = harness.node.log()[-1]
     harness.node.write(field_of(harness, "row"), level=LOCAL)
@@ -294,7 +294,7 @@ def test_home_with_a_forked_log_stops_writing() -> None:
 
 
 def test_a_restored_home_is_blocked_by_its_peers_heads() -> None:
-    harness = Desk()
+    harness = MemberHarness()
     replica = harness.node.replica
     own = harness.node.log()[-1].signed_header
     assert replica.check_heads([None, own]) == "" and not replica.writer.blocked
@@ -322,8 +322,8 @@ def test_a_restored_home_is_blocked_by_its_peers_heads() -> None:
 @pytest.mark.parametrize("first", ["row", "group"])
 def test_sealing_rows_first_does_not_push_a_write_beyond_its_grant(first: str) -> None:
     """Regression: the write was acknowledged, but none of it was applied."""
-    harness = Desk()
-    cec = hand(harness.mesh, "cec")
+    harness = MemberHarness()
+    cec = raw_writer(harness.mesh, "cec")
     node = node_of(harness.mesh, cec.signer, harness.node.log()[1:])
     node.receive([harness.root.grant(cec, caveats=((CAVEAT_SEQ, 1),))])
     write = SetRegister(harness.task, 0, "f", first)
@@ -332,7 +332,7 @@ def test_sealing_rows_first_does_not_push_a_write_beyond_its_grant(first: str) -
     with pytest.raises(Denied, match="caveat 6"):
         node.replica.submit(Submit(2, (write,)), node.now)
     node.run(effects + node.replica.seal())
-    assert not node.replica.held.fold.refused
+    assert not node.replica.entry_store.fold.refused
     if first == "row":
         # A row elsewhere is sealed later.
         other = Submit(3, (SetRegister(harness.top, 0, "f", 1),))

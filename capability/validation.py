@@ -22,20 +22,20 @@ from capability.ids import NodeKey
 from capability.lane import Lane, LaneKey, Path
 from capability.lane_ends import LaneEnds
 from capability.limits import CHAIN_DEPTH_MAX, VOID_SUFFIX_MAX
-from capability.links import Act, Links, is_missing
+from capability.links import AuthorityEntry, Links, is_missing
 from capability.permissions import READ
 from capability.rotation import Rotation
 from capability.verdict import Reason, Verdict
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 
-__all__ = ["Judging"]
+__all__ = ["Validator"]
 
 _COUNTS = (Verdict.COUNTS, Reason.COUNTS)
 
 
 @define(eq=False)
-class Judging:
+class Validator:
     """Decides whether a stored log entry is valid, given the grants, revocations and forks."""
 
     mesh_id: bytes
@@ -135,7 +135,10 @@ class Judging:
         authority = self.granted(header.author, header.hlc, header.leaf)
         if isinstance(authority, tuple):
             return authority
-        if header.lane == LANE_AUTHORITY and (barred := authority.bars_acts()) is not None:
+        if (
+            header.lane == LANE_AUTHORITY
+            and (barred := authority.bars_authority_entries()) is not None
+        ):
             return Verdict.VOID, barred
         key = (header.author, header.lane)
         cuts = self.cuts.of(authority)
@@ -154,7 +157,9 @@ class Judging:
             return Verdict.VOID, Reason.LANE_ENDED
         return _COUNTS
 
-    def _cutoff(self, cuts: Iterable[Act], authority: Authority, key: LaneKey, lane: Lane) -> int:
+    def _cutoff(
+        self, cuts: Iterable[AuthorityEntry], authority: Authority, key: LaneKey, lane: Lane
+    ) -> int:
         """Return the last valid seq of an author's log for entries under a revoked grant."""
         at = authority.leaf, key[1]
         if (cutoff := self.cutoffs.get(at)) is None:
@@ -236,13 +241,13 @@ class Judging:
     def _covers(self, key: LaneKey, lane: Lane, path: Path) -> bool:
         return key[1] == LANE_AUTHORITY or self.ends.covers(key[0], lane, path)
 
-    def revoked_grants(self, author: NodeKey) -> list[Act]:
+    def revoked_grants(self, author: NodeKey) -> list[AuthorityEntry]:
         """Return the grants to *author* that have been revoked."""
         if not self.cuts:
             return []
         return [act for act, conferred in self.links.held_by(author) if self.cuts.of(conferred)]
 
-    def index(self, act: Act, resolved: Iterable[Act]) -> None:
+    def index(self, act: AuthorityEntry, resolved: Iterable[AuthorityEntry]) -> None:
         """Index a new authority entry, and the entries whose missing grant it supplies."""
         self.cuts.add(act)
         self.adoptions.add(act)
@@ -354,7 +359,7 @@ class Judging:
                 self.member_expiry[author] = cached
         return cached
 
-    def judge_act(self, act: Act) -> bool:
+    def validate_act(self, act: AuthorityEntry) -> bool:
         """Validate a grant, revocation or pin, and return whether the result changed."""
         was_valid, was = act.counts, act.verdict
         if act.flaw is not None:

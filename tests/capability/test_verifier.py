@@ -11,7 +11,7 @@ from capability.data_body import Data, encode_data
 from capability.entry import KIND_DATA, KIND_ENCRYPTED, LANE_DATA, decode_entry, make_entry
 from capability.errors import SignatureRefused
 from capability.keys import SeedSigner
-from capability.notary import ED25519, Notary, data_of
+from capability.verifier import ED25519, Verifier, data_of
 
 MESH = b"m" * 32
 WHERE: dict[str, Any] = {"lane": LANE_DATA, "seq": 1, "prev": MESH, "hlc": 1, "kind": KIND_DATA}
@@ -29,9 +29,9 @@ def test_default_verifier_decodes_and_verifies() -> None:
 
 
 def test_stub_verifier_replaces_the_library() -> None:
-    Notary(verify=lambda *_: True).check(UNSIGNED, MESH)
+    Verifier(verify=lambda *_: True).check(UNSIGNED, MESH)
     with pytest.raises(SignatureRefused):
-        Notary(verify=lambda *_: False).check(ENTRY, MESH)
+        Verifier(verify=lambda *_: False).check(ENTRY, MESH)
 
 
 def test_only_data_bodies_are_decoded() -> None:

@@ -33,7 +33,7 @@ Tip = tuple[int, bytes, int]
 
 
 @define
-class Hand:
+class RawWriter:
     """One author at the heads of its two logs; a `twin` continues from there too, and so forks."""
 
     signer: SeedSigner
@@ -50,7 +50,7 @@ class Hand:
     def author(self) -> bytes:
         return self.signer.public
 
-    def twin(self) -> Hand:
+    def twin(self) -> RawWriter:
         return evolve(self, tips=dict(self.tips))
 
     def write(
@@ -88,11 +88,11 @@ class Hand:
         return self.write(KIND_DATA, body, **options)  # type: ignore[arg-type]
 
     def grant(
-        self, to: Hand | bytes, *, entry: dict[str, object] | None = None, **overrides: object
+        self, to: RawWriter | bytes, *, entry: dict[str, object] | None = None, **overrides: object
     ) -> Entry:
         """Grant a member's permissions over the root; *overrides* change the grant's fields."""
         fields: dict[str, object] = {
-            "audience": to.author if isinstance(to, Hand) else to,
+            "audience": to.author if isinstance(to, RawWriter) else to,
             "akind": MEMBER,
             "scopes": (Scope(0, (), root_worknode(self.mesh.id)),),
             "perms": permissions.MEMBER,
@@ -104,7 +104,7 @@ class Hand:
         }
         body = Grant(**(fields | overrides)).encode()  # type: ignore[arg-type]
         signed = self.write(KIND_GRANT, body, **(entry or {}))  # type: ignore[arg-type]
-        if isinstance(to, Hand) and not to.leaf:
+        if isinstance(to, RawWriter) and not to.leaf:
             to.leaf = signed.id
         return signed
 
@@ -114,7 +114,7 @@ class Hand:
         body = Pin((PinRow(tip.header.author, auth, data),), 0).encode()
         return self.write(KIND_PIN, body, **options)  # type: ignore[arg-type]
 
-    def cut(self, grant: bytes, tips: Sequence[Hand], **options: object) -> Entry:
+    def cut(self, grant: bytes, tips: Sequence[RawWriter], **options: object) -> Entry:
         """Revoke a grant, keeping valid what these writers have written so far."""
         rows = {}
         for writer in tips:
@@ -131,17 +131,17 @@ class Hand:
         return self.write(KIND_ADOPT, Adopt((row,)).encode(), **options)  # type: ignore[arg-type]
 
 
-def root_hand(mesh: Mesh) -> Hand:
+def root_writer(mesh: Mesh) -> RawWriter:
     """Return a writer for the root key, positioned after its genesis and grants."""
     last = mesh.grants[-1] if mesh.grants else mesh.genesis
     at = (last.header.seq, last.id, last.header.hlc)
     start = (0, mesh.id, pack(TODAY_MS, 0))
-    return Hand(mesh.root, mesh, b"", {LANE_AUTHORITY: at, LANE_DATA: start})
+    return RawWriter(mesh.root, mesh, b"", {LANE_AUTHORITY: at, LANE_DATA: start})
 
 
-def hand(mesh: Mesh, name: str) -> Hand:
+def raw_writer(mesh: Mesh, name: str) -> RawWriter:
     """Return a writer that has no grant yet."""
-    return Hand(SeedSigner(seed(name)), mesh)
+    return RawWriter(SeedSigner(seed(name)), mesh)
 
 
 def create(

@@ -7,24 +7,24 @@ from attrs import define, field
 from capability.entry import Entry
 from capability.ids import root_worknode
 from tests.mesh.replica.checks import observer
-from tests.mesh.replica.hand import Hand, add, create, hand, put, root_hand
+from tests.mesh.replica.raw_writer import RawWriter, add, create, put, raw_writer, root_writer
 from tests.mesh.replica.world import Mesh, Node, new_mesh
 
 
 @define
-class Stage:
+class Scenario:
     """A mesh in which Bob is a member and has one Worknode with a field and a set."""
 
     mesh: Mesh = field(factory=new_mesh)
-    root: Hand = field(init=False)
-    bob: Hand = field(init=False)
+    root: RawWriter = field(init=False)
+    bob: RawWriter = field(init=False)
     node: Node = field(init=False)
     task: bytes = field(init=False)
     first: Entry = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self.root = root_hand(self.mesh)
-        self.bob = hand(self.mesh, "bob")
+        self.root = root_writer(self.mesh)
+        self.bob = raw_writer(self.mesh, "bob")
         self.node = observer(self.mesh)
         creation = create(self.top, own=(self.bob.author, 1))
         self.task = creation.node
@@ -38,7 +38,7 @@ class Stage:
 
     @property
     def refused(self) -> dict[str, int]:
-        return self.node.replica.held.fold.refused
+        return self.node.replica.entry_store.fold.refused
 
     def assert_no_effect(self, *entries: Entry, reason: str = "") -> None:
         """Check that *entries* leave the state unchanged and count *reason*, also on restart."""

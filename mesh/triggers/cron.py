@@ -53,7 +53,7 @@ def zone_of(name: str) -> ZoneInfo:
         raise UsageError(f"there is no time zone {name!r:.60}", hint=hint) from error
 
 
-def following(schedule: str, zone: str, after_ms: int) -> Firing | None:
+def next_firing(schedule: str, zone: str, after_ms: int) -> Firing | None:
     """Return the first firing after *after_ms*, or None if there is none within 50 years."""
     # In a repeated hour, cronsim may return a firing from the hour's first pass, which is over.
     return next(
@@ -70,7 +70,7 @@ def check_schedule(schedule: str, zone: str, now_ms: int) -> None:
     Raises:
         UsageError: The schedule is invalid, or fires more than once a minute.
     """
-    following(schedule, zone, now_ms)
+    next_firing(schedule, zone, now_ms)
     fields = schedule.split()
     if len(fields) == 6 and not fields[0].isdecimal():
         raise UsageError(
@@ -123,4 +123,4 @@ def _firings(
         yield Firing(round(at.timestamp() * 1_000), name)
 
 
-__all__ = ["CATCH_UP_MS", "Firing", "check_schedule", "following", "missed_firings", "zone_of"]
+__all__ = ["CATCH_UP_MS", "Firing", "check_schedule", "missed_firings", "next_firing", "zone_of"]

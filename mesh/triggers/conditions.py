@@ -7,7 +7,7 @@ from functools import partial
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.triggers.control import View
-from mesh.triggers.moments import zone_of
+from mesh.triggers.cron import zone_of
 from mesh.triggers.trigger import Trigger
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.parsing import ParseContext
@@ -50,7 +50,7 @@ class ConditionEvaluator:
 def with_failures(views: Views, node: WorknodeId) -> dict[str, Json]:
     """Return a Worknode's view, extended with its number of consecutive failures."""
     view = views.view(node)
-    failures = views.replica.store.course(node).failures
+    failures = views.replica.store.task_state(node).failures
     return {**view, "fields": {**view["fields"], "failures": failures}}
 
 

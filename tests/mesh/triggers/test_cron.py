@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesh.core.errors import UsageError
-from mesh.triggers.moments import CATCH_UP_MS, following, missed_firings, zone_of
+from mesh.triggers.cron import CATCH_UP_MS, missed_firings, next_firing, zone_of
 
 BERLIN = "Europe/Berlin"
 MINUTE_MS = 60_000
@@ -24,16 +24,16 @@ def ms(text: str) -> int:
 def names(schedule: str, begin: str, end: str, zone: str = BERLIN) -> list[str]:
     """Return the local times of all firings of *schedule* between *begin* and *end*."""
     found, at_ms = [], ms(begin)
-    while (moment := following(schedule, zone, at_ms)) is not None and moment.at_ms <= ms(end):
+    while (moment := next_firing(schedule, zone, at_ms)) is not None and moment.at_ms <= ms(end):
         found.append(moment.name)
         at_ms = moment.at_ms
     return found
 
 
 def test_time_of_day_follows_the_zone_in_summer_and_winter() -> None:
-    assert following("0 9 * * *", BERLIN, ms("2026-07-01")) is not None
+    assert next_firing("0 9 * * *", BERLIN, ms("2026-07-01")) is not None
     summer, winter = (
-        following("0 9 * * *", BERLIN, ms(day)) for day in ("2026-07-01", "2026-12-01")
+        next_firing("0 9 * * *", BERLIN, ms(day)) for day in ("2026-07-01", "2026-12-01")
     )
     assert summer is not None and summer.at_ms == ms("2026-07-01T07:00")
     assert winter is not None and winter.at_ms == ms("2026-12-01T08:00")
@@ -72,7 +72,7 @@ def test_missed_firings_are_the_latest_and_all_recent_ones(
     since_ms = now_ms - ago_ms
     found = missed_firings(schedule, zone, since_ms, now_ms)
     at_ms, every = max(since_ms, now_ms - 2 * HOUR_MS), []
-    while (moment := following(schedule, zone, at_ms)) is not None and moment.at_ms <= now_ms:
+    while (moment := next_firing(schedule, zone, at_ms)) is not None and moment.at_ms <= now_ms:
         at_ms = moment.at_ms
         every.append(moment)
     late = [moment for moment in every if moment.at_ms > now_ms - CATCH_UP_MS]
@@ -85,7 +85,7 @@ def test_missed_firings_are_the_latest_and_all_recent_ones(
 def test_invalid_schedules_are_reported() -> None:
     for schedule in ("", "0 9 * *", "61 * * * *", "0 9 * * * *" * 40):
         with pytest.raises(UsageError):
-            following(schedule, "UTC", 0)
+            next_firing(schedule, "UTC", 0)
     for zone in ("Europe/Berln", "../../etc/passwd", ""):
         with pytest.raises(UsageError, match="no time zone"):
             zone_of(zone)
@@ -94,7 +94,7 @@ def test_invalid_schedules_are_reported() -> None:
 @pytest.mark.parametrize("now", ["00:40", "01:00", "01:10", "01:29", "01:40", "02:10"])
 def test_a_daily_firing_is_in_the_past_during_the_repeated_hour(now: str) -> None:
     now_ms = ms(f"2026-10-25T{now}")
-    coming = following("30 2 * * *", BERLIN, now_ms)
+    coming = next_firing("30 2 * * *", BERLIN, now_ms)
     assert coming is not None and coming.name == "2026-10-26T02:30"
     assert [one.name for one in missed_firings("30 2 * * *", BERLIN, 0, now_ms)] == [
         "2026-10-25T02:30"

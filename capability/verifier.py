@@ -29,7 +29,7 @@ def data_of(entry: Entry) -> Data | None:
 
 
 @frozen
-class Notary:
+class Verifier:
     """
     The functions with which a replica decodes and verifies entries.
 
@@ -47,4 +47,4 @@ class Notary:
 
 
 #: The verifier that real nodes use.
-ED25519: Final = Notary()
+ED25519: Final = Verifier()
