@@ -31,8 +31,8 @@ function memory(directory) {
 }
 
 async function refuse(sessionID, directory, tool = "", args = {}) {
-  const said = await ask("use", sessionID, directory, { tool_name: tool, tool_input: args })
-  if (said.halts) throw new Error(said.text)
+  const reply = await ask("use", sessionID, directory, { tool_name: tool, tool_input: args })
+  if (reply.halts) throw new Error(reply.text)
 }
 
 export default {
@@ -49,8 +49,8 @@ export default {
     await ctx.tool.hook("execute.before", (event) => refuse(event.sessionID, directory))
     await ctx.session.hook("experimental.idle", async (event) => {
       if (event.background?.length) return
-      const said = await ask("stop", event.sessionID, directory)
-      if (said.text) await ctx.session.prompt({ sessionID: event.sessionID, text: said.text })
+      const reply = await ask("stop", event.sessionID, directory)
+      if (reply.text) await ctx.session.prompt({ sessionID: event.sessionID, text: reply.text })
     })
   },
 
@@ -69,9 +69,9 @@ export default {
         // A prompt would restart a finished subagent, and the claims are its parent's.
         const session = await client.session.get?.({ path: { id } }).catch(() => undefined)
         if (session?.data?.parentID) return
-        const said = await ask("stop", id, directory)
-        if (said.text) {
-          await client.session.prompt({ path: { id }, body: { parts: [{ type: "text", text: said.text }] } })
+        const reply = await ask("stop", id, directory)
+        if (reply.text) {
+          await client.session.prompt({ path: { id }, body: { parts: [{ type: "text", text: reply.text }] } })
         }
       },
     }

@@ -44,7 +44,7 @@ def _check_entries(message: Append) -> None:
     for index, entry in enumerate(message.entries, start=message.index + 1):
         if entry.index != index or not max(term, 1) <= entry.term <= message.term:
             raise ProtocolViolation(
-                f"entry {entry.index} of term {entry.term} stands at {index} after term {term}"
+                f"entry {entry.index} of term {entry.term} is at {index} after term {term}"
             )
         term = entry.term
 

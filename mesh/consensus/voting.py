@@ -168,7 +168,7 @@ class Voting:
 
     router: Router = field(init=False)
 
-    hears: tuple[type, ...] = (VoterBatch,)
+    message_types: tuple[type, ...] = (VoterBatch,)
 
     def __attrs_post_init__(self) -> None:
         self.router = Router(self.signer.public, self.links)

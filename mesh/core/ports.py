@@ -151,7 +151,7 @@ class LinkMachine(Protocol):
     """A peer protocol other than entry replication. `mesh.engine.machines` lists them."""
 
     @property
-    def hears(self) -> tuple[type, ...]:
+    def message_types(self) -> tuple[type, ...]:
         """The message classes that `handle` accepts. Each class belongs to one state machine."""
 
     @property

@@ -219,7 +219,7 @@ class Engine:
             self.goodbyes,
         )
         links = with_activity(self.links, heard_ms or {})
-        syncs = exclude_backfilling(syncs, self.machines.lending.owed(now))
+        syncs = exclude_backfilling(syncs, self.machines.bootstrap_sender.backfilling_members(now))
         return status_of(self.replica, links, syncs, peers, goodbyes=goodbyes, now=now)
 
     # -- links ----------------------------------------------------------------------------------

@@ -49,7 +49,7 @@ class Machines:
     all: tuple[LinkMachine, ...]
     beats: Beats
     voting: Voting
-    lending: BootstrapSender
+    bootstrap_sender: BootstrapSender
     files: FileTransfer
     confirmations: Confirmations
 
@@ -83,7 +83,7 @@ class Machines:
             membership.choose = views.choose
         peer_exchange = PeerExchange(membership, replica, encode_message)
         chosen = (views,) if is_choosing else ()
-        lending = BootstrapSender(replica, reader, encode_message)
+        bootstrap_sender = BootstrapSender(replica, reader, encode_message)
         backfill = Backfill.load(replica, reader, encode_message, partial(pin_link, membership))
         voting = Voting(
             signer=replica.signer,
@@ -102,9 +102,14 @@ class Machines:
         files = FileTransfer.create(replica.author, encode_message, partial(pin_link, membership))
         confirmations = Confirmations(replica.port, beats, encode_message)
         progress = Progress(beats, lambda: replica.store, replica.pending, encode_message)
-        machines = (peer_exchange, *chosen, beats, lending, backfill, voting, files)
+        machines = (peer_exchange, *chosen, beats, bootstrap_sender, backfill, voting, files)
         return cls(
-            (*machines, confirmations, progress), beats, voting, lending, files, confirmations
+            (*machines, confirmations, progress),
+            beats,
+            voting,
+            bootstrap_sender,
+            files,
+            confirmations,
         )
 
     def handle_local(
@@ -135,11 +140,13 @@ class Machines:
 
     def handles(self, message: object) -> bool:
         """Whether one of the state machines handles this message."""
-        return any(isinstance(message, machine.hears) for machine in self.all)
+        return any(isinstance(message, machine.message_types) for machine in self.all)
 
     def handle(self, link: int, message: object, now: Now) -> list[Effect]:
         """Route a message to its state machine. Raises ProtocolViolation."""
-        machine = next(candidate for candidate in self.all if isinstance(message, candidate.hears))
+        machine = next(
+            candidate for candidate in self.all if isinstance(message, candidate.message_types)
+        )
         return machine.handle(link, message, now)
 
     def tick(self, now: Now) -> list[Effect]:

@@ -39,7 +39,7 @@ class ExchangeState:
 
     peer: Peer
     #: Number of members that the peer has announced since `window_start_ms`.
-    told: int = 0
+    announced: int = 0
     window_start_ms: int = 0
     #: Addresses of nodes not yet known as members, or over the rate limit; ≤ PEERS_TOLD_MAX.
     deferred: dict[NodeKey, tuple[Address, ...]] = field(factory=dict)
@@ -56,7 +56,7 @@ class PeerExchange:
     encode: Callable[[Message], bytes]
     links: dict[int, ExchangeState] = field(factory=dict)
 
-    hears: tuple[type, ...] = (Peers,)
+    message_types: tuple[type, ...] = (Peers,)
     #: No deadline of its own: deferred announcements are checked on other ticks.
     deadline: int | None = None
 
@@ -107,12 +107,12 @@ class PeerExchange:
     def _learn(self, state: ExchangeState, now: Now) -> list[Effect]:
         state.retry_ms = now.mono_ms + SETTLE_MS
         if now.mono_ms >= state.window_start_ms + ANNOUNCE_INTERVAL_MS:
-            state.told, state.window_start_ms = 0, now.mono_ms
+            state.announced, state.window_start_ms = 0, now.mono_ms
         effects: list[Effect] = []
         for node in [node for node in state.deferred if is_member(self.replica, node, now)]:
-            if state.told >= PEERS_ANNOUNCED_MAX:
+            if state.announced >= PEERS_ANNOUNCED_MAX:
                 break
-            state.told += 1
+            state.announced += 1
             effects += self.membership.learned(node, state.deferred.pop(node), now)
         return effects
 

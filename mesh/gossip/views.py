@@ -97,7 +97,7 @@ class Views:
     _live_regions: Mapping[NodeKey, str] = field(factory=dict)
     _live_regions_ms: int = -REGIONS_CACHE_MS
 
-    hears: tuple[type, ...] = ()
+    message_types: tuple[type, ...] = ()
 
     # -- whom to dial ---------------------------------------------------------------------------
 

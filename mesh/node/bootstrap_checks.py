@@ -86,7 +86,9 @@ def _state_problem(store: SqliteStore, mesh_id: bytes) -> str:
             return "it cannot be read"
         # A malicious sender could otherwise leave another member's write pending forever.
         waiting_problem = (
-            "" if same_waiting_ops(from_snapshot, replayed) else "what waits for a birth"
+            ""
+            if same_waiting_ops(from_snapshot, replayed)
+            else "the operations that wait for an origin"
         )
         return difference(from_snapshot, replayed) or waiting_problem
     except Exception as error:  # noqa: BLE001 - whatever somebody else's snapshot leads to

@@ -102,7 +102,7 @@ class Recorder(Protocol):
     def loaded(self, now: Now) -> None:
         """Record that the engine was built from disk."""
 
-    def told(self, now: Now, item: Input | None) -> None:
+    def record_input(self, now: Now, item: Input | None) -> None:
         """Record an input, or None for `start`."""
 
     def flushed(self, now: Now, effects: list[Effect]) -> None:
@@ -145,7 +145,7 @@ class Driver(Generic[E]):
     #: When the next `Tick` is due, as known before this batch.
     _due_ms: float = math.inf
     #: If set, the reason to rebuild the engine from the log rather than the snapshot.
-    _doubt: MeshError | None = None
+    _rebuild_reason: MeshError | None = None
     #: Open links that the engine has been told are full.
     _full: set[int] = field(factory=set)
 
@@ -172,8 +172,8 @@ class Driver(Generic[E]):
                 until_s = self._wait_until_s()
                 await self.inbox.wait(until_s)
                 await self.inbox.gather(min(until_s, self._gather_until_s))
-                if self._doubt is not None:
-                    self._fail([], self._doubt)
+                if self._rebuild_reason is not None:
+                    self._fail([], self._rebuild_reason)
                     continue
                 await self._attempt(self._collect)
         finally:
@@ -185,7 +185,7 @@ class Driver(Generic[E]):
     def distrust(self, error: MeshError) -> None:
         """Rebuild the engine from the log, because a reader found unreadable data in its state."""
         if self.failure is None:
-            self._doubt = error
+            self._rebuild_reason = error
             self.readers.hold()
             self.inbox.put_back(())
 
@@ -222,7 +222,7 @@ class Driver(Generic[E]):
         self.readers.hold()
         now = self._clock()
         if self._recorder is not None:
-            self._recorder.told(now, None)
+            self._recorder.record_input(now, None)
         return self._flush(step.start(self.engine, now))
 
     def _collect(self, taken: list[Input]) -> list[Effect]:
@@ -272,7 +272,7 @@ class Driver(Generic[E]):
 
     def _handle(self, item: Input, now: Now) -> list[Effect]:
         if self._recorder is not None:
-            self._recorder.told(now, item)
+            self._recorder.record_input(now, item)
         return step.handle(self.engine, item, now)
 
     def _flush(self, effects: list[Effect]) -> list[Effect]:
@@ -361,7 +361,7 @@ class Driver(Generic[E]):
         self.failure = error
         if isinstance(error, UNREADABLE) or not isinstance(error, StorageError):
             # This is not a disk error, so the snapshot may have caused it.
-            self._doubt = error
+            self._rebuild_reason = error
         for item in taken:
             self.requests.fail(item, error)
         # These were taken in an earlier, committed batch, so their outcome is unknown.
@@ -396,9 +396,9 @@ class Driver(Generic[E]):
         now = self._clock()
         try:
             with trio.CancelScope(shield=True):
-                if self._doubt is not None:
+                if self._rebuild_reason is not None:
                     await self._in_thread(self._store.commit, [PutSnapshot(0, b"")])
-                    self._doubt = None
+                    self._rebuild_reason = None
                 engine: E = await self._in_thread(self._load, now)
         except Exception as error:  # noqa: BLE001 - reads go on, it is tried again
             self._failures += 1

@@ -89,7 +89,7 @@ class Recorder:
         """Record that the engine was built from disk."""
         self._write(("loaded", now.mono_ms, now.wall_ms))
 
-    def told(self, now: Now, item: Input | None) -> None:
+    def record_input(self, now: Now, item: Input | None) -> None:
         """Record an input, or None for `start`."""
         if item is None:
             self._write(("start", now.mono_ms, now.wall_ms))

@@ -109,7 +109,9 @@ class MemoryStore:
             raise failure
         self._check(records)
         for record in records:
-            assert not isinstance(record, PutLent | PutTouches), "nobody lends to a store in memory"
+            assert not isinstance(record, PutLent | PutTouches), (
+                "an in-memory store takes no bootstrap data"
+            )
             self._apply(record)
 
     def _check(self, records: Sequence[Record]) -> None:

@@ -92,7 +92,7 @@ class Confirmations:
     _requests: list[_Request] = field(factory=list)
     _checked_ms: int = 0
 
-    hears: tuple[type, ...] = (Written, Seen)
+    message_types: tuple[type, ...] = (Written, Seen)
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:  # noqa: ARG002 - protocol
         if peer.features & FEATURE_CONFIRM:

@@ -101,7 +101,7 @@ class Beats:
     sent_ms: int = 0
     relays: Relays = field(factory=Relays)
 
-    hears: tuple[type, ...] = (Beat, Relay)
+    message_types: tuple[type, ...] = (Beat, Relay)
 
     # -- reading --------------------------------------------------------------------------------
 

@@ -102,7 +102,7 @@ class Progress:
     #: When the whole map is sent next; None while the peers know it to be empty.
     _full_ms: int | None = None
 
-    hears: tuple[type, ...] = (Report,)
+    message_types: tuple[type, ...] = (Report,)
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
         if peer.features & FEATURE_PROGRESS:

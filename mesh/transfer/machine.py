@@ -26,7 +26,7 @@ class FileTransfer:
     neighbours: Neighbours
     server: Server
     client: Client
-    hears: tuple[type, ...] = (Locate, Read, Chunk)
+    message_types: tuple[type, ...] = (Locate, Read, Chunk)
 
     @classmethod
     def create(

@@ -490,17 +490,19 @@ class Backlog:
         if gates_changed and node not in finished and (added := {*_gates(new)} - {*_gates(old)}):
             # A gate that arrives late may apply to tasks that were evicted in the meantime.
             self._changed.update(
-                one for one in self.subtree(node) if finished.may_have_changed(one, min(added))
+                task for task in self.subtree(node) if finished.may_have_changed(task, min(added))
             )
         if new is not None and (new.is_open or not new.is_task):
             # A record that is marked as finished may still be in review, and then blocks others.
             children = self.store.tree.family(node) if new.is_task else ()
             unread = [
-                one
-                for one in (*new.needs, *children)
-                if one not in self._rows and self.store.is_flagged_finished(one)
+                task
+                for task in (*new.needs, *children)
+                if task not in self._rows and self.store.is_flagged_finished(task)
             ]
-            self._changed.update(one for one in unread if (read := self._read(one)) and read.parked)
+            self._changed.update(
+                task for task in unread if (read := self._read(task)) and read.parked
+            )
         return affected
 
     def subtree(self, node: WorknodeId) -> Iterator[WorknodeId]:

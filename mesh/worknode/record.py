@@ -116,8 +116,8 @@ class Worknode:
     def is_exclusive(self) -> bool:
         """Whether voters decide who may claim it."""
         # This runs on every read of a task, and a generator would take five times as long.
-        for one in self.creates.values():  # noqa: SIM110
-            if one.mode == MODE_CONSENSUS:
+        for item in self.creates.values():  # noqa: SIM110
+            if item.mode == MODE_CONSENSUS:
                 return True
         return False
 
@@ -129,8 +129,8 @@ class Worknode:
         named = value if isinstance(value, bytes) else b""
         if not isinstance(later, DotCell):
             return (Seat(named),)
-        said = (one for _, one in later.dots.values())
-        return seats(named, tuple(one for one in said if isinstance(one, bytes)))
+        handovers = (item for _, item in later.dots.values())
+        return seats(named, tuple(item for item in handovers if isinstance(item, bytes)))
 
     @property
     def _permits(self) -> Mapping[Dot, tuple[int, Value]]:
@@ -182,10 +182,10 @@ def is_finished(record: Worknode, order: EntryOrder) -> bool:
     # Most open tasks have no steps. An exclusive task's state can change without one.
     if not record.steps or record.is_exclusive or _AGENTS_MAX in record.cells:
         return False
-    if any(one.kind not in CLAIMABLE for one in record.creates.values()):
+    if any(item.kind not in CLAIMABLE for item in record.creates.values()):
         return False
-    course, status = record.task_state(order), record.cells.get(_STATUS)
-    found = course.status if course.top or status is None else getattr(status, "value", None)
+    state, status = record.task_state(order), record.cells.get(_STATUS)
+    found = state.status if state.top or status is None else getattr(status, "value", None)
     return found in CLOSED
 
 

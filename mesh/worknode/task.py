@@ -72,7 +72,7 @@ _NO_TEXTS: Final[frozenset[str]] = frozenset()
 
 def _no_order(_n: int) -> tuple[NodeKey, int, bytes]:
     """Stand in for the entry order of a task without operations, which never asks for it."""
-    raise AssertionError("a course without steps names no entry")
+    raise AssertionError("a task state without steps refers to no entry")
 
 
 #: The state of every Worknode without task operations. Never modified.

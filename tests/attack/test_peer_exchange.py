@@ -38,10 +38,10 @@ def test_peer_exchange_is_rate_limited_per_link() -> None:
         effects = machine.handle(LINK, advertised, Now(port, TODAY_MS))
         dialled.update(effect.address for effect in effects)
     assert 0 < len(dialled) <= PEERS_ANNOUNCED_MAX
-    assert machine.links[LINK].told == PEERS_ANNOUNCED_MAX
+    assert machine.links[LINK].announced == PEERS_ANNOUNCED_MAX
     later = Now(ANNOUNCE_INTERVAL_MS + 1, TODAY_MS)
     machine.handle(LINK, advertised, later)
-    assert machine.links[LINK].told == 1, "after the while it is heard again"
+    assert machine.links[LINK].announced == 1, "the limit resets after its interval"
 
 
 def test_advertised_non_member_is_not_dialled() -> None:

@@ -33,7 +33,7 @@ class Checkpoint(NamedTuple):
     last: int
     log_digest: bytes
     #: Whether the state came from a peer, and was not verified yet.
-    is_lent: bool
+    is_unverified: bool
     #: Entries that may still take effect: they are parked, or wait for an origin.
     waiting: tuple[int, ...]
     #: Worknodes that were indexed with pending writes, which can be dropped without an entry.
@@ -44,14 +44,14 @@ class Checkpoint(NamedTuple):
     @classmethod
     def of(cls, replica: Replica, overlaid: Iterable[WorknodeId]) -> Checkpoint:
         """Describe the current state of *replica*. Cost: about a nanosecond per entry."""
-        held, last = replica.entry_store, replica.table.last
-        waiting = {n for operations in held.fold.waiting.values() for n, _ in operations}
+        entry_store, last = replica.entry_store, replica.table.last
+        waiting = {n for operations in entry_store.fold.waiting.values() for n, _ in operations}
         return cls(
             basis_of(replica),
             last,
             _log_digest(replica, last),
-            bool(held.unverified_n),
-            tuple(waiting | held.table.parked),
+            bool(entry_store.unverified_n),
+            tuple(waiting | entry_store.table.parked),
             tuple(overlaid),
             kinds_of(replica),
         )
@@ -69,7 +69,7 @@ class Checkpoint(NamedTuple):
     def fits(self, replica: Replica) -> bool:
         """Return whether the state of *replica* continues the one at this checkpoint."""
         # State from a peer that fails verification is replaced by a replay of the log.
-        is_replaced = self.is_lent and not replica.entry_store.saved_n
+        is_replaced = self.is_unverified and not replica.entry_store.saved_n
         return (
             not is_replaced
             and self.basis == basis_of(replica)

@@ -41,7 +41,7 @@ _NUMBER_BYTES: Final = 8
 
 
 def backfill_record(sender_key: NodeKey, after: int) -> PutMeta:
-    """Return the record that marks the log after entry *after* as still due from *lender*."""
+    """Return the record that marks the log after entry *after* as still due from *sender*."""
     return PutMeta(META_BACKFILL, sender_key + after.to_bytes(_NUMBER_BYTES, "big"))
 
 
@@ -59,7 +59,7 @@ class Backfill:
     link: int | None = None
     others: set[int] = field(factory=set)
     deadline: int | None = None
-    hears: tuple[type, ...] = (BootstrapData,)
+    message_types: tuple[type, ...] = (BootstrapData,)
     _asked: RangeRequest | None = None
     _partial_chunk: bytes = b""
     _gone_ms: int | None = None
@@ -73,9 +73,9 @@ class Backfill:
         reach: Callable[[NodeKey, Now], list[Effect]],
     ) -> Backfill:
         """Restore the backfill position from storage."""
-        said = reader.meta(META_BACKFILL) or b""
-        lender, after = NodeKey(said[:PUBLIC_BYTES]), int.from_bytes(said[PUBLIC_BYTES:], "big")
-        return cls(replica, encode, reach, lender, after, deadline=0 if lender else None)
+        marker = reader.meta(META_BACKFILL) or b""
+        sender, after = NodeKey(marker[:PUBLIC_BYTES]), int.from_bytes(marker[PUBLIC_BYTES:], "big")
+        return cls(replica, encode, reach, sender, after, deadline=0 if sender else None)
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
         """Schedule a request if the new link leads to the sender."""

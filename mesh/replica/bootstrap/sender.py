@@ -98,7 +98,7 @@ class BootstrapSender:
     #: When each member that still lacks part of the log last sent a request.
     asked_ms: dict[NodeKey, int] = field(factory=dict)
 
-    hears: tuple[type, ...] = (BootstrapRequest, RangeRequest)
+    message_types: tuple[type, ...] = (BootstrapRequest, RangeRequest)
     deadline: int | None = None
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
@@ -111,7 +111,7 @@ class BootstrapSender:
         self.transfers.pop(link, None)
         self.peers.pop(link, None)
 
-    def owed(self, now: Now) -> frozenset[NodeKey]:
+    def backfilling_members(self, now: Now) -> frozenset[NodeKey]:
         """Return the members that report a full frontier but are still backfilling the log."""
         since_ms = now.mono_ms - BACKFILL_TIMEOUT_MS
         return frozenset(key for key, at_ms in self.asked_ms.items() if at_ms > since_ms)
@@ -156,17 +156,21 @@ class BootstrapSender:
         return [*effects, Send(link, self.encode(BootstrapData(b"", done=False)))]
 
     def _can_serve(self, link: int, message: BootstrapRequest | RangeRequest) -> bool:
-        replica, held = self.replica, self.replica.entry_store
+        replica, entry_store = self.replica, self.replica.entry_store
         is_small = replica.table.last < BOOTSTRAP_ENTRIES_MIN
         # A node with unverified bootstrap data of its own must not pass it on.
-        if is_small or len(self.transfers.keys() - {link}) >= TRANSFERS_MAX or held.unverified_n:
+        if (
+            is_small
+            or len(self.transfers.keys() - {link}) >= TRANSFERS_MAX
+            or entry_store.unverified_n
+        ):
             return False
         if isinstance(message, BootstrapRequest):
             return True
         if message.until:
             return message.after <= message.until <= replica.table.last
         # Entries that are reapplied at start-up need the log.
-        return not (held.table.adopted or held.table.parked or replica.forked())
+        return not (entry_store.table.adopted or entry_store.table.parked or replica.forked())
 
 
 def parts_of(pieces: Iterator[bytes]) -> Iterator[bytes]:

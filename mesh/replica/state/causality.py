@@ -25,14 +25,14 @@ from mesh.replica.state.entry_store import EntryStore
 _NEAR: Final = 256
 
 
-def heads_of(held: EntryStore, author: NodeKey, *, before: int) -> tuple[bytes, ...]:
+def heads_of(entry_store: EntryStore, author: NodeKey, *, before: int) -> tuple[bytes, ...]:
     """
     Return up to `HEADS_MAX` heads for a new entry by *author* with local number *before*.
 
     Cost: O(entries since the author's last one), or O(lanes) if there are many.
     """
-    table, found = held.table, dict[NodeKey, bytes]()
-    for n in _backwards(held, author, before):
+    table, found = entry_store.table, dict[NodeKey, bytes]()
+    for n in _backwards(entry_store, author, before):
         if table.lanes[n] != LANE_DATA:
             continue
         if table.authors[n] == author or len(found) == HEADS_MAX:
@@ -42,25 +42,25 @@ def heads_of(held: EntryStore, author: NodeKey, *, before: int) -> tuple[bytes, 
     return tuple(found.values())
 
 
-def _backwards(held: EntryStore, author: NodeKey, before: int) -> Iterator[int]:
+def _backwards(entry_store: EntryStore, author: NodeKey, before: int) -> Iterator[int]:
     """Yield numbers below *before*: all recent ones, then those that may end a lane."""
-    table, far = held.table, max(before - 1 - _NEAR, 0)
+    table, far = entry_store.table, max(before - 1 - _NEAR, 0)
     yield from range(before - 1, far, -1)
     last: list[int] = []
-    for by, number in held.ledger.lanes() if far else ():
-        if number == LANE_DATA and (lane := held.ledger.lane(by, number)) is not None:
+    for by, number in entry_store.ledger.lanes() if far else ():
+        if number == LANE_DATA and (lane := entry_store.ledger.lane(by, number)) is not None:
             last += map(table.number.__getitem__, lane.branches)
             main = (table.number[lane.at(seq)] for seq in range(len(lane), 0, -1))
             last += islice((n for n in main if by == author or table.counts(n)), 1)
     yield from sorted((n for n in last if n <= far), reverse=True)
 
 
-def has_seen(held: EntryStore, later: int, earlier: int) -> bool:
+def has_seen(entry_store: EntryStore, later: int, earlier: int) -> bool:
     """Return whether entry *earlier* is known to be in the causal past of entry *later*."""
-    return seen_before(held, later, earlier) is True
+    return seen_before(entry_store, later, earlier) is True
 
 
-def seen_before(held: EntryStore, later: int, earlier: int) -> bool | None:
+def seen_before(entry_store: EntryStore, later: int, earlier: int) -> bool | None:
     """
     Return whether the author of entry *later* had seen *earlier*; both are local numbers.
 
@@ -68,7 +68,7 @@ def seen_before(held: EntryStore, later: int, earlier: int) -> bool | None:
     heads, as those of the first release, only the author's own log is known.
     Cost: at worst O(entries stamped between the two).
     """
-    table = held.table
+    table = entry_store.table
     author, seq, hlc = table.authors[earlier], table.seqs[earlier], table.hlcs[earlier]
 
     def follows(n: int) -> bool:
@@ -78,14 +78,14 @@ def seen_before(held: EntryStore, later: int, earlier: int) -> bool | None:
     todo, is_complete = [later], True
     while todo and not follows(todo[-1]):
         n = todo.pop()
-        lane = held.ledger.lane(table.authors[n], LANE_DATA)
+        lane = entry_store.ledger.lane(table.authors[n], LANE_DATA)
         assert lane is not None, "it is held"
         last = table.seqs[n]
         for at in range(last, visited.get(table.authors[n], 0), -1):
             here = table.number[lane.at(at)]
             if table.hlcs[here] <= hlc:
                 break
-            data: Data | None = held.data_of(held.read(here))
+            data: Data | None = entry_store.data_of(entry_store.read(here))
             heads = () if data is None else data.refs[: data.nheads]
             known = [table.number[head] for head in heads if head in table.number]
             if any(map(follows, known)):

@@ -25,7 +25,7 @@ from mesh.worknode.task import row_of as row_of_task
 #: Columns of the entry table, and how to describe a difference in each.
 _COLUMNS: Final = {
     **dict.fromkeys(("ids", "authors", "leaves", "lanes", "seqs", "hlcs"), "the {} of entries"),
-    **dict.fromkeys(("verdicts", "required", "parked", "adopted"), "what is {}"),
+    **dict.fromkeys(("verdicts", "required", "parked", "adopted"), "the {} entries"),
 }
 
 
@@ -35,9 +35,9 @@ def difference(one: EntryStore, other: EntryStore) -> str:
         if getattr(one.table, column) != getattr(other.table, column):
             return what.format(column)
     if _rows(one) != _rows(other):
-        return "how far the logs go"
+        return "the lengths of the logs"
     if one.store.births != other.store.births:
-        return "the births"
+        return "the origins"
     if list(one.store.tree.moves()) != list(other.store.tree.moves()):
         return "the moves"
     return _state_difference(one, other) or _directory_difference(one, other)
@@ -46,24 +46,24 @@ def difference(one: EntryStore, other: EntryStore) -> str:
 def _directory_difference(one: EntryStore, other: EntryStore) -> str:
     """Compare page directories: a sender could omit a page to hide it from a revocation."""
     if any(entry != other.read(n) for n, entry in one.kept.items()):
-        return "the acts, or the ends of lanes"
+        return "the authority entries or the heads of the logs"
     if one.table.past.count:
-        said, true = deepcopy(one.table.past.contents), PageDirectory()
-        one.table.paged(said)
-        other.table.paged(true)
+        claimed, actual = deepcopy(one.table.past.contents), PageDirectory()
+        one.table.paged(claimed)
+        other.table.paged(actual)
         # Other zlib versions compress differently. Checksums were verified when the pages were
         # read.
-        for contents in (said, true):
+        for contents in (claimed, actual):
             contents.full = [summary._replace(checksum=0) for summary in contents.full]
-        if said != true:
-            return "what stands in which page"
+        if claimed != actual:
+            return "the page directory"
     return ""
 
 
 def _state_difference(one: EntryStore, other: EntryStore) -> str:
-    for held in (one, other):
-        held.hash.update(held.store)
-        held.claims.look()
+    for entry_store in (one, other):
+        entry_store.hash.update(entry_store.store)
+        entry_store.claims.look()
     if one.hash.value(0) != other.hash.value(0) or _leaves(one) != _leaves(other):
         return "the state"
     if len(set(one.store.worknodes)) != len(one.store.worknodes) or not _has_all_links(one.store):
@@ -77,7 +77,7 @@ def _state_difference(one: EntryStore, other: EntryStore) -> str:
                 not has_correct_flags(packed, record, here.store.order)
                 or (is_evicted and not is_evictable(packed[0]))
             ):
-                return f"what is said of the Worknode {node.hex()[:8]}"
+                return f"the flags of the Worknode {node.hex()[:8]}"
             if _normalized(record) != _normalized(there.store.worknodes.get(node) or Worknode()):
                 return f"the Worknode {node.hex()[:8]}"
     return "" if one.claims.open == other.claims.open else "the open claims"
@@ -96,13 +96,16 @@ def _has_all_links(store: Store) -> bool:
     )
 
 
-def _leaves(held: EntryStore) -> dict[WorknodeId, bytes | None]:
-    finished = held.store.worknodes.finished
-    return {**{node: finished.leaf(node) for node in finished}, **held.hash.leaves}
+def _leaves(entry_store: EntryStore) -> dict[WorknodeId, bytes | None]:
+    finished = entry_store.store.worknodes.finished
+    return {**{node: finished.leaf(node) for node in finished}, **entry_store.hash.leaves}
 
 
-def _rows(held: EntryStore) -> list[object]:
-    return [row_of(held.ledger, author, lane) for author, lane in sorted(held.ledger.lanes())]
+def _rows(entry_store: EntryStore) -> list[object]:
+    return [
+        row_of(entry_store.ledger, author, lane)
+        for author, lane in sorted(entry_store.ledger.lanes())
+    ]
 
 
 def _normalized(record: Worknode) -> object:
@@ -122,6 +125,6 @@ def same_waiting_ops(one: EntryStore, other: EntryStore) -> bool:
     return _waiting(one) == _waiting(other)
 
 
-def _waiting(held: EntryStore) -> set[tuple[WorknodeId, int, int]]:
-    counts, waiting = held.table.counts, held.fold.waiting.items()
+def _waiting(entry_store: EntryStore) -> set[tuple[WorknodeId, int, int]]:
+    counts, waiting = entry_store.table.counts, entry_store.fold.waiting.items()
     return {(node, n, index) for node, ops in waiting for n, index in ops if counts(n)}

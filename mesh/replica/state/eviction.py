@@ -22,22 +22,22 @@ from mesh.worknode.task import row_of
 _STEP_RECORDS: Final = 32
 
 
-def prepare_snapshot(held: EntryStore) -> Iterator[None]:
+def prepare_snapshot(entry_store: EntryStore) -> Iterator[None]:
     """Do the work of a snapshot that depends on the number of changes, yielding after each step."""
-    yield from _evict_finished(held)
-    records = held.store.worknodes
+    yield from _evict_finished(entry_store)
+    records = entry_store.store.worknodes
     nodes = records.unpaged()
     for end in range(PAGE_RECORDS, len(nodes) + 1, PAGE_RECORDS):
-        held.hash.update(held.store, only=nodes[end - PAGE_RECORDS : end])
-        records.add_page(nodes[end - PAGE_RECORDS : end], held.hash.leaves)
+        entry_store.hash.update(entry_store.store, only=nodes[end - PAGE_RECORDS : end])
+        records.add_page(nodes[end - PAGE_RECORDS : end], entry_store.hash.leaves)
         yield
 
 
-def _evict_finished(held: EntryStore) -> Iterator[None]:
-    store = held.store
+def _evict_finished(entry_store: EntryStore) -> Iterator[None]:
+    store = entry_store.store
     # Count the steps beforehand, since a busy node never runs out of changes.
     for _ in range(len(store.dirty) // _STEP_RECORDS):
-        held.hash.update(store, most=_STEP_RECORDS)
+        entry_store.hash.update(store, most=_STEP_RECORDS)
         yield
     candidates = store.worknodes.packed_matching(is_evictable)
     for count, (node, record) in enumerate(list(store.worknodes.hot().items()), 1):
@@ -47,18 +47,18 @@ def _evict_finished(held: EntryStore) -> Iterator[None]:
             yield
     size = finished_tasks.PAGE_TASKS
     for start in range(0, len(candidates), size):
-        _evict(held, candidates[start : start + size])
+        _evict(entry_store, candidates[start : start + size])
         yield
 
 
-def _evict(held: EntryStore, candidates: Sequence[WorknodeId]) -> None:
-    store, latest_hlc = held.store, 0
-    held.hash.update(store, only=candidates)
+def _evict(entry_store: EntryStore, candidates: Sequence[WorknodeId]) -> None:
+    store, latest_hlc = entry_store.store, 0
+    entry_store.hash.update(store, only=candidates)
     tasks, linked = [], {}
     for node in candidates:
         record = store.worknodes.get(node)
         # It may have been reopened or evicted since it was selected.
-        is_resident = node in held.hash.leaves
+        is_resident = node in entry_store.hash.leaves
         if record and is_resident and record.creates and is_finished(record, store.order):
             tasks.append(node)
             latest_hlc = max(latest_hlc, record.updated[0])
@@ -67,7 +67,7 @@ def _evict(held: EntryStore, candidates: Sequence[WorknodeId]) -> None:
             if unmet_gates(store, node) is not None:
                 store.maybe_unapproved.add(node)
     if tasks:
-        store.evict({node: held.hash.remove(node) for node in tasks}, latest_hlc)
+        store.evict({node: entry_store.hash.remove(node) for node in tasks}, latest_hlc)
     for node, row in linked.items():
         store.worknodes.finished.link(node, finished_tasks.DEPENDS_ON, sorted(row.needs))
         store.worknodes.finished.link(node, finished_tasks.BLOCKS, sorted(row.blocks))

@@ -51,11 +51,11 @@ def load_entry_store(
 
     Cost: O(entries after the snapshot), or O(log) if there is no snapshot or a lane has forked.
     """
-    kept = reader.snapshot()
-    if kept is None or not 0 < kept[0] <= reader.last_n():
-        kept = None
+    saved = reader.snapshot()
+    if saved is None or not 0 < saved[0] <= reader.last_n():
+        saved = None
     try:
-        return _load(_empty(reader, mesh_id, author, notary), kept, wall_ms=wall_ms, rules=rules)
+        return _load(_empty(reader, mesh_id, author, notary), saved, wall_ms=wall_ms, rules=rules)
     except (snapshot.Unreadable, DamagedRecord):
         # The snapshot may have been partly restored, so start again from an empty state.
         return _load(_empty(reader, mesh_id, author, notary), None, wall_ms=wall_ms, rules=rules)
@@ -68,68 +68,72 @@ def _empty(reader: LogReader, mesh_id: bytes, author: NodeKey, notary: Verifier)
 
 
 def _load(
-    held: EntryStore, kept: tuple[int, bytes] | None, *, wall_ms: int, rules: int
+    entry_store: EntryStore, saved: tuple[int, bytes] | None, *, wall_ms: int, rules: int
 ) -> EntryStore:
-    table, folded = held.table, kept[0] if kept is not None else 0
-    held.parked_from = int.from_bytes(held.reader.meta(META_PARKED) or b"", "big")
-    held.unverified_n = int.from_bytes(held.reader.meta(META_UNVERIFIED) or b"", "big")
-    held.is_behind = held.reader.meta(META_BACKFILL) is not None
-    if held.parked_from:
+    table, folded = entry_store.table, saved[0] if saved is not None else 0
+    entry_store.parked_from = int.from_bytes(entry_store.reader.meta(META_PARKED) or b"", "big")
+    entry_store.unverified_n = int.from_bytes(
+        entry_store.reader.meta(META_UNVERIFIED) or b"", "big"
+    )
+    entry_store.is_behind = entry_store.reader.meta(META_BACKFILL) is not None
+    if entry_store.parked_from:
         # Keep them parked until the first batch ends: they need events, and a load emits none.
-        wall_ms = min(wall_ms, milliseconds(held.parked_from) - SKEW_MS_MAX - 1)
-    is_lent = bool(held.unverified_n)
-    parts = kept and snapshot.read(kept[1], n=folded, rules=rules, is_lent=is_lent)
-    held.saved_n = folded if parts else 0
-    is_known = parts is not None and snapshot.restore_log(held, parts)
-    changes = _load_ledger(held, after=folded if is_known else 0)
-    has_forked = _load_proofs(held) or any(map(_involves_fork, changes))
+        wall_ms = min(wall_ms, milliseconds(entry_store.parked_from) - SKEW_MS_MAX - 1)
+    is_unverified = bool(entry_store.unverified_n)
+    parts = saved and snapshot.read(saved[1], n=folded, rules=rules, is_unverified=is_unverified)
+    entry_store.saved_n = folded if parts else 0
+    is_known = parts is not None and snapshot.restore_log(entry_store, parts)
+    changes = _load_ledger(entry_store, after=folded if is_known else 0)
+    has_forked = _load_proofs(entry_store) or any(map(_involves_fork, changes))
     if is_known and not has_forked:
-        _set_verdicts(held, wall_ms, after=folded, again=_suspects(held, changes, until=folded))
+        _set_verdicts(
+            entry_store, wall_ms, after=folded, again=_suspects(entry_store, changes, until=folded)
+        )
     else:
-        _set_verdicts(held, wall_ms, after=0)
-    held.fold.is_quiet = True
-    unsaved = range(held.saved_n + 1, table.last + 1)
+        _set_verdicts(entry_store, wall_ms, after=0)
+    entry_store.fold.is_quiet = True
+    unsaved = range(entry_store.saved_n + 1, table.last + 1)
     numbers = with_progress("building the state (3/3)", unsaved, len(unsaved))
     if parts is None:
         for n in numbers:
-            _fold_one(held, n)
+            _fold_one(entry_store, n)
     else:
-        _fold_tail(held, snapshot.restore(held, parts), numbers)
-    held.startup_n = table.last
-    held.store.displaced()  # These moves were reported before the restart.
-    held.fold.is_quiet = False
-    return held
+        _fold_tail(entry_store, snapshot.restore(entry_store, parts), numbers)
+    entry_store.startup_n = table.last
+    entry_store.store.displaced()  # These moves were reported before the restart.
+    entry_store.fold.is_quiet = False
+    return entry_store
 
 
-def _fold_tail(held: EntryStore, basis: snapshot.Basis, tail: Iterable[int]) -> None:
+def _fold_tail(entry_store: EntryStore, basis: snapshot.Basis, tail: Iterable[int]) -> None:
     """Apply the entries after the snapshot, and rebuild what depended on changed verdicts."""
     try:
         for n in tail:
-            _fold_one(held, n)
-        snapshot.settle(held, basis)
+            _fold_one(entry_store, n)
+        snapshot.settle(entry_store, basis)
     except snapshot.DECODE_ERRORS as error:
         # Snapshot records are decoded lazily, so damage surfaces here. A bug in the fold itself
         # will be raised again by the full replay.
         raise snapshot.Unreadable(f"{type(error).__name__}: {error}") from error
 
 
-def _load_ledger(held: EntryStore, *, after: int) -> list[Change]:
+def _load_ledger(entry_store: EntryStore, *, after: int) -> list[Change]:
     """Feed the log after *after* to the ledger and table. Return the verdict changes."""
     changes: list[Change] = []
-    total = held.reader.last_n() - after
-    for stored in with_progress("reading the log (1/3)", held.reader.entries(after), total):
+    total = entry_store.reader.last_n() - after
+    for stored in with_progress("reading the log (1/3)", entry_store.reader.entries(after), total):
         entry = stored.entry
         try:
-            if (change := held.ledger.add(entry)) and after:
+            if (change := entry_store.ledger.add(entry)) and after:
                 changes.append(change)
         except AssertionError as error:
             raise StorageError(
                 f"log entry {stored.n} does not follow its author's previous entry: {error}",
                 hint="the log is damaged; run `mesh doctor`",
             ) from error
-        n = held.table.append(entry.id, entry.header)
+        n = entry_store.table.append(entry.id, entry.header)
         if after:
-            held.remember(n, entry)
+            entry_store.remember(n, entry)
         if n != stored.n:
             raise StorageError(
                 f"log entry {stored.n} is stored at position {n}",
@@ -142,23 +146,23 @@ def _involves_fork(change: Change) -> bool:
     return bool(change.lanes or change.ended or change.forked or change.dropped)
 
 
-def _suspects(held: EntryStore, changes: Iterable[Change], *, until: int) -> list[int]:
+def _suspects(entry_store: EntryStore, changes: Iterable[Change], *, until: int) -> list[int]:
     """Return entries up to *until* whose validity later grants or members may have changed."""
-    table = held.table
+    table = entry_store.table
     leaves = {leaf for change in changes for leaf in change.leaves}
     found = {n for leaf in leaves for n in table.citing(leaf) if n <= until}
     introduced = {author for change in changes for author in change.introduced}
     # An author introduced after the snapshot has no earlier entries, unless those had waited.
-    if not introduced.isdisjoint(entry.header.author for entry in held.kept.values()):
+    if not introduced.isdisjoint(entry.header.author for entry in entry_store.kept.values()):
         found.update(n for n in range(1, until + 1) if table.authors[n] in introduced)
     return sorted(found)
 
 
-def _load_proofs(held: EntryStore) -> bool:
+def _load_proofs(entry_store: EntryStore) -> bool:
     """Feed the fork proofs to the ledger. Return whether there are any."""
-    found = held.reader.proofs()
+    found = entry_store.reader.proofs()
     for data in found:
-        held.ledger.add_proof(*read_proof(data), was_held=True)
+        entry_store.ledger.add_proof(*read_proof(data), was_held=True)
     return bool(found)
 
 
@@ -174,37 +178,39 @@ def read_proof(data: bytes) -> tuple[SignedHeader, SignedHeader]:
         ) from error
 
 
-def _set_verdicts(held: EntryStore, wall_ms: int, *, after: int, again: Iterable[int] = ()) -> None:
+def _set_verdicts(
+    entry_store: EntryStore, wall_ms: int, *, after: int, again: Iterable[int] = ()
+) -> None:
     """Set the verdicts of entries after *after* and of those in *again*; park future entries."""
-    table = held.table
+    table = entry_store.table
     if after:
-        _observe(held, wall_ms, until=after)
+        _observe(entry_store, wall_ms, until=after)
     new = range(after + 1, table.last + 1)
     for n in chain(again, with_progress("checking permissions (2/3)", new, len(new))):
         # Reading the log again would double the start-up time.
         header = table.header(n)
-        table.judged(n, *held.ledger.judge(header, table.ids[n]))
-        table.required[n] = held.ledger.requires(header, table.ids[n])
+        table.judged(n, *entry_store.ledger.judge(header, table.ids[n]))
+        table.required[n] = entry_store.ledger.requires(header, table.ids[n])
         if n > after:
-            held.observe(n, header, wall_ms=wall_ms)
+            entry_store.observe(n, header, wall_ms=wall_ms)
 
 
-def _observe(held: EntryStore, wall_ms: int, *, until: int) -> None:
+def _observe(entry_store: EntryStore, wall_ms: int, *, until: int) -> None:
     """Observe the timestamps up to *until*, individually only if one is in the future."""
     # Timestamps increase along a chain, and no lane has forked.
-    lanes = (held.ledger.lane(*key) for key in held.ledger.lanes())
-    table, last = held.table, max(lane.stamp for lane in lanes if lane is not None)
+    lanes = (entry_store.ledger.lane(*key) for key in entry_store.ledger.lanes())
+    table, last = entry_store.table, max(lane.stamp for lane in lanes if lane is not None)
     if milliseconds(last) <= wall_ms + SKEW_MS_MAX:
-        held.clock.observe(last)
+        entry_store.clock.observe(last)
         return
     for n in range(1, until + 1):
-        held.observe(n, table.header(n), wall_ms=wall_ms)
+        entry_store.observe(n, table.header(n), wall_ms=wall_ms)
 
 
-def _fold_one(held: EntryStore, n: int) -> None:
-    entry: Entry = held.read(n)
-    data = held.data_of(entry)
-    if held.table.required[n]:
-        held.fold.learn_origins(data)
-    if data is not None and held.table.counts(n):
-        held.fold.fold(entry_info(n, entry), data)
+def _fold_one(entry_store: EntryStore, n: int) -> None:
+    entry: Entry = entry_store.read(n)
+    data = entry_store.data_of(entry)
+    if entry_store.table.required[n]:
+        entry_store.fold.learn_origins(data)
+    if data is not None and entry_store.table.counts(n):
+        entry_store.fold.fold(entry_info(n, entry), data)

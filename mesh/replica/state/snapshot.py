@@ -48,31 +48,31 @@ DECODE_ERRORS: Final = (
 )
 
 
-def dump(held: EntryStore, *, rules: int) -> PutSnapshot:
+def dump(entry_store: EntryStore, *, rules: int) -> PutSnapshot:
     """Evict finished tasks and encode the state. Cost: O(changes), and a copy of all ids."""
-    store = held.store
-    deque(prepare_snapshot(held), maxlen=0)
-    held.hash.update(store)
+    store = entry_store.store
+    deque(prepare_snapshot(entry_store), maxlen=0)
+    entry_store.hash.update(store)
     births = tuple((b"".join(page.nodes), page.parents, page.data) for page in store.births.pages())
     worknodes = tuple(
         (b"".join(page.nodes), page.leaves, page.marks, page.data)
-        for page in store.worknodes.pages(held.hash.leaves)
+        for page in store.worknodes.pages(entry_store.hash.leaves)
     )
-    waiting = tuple((node, tuple(ops)) for node, ops in sorted(held.fold.waiting.items()))
-    verdicts = bytearray(held.table.verdicts)
-    for n in held.table.adopted:
+    waiting = tuple((node, tuple(ops)) for node, ops in sorted(entry_store.fold.waiting.items()))
+    verdicts = bytearray(entry_store.table.verdicts)
+    for n in entry_store.table.adopted:
         verdicts[n] = _ADOPTED
-    parked = tuple(sorted(held.table.parked))
+    parked = tuple(sorted(entry_store.table.parked))
     version = FOLD_VERSION if store.pages else FOLD_VERSION_UNPAGED
-    labels = (version, rules, (bytes(verdicts), bytes(held.table.required)), parked)
-    held.claims.look()
-    rows = (births, worknodes, waiting, tuple(sorted(held.claims.open)))
-    table, pages = snapshot_index.dump(held)
+    labels = (version, rules, (bytes(verdicts), bytes(entry_store.table.required)), parked)
+    entry_store.claims.look()
+    rows = (births, worknodes, waiting, tuple(sorted(entry_store.claims.open)))
+    table, pages = snapshot_index.dump(entry_store)
     moves = tuple((move.key, move.child, move.parent, move.meta) for move in store.tree.moves())
     unapproved = tuple(sorted(store.maybe_unapproved))
     on_disk = (bytes(store.pages.checksums), store.worknodes.finished.dump(), unapproved)
     data = encode_trusted((*labels, *rows, moves, table, *([on_disk] if store.pages else [])))
-    return PutSnapshot(held.table.last, data, pages + store.pages.for_snapshot())
+    return PutSnapshot(entry_store.table.last, data, pages + store.pages.for_snapshot())
 
 
 @frozen
@@ -88,11 +88,11 @@ class Unreadable(Exception):
     """The snapshot is malformed. Any state partly restored from it must be discarded."""
 
 
-def read(data: bytes, *, n: int, rules: int, is_lent: bool) -> tuple[Any, ...] | None:
+def read(data: bytes, *, n: int, rules: int, is_unverified: bool) -> tuple[Any, ...] | None:
     """Decode the parts of a snapshot covering the log up to *n*; None for another version."""
     try:
         value: Any = (
-            decode_unsigned(data, depth_max=_DEPTH_MAX) if is_lent else decode_trusted(data)
+            decode_unsigned(data, depth_max=_DEPTH_MAX) if is_unverified else decode_trusted(data)
         )
         version, labelled, (verdicts, required), *parts = value
         if version == FOLD_VERSION_UNPAGED:
@@ -105,7 +105,7 @@ def read(data: bytes, *, n: int, rules: int, is_lent: bool) -> tuple[Any, ...] |
     return (verdicts, required, *parts)
 
 
-def restore_log(held: EntryStore, parts: tuple[Any, ...]) -> bool:
+def restore_log(entry_store: EntryStore, parts: tuple[Any, ...]) -> bool:
     """
     Restore the table and ledger without the log. Return whether the snapshot allows that.
 
@@ -116,13 +116,15 @@ def restore_log(held: EntryStore, parts: tuple[Any, ...]) -> bool:
     if found is None:
         return False
     try:
-        snapshot_index.restore(held, found, verdicts=verdicts, required=required, adopted=_ADOPTED)
+        snapshot_index.restore(
+            entry_store, found, verdicts=verdicts, required=required, adopted=_ADOPTED
+        )
     except (*DECODE_ERRORS, AssertionError, FormError) as error:
         raise Unreadable(f"{type(error).__name__}: {error}") from error
     return True
 
 
-def restore(held: EntryStore, parts: tuple[Any, ...]) -> Basis:
+def restore(entry_store: EntryStore, parts: tuple[Any, ...]) -> Basis:
     """
     Restore the parts of a snapshot into an empty store.
 
@@ -135,13 +137,13 @@ def restore(held: EntryStore, parts: tuple[Any, ...]) -> Basis:
     try:
         verdicts, required, parked, births, worknodes, waiting, claimed, moves, _, on_disk = parts
         if on_disk is not None:
-            _restore_on_disk(held.store, *on_disk)
-        _restore_origins(held.store, births)
-        _restore_worknodes(held, worknodes)
-        held.store.tree.apply(starmap(Move, moves))
+            _restore_on_disk(entry_store.store, *on_disk)
+        _restore_origins(entry_store.store, births)
+        _restore_worknodes(entry_store, worknodes)
+        entry_store.store.tree.apply(starmap(Move, moves))
         for node, ops in waiting:
-            held.fold.waiting[node] = dict.fromkeys(ops)
-        held.claims.found(claimed)
+            entry_store.fold.waiting[node] = dict.fromkeys(ops)
+        entry_store.claims.found(claimed)
         return Basis(bytes(verdicts), bytes(required), frozenset(parked))
     except DECODE_ERRORS as error:
         raise Unreadable(f"{type(error).__name__}: {error}") from error
@@ -169,17 +171,17 @@ def _restore_origins(store: Store, rows: Any) -> None:
     )
 
 
-def _restore_worknodes(held: EntryStore, rows: Any) -> None:
+def _restore_worknodes(entry_store: EntryStore, rows: Any) -> None:
     pages = [Page.checked(*row) for row in rows]
     for page in pages:
-        held.hash.find(page.nodes, page.leaves)
-    held.store.worknodes.restore(pages)
-    resident = len(held.store.worknodes) - len(held.store.worknodes.finished)
+        entry_store.hash.find(page.nodes, page.leaves)
+    entry_store.store.worknodes.restore(pages)
+    resident = len(entry_store.store.worknodes) - len(entry_store.store.worknodes.finished)
     if resident != sum(len(page.nodes) for page in pages):
         raise ValueError("a Worknode has two records")
 
 
-def settle(held: EntryStore, basis: Basis) -> None:
+def settle(entry_store: EntryStore, basis: Basis) -> None:
     """
     Rebuild whatever depended on verdicts or parking that have since changed.
 
@@ -188,24 +190,24 @@ def settle(held: EntryStore, basis: Basis) -> None:
     nodes: set[WorknodeId] = set()
     gained: list[int] = []
     lost: list[int] = []
-    for n in _possibly_changed(held, basis):
+    for n in _possibly_changed(entry_store, basis):
         was = basis.verdicts[n] == Verdict.COUNTS and n not in basis.parked
         # Under an adopter's authority, a different set of its operations may be valid.
-        is_adopted = basis.verdicts[n] == _ADOPTED or n in held.table.adopted
-        if was != held.table.counts(n) or is_adopted:
-            nodes.update(touched_by(held.data_at(n)))
-        if basis.required[n] != held.table.required[n]:
-            (gained if held.table.required[n] else lost).append(n)
-    nodes |= held.forget(lost)
+        is_adopted = basis.verdicts[n] == _ADOPTED or n in entry_store.table.adopted
+        if was != entry_store.table.counts(n) or is_adopted:
+            nodes.update(touched_by(entry_store.data_at(n)))
+        if basis.required[n] != entry_store.table.required[n]:
+            (gained if entry_store.table.required[n] else lost).append(n)
+    nodes |= entry_store.forget(lost)
     if nodes:
-        held.fold.fold_again(nodes)
+        entry_store.fold.fold_again(nodes)
     for n in gained:
-        held.fold.learn_origins(held.data_at(n))
+        entry_store.fold.learn_origins(entry_store.data_at(n))
 
 
-def _possibly_changed(held: EntryStore, basis: Basis) -> list[int]:
+def _possibly_changed(entry_store: EntryStore, basis: Basis) -> list[int]:
     """Return the entries whose status may have changed. Cost: O(1) if there are none."""
-    table, count = held.table, len(basis.verdicts)
+    table, count = entry_store.table, len(basis.verdicts)
     found = {n for n in basis.parked | table.parked | table.adopted if n < count}
     pairs = ((basis.verdicts, table.verdicts[:count]), (basis.required, table.required[:count]))
     for was, now in pairs:

@@ -32,20 +32,20 @@ from mesh.replica.state.paged_index import (
 Pages = tuple[tuple[int, bytes], ...]
 
 
-def dump(held: EntryStore) -> tuple[Value, Pages]:
+def dump(entry_store: EntryStore) -> tuple[Value, Pages]:
     """
     Return the input for `restore` (nil if a lane is not a plain chain) and newly full pages.
 
     The pages are considered saved from now on. Cost: O(authority entries + lanes + entries since
     the last call).
     """
-    table, ledger = held.table, held.ledger
+    table, ledger = entry_store.table, entry_store.ledger
     lanes = [lane for key in ledger.lanes() if (lane := ledger.lane(*key)) is not None]
     if not all(lane.is_plain for lane in lanes):
         return None, ()
     tips = (table.number[lane.tip[1]] for lane in lanes if lane.height)
-    held.kept = {
-        n: held.read(n) for n in sorted({*_positions_of(table.lanes, LANE_AUTHORITY), *tips})
+    entry_store.kept = {
+        n: entry_store.read(n) for n in sorted({*_positions_of(table.lanes, LANE_AUTHORITY), *tips})
     }
     contents = table.past.contents
     filled, rest = table.paged(contents)
@@ -54,13 +54,13 @@ def dump(held: EntryStore) -> tuple[Value, Pages]:
         tuple((by, tuple(seqs), tuple(pages)) for by, (seqs, pages) in contents.starts.items()),
         tuple((leaf, tuple(pages)) for leaf, pages in contents.cited.items()),
         rest,
-        tuple((n, entry.encode()) for n, entry in held.kept.items()),
+        tuple((n, entry.encode()) for n, entry in entry_store.kept.items()),
     )
     return found, filled
 
 
 def restore(
-    held: EntryStore, found: Any, *, verdicts: bytes, required: bytes, adopted: int
+    entry_store: EntryStore, found: Any, *, verdicts: bytes, required: bytes, adopted: int
 ) -> None:
     """
     Restore *found* into an empty table and ledger.
@@ -69,8 +69,8 @@ def restore(
         LookupError, TypeError, ValueError, AssertionError, FormError: The data is malformed.
     """
     *listed, rest, kept = found
-    table, contents = held.table, _contents(*listed)
-    past = PagedEntries(len(verdicts) - 1, contents, held.reader.table_page, table.lanes)
+    table, contents = entry_store.table, _contents(*listed)
+    past = PagedEntries(len(verdicts) - 1, contents, entry_store.reader.table_page, table.lanes)
     last = numbers_of(len(contents.full))
     if past.count + 1 not in last:
         raise ValueError(f"{len(contents.full)} pages of {past.count} entries")
@@ -80,14 +80,14 @@ def restore(
     table.adopted.update(_positions_of(table.verdicts, adopted))
     for n in table.adopted:
         table.verdicts[n] = Verdict.COUNTS
-    held.kept = {n: decode_entry(data) for n, data in kept}
-    for n, entry in held.kept.items():
+    entry_store.kept = {n: decode_entry(data) for n, data in kept}
+    for n, entry in entry_store.kept.items():
         if not 0 < entry.header.seq <= n <= table.last:
             raise ValueError(f"there is no entry {n}")
         table.number[entry.id], table.lanes[n] = n, entry.header.lane
     if past.count in last:
         past.partial = past.decode(len(contents.full), rest)
-    _restore_ledger(held)
+    _restore_ledger(entry_store)
 
 
 def _contents(full: Any, starts: Any, cited: Any) -> PageDirectory:
@@ -99,20 +99,20 @@ def _contents(full: Any, starts: Any, cited: Any) -> PageDirectory:
     )
 
 
-def _restore_ledger(held: EntryStore) -> None:
-    table, tips = held.table, []
-    for entry in held.kept.values():
+def _restore_ledger(entry_store: EntryStore) -> None:
+    table, tips = entry_store.table, []
+    for entry in entry_store.kept.values():
         if entry.header.lane == LANE_AUTHORITY:
-            held.ledger.add(entry)
+            entry_store.ledger.add(entry)
         else:
             tips.append(entry)
-    if len(held.kept) - len(tips) + sum(tip.header.seq for tip in tips) != table.last:
+    if len(entry_store.kept) - len(tips) + sum(tip.header.seq for tip in tips) != table.last:
         raise ValueError(f"its lanes do not have {table.last} entries")
     doubted = _invalid_or_adopted(table)
     for tip in tips:
         author = tip.header.author
-        lane = Lane.ending_with(held.ledger.mesh_id, tip, PagedLane(table.past, author))
-        held.ledger.restore(author, lane, doubted.get(author, ()))
+        lane = Lane.ending_with(entry_store.ledger.mesh_id, tip, PagedLane(table.past, author))
+        entry_store.ledger.restore(author, lane, doubted.get(author, ()))
 
 
 def _invalid_or_adopted(table: EntryTable) -> dict[NodeKey, list[int]]:

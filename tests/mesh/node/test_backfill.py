@@ -115,7 +115,7 @@ async def test_entries_that_cannot_wait_for_backfill_arrive_by_repair(tmp_path: 
             await write(beta, "mine")
             # As a revocation does.
             beta.replica.entry_store.fold.fold_later({some_task(beta)})
-            await until(lambda: is_verified(beta), "the engine begins anew")
+            await until(lambda: is_verified(beta), "the engine restarts")
             await converge(alpha, beta)
             assert tokens(beta) == ["a0", "a1", "a2", "mine"]
             assert beta.replica.entry_store.touching(some_task(beta))
@@ -137,7 +137,7 @@ async def test_departed_backfill_source_is_not_awaited(
         async with up(other) as gamma:
             await converge(alpha, gamma)
     async with up(other) as gamma, up(home, gamma) as beta:
-        await until(lambda: is_verified(beta), "what was lent is thrown away")
+        await until(lambda: is_verified(beta), "the bootstrap data is discarded")
         await converge(gamma, beta)
         assert tokens(beta) == ["a0", "a1", "a2", "mine"]
 

@@ -141,7 +141,7 @@ async def test_recording_is_bounded_and_reports_truncation(tmp_path: Path) -> No
     recorder = Recorder.create(tmp_path / "r", FileStore(), seed=1, extra=(), log=lines.append)
     recorder.bytes_max = 2_000
     for _ in range(100):
-        recorder.told(Now(1, 2), Received(1, b"x" * 100))
+        recorder.record_input(Now(1, 2), Received(1, b"x" * 100))
     recorder.close()
     assert [line.event for line in lines] == ["recorder.stopped"]
     assert (tmp_path / "r" / INPUTS).stat().st_size < 3_000
@@ -153,7 +153,7 @@ def test_invalid_input_stops_the_recording_but_not_the_node(tmp_path: Path, valu
     lines: list[Log] = []
     recorder = Recorder.create(tmp_path / "r", FileStore(), seed=1, extra=(), log=lines.append)
     for _ in range(2):
-        recorder.told(Now(1, 2), Submit(1, (SetRegister(b"n" * 16, 0, "t", value),)))
+        recorder.record_input(Now(1, 2), Submit(1, (SetRegister(b"n" * 16, 0, "t", value),)))
     recorder.close()
     assert [line.event for line in lines] == ["recorder.stopped"]
     assert [frame[0] for frame in frames(tmp_path / "r" / INPUTS)] == ["record"]

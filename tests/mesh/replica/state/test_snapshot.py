@@ -178,7 +178,7 @@ def empty(scenario: Scenario) -> EntryStore:
 
 def restored(entry_store: EntryStore, data: bytes, n: int) -> Basis | None:
     """Restore a snapshot into an empty state, if it is readable."""
-    parts = snapshot.read(data, n=n, rules=RULES, is_lent=False)
+    parts = snapshot.read(data, n=n, rules=RULES, is_unverified=False)
     return None if parts is None else snapshot.restore(entry_store, parts)
 
 

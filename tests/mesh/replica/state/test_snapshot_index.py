@@ -184,7 +184,11 @@ def _forges_a_grant(entry_store: EntryStore) -> None:
 
 @pytest.mark.parametrize(
     ("falsify", "expected"),
-    [(_hides_a_page, "which page"), (_shifts_a_lane, "which page"), (_forges_a_grant, "the acts")],
+    [
+        (_hides_a_page, "page directory"),
+        (_shifts_a_lane, "page directory"),
+        (_forges_a_grant, "authority entries"),
+    ],
 )
 def test_false_index_is_detected_against_the_log(
     scenario: Scenario, falsify: Callable[[EntryStore], None], expected: str
