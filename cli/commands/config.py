@@ -62,7 +62,8 @@ def set_(app: App, name: str, value: tuple[str, ...]) -> None:
         settings.write(home, values)
     except OSError as error:
         raise LocalError(
-            f"{home / settings.FILE}: {error.strerror}", hint="check that its disk has space"
+            f"cannot update {home / settings.FILE}: {error.strerror}",
+            hint="check that its disk has space",
         ) from error
     profile = settings.profile_defaults(values)
     shown = settings.to_file_format((profile | values).get(name, settings.SETTINGS[name].default))

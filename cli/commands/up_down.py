@@ -225,13 +225,10 @@ def down(app: App) -> None:
         home, spawn.CLOSING_S_MAX, show_progress
     ):
         pid = home.lock_path.read_text().strip() or "(unknown)"
-        what = (
-            "has not stopped"
-            if data["was_running"]
-            else "has locked the home and is not responding"
-        )
         raise Unknown(
-            f"process {pid} {what}",
+            f"the node (process {pid}) has not stopped"
+            if data["was_running"]
+            else f"process {pid} has locked the home and is not responding",
             hint=f"wait, or stop it: kill {pid}; acknowledged writes are safe",
         )
     app.done(data, "✓ the node is stopped")

@@ -148,7 +148,7 @@ class Peer:
 
 
 class LinkMachine(Protocol):
-    """A peer protocol other than entry replication. `mesh.engine.machines` lists them."""
+    """A sub-protocol on peer connections, such as heartbeats or voting."""
 
     @property
     def message_types(self) -> tuple[type, ...]:

@@ -282,7 +282,7 @@ class Replica:
         return self.writer.seal() + self.finish()
 
     def seal_pending(self, now: Now, only: set[WorknodeId] | None = None) -> list[Effect]:
-        """Append all pending LOCAL writes to the log, or those of the Worknodes *only*."""
+        """Append all buffered writes to the log, or those of the Worknodes *only*."""
         self.entry_store.report_displaced()  # This is the last call before a node stops.
         return self.writer.seal_pending(now, only=only) + self.writer.seal() + self.finish()
 

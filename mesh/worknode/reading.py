@@ -35,7 +35,7 @@ from mesh.worknode.text_versions import VERSION_CELLS, TextHistory, live_version
 
 
 class PendingWrite(Protocol):
-    """One LOCAL write that is not signed yet."""
+    """One buffered write that is not signed yet."""
 
     @property
     def hlc(self) -> int: ...
@@ -46,7 +46,7 @@ class PendingWrite(Protocol):
 
 
 class PendingWrites(Protocol):
-    """The pending LOCAL writes, by Worknode."""
+    """The buffered writes, by Worknode."""
 
     def of_node(self, node: WorknodeId) -> Sequence[PendingWrite]: ...
     def touches(self, node: WorknodeId) -> bool: ...
@@ -98,7 +98,7 @@ class Readable(Protocol):
 
 @frozen
 class FieldReader:
-    """A reader of one Worknode at one instant: its cells, overlaid with pending LOCAL writes."""
+    """A reader of one Worknode at one instant: its cells, overlaid with buffered writes."""
 
     cells: Mapping[CellKey, Cell]
     rows: Sequence[PendingWrite]

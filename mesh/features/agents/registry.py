@@ -45,7 +45,7 @@ def agent_writes(
     replica: Replica, session: str, process: str, *, node_name: str, region: str
 ) -> list[Write]:
     """
-    Return the writes that create a session's agent, or update its region and *process*.
+    Return the writes that create a session's agent, or update its machine group and OS *process*.
 
     There are none if it is up to date.
     """

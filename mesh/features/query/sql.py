@@ -105,7 +105,9 @@ async def _save(context: Context, path: Path) -> SavedDatabase:
             f"{path} already exists", hint="choose another file name, or remove that file"
         ) from None
     except OSError as error:
-        raise StorageError(f"{path}: {error.strerror}", hint="choose another path") from error
+        raise StorageError(
+            f"cannot write {path}: {error.strerror}", hint="choose another path"
+        ) from error
     with ExitStack() as cleanup:
         cleanup.callback(path.unlink)
         count = await _copy(context, path)

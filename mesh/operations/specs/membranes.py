@@ -66,7 +66,7 @@ FAMILY: Final = Family(
                 ),
             ),
             effect="write",
-            help="Set the filter for events that leave a subtree.",
+            help="Choose which of a subtree's events `mesh watch --outside` shows.",
             text="The filter applies to `mesh watch --outside`. Without --pass, only "
             "task.completed and task.failed are let out, as for a swarm that has no membrane.",
             answer=_SHOWN,

@@ -19,7 +19,7 @@ _PRIME: Final = Operation(
     effect="read",
     acts=True,
     is_quiet=True,
-    help="Print the context that an agent needs to start or resume work.",
+    help="Print a briefing for an agent: its tasks, ready work and recent decisions.",
     text="Lists the agent's claims, ready tasks, decisions, known fixes and the main commands, in "
     "at most 1,500 tokens. Without a mesh, it prints nothing and succeeds.",
     answer="`mesh, node, agent, session, running, claims, ready, broken, blocked, "
@@ -31,7 +31,7 @@ _PRIME: Final = Operation(
 _CONTINUE: Final = _PRIME._replace(
     name="continue",
     sent_as="prime",
-    help="Print an agent's context, like `prime`, and the files it worked on.",
+    help="Print a briefing for an agent that resumes work, with the files that it has edited.",
     text="",
     answer="as `prime`; the command adds `summary` and `files: {open, today}`",
 )

@@ -75,7 +75,7 @@ _SPAWN: Final = Operation(
         ),
     ),
     has_custom_command=True,
-    help="Start and supervise a process.",
+    help="Start a program and have the node supervise it.",
     text="The arguments are passed unchanged, without a shell. After a failure the process is "
     "restarted with increasing delays, up to 5 times in a row. It also restarts with the node. "
     "The program must be listed in the `programs` setting of `mesh config`.",
@@ -100,7 +100,7 @@ FAMILY: Final = Family(
                 _NEW_NAME,
                 _TYPE,
             ),
-            help="Monitor a process that is already running.",
+            help="Have the node monitor a program that is already running.",
             text="It is listed and can be stopped, but is never restarted, and it keeps running "
             "when the node stops.",
             answer=_PROCESS,
@@ -118,7 +118,7 @@ FAMILY: Final = Family(
                 ),
             ),
             effect="read",
-            help="List the processes that are running in the mesh.",
+            help="List the programs that the mesh's nodes supervise or monitor.",
             text="Each node reports its own processes. They are hidden while that node is "
             "unresponsive.",
             answer="a list of `id, name, type, node, node_id, status, pid, command, environment, "
@@ -154,7 +154,7 @@ FAMILY: Final = Family(
                 ),
             ),
             has_custom_command=True,
-            help="Show the output of a process or a task.",
+            help="Show the output of a task or of a supervised program.",
             text="A task's output is that of its `mesh work` command, on any node. Process "
             "names are matched first.",
             answer="`text, place, over, attempt`",
@@ -164,7 +164,7 @@ FAMILY: Final = Family(
             "stop",
             "mesh.features.processes.handlers:stop",
             (_NAME,),
-            help="Stop a process and its descendants.",
+            help="Stop a program that the node supervises, and its child processes.",
             text="It is asked to terminate, and killed after 5 seconds.",
             answer=_PROCESS,
             errors=(_MISSING, (5, "it runs on another node"), _STOPPED),
@@ -173,7 +173,7 @@ FAMILY: Final = Family(
             "restart",
             "mesh.features.processes.handlers:restart",
             (_NAME,),
-            help="Restart a process, or start it if it has ended.",
+            help="Restart a supervised program, or start it if it has ended.",
             answer=_PROCESS,
             errors=(_MISSING, (5, "it runs on another node"), _STOPPED),
         ),

@@ -76,7 +76,7 @@ FAMILY: Final = Family(
         UPDATE._replace(
             name="edit",
             sent_as="update",
-            help="Change an item, like `update`.",
+            help="Change an item's fields, or open its description in an editor.",
             text="Without options, at a terminal, it opens the description in your editor.",
         ),
         ARCHIVE._replace(

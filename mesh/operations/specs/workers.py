@@ -38,7 +38,7 @@ FAMILY: Final = Family(
             acts=True,
             is_long_poll=True,
             is_command=False,
-            help="Claim a task as `ready --claim` does, waiting until there is one.",
+            help="Claim the most urgent ready task, waiting until there is one.",
             text=(
                 "A task that the caller has already claimed is returned first. The call waits "
                 "only if it is streamed, because only then does the node notice that the caller "

@@ -46,7 +46,7 @@ def parsed_operations(data: Data) -> list[tuple[int, Op]]:
 
 @define
 class SealedRowFilter:
-    """Omits from a reissue the LOCAL writes that the old key's log already contains."""
+    """Omits from a reissue the buffered writes that the old key's log already contains."""
 
     entry_store: EntryStore
     ids: frozenset[bytes] = frozenset()
@@ -75,7 +75,7 @@ class SealedRowFilter:
         return [(at, op) for at, op in operations if at not in duplicates]
 
     def _log_of(self, author: NodeKey) -> SealedWrites:
-        """Return the LOCAL writes in an old key's valid entries. Cost: O(recent entries), once."""
+        """Return the buffered writes in an old key's valid entries. Cost: O(recent entries)."""
         sealed = self._sealed.get(author)
         if sealed is None:
             sealed = self._sealed[author] = SealedWrites()
@@ -96,7 +96,7 @@ class SealedRowFilter:
 def entries_of(
     rows: Sequence[tuple[int, bytes]], old: Signer, mesh_id: bytes, *, after: int
 ) -> Iterator[Entry]:
-    """Convert pending LOCAL writes to entries of the old key after *after*, never to be sent."""
+    """Convert buffered writes to entries of the old key after *after*, never to be sent."""
     group: list[Row] = []
     size = 0
     for row in sorted((decode_row(data) for _, data in rows), key=lambda row: row.session):

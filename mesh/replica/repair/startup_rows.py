@@ -46,7 +46,7 @@ CoalescingKey = tuple[bytes, WorknodeId, CellKey]
 
 @define
 class SealedWrites:
-    """The LOCAL writes in this node's log, indexed by coalescing key and individually."""
+    """The buffered writes in this node's log, indexed by coalescing key and individually."""
 
     latest: dict[CoalescingKey, int] = field(factory=dict)
     writes: set[tuple[CoalescingKey, int, bytes]] = field(factory=set)
@@ -84,7 +84,7 @@ def load_rows(reader: LogReader) -> PendingRows:
 
 @define
 class StartupRows:
-    """Holds back LOCAL writes pending at start-up until it is known whether the log has them."""
+    """Holds back buffered writes pending at start-up until it is known whether the log has them."""
 
     entry_store: EntryStore
     author: NodeKey
@@ -202,7 +202,7 @@ class StartupRows:
 def local_writes(
     entry: Entry, data: Data | None
 ) -> Iterator[tuple[int, CoalescingKey, int, Value]]:
-    """Yield (index, key, timestamp, value) for operations that may come from LOCAL writes."""
+    """Yield (index, key, timestamp, value) for operations that may come from buffered writes."""
     for index in range(len(data.ops) if data is not None else 0):
         assert data is not None
         op = parse_op(data, index)

@@ -52,7 +52,7 @@ class Row:
 
     @property
     def coalescing_key(self) -> tuple[str, WorknodeId, CellKey]:
-        """The key under which LOCAL writes are merged: session, Worknode and field."""
+        """The key by which buffered writes are merged: agent session, Worknode and field."""
         return self.session, *self.cell
 
     def encode(self) -> bytes:
@@ -100,7 +100,7 @@ def decode_row(data: bytes) -> Row:
 
 @define
 class PendingRows:
-    """All LOCAL writes that are not in the log yet, by slot, in the order of appending."""
+    """All buffered writes that are not in the log yet, by slot, in the order of appending."""
 
     rows: dict[int, Row] = field(factory=dict)
     next_slot: int = 1

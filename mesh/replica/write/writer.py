@@ -55,7 +55,7 @@ SUBMIT_BYTES_MAX: Final = 128 * 1024
 
 @frozen
 class Submitted:
-    """The result of a durable request. `entry` is empty for LOCAL writes and no-ops."""
+    """The result of a durable request. `entry` is empty for buffered writes and no-ops."""
 
     created: tuple[WorknodeId, ...]
     hlc: int
@@ -156,7 +156,7 @@ class Writer:
             )
 
     def _expires_soon(self, authority: Authority, wait_ms: int, now: Now) -> bool:
-        """Whether a LOCAL write made now might reach the log only after its grant expires."""
+        """Whether a buffered write made now might reach the log only after its grant expires."""
         # Allow twice the delay, because a tick may be late.
         return authority.exp_ms - self.session_grants.stamp_ms(now) <= 2 * wait_ms
 
@@ -274,7 +274,7 @@ class Writer:
         return effects
 
     def _seal_overlaid(self, request: Submit, now: Now) -> list[Effect]:
-        """Append the pending LOCAL writes of the request's Worknodes first, in the same commit."""
+        """Append the buffered writes of the request's Worknodes first, in the same commit."""
         nodes = self._overlays(request)
         if not nodes:
             return []
