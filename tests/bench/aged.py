@@ -1,9 +1,8 @@
 """
-A home after three months of work, written by the replicas' own code with a clock that is set.
+A home after three months of work, written by the real replica code under a simulated clock.
 
-Four members take turns entry by entry, as they do where several machines work at once. A task has
-eleven entries: created, named, claimed, told about, finished. Agents come and go, so that grants
-stand all over the log.
+Four members take turns entry by entry. A task has eleven entries, from its creation to its result.
+Agents change regularly, so that grants are spread over the whole log.
 """
 
 from __future__ import annotations
@@ -32,12 +31,12 @@ from mesh.storage.memory import MemoryStore
 
 MEMBERS = 4
 AGE_MS = 90 * 86_400_000
-#: Tasks that nobody has begun, so that whoever comes has something to do.
+#: Tasks left open, so that a new member has something to claim.
 LEFT = 100
 #: Tasks that one agent does.
-_OF_AGENT = 500
+_TASKS_PER_AGENT = 500
 #: Entries of each member in one commit.
-_AT_ONCE = 100
+_COMMIT_EVERY = 100
 
 
 @define
@@ -56,7 +55,7 @@ class Member:
 
     def _tasks(self) -> Iterator[tuple[str, Write]]:
         for i in range(sys.maxsize):
-            agent = f"agent-{i // _OF_AGENT}"
+            agent = f"agent-{i // _TASKS_PER_AGENT}"
             yield agent, Create(self.replica.store.root, "task", nonce=os.urandom(16))
             (node,) = self._answer.created
             number = int.from_bytes(node[:2], "big")
@@ -65,7 +64,7 @@ class Member:
                 yield from ((agent, write) for write in _work(node, number))
 
     def step(self, now: Now) -> list[bytes]:
-        """Say the next thing; the entries of it."""
+        """Make the next write, and return its entries."""
         agent, write = next(self._writes)
         made = self.replica.submit(Submit(1, (write,), session=agent), now) + self.replica.seal()
         self._answer = next(effect for effect in made if isinstance(effect, Reply)).value
@@ -73,7 +72,7 @@ class Member:
         self.effects += made
         return [entry.encode() for entry in self.replica.take_new_entries()]
 
-    def hear(self, entries: list[bytes], now: Now) -> None:
+    def receive(self, entries: list[bytes], now: Now) -> None:
         _, effects, offence = self.replica.receive(entries, now)
         assert not offence, offence
         self.effects += effects
@@ -85,8 +84,8 @@ class Member:
 
 
 def _work(node: bytes, i: int) -> list[Write]:
-    """What an agent says of its task from the beginning to the end, one entry each."""
-    says = (
+    """Return an agent's writes to its task, from claim to result; each becomes an entry."""
+    comments = (
         f"Looked at module {i % 97}, which has {i * 7919 % 1000} lines",
         f"Found it: the {i}th thing is off by one",
         f"Mended, and test {i * 31 % 5000} runs",
@@ -94,7 +93,7 @@ def _work(node: bytes, i: int) -> list[Write]:
     return [
         ClaimTask(node, 300_000),
         SetRegister(node, 0, "progress", 20),
-        *(Append(node, 0, "comments", text) for text in says),
+        *(Append(node, 0, "comments", text) for text in comments),
         SetRegister(node, 0, "progress", 80),
         SetRegister(node, 0, "branch", f"fix-{i}"),
         AddToSet(node, 0, "labels", "done"),
@@ -102,7 +101,7 @@ def _work(node: bytes, i: int) -> list[Write]:
     ]
 
 
-def _let_in(founder: Member, now: Now) -> Member:
+def _admit(founder: Member, now: Now) -> Member:
     signer, store, replica = SeedSigner(os.urandom(32)), MemoryStore(), founder.replica
     scopes = (replica.store.root,)
     grant = IssueGrant(1, signer.public, MEMBER, scopes, permissions.MEMBER, 4, NEVER_MS, (), "")
@@ -111,12 +110,12 @@ def _let_in(founder: Member, now: Now) -> Member:
     genesis, *acts = (stored.entry for stored in founder.store.entries())
     store.commit([PutMeta("mesh_id", genesis.id), PutEntry(1, genesis, (), own=False)])
     member = Member(store, Replica.load(store, signer=signer, now=now))
-    member.hear([act.encode() for act in acts], now)
+    member.receive([act.encode() for act in acts], now)
     return member
 
 
 def add_tail(path: Path, entries: int) -> None:
-    """Have a home at rest go on with so many entries, and end as if its node were killed."""
+    """Append entries to a stopped home without a snapshot, as if its node had been killed."""
     signer, now = SeedSigner(Home.open(path).seed()), Now(0, wall_ms())
     with SqliteStore(path / "mesh.db") as store:
         member = Member(store, Replica.load(store, signer=signer, now=now))
@@ -127,22 +126,22 @@ def add_tail(path: Path, entries: int) -> None:
 
 
 def aged(path: Path, entries: int) -> Path:
-    """A new home with so many entries or a few more. Cost: a quarter of an hour for a million."""
+    """Create a home with at least *entries* entries. Cost: a quarter of an hour for a million."""
     began_ms = wall_ms() - AGE_MS
     init_mesh(path, "bench", began_ms, node_name=path.name)
     signer, now = SeedSigner(Home.open(path).seed()), Now(0, began_ms)
     with SqliteStore(path / "mesh.db") as store:
         founder = Member(store, Replica.load(store, signer=signer, now=now))
-        others = [_let_in(founder, now) for _ in range(MEMBERS - 1)]
+        others = [_admit(founder, now) for _ in range(MEMBERS - 1)]
         table, turn = founder.replica.table, 0
         while table.last < entries:
             passed_ms = AGE_MS * table.last // entries
             now, turn = Now(passed_ms, began_ms + passed_ms), turn + 1
             founder.step(now)
-            founder.hear([entry for other in others for entry in other.step(now)], now)
+            founder.receive([entry for other in others for entry in other.step(now)], now)
             for member in (founder, *others):
                 member.is_working = table.last < entries - 2 * LEFT
-                if turn % _AT_ONCE == 0:
+                if turn % _COMMIT_EVERY == 0:
                     member.commit()
             if turn % (entries // MEMBERS // 10) == 0:
                 print(f"  {table.last:,} of {entries:,} entries", file=sys.stderr, flush=True)

@@ -1,11 +1,9 @@
 """
-What months of work cost: disk of an entry, the start of a node, and how soon a new member works.
+The cost of a long log: disk per entry, start-up time, and the time until a new member can work.
 
-The home is that of `tests.bench.aged`. Times are those of the clock on the wall, for whole
-commands, and medians. A start lasts until `mesh up` returns. A new member is at work when `mesh
-join` has returned and `mesh ready --claim` has given it a task; the member that it joins has been
-up for a while, and has written since it last saved its state. Expected: a start O(Worknodes) with
-a microsecond for each, a join O(entries) likewise.
+The home is that of `tests.bench.aged`. Times are medians of the wall time of whole commands. A
+start lasts until `mesh up` returns, and a join until `mesh ready --claim` has returned a task. The
+member that is joined has written since its last snapshot.
 
 `python -m tests.bench.months ENTRIES` measures another size.
 """
@@ -29,7 +27,7 @@ from tests.bench.measure import Answer, Curve, Row, table
 
 SIZES = (10_000, 100_000)
 RUNS = 7
-#: What is found, with its unit and its aim.
+#: The figures, each with its label, unit and target.
 FIGURES = {
     "disk": ("disk of an entry", "B", "≤ 200 B"),
     "start": ("start of a node", "s", "≤ 1 s"),
@@ -37,7 +35,7 @@ FIGURES = {
     "ready": ("the first `mesh ready` after a start", "s", ""),
     "join": ("a new member has a task", "s", "≤ 3 s"),
     "loan.whole": ("… and the log", "s", ""),
-    "loan.confirmed": ("… has found the state true", "s", ""),
+    "loan.confirmed": ("… has verified the state", "s", ""),
     "loan.checked": ("… and each signature", "s", ""),
 }
 #: A node that uses less CPU than this per second is idle.
@@ -90,7 +88,7 @@ def starts(home: Path) -> dict[str, float]:
 
 
 def joins(home: Path, other: Path) -> dict[str, float]:
-    """Have new members in *other* join, one after the other; the last one checks its loan."""
+    """Join repeatedly from the home *other*; the last member verifies its bootstrap data."""
     add_tail(home, _TAIL)
     mesh(home, "up", *_ISOLATED)
     taken: list[float] = []
@@ -125,7 +123,7 @@ def _checked(home: Path, began_s: float) -> dict[str, float]:
 
 
 def measured(entries: int) -> dict[str, float]:
-    """Grow a home, start it, and have others join it."""
+    """Build a home, and measure starts and joins."""
     with tempfile.TemporaryDirectory(prefix="bench-") as name:
         home = aged(Path(name) / "home", entries)
         disk = {"disk": (home / "mesh.db").stat().st_size / entries}
@@ -133,7 +131,7 @@ def measured(entries: int) -> dict[str, float]:
 
 
 def answer(sizes: tuple[int, ...] = SIZES) -> Answer:
-    """The table for the largest, the curves for all."""
+    """Return the table for the largest size, and curves over all sizes."""
     found = {count: measured(count) for count in sizes}
     rows = tuple(
         Row(what, "mesh", f"{sizes[-1]:,} entries", found[sizes[-1]][name], unit, aim)

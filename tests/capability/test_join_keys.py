@@ -49,11 +49,13 @@ def test_each_use_needs_a_pin_up_to_the_use_limit(mesh: Mesh) -> None:
 def test_unused_ticket_does_not_mask_another(mesh: Mesh) -> None:
     ann = mesh.log("ann")
     mesh.root.grant(ann)
-    doors = sorted((mesh.log(f"door {n}") for n in range(3)), key=lambda join_key: join_key.author)
-    for join_key in doors:
+    join_keys = sorted(
+        (mesh.log(f"door {n}") for n in range(3)), key=lambda join_key: join_key.author
+    )
+    for join_key in join_keys:
         ann.grant(join_key, akind=JOIN)
-    entry = use(doors[1], "guest")
-    row = PinRow(doors[1].author, (1, entry.id), None)
+    entry = use(join_keys[1], "guest")
+    row = PinRow(join_keys[1].author, (1, entry.id), None)
     assert mesh.ledger().join_keys.pins_wanted(ann.author) == (row,)
 
 

@@ -165,14 +165,14 @@ def _parents(transcript: Transcript, replica: Replica) -> Iterator[str]:
         parent = replica.store.parent(bytes.fromhex(node))
         actual_parent = parent.hex() if parent is not None else None
         if actual_parent not in [root if item is None else item for item in allowed]:
-            yield f"lost: {node} stands under {actual_parent}, not under one of {allowed}"
+            yield f"lost: {node} is under {actual_parent}, not under one of {allowed}"
 
 
 def _logs(transcript: Transcript, visible: VisibleState) -> Iterator[str]:
     for is_acknowledged, (_, node, name, value) in transcript.steps("append"):
         times = visible.log((node, name))[value]
         if times > 1 or (is_acknowledged and times < 1):
-            yield f"{value!r} stands {times} times in {name} of {node}"
+            yield f"{value!r} occurs {times} times in {name} of {node}"
     for promise in transcript.promises.values():
         if len(promise.steps) == 2:
             counts = {visible.log((node, name))[v] for _, node, name, v in promise.steps}

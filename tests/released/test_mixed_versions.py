@@ -6,6 +6,8 @@ import time
 import pytest
 
 from mesh.core.version import VERSION
+from mesh.replica.bootstrap.sender import BOOTSTRAP_ENTRIES_MIN
+from tests.bench.finished_tasks import build as build_home
 from tests.cli.machine import LOOPBACK_ONLY, RUN_S_MAX, Machine
 from tests.released.release import RELEASE, ReleasedMachine
 
@@ -178,3 +180,23 @@ def test_an_old_node_stores_questions_usage_and_budgets(tmp_path):
     finally:
         new.end()
         old.end()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("order", [1, -1], ids=["old-founder", "new-founder"])
+def test_member_of_the_other_version_joins_a_mesh_with_many_finished_tasks(tmp_path, order):
+    founder, member = [ReleasedMachine(tmp_path / "old"), Machine(tmp_path / "new")][::order]
+    # The home has evicted tasks, so the release has to rebuild its state from the log.
+    build_home(founder.home, BOOTSTRAP_ENTRIES_MIN // 2)
+    try:
+        founder.ok("up", *LOOPBACK_ONLY)
+        member.ok("join", founder.ok("invite")["tickets"][0], "--name", "member", *LOOPBACK_ONLY)
+        converge(member, founder)
+        task = member.ok("list", "--status", "completed", "--limit", "1")[0]["id"]
+        member.ok("update", task, "--set", "status=pending")
+        converge(member, founder)
+        assert [ready["id"] for ready in founder.ok("ready")] == [task]
+        assert "loan.false" not in (member.home / "node.log").read_text()
+    finally:
+        founder.end()
+        member.end()

@@ -324,7 +324,7 @@ def test_two_running_copies_end_as_two_members(tmp_path: Path) -> None:
             machine.ok("update", machine.ok("list")[0]["id"], "--set", f"priority={len(title) % 5}")
         a.ok("up", *network_options)
         stopped = _wait_for(lambda: [m for m in (b, copy) if m.ok("status")["blocked"]])
-        assert len(stopped) == 1, "whoever came second"
+        assert len(stopped) == 1, "the copy that came second stops"
         (late,) = stopped
         doctor = late.run("doctor")
         assert doctor.returncode == 1 and "BAD  log" in doctor.stdout

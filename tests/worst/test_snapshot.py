@@ -97,9 +97,9 @@ async def test_log_is_replayed_when_a_record_is_invalid(tmp_path: Path, access: 
             if access == "read":
                 await show(beta, node)
             else:
-                await beta.submit([SetRegister(node, 0, "title", "anew")])
+                await beta.submit([SetRegister(node, 0, "title", "again")])
         assert node.hex() in caught.value.message
         assert await shown(beta, node) == intact
         assert await converge(alpha, beta) == before
-        await beta.submit([SetRegister(node, 0, "title", "anew")])
+        await beta.submit([SetRegister(node, 0, "title", "again")])
         await converge(alpha, beta)

@@ -45,9 +45,9 @@ def test_both_sides_find_the_same_gateways_and_the_next_ones_when_one_dies() -> 
     assert found == {(one, two) for two, one in pairs(places, "asia", "eu")}
     (dead, _), *others = sorted(found)
     del places[dead]
-    anew = pairs(places, "eu", "asia")
-    assert len(anew) == GATEWAYS
-    assert {one for one, _ in others} <= {one for one, _ in anew}, "live peers stay"
+    after = pairs(places, "eu", "asia")
+    assert len(after) == GATEWAYS
+    assert {one for one, _ in others} <= {one for one, _ in after}, "live peers stay"
 
 
 def test_single_node_region_has_two_links_to_a_larger_one_and_one_to_a_single() -> None:
