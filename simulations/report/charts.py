@@ -210,9 +210,7 @@ def traffic(data: ReportData) -> str:
         ("messages", "MB"),
         strict=True,
     ):
-        axes.write_barrier(
-            range(len(hosts)), [item[key] / scale for item in sent], color=colour, width=0.8
-        )
+        axes.bar(range(len(hosts)), [item[key] / scale for item in sent], color=colour, width=0.8)
         axes.set_title(f"Sent by each host: {unit}", loc="left", fontsize=11)
         axes.set_xlabel("host")
         for side in ("top", "right"):

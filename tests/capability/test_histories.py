@@ -140,9 +140,7 @@ def deliver(story: History, random: Random, *, drops: bool = False) -> Replica:
             offered += 1
             if moments and offered >= moments[0]:
                 moments.pop(0)
-                replica.agrees(
-                    evaluate(story.mesh.id, replica.entry_store.values(), replica.proofs)
-                )
+                replica.agrees(evaluate(story.mesh.id, replica.held.values(), replica.proofs))
         waiting = left
     return replica
 
@@ -161,7 +159,7 @@ def check_order_independence(seed: int, *, steps: int, is_calm: bool) -> None:
     for order in range(ORDERS):
         replica = deliver(story, Random(f"{seed} {order}"))
         # Which entries of unknown authors are stored depends on the order, but has no effect.
-        own = evaluate(story.mesh.id, replica.entry_store.values(), replica.proofs)
+        own = evaluate(story.mesh.id, replica.held.values(), replica.proofs)
         replica.agrees(own)
         assert (own.required, own.introduced) == (expected.required, expected.introduced)
         assert (own.rows, own.counted) == (expected.rows, expected.counted)
@@ -194,7 +192,7 @@ def test_histories_cover_their_intended_cases() -> None:
     forked = selected = ended = 0
     for seed in SEEDS:
         ledger = (replica := deliver(history(seed, steps=100), Random(seed))).ledger
-        reasons.update(ledger.judge(e.header, e.id)[1] for e in replica.entry_store.values())
+        reasons.update(ledger.judge(e.header, e.id)[1] for e in replica.held.values())
         lanes = [lane for key in ledger.lanes() if (lane := ledger.lane(*key)) is not None]
         forked += sum(lane.fork_seq is not None for lane in lanes)
         selected += sum(ledger.pinned(*key) is not None for key in ledger.lanes())
@@ -202,7 +200,7 @@ def test_histories_cover_their_intended_cases() -> None:
     for seed in range(len(SEEDS), 3 * len(SEEDS), 3):
         # Lanes end only in meshes with a low limit, which is every third of them.
         ledger = (replica := deliver(history(seed, steps=100), Random(seed))).ledger
-        reasons.update(ledger.judge(e.header, e.id)[1] for e in replica.entry_store.values())
+        reasons.update(ledger.judge(e.header, e.id)[1] for e in replica.held.values())
         ended += sum(ledger.end(*key) is not None for key in ledger.lanes())
     assert reasons[Reason.COUNTS] > sum(reasons.values()) // 3
     assert reasons[Reason.REVOKED] > 500
@@ -222,6 +220,6 @@ def test_proofs_dropped_at_capacity_are_accepted_when_resent(
     expected = evaluate(story.mesh.id, story.entries, story.proofs)
     for order in range(ORDERS):
         replica = deliver(story, Random(f"{seed} {order}"), drops=True)
-        own = evaluate(story.mesh.id, replica.entry_store.values(), replica.proofs)
+        own = evaluate(story.mesh.id, replica.held.values(), replica.proofs)
         replica.agrees(own)
         assert (own.required, own.rows) == (expected.required, expected.rows)

@@ -149,7 +149,7 @@ TO_LEFT, TO_RIGHT = _TO_LEFT.wire, _TO_RIGHT.wire
 HANDSHAKE_TO_RIGHT = b"".join(split_frames(TO_RIGHT)[:2])
 
 
-def is_prefix(run: Run, as_dict: Run) -> bool:
+def is_prefix(run: Run, complete: Run) -> bool:
     """
     Whether the delivered events are a prefix of those in an undisturbed run.
 
@@ -166,8 +166,8 @@ def is_prefix(run: Run, as_dict: Run) -> bool:
 
     delivered = plain(run.events)
     return (
-        delivered == plain(as_dict.events)[: len(delivered)]
-        and pongs(run.events) == pongs(as_dict.events)[: len(pongs(run.events))]
+        delivered == plain(complete.events)[: len(delivered)]
+        and pongs(run.events) == pongs(complete.events)[: len(pongs(run.events))]
     )
 
 
