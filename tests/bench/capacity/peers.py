@@ -26,7 +26,6 @@ from mesh.gossip.limits import ALL_PAIRS_MAX, HAVE_DELAY_MS, VIEW_MAX
 from mesh.gossip.messages import (
     Goodbye,
     Have,
-    HaveItem,
     Hello,
     Prune,
     Push,
@@ -34,7 +33,7 @@ from mesh.gossip.messages import (
     RootsReply,
     Rows,
 )
-from mesh.node.handshake import ChannelKeys, run_handshake
+from mesh.node.handshake import ChannelKeys
 from mesh.swarm.relays import Relay
 from tests.bench.capacity import version
 from tests.bench.capacity.traffic import Machine, Mesh
@@ -124,7 +123,7 @@ class Peers:
         unnamed = dict.fromkeys(range(self._sources), _keys(self._machines))
         for (at_ms, link), seqs in sorted(announced.items()):
             held = tuple(
-                HaveItem(number, LANE_DATA, seq, 1) for number, seq in sorted(seqs.items())
+                version.HaveItem(number, LANE_DATA, seq, 1) for number, seq in sorted(seqs.items())
             )
             yield at_ms, link, _encode(Have(0, unnamed.pop(link, ()), held))
 
@@ -149,7 +148,7 @@ class Peers:
     async def _dial(self, address: tuple[str, int], signer: SeedSigner) -> _Link:
         keys = ChannelKeys.create(signer, self._mesh.mesh_id)
         stream, channel = await trio.open_tcp_stream(*address), keys.channel(outbound=True)
-        await run_handshake(stream, channel, keys, expected=None)
+        await version.run_handshake(stream, channel, keys, expected=None)
         link, hello, root = _Link(stream, channel), version.hello, bytes(32)
         features = (hello.PROTO_MIN, hello.PROTO_MAX, hello.FEATURES, "bench", hello.RULES_VERSION)
         link.send(_encode(Hello(*features, root, root, (None, None), (), "", self._mesh.start_ms)))

@@ -69,7 +69,7 @@ class Machine:
 
 def _commit(store: Any, replica: Replica, effects: Sequence[Effect]) -> None:
     store.commit([record for e in effects if isinstance(e, Persist) for record in e.records])
-    replica.entry_store.committed()
+    version.entry_store(replica).committed()
 
 
 def _new_task(
@@ -235,7 +235,7 @@ class Mesh:
             1, signer.public, MEMBER, scopes, permissions.MEMBER, 4, NEVER_MS, (), ""
         )
         _commit(store, replica, replica.issue_grant(grant, self._founded)[0])
-        self._own_entries.append(replica.take_new_entries()[-1])
+        self._own_entries.append(version.take_new_entries(replica)[-1])
         return signer
 
     def grow(self, machines: int) -> None:
