@@ -21,9 +21,9 @@ from mesh.worknode.page_store import PageStore
 
 #: Origins per page. Reading one decodes the whole page, which takes 0.1 ms.
 PAGE_ORIGINS: Final = 512
-#: Cached origins and decoded pages: about 1 MB each.
-_RECENT_MAX: Final = 4_096
-_DECODED_PAGES_MAX: Final = 16
+#: Cached origins and decoded pages, enough for the tasks of 10,000 agents: about 3 MB each.
+_RECENT_MAX: Final = 16_384
+_DECODED_PAGES_MAX: Final = 64
 
 #: A parent and its number of consecutive children.
 Run: TypeAlias = tuple[WorknodeId, int]
