@@ -65,7 +65,7 @@ BREAKS: Final = (
         "P1",
         "a restart forgets what came after the snapshot",
         "mesh/replica/state/load.py",
-        "        for n in tail:\n            _fold_one(held, n)\n",
+        "        for n in tail:\n            _fold_one(entry_store, n)\n",
         "",
         (_ORDER, "tests/mesh/replica/test_restart.py"),
     ),
