@@ -30,7 +30,7 @@ class AccessLog:
         self._path = home / "access.log"
 
     def record(self, context: Context, operation: str, arguments: Mapping[str, Any]) -> None:
-        """Append a line. A full disk does not fail the call."""
+        """Append one API call to the access log. A full disk does not fail the call."""
         items = {name: arguments[name] for name in _ITEM_ARGUMENTS if arguments.get(name)}
         line = {
             "at": iso(context.node.now().wall_ms),
@@ -48,6 +48,6 @@ class AccessLog:
 
 
 def log_access(context: Context, operation: str, arguments: Mapping[str, Any]) -> None:
-    """Record a call, if the node keeps an access log."""
+    """Record an API call in the access log, if the node keeps one."""
     if (log := context.services.find(AccessLog)) is not None:
         log.record(context, operation, arguments)

@@ -58,14 +58,14 @@ def check(arguments: Sequence[Argument], args: object) -> dict[str, Any]:
 
 
 def defaults(arguments: Sequence[Argument]) -> Any:
-    """Return an operation's default arguments, for a handler that calls another."""
+    """Return the default values of an operation's arguments, for a handler that calls another."""
     return {argument.name: argument.default for argument in arguments}
 
 
 def _invalid(argument: Argument, value: object, expected: str) -> UsageError:
     text = repr(value)
     text = text if len(text) <= 60 else text[:60] + "…"
-    return UsageError(f"{argument.name} is {text}", hint=f"it must be {expected}")
+    return UsageError(f"invalid {argument.name}: {text}", hint=f"it must be {expected}")
 
 
 def _too_many(argument: Argument, count: str, limit: int) -> UsageError:
@@ -123,7 +123,11 @@ def _texts(argument: Argument, value: object) -> tuple[str, ...]:
 
 
 def _pairs(argument: Argument, value: object) -> tuple[tuple[str, Any], ...]:
-    """Accept pairs or an object. Except in `set`, a list value gives one pair per item."""
+    """
+    Validate [name, value] pairs, which may also be sent as a JSON object.
+
+    In an object, a list value gives one pair per element, except for the argument `set`.
+    """
     checked = []
     if isinstance(value, dict):
         is_set = argument.name == "set"

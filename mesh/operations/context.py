@@ -70,22 +70,22 @@ class Context:
         return self.node.services
 
     def can_see(self, worknode_id: WorknodeId) -> bool:
-        """Whether the caller may read a Worknode: always, unless its token is confined."""
+        """Whether the caller may read an item. Only an API token for one subtree limits that."""
         root = id_bytes(self.token.under) if self.token and self.token.under else None
         return root is None or is_within(self.node.replica.store, worknode_id, root)
 
     def warn(self, text: str) -> None:
-        """Report *text* to the caller together with a successful result."""
+        """Add a warning that is sent to the caller together with the call's successful result."""
         if text not in self.warnings and len(self.warnings) < WARNINGS_MAX:
             self.warnings.append(text)
 
     async def submit(self, writes: Sequence[Write], *, level: str = EVENTUAL) -> None:
-        """Write as the caller, atomically and durably, unless a guard refuses."""
+        """Commit *writes* as the caller, atomically and durably, unless a policy check refuses."""
         extra = [write for guard in guards() for write in await guard(self, writes)]
         await self.node.submit([*writes, *extra], session=self.session, level=level)
 
     def views(self) -> Views:
-        """Return a view builder. Do not keep it across an await: the replica may change."""
+        """Return a builder of items' JSON views. It goes stale across an await."""
         node, now_ms = self.node, self.node.now().wall_ms
         return Views(
             node.replica,
@@ -94,17 +94,21 @@ class Context:
         )
 
     def view(self, worknode_id: WorknodeId) -> WorknodeView:
-        """Return the whole JSON document of a Worknode."""
+        """Return the full JSON document of an item."""
         return self.views().view(worknode_id)
 
     def response(self, worknode_id: WorknodeId) -> WorknodeSummary:
-        """Return a Worknode in the detail that the caller asked for: a summary or all of it."""
+        """Return an item as JSON: a summary or all of it, as the caller asked."""
         if self.token is not None and not self.can_see(worknode_id):
             raise outside_subtree_error(self.token, id_text(worknode_id))
         return self.views().brief(worknode_id) if self.is_short else self.view(worknode_id)
 
     def labels(self) -> Callable[[NodeKey], str]:
-        """Return a lookup of member names: from the grant, else as the peer announced it."""
+        """
+        Return a function that maps a node's key to its display name.
+
+        The name comes from the node's membership grant, or else is the one that it announced.
+        """
         node = self.node
         announced: dict[NodeKey, str] = {}
 

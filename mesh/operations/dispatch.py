@@ -1,4 +1,4 @@
-"""Execution of an operation, shared by every interface: validate, settle, call the handler."""
+"""Execution of an operation, shared by every interface: validate it and call its handler."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ async def perform(context: Context, operation: Operation, args: object) -> Any:
 
 
 async def _handle(context: Context, operation: Operation, arguments: dict[str, Any]) -> Any:
-    """Call the handler. A read that finds the index damaged is repeated with a new one."""
+    """Call the operation's handler. If a read finds the search index corrupt, rebuild and retry."""
     if operation.effect == "read":
         with suppress(IndexReset):
             return await handler_of(operation)(context, arguments)

@@ -18,7 +18,7 @@ _BAD_PATH: Final = frozenset({errno.ENOENT, errno.ENOTDIR, errno.EISDIR, errno.E
 
 
 def success(data: object, warnings: Sequence[str] = ()) -> dict[str, Any]:
-    """Wrap a result. The key `warnings` is present only if there are any."""
+    """Wrap a result in the JSON response envelope, with `warnings` only if there are any."""
     envelope = {"schema_version": SCHEMA_VERSION, "data": data}
     return {**envelope, "warnings": list(warnings)} if warnings else envelope
 
@@ -41,7 +41,7 @@ def status_of(error: MeshError) -> int:
 
 
 def as_mesh_error(error: Exception) -> MeshError:
-    """Convert *error* for a response. An internal error reveals only its class name."""
+    """Convert any exception to an error for the client. A bug reveals only its class name."""
     if isinstance(error, MeshError):
         return error
     if isinstance(error, CapabilityError):

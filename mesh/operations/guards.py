@@ -1,5 +1,5 @@
 """
-Guards: rules that judge a write by its effect, whichever operation or interface it comes from.
+Guards: policy checks on a write's effect, whichever operation or interface it comes from.
 
 `Context.submit` passes every batch of writes through all guards. A guard raises to refuse the
 batch, or returns writes to add to it, such as an audit record. Guards are named by string, like
@@ -28,5 +28,5 @@ _GUARDS: Final[tuple[str, ...]] = (
 
 @cache
 def guards() -> list[Guard]:
-    """Import and return the guards, in the order in which they run."""
+    """Import and return the guards (policy checks on every write), in execution order."""
     return [resolve_name(name) for name in _GUARDS]

@@ -14,7 +14,7 @@ _EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 - tzinfo works with naive v
 
 
 class LocalZone(tzinfo):
-    """The system's zone, with the offset that applies at each instant."""
+    """The system's time zone, with the UTC offset that applies at each instant."""
 
     def utcoffset(self, dt: datetime | None) -> timedelta | None:
         if dt is None:
@@ -34,7 +34,7 @@ class LocalZone(tzinfo):
 
 
 def zone_name() -> str:
-    """Return the IANA name of the local zone, such as `Europe/Berlin`; UTC if it is unknown."""
+    """Return the IANA name of the local time zone, such as `Europe/Berlin`; UTC if unknown."""
     names = (
         os.environ.get("TZ", "").removeprefix(":"),
         str(_ZONE.resolve()).partition("zoneinfo/")[2],

@@ -23,14 +23,14 @@ _NO_DATE: Final = frozenset({"none", "never"})
 
 
 class Changes(NamedTuple):
-    """Field changes in the form of `--set`, `--add` and `--remove`."""
+    """Changes to an item's fields, as the options `--set`, `--add` and `--remove` give them."""
 
     set: dict[str, Any]
     add: _Pairs
     remove: _Pairs
 
     def initial(self) -> dict[str, Any]:
-        """Return the changes as the first values of a new Worknode, apart from its title."""
+        """Return the changes as the initial field values of a new item, apart from its title."""
         fields = dict(self.set)
         for name, value in self.add:
             existing = fields.get(name) or []
@@ -42,7 +42,11 @@ class Changes(NamedTuple):
 
 
 def changes_of(args: Mapping[str, Any], caller: str, *, is_create: bool = False) -> Changes:
-    """Return all field changes in the arguments of `create` or `update`; *caller* replaces `me`."""
+    """
+    Collect all field changes from the arguments of `mesh create` or `mesh update`.
+
+    The assignee `me` is replaced by the name *caller*.
+    """
 
     def members(options: Mapping[str, str]) -> _Pairs:
         return tuple(

@@ -64,18 +64,18 @@ class Argument(NamedTuple):
 
     @property
     def takes_all(self) -> bool:
-        """Whether it consumes all remaining command-line arguments."""
+        """Whether this argument consumes all remaining words of the command line."""
         return self.is_multiple or self.joins_words or self.type == "texts"
 
     @property
     def is_path(self) -> bool:
-        """Whether its name or metavar marks it as a file system path."""
+        """Whether this argument is a file system path, judging by its name or metavar."""
         words = {self.place, self.value}
         return self.name in {"folder", "paths"} or not words.isdisjoint({"FILE", "PATH", "DIR"})
 
     @property
     def options(self) -> list[str]:
-        """The option's spellings, such as `-p` and `--priority`."""
+        """The option's command-line spellings, such as `-p` and `--priority`."""
         return (self.option or f"--{self.name.replace('_', '-')}").split("/")
 
 
@@ -133,13 +133,13 @@ class Operation(NamedTuple):
 
     @property
     def words(self) -> list[str]:
-        """The words of its command."""
+        """The words of the operation's CLI command, such as `kind` and `add` for `kind_add`."""
         return self.name.split("_")
 
 
 class Family(NamedTuple):
     """
-    A group of related operations; `cli.output` has a module of the same name.
+    A group of related operations, whose results `cli.output` prints in a module of the same name.
 
     `groups` lists the command groups (the first word of two-word commands) with their summaries.
     """

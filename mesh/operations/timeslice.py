@@ -21,7 +21,7 @@ QUIET_S: Final = 0.02
 @define
 class TimeSlices:
     """
-    The time slices of one long computation on *node*.
+    Splits a long computation into short time slices, so that the node stays responsive.
 
     Attributes:
         is_background: Whether it is background work, which gives way to calls and peers.
@@ -32,7 +32,7 @@ class TimeSlices:
     _began_s: float = field(factory=perf_counter)
 
     async def next(self) -> None:
-        """Yield to other tasks if the current slice is used up. Call this often."""
+        """Yield to other trio tasks if the current time slice is used up. Call this often."""
         if perf_counter() - self._began_s < SLICE_S:
             return
         if self.is_background:
@@ -43,7 +43,7 @@ class TimeSlices:
 
 async def refresh_backlog(node: Node, slices: TimeSlices) -> None:
     """
-    Bring the backlog up to date, in slices.
+    Bring the node's index of open tasks up to date, yielding to the event loop regularly.
 
     After a start, that means reading every open task, which would stall the peer connections if one
     query did it all at once.

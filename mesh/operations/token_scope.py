@@ -32,7 +32,7 @@ def scoped_arguments(
     context: Context, operation: Operation, args: dict[str, Any]
 ) -> dict[str, Any]:
     """
-    Return the validated arguments *args* as the caller's token may use them.
+    Check that the caller's API token permits this call, and return the arguments to use.
 
     Raises:
         Denied: The token does not allow the operation, or an argument is outside its subtree.
@@ -58,7 +58,7 @@ def scoped_arguments(
 
 
 def require_valid_token(context: Context) -> None:
-    """Raise Denied if the caller's token has expired, or it or its session has been revoked."""
+    """Raise Denied if the caller's API token has expired, or the token or its agent is revoked."""
     node, token = context.node, context.token
     if token is None:
         return
@@ -77,7 +77,7 @@ def require_valid_token(context: Context) -> None:
 
 
 def tokens_of(node: Node) -> Tokens:
-    """Return the tokens of *node*."""
+    """Return the HTTP API tokens of *node*."""
     return node.services.get(Tokens, lambda: Tokens.of(node.home.path))
 
 
@@ -121,7 +121,7 @@ def outside_subtree_error(token: Token, reference: str) -> Denied:
 
 
 def is_within(store: Store, worknode_id: WorknodeId, root: WorknodeId) -> bool:
-    """Whether a Worknode is *root* or below it. An archived one counts where it was last."""
+    """Whether an item is *root* or below it. For an archived item, its last parent is used."""
     current: WorknodeId | None = worknode_id
     # Former parents, unlike current ones, can form a cycle.
     seen = set()
@@ -133,7 +133,7 @@ def is_within(store: Store, worknode_id: WorknodeId, root: WorknodeId) -> bool:
 
 
 def parent_before_trash(store: Store, worknode_id: WorknodeId) -> WorknodeId | None:
-    """Return the last parent of an archived Worknode."""
+    """Return the parent that an archived item had before it was archived."""
     record, origin = store.worknodes.get(worknode_id), store.births.get(worknode_id)
     moves = [move for move in record.moves.values() if move.parent != TRASH] if record else []
     if moves:
@@ -142,7 +142,7 @@ def parent_before_trash(store: Store, worknode_id: WorknodeId) -> WorknodeId | N
 
 
 async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
-    """Guard: refuse a confined token's writes that change, or link to, anything outside."""
+    """Refuse writes that change or link to items outside the subtree of the caller's API token."""
     token, store = context.token, context.node.replica.store
     if token is not None and token.under:
         for write in writes:

@@ -33,7 +33,7 @@ PAGE_PREFIX: Final = "page-"
 
 @frozen
 class Token:
-    """A token's permissions, lifetime and session."""
+    """An HTTP API token's permissions, lifetime and agent identity (session)."""
 
     name: str
     digest: str
@@ -46,7 +46,7 @@ class Token:
 
     @property
     def is_browser(self) -> bool:
-        """Whether it was issued by `mesh ui`, and so stands for the machine's user."""
+        """Whether the token was issued to a browser by `mesh ui`, and so acts as the local user."""
         return self.name.startswith((CODE_PREFIX, PAGE_PREFIX))
 
     def allows(self, operation: Operation, args: object) -> bool:
@@ -66,7 +66,7 @@ def _hash(secret: str) -> str:
 
 @define(eq=False)
 class Tokens:
-    """The tokens of one home. The file is reloaded when it changes."""
+    """The HTTP API tokens stored in a node's data directory. The file is reloaded on change."""
 
     _path: Path
     _by_digest: dict[str, Token] = field(factory=dict)
@@ -74,7 +74,7 @@ class Tokens:
 
     @classmethod
     def of(cls, home: Path) -> Tokens:
-        """Return the tokens of *home*."""
+        """Return the API tokens stored in the node's data directory *home*."""
         return cls(home / FILE)
 
     def find(self, secret: str, now_ms: int) -> Token | None:
@@ -87,16 +87,16 @@ class Tokens:
         return [token for token in self._all().values() if token.expires_ms > now_ms]
 
     def ended(self, now_ms: int) -> list[Token]:
-        """Return the revoked and expired tokens that have not been cleaned up after."""
+        """Return the revoked and expired tokens whose claims and triggers still need clean-up."""
         return [token for token in self._all().values() if token.expires_ms <= now_ms]
 
     def is_valid(self, token: Token, now_ms: int) -> bool:
-        """Whether *token*, which was found earlier, is still valid."""
+        """Whether *token*, looked up earlier, has since neither expired nor been revoked."""
         current = self._all().get(token.digest)
         return current is not None and current.expires_ms > now_ms
 
     def forget(self, token: Token) -> None:
-        """Drop an ended token, once its claims and triggers have been ended."""
+        """Delete a revoked or expired token, after its task claims and triggers were cleaned up."""
         self._write([other for other in self._all().values() if other.digest != token.digest])
 
     def create(
@@ -126,7 +126,7 @@ class Tokens:
         return secret, token
 
     def revoke(self, name: str, now_ms: int) -> Token:
-        """End the token *name*, and return it as it was. Raises NotFound."""
+        """Revoke the token *name*, and return its record from before that. Raises NotFound."""
         for token in self.valid(now_ms):
             if token.name == name:
                 # Not `now_ms`: a clock that is set back must not revive it.
@@ -172,5 +172,5 @@ def _token(record: dict[str, Any]) -> Token:
 
 
 def unknown(names: tuple[str, ...], levels: tuple[str, ...]) -> list[str]:
-    """Return the *names* that are neither in *levels* nor operations."""
+    """Return those token permissions in *names* that are neither access *levels* nor operations."""
     return [name for name in names if name not in levels and name not in OPERATIONS]

@@ -80,7 +80,10 @@ _RECOVER: Final = Operation(
             "since",
             bytes_max=64,
             value="TIME",
-            help="Invalidate what the mesh's founder wrote since this time: 2h, 2026-12-24 18:00.",
+            help=(
+                "Invalidate the writes signed with the lost root key since this time: 2h, "
+                "2026-12-24 18:00."
+            ),
         ),
         Argument(
             "reason",
@@ -96,7 +99,7 @@ _RECOVER: Final = Operation(
     ),
     effect="write",
     has_custom_command=True,
-    help="Take over the mesh after the founder's key is lost or stolen.",
+    help="Regain control of the mesh after its root key is lost or stolen.",
     text="Uses the recovery code to give this node every permission and to revoke the founder's "
     "key. Members that the founder admitted remain, and its writes that this node has received "
     "stay valid. A node that took over earlier is revoked, along with the members it admitted. "
@@ -196,16 +199,23 @@ _APPROVE: Final = Operation(
             "code",
             bytes_max=64,
             value="CODE",
-            help="The code that both screens show. Default: show it and ask you.",
+            help=(
+                "The confirmation code shown on the joining machine. Default: show the "
+                "code and ask you to compare it."
+            ),
         ),
         Argument(
             "role",
             default="member",
             bytes_max=_LABEL_BYTES_MAX,
-            help="The new member's role; see `mesh roles`.",
+            help="The role (set of permissions) of the new machine; see `mesh roles`.",
         ),
         Argument(
-            "under", value="ITEM", help="Limit the member to this subtree. Default: everything."
+            "under",
+            value="ITEM",
+            help=(
+                "Limit the new machine to this item and the items below it. Default: everything."
+            ),
         ),
     ),
     has_custom_command=True,
@@ -227,7 +237,7 @@ _GRANT: Final = Operation(
     "grant",
     "mesh.features.access.roles:grant",
     (
-        Argument("who", required=True, place="NODE", help="The revoked node's name or id prefix."),
+        Argument("who", required=True, place="NODE", help="The member's node name or id prefix."),
         Argument(
             "on",
             place="ITEM",
@@ -270,13 +280,13 @@ _RESTRICT: Final = Operation(
             "name",
             required=True,
             place="SESSION",
-            help="The agent's session name, as in MESH_SESSION.",
+            help=("The agent's name, which it sets in the environment variable MESH_SESSION."),
         ),
         Argument(
             "role",
             required=True,
             bytes_max=_LABEL_BYTES_MAX,
-            help="The role to limit it to; see `mesh roles`.",
+            help="The role whose permissions the agent is limited to; see `mesh roles`.",
         ),
     ),
     effect="write",
@@ -295,8 +305,8 @@ _AUDIT: Final = Operation(
             "what",
             place="NODE|AGENT|OPERATION",
             help=(
-                "What to audit: a node or agent by name or id, an entry id from `history`, or an "
-                "item. Default: the most recent log entries."
+                "What to audit: a node or agent by name or id, a write's id from `mesh "
+                "history`, or an item. Default: the most recent writes."
             ),
         ),
         Argument(
@@ -306,8 +316,8 @@ _AUDIT: Final = Operation(
             "export",
             value="FILE",
             help=(
-                "Also write the signed log entries and the grants that authorize them to a new "
-                "file."
+                "Also save the signed log entries, and the permission grants that "
+                "authorize them, to a new file."
             ),
         ),
     ),

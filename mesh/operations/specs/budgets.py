@@ -15,7 +15,7 @@ _ITEM: Final = Argument(
     "node",
     required=True,
     place="ITEM",
-    help="The project, swarm or task whose subtree the budget covers.",
+    help=("The project, task group or task that the budget covers, with everything below it."),
 )
 _MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")
@@ -42,18 +42,21 @@ _SET: Final = Operation(
     "mesh.features.policy.budgets:set_",
     (
         _ITEM,
-        _cost("Limit the cost that agents report, in US dollars."),
-        _count("tokens", "Limit the sum of input, cached and output tokens."),
+        _cost("Limit the total spending that agents report, in US dollars."),
+        _count("tokens", "Limit the sum of the language model's input, cached and output tokens."),
         _count("runs", "Limit the number of attempts at tasks."),
         Argument(
             "per",
             default="day",
             value="PERIOD",
-            help="The rolling period: hour, day, week, month, a duration such as 8h, or total.",
+            help=(
+                "The rolling period that the limits apply to: hour, day, week, month, a "
+                "duration such as 8h, or total."
+            ),
         ),
     ),
     effect="write",
-    help="Limit the money, tokens or runs that a subtree may use.",
+    help=("Limit the money, model tokens or attempts that a subtree's tasks may use."),
     text="This replaces the item's budget. At 80 % of a limit, nodes raise an alert. At 100 %, "
     "no new claim is accepted, and running attempts finish. Nodes that are cut off from each "
     "other may each spend the remainder.",
@@ -90,9 +93,15 @@ _RECORD: Final = Operation(
     "mesh.features.policy.budgets:record_usage",
     (
         _ITEM._replace(place="TASK", help="The task's id, id prefix or path."),
-        _count("input_tokens", "Input tokens that were not read from a cache."),
-        _count("cached_tokens", "Input tokens that were read from a cache."),
-        _count("output_tokens", "Output tokens, including reasoning."),
+        _count(
+            "input_tokens",
+            ("The number of model input tokens that were not read from the prompt cache."),
+        ),
+        _count(
+            "cached_tokens",
+            "The number of model input tokens that were read from the prompt cache.",
+        ),
+        _count("output_tokens", "The number of model output tokens, including reasoning."),
         _cost("The cost in US dollars."),
         Argument(
             "seconds", "number", least=0, most=SECONDS_MAX, help="How long the attempt has run."
@@ -104,7 +113,7 @@ _RECORD: Final = Operation(
     ),
     effect="write",
     acts=True,
-    help="Record the tokens and money that an attempt at a task has used.",
+    help="Record the model tokens and money that an attempt at a task has used.",
     text=(
         "Pass the attempt's totals so far: the highest reported value of each is kept. `mesh work "
         "--agent` does this for you."
@@ -120,5 +129,8 @@ FAMILY: Final = Family(
     "budgets",
     "Cost and budgets",
     (_SET, _SHOW, _REMOVE, _RECORD),
-    groups=(("budget", "Limit what a subtree may spend."), ("usage", "Record what attempts use.")),
+    groups=(
+        ("budget", "Limit what a subtree may spend."),
+        ("usage", "Record the model tokens and money that tasks use."),
+    ),
 )

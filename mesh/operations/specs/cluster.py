@@ -18,25 +18,35 @@ _INVITE: Final = Operation(
             "role",
             default="member",
             bytes_max=64,
-            help="The role of the machine that joins with the ticket; see `mesh roles`.",
+            help="The role (set of permissions) of the invited machine; see `mesh roles`.",
         ),
         Argument(
-            "under", value="ITEM", help="Limit the new member to this subtree. Default: everything."
+            "under",
+            value="ITEM",
+            help=(
+                "Limit the invited machine to this item and the items below it. Default: "
+                "everything."
+            ),
         ),
-        Argument("ttl", default="1h", bytes_max=64, help="How long the ticket is valid: 30m, 2d."),
+        Argument(
+            "ttl",
+            default="1h",
+            bytes_max=64,
+            help="How long the invitation ticket is valid: 30m, 2d.",
+        ),
         Argument(
             "uses",
             "int",
             default=1,
             least=1,
             most=1_000,
-            help="The number of tickets; each admits one node.",
+            help="The number of invitation tickets to print; each admits one machine.",
         ),
         Argument(
             "no_address",
             "flag",
             default=False,
-            help="Leave this node's network addresses out of the ticket.",
+            help="Leave this node's network addresses out of the invitation ticket.",
         ),
         Argument(
             "ephemeral",
@@ -49,7 +59,7 @@ _INVITE: Final = Operation(
     ),
     effect="write",
     has_custom_command=True,
-    help="Print a ticket that lets another machine join.",
+    help="Print an invitation ticket that lets another machine join.",
     text="Treat a ticket like a password: anyone who has it can use it. It identifies the mesh, "
     "this node and its addresses. Example: run `mesh invite` here, then `mesh join TICKET` on the "
     "other machine.",

@@ -24,7 +24,10 @@ FAMILY: Final = Family(
             ),
             effect="write",
             acts=True,
-            help="Escalate a stuck task, notifying each contact in turn.",
+            help=(
+                "Ask for help with a stuck task by notifying the escalation contacts one "
+                "after another."
+            ),
             text="The escalation ends when the task is done, or with `mesh escalation end`.",
             answer="the escalation, an item of kind `alert`",
             needs="CREATE",
@@ -41,8 +44,8 @@ FAMILY: Final = Family(
                     required=True,
                     place="WHOM",
                     help=(
-                        "The contacts, in order, as for `mesh tell`. The last must be a person: "
-                        "@anna."
+                        "The agents, machines or people to notify, in order. The last must be a "
+                        "person: @anna."
                     ),
                 ),
                 Argument(
@@ -51,7 +54,11 @@ FAMILY: Final = Family(
                     default="2h",
                     help="How long to wait before notifying the next contact.",
                 ),
-                Argument("on", value="ITEM", help="Apply to this subtree. Default: everything."),
+                Argument(
+                    "on",
+                    value="ITEM",
+                    help="Apply to this item and the items below it. Default: everything.",
+                ),
             ),
             effect="write",
             help="Set the contacts to notify, in order, when work is stuck.",

@@ -33,9 +33,14 @@ _DETAILS: Final = (
         "pairs",
         default=(),
         value="KEY=VALUE",
-        help="Store a metadata key and value with the file.",
+        help="Store a metadata key and value with the file. Repeatable.",
     ),
-    Argument("pin", "flag", default=False, help="Never let the file expire."),
+    Argument(
+        "pin",
+        "flag",
+        default=False,
+        help=("Keep the file forever, instead of deleting it after the retention period."),
+    ),
 )
 
 _ATTACH: Final = Operation(
@@ -158,7 +163,7 @@ _LOG: Final = Operation(
             "after",
             "int",
             least=0,
-            help="Continue from this byte offset, the `place` of an earlier response.",
+            help=("Continue from this byte offset, which an earlier response returned as `place`."),
         ),
         Argument(
             "lines",
@@ -211,7 +216,7 @@ FAMILY: Final = Family(
             "mesh.features.files.handlers:pin",
             (_FILE,),
             effect="write",
-            help="Keep an attached file from expiring.",
+            help="Exempt an attached file from deletion after the retention period.",
             answer="a list of the changed files",
             needs="WRITE",
             errors=(_NO_FILE, (5, "it has expired or was deleted"), _DENIED),
@@ -223,7 +228,7 @@ FAMILY: Final = Family(
             "mesh.features.files.handlers:unpin",
             (_FILE,),
             effect="write",
-            help="Let a pinned file expire again.",
+            help="Let a pinned file be deleted after the retention period again.",
             answer="a list of the changed files",
             needs="WRITE",
             errors=(_NO_FILE, _DENIED),
@@ -252,7 +257,7 @@ FAMILY: Final = Family(
                     "node",
                     required=True,
                     place="ITEM",
-                    help="The item whose subtree the period applies to.",
+                    help="Apply the file retention period to this item and the items below it.",
                 ),
                 Argument(
                     "period",

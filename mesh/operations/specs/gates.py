@@ -36,7 +36,7 @@ FAMILY: Final = Family(
                     "report",
                     value="FILE",
                     bytes_max=1_024,
-                    help="The path of the coverage report, in lcov format.",
+                    help="The path of the test coverage report, in lcov format.",
                 ),
                 Argument(
                     "complexity",
@@ -74,7 +74,13 @@ FAMILY: Final = Family(
         Operation(
             "gate_list",
             "mesh.features.policy.gates:list_",
-            (_ON._replace(help="List the gates that apply in this subtree. Default: all."),),
+            (
+                _ON._replace(
+                    help=(
+                        "List the required checks (gates) that apply in this subtree. Default: all."
+                    )
+                ),
+            ),
             effect="read",
             help="List the gates (required checks), and the tasks completed without passing them.",
             answer="`gates`, a list of " + _GATE + "; `unattested`, a list of `id, short, title`",
@@ -85,7 +91,7 @@ FAMILY: Final = Family(
             "mesh.features.policy.gates:remove",
             (_NAME, _ON),
             effect="write",
-            help="Remove a gate, so that tasks no longer have to pass that check.",
+            help="Remove a gate (required check), so that tasks no longer have to pass it.",
             answer="the removed gate",
             needs="PLAN",
             errors=((3, "no such gate"), _DENIED),
@@ -95,7 +101,12 @@ FAMILY: Final = Family(
             "mesh.features.tasks.review:gate_check",
             (
                 Argument(
-                    "node", place="TASK", help="The task. Default: the current `mesh work` task."
+                    "node",
+                    place="TASK",
+                    help=(
+                        "The task whose checks to run. Default: the task that `mesh work` started "
+                        "this command for."
+                    ),
                 ),
                 Argument(
                     "all", "flag", default=False, help="Check all files, not only the changed ones."
@@ -120,13 +131,16 @@ FAMILY: Final = Family(
                 Argument(
                     "node",
                     required=True,
-                    help="The task that was created to check another task's work.",
+                    help=(
+                        "The verification task, which was created to run the required checks on "
+                        "another task's work."
+                    ),
                 ),
                 Argument(
                     "findings",
                     "texts",
                     default=(),
-                    help="The requirements that the work failed. None means that it passed.",
+                    help="The requirements that the work failed. Omit this if it passed.",
                 ),
                 Argument("commit", bytes_max=64, help="The commit that was checked."),
             ),

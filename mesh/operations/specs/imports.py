@@ -34,7 +34,7 @@ FAMILY: Final = Family(
             effect="write",
             bytes_max=_TEXT_BYTES_MAX + 64 * 1024,
             is_command=False,
-            help="Import an export of the beads issue tracker.",
+            help="Import issues from a file exported by the beads issue tracker.",
             answer="`created, updated, unchanged, skipped, superseded, warnings, absent, root`",
             needs="CREATE, WRITE",
         ),
@@ -46,12 +46,18 @@ FAMILY: Final = Family(
                     "content",
                     required=True,
                     bytes_max=_TEXT_BYTES_MAX,
-                    help="Packed items (`mesh.features.imports.items`), in base64.",
+                    help=(
+                        "The parsed items, serialized by `mesh.features.imports.items` and "
+                        "encoded in base64."
+                    ),
                 ),
                 Argument(
                     "name",
                     required=True,
-                    help="A name for the imported list, by which later imports update it.",
+                    help=(
+                        "A name for this import. Importing again under the same name updates the "
+                        "items instead of duplicating them."
+                    ),
                 ),
                 Argument(
                     "under", value="ITEM", help="The item to import under. Default: the root."
@@ -73,16 +79,24 @@ FAMILY: Final = Family(
                     "content",
                     required=True,
                     bytes_max=_TEXT_BYTES_MAX,
-                    help="A sample of the items, packed as for `import_items`.",
+                    help=(
+                        "A sample of the file's parsed items, serialized and encoded in base64 as "
+                        "for `import_items`."
+                    ),
                 ),
-                Argument("name", required=True, help="The current name of the imported list."),
+                Argument(
+                    "name", required=True, help="The name under which the file would be imported."
+                ),
                 Argument(
                     "under", value="ITEM", help="The item to import under. Default: the root."
                 ),
             ),
             effect="read",
             is_command=False,
-            help="Find earlier imports that contain most of a file's rows.",
+            help=(
+                "Find earlier imports that already contain most of a file's rows, to "
+                "avoid duplicates."
+            ),
             answer="a list of names, best match first; empty if this name was imported before",
         ),
     ),

@@ -25,15 +25,20 @@ FAMILY: Final = Family(
             "kind_add",
             "mesh.features.tree.kinds:kind_add",
             (
-                Argument("name", required=True, place="NAME", help="The kind's name."),
+                Argument(
+                    "name", required=True, place="NAME", help="The name of the item type (kind)."
+                ),
                 Argument(
                     "fields",
                     "texts",
                     default=(),
                     option="--field",
                     value="FIELD",
-                    help="A field: `size:int`, `parts:set:node`, `taste=sweet,sour`. The default "
-                    "type is text. Repeatable.",
+                    help=(
+                        "A field and its type: `size:int`, `parts:set:node` (a set of item "
+                        "references), or `taste=sweet,sour` (one of these values). The default "
+                        "type is text. Repeatable."
+                    ),
                 ),
                 Argument(
                     "status",
@@ -57,5 +62,5 @@ FAMILY: Final = Family(
             errors=((4, "a built-in kind has that name"), (6, "permission denied")),
         ),
     ),
-    groups=(("kind", "List or add kinds of items."),),
+    groups=(("kind", "List or add kinds (types) of items."),),
 )

@@ -21,15 +21,26 @@ _REPOSITORY: Final = _text(
     "repository", "The id of the first commit of the caller's repository, which identifies it."
 )
 _BRANCH: Final = _text("branch", "The git branch that finished work is merged into.", required=True)
-_VIA: Final = _text("via", "How commits are exchanged: `mesh`, or the name of a git remote.")
+_VIA: Final = _text(
+    "via",
+    (
+        "How machines exchange commits: `mesh` for directly between nodes, or the "
+        "name of a git remote."
+    ),
+)
 _DELIVERED: Final = _text(
     "commit", "Refuse unless this is the commit that was submitted for the task."
 )
 _PROCESS: Final = Argument(
-    "process", bytes_max=128, help="Release the claim when this process exits."
+    "process",
+    bytes_max=128,
+    help=("Return the task to the merge queue when this operating system process exits."),
 )
 _ROLE: Final = (_REPOSITORY._replace(required=True), _BRANCH)
-_FILE: Final = _text("file", "The id of the attached git bundle that ends at the commit.")
+_FILE: Final = _text(
+    "file",
+    ("The file id of the attached git bundle that contains the branch's history up to the commit."),
+)
 _NO_TASK: Final = (3, "no such task")
 _NOT_LANDING: Final = (4, "it is not waiting to be merged, or another process is merging it")
 _NOT_LANDER: Final = (4, "another node is in charge of merging into the branch")
@@ -96,7 +107,10 @@ _STEPS: Final = (
     _write(
         "change_begin",
         "changes:begin",
-        "Record that work on a claimed task has started in a git worktree, and its target branch.",
+        (
+            "Record that work on a claimed task has started in a git worktree, and "
+            "which branch it will be merged into."
+        ),
         (4, "the caller has not claimed the task"),
         _TASK,
         _REPOSITORY,
@@ -117,9 +131,17 @@ _STEPS: Final = (
         (4, "the latest attempt is not the caller's"),
         _TASK,
         _REPOSITORY,
-        _text("base", "The commit against which the change is measured.", required=True),
+        _text(
+            "base",
+            "The git commit that the work is based on, and is compared with in diffs.",
+            required=True,
+        ),
         _text("commit", "The id of the attempt's latest commit.", required=True),
-        Argument("notes", bytes_max=12_000, help="Text to add to the agent's own result."),
+        Argument(
+            "notes",
+            bytes_max=12_000,
+            help="Text to append to the result summary that the agent reported.",
+        ),
         answer="`repository, base, commit, by`",
     ),
     _read(
@@ -157,13 +179,20 @@ _STEPS: Final = (
         _NOT_LANDING,
         _TASK,
         _BRANCH,
-        _text("commit", "The merge commit, or the tip if nothing was merged.", required=True),
-        _text("merged", "The commit that was merged."),
+        _text(
+            "commit",
+            ("The merge commit, or the branch's current tip if there was nothing to merge."),
+            required=True,
+        ),
+        _text("merged", "The task's own commit, which was merged into the branch."),
     ),
     _write(
         "landing_reject",
         "queue:reject",
-        "Send back a task whose work could not be merged. This counts as a failed attempt.",
+        (
+            "Return a task whose work could not be merged for another attempt; this "
+            "one counts as failed."
+        ),
         _NOT_LANDING,
         _TASK,
         _DELIVERED,
@@ -172,17 +201,28 @@ _STEPS: Final = (
     _write(
         "landing_reopen",
         "role:reopen",
-        "Queue a task for merging again, because the node that merged it had already been "
-        "replaced.",
+        (
+            "Queue a task for merging again, because the node that merged it was no "
+            "longer in charge of the branch."
+        ),
         _NOT_LANDER,
         _TASK,
-        _text("commit", "The merge commit that the replaced node made.", required=True),
+        _text(
+            "commit",
+            (
+                "The merge commit to discard, which a node made after another had taken "
+                "over the branch."
+            ),
+            required=True,
+        ),
     ),
     _read(
         "lander_show",
         "role:show",
-        "Show which node merges into a branch that has no git server, and the branch's git "
-        "bundles.",
+        (
+            "Show which node is in charge of merging into a branch when there is no "
+            "git server, and the git bundles that hold the branch."
+        ),
         "`folder, epoch, holder, is_mine, handover, segments, superseded, superseded_writes`",
         *_ROLE,
     ),
@@ -196,11 +236,16 @@ _STEPS: Final = (
             "take_over",
             "flag",
             default=False,
-            help="Replace the node that merges into the branch now.",
+            help=(
+                "Take over from the node that is currently in charge of merging into the branch."
+            ),
         ),
         _text(
             "commit",
-            "The commit to continue from. Without it, only check that this node may take over.",
+            (
+                "The commit that the branch continues from. If omitted, only check that "
+                "this node may take over merging."
+            ),
         ),
         _FILE,
         answer="as `lander_show`",
@@ -224,7 +269,10 @@ _STEPS: Final = (
             default=1,
             least=1,
             most=64,
-            help="The earlier git bundles that the new one builds on.",
+            help=(
+                "How many of the branch's earlier git bundles to keep, because the new "
+                "bundle builds on them."
+            ),
         ),
         answer="`advanced`",
     ),

@@ -12,13 +12,13 @@ _NODE: Final = Argument(
     "node",
     required=True,
     place="ITEM",
-    help="The item whose subtree the event filter covers, such as a swarm.",
+    help=("The item, such as a project, whose events and descendants' events are filtered."),
 )
 _SHOWN: Final = "`of, version, pass, where, rename, drop, accept`"
 
 FAMILY: Final = Family(
     "membranes",
-    "Membranes",
+    "Event filters",
     (
         Operation(
             "membrane_set",
@@ -31,28 +31,30 @@ FAMILY: Final = Family(
                     default=(),
                     value="TYPE",
                     help=(
-                        "An event type that may leave the subtree: task.completed, build.*. "
-                        "Repeatable."
+                        "An event type that observers outside the subtree may see: "
+                        "task.completed, build.*. Repeatable."
                     ),
                 ),
                 Argument(
                     "where",
                     value="CONDITION",
-                    help="Let out only the events of items that match this condition.",
+                    help=(
+                        "Show outside observers only the events of items that match this condition."
+                    ),
                 ),
                 Argument(
                     "rename",
                     "pairs",
                     default=(),
                     value="TYPE=NAME",
-                    help="Rename an event type when it leaves the subtree.",
+                    help="Show an event type under another name to observers outside the subtree.",
                 ),
                 Argument(
                     "drop",
                     "texts",
                     default=(),
                     value="FIELD",
-                    help="A field to remove from outgoing events. Repeatable.",
+                    help="An event field to hide from observers outside the subtree. Repeatable.",
                 ),
                 Argument(
                     "accept",
@@ -60,13 +62,16 @@ FAMILY: Final = Family(
                     default=(),
                     value="TYPE:FIELDS",
                     help=(
-                        "An event type that `mesh emit` may publish in the subtree, with its "
-                        "required fields. Repeatable."
+                        "A custom event type that may be published in the subtree (with `mesh "
+                        "emit`), and its required fields. Repeatable."
                     ),
                 ),
             ),
             effect="write",
-            help="Choose which of a subtree's events `mesh watch --outside` shows.",
+            help=(
+                "Set a subtree's event filter (membrane), which limits the events that "
+                "outside observers see."
+            ),
             text="The filter applies to `mesh watch --outside`. Without --pass, only "
             "task.completed and task.failed are let out, as for a swarm that has no membrane.",
             answer=_SHOWN,
@@ -78,7 +83,9 @@ FAMILY: Final = Family(
             "mesh.features.events.membranes:show",
             (_NODE,),
             effect="read",
-            help="List the event filters (membranes) that apply to an item, innermost first.",
+            help=(
+                "List the event filters (membranes) of an item and its ancestors, nearest first."
+            ),
             answer=f"a list of {_SHOWN}",
             errors=(_MISSING,),
         ),
@@ -93,5 +100,5 @@ FAMILY: Final = Family(
             errors=((3, "the item has no membrane of its own"), _DENIED),
         ),
     ),
-    groups=(("membrane", "Filter the events that leave a subtree."),),
+    groups=(("membrane", "Filter the events of a subtree that outside observers see."),),
 )

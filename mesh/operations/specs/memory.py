@@ -37,7 +37,9 @@ _CONTINUE: Final = _PRIME._replace(
 )
 
 _UNDER: Final = Argument(
-    "under", value="ITEM", help="Store the record below this item. Default: the `memory` folder."
+    "under",
+    value="ITEM",
+    help="Store the record under this item. Default: the top-level item `memory`.",
 )
 _LIMIT: Final = Argument(
     "limit", "int", default=10, least=1, most=100, help="The maximum number of results."
@@ -66,7 +68,7 @@ _DECIDE: Final = Operation(
     ),
     effect="write",
     acts=True,
-    help="Record a decision for other agents and people.",
+    help=("Record a decision and its reasons, for other agents and people to look up."),
     text="It is linked to the tasks that you have claimed. Example: `mesh decide 'Which "
     "database?' --choice SQLite --why 'No server to run'`.",
     answer=f"{_RECORD}, `question, choice, rationale, made_by`",
@@ -85,7 +87,7 @@ _REMEMBER: Final = Operation(
     ),
     effect="write",
     acts=True,
-    help="Record a note for all agents and people.",
+    help="Record a note that all agents and people can look up.",
     text="`mesh archive` removes it.",
     answer=f"{_RECORD}, `body`",
     needs="CREATE",
@@ -102,7 +104,7 @@ _RECALL: Final = Operation(
             "text", place="WORDS", help="Search terms. Default: list the newest.", joins_words=True
         ),
         Argument(
-            "kind", choices=("decision", "error", "note"), help="Search only records of this kind."
+            "kind", choices=("decision", "error", "note"), help="Search only records of this type."
         ),
         _LIMIT,
     ),
@@ -182,7 +184,7 @@ _INBOX: Final = Operation(
     "inbox",
     "mesh.features.memory.messages:inbox",
     (
-        Argument("node", place="MESSAGE", help="Show only this message."),
+        Argument("node", place="MESSAGE", help="The id of a single message to show."),
         Argument("keep", "flag", default=False, help="Do not mark the messages as read."),
         Argument("sent", "flag", default=False, help="List your sent messages and who read them."),
     ),
@@ -308,9 +310,11 @@ _EMIT: Final = Operation(
     "emit",
     "mesh.features.events.emit:emit",
     (
-        Argument("type", required=True, place="TYPE", help="The event type: `review.done`."),
+        Argument(
+            "type", required=True, place="TYPE", help="The event's type, such as `review.done`."
+        ),
         Argument("data", value="JSON", help="The event's data, as JSON."),
-        Argument("about", value="ITEM", help="The item that the event concerns."),
+        Argument("about", value="ITEM", help="The task or other item that the event is about."),
     ),
     effect="write",
     acts=True,

@@ -19,7 +19,11 @@ FAMILY: Final = Family(
             "plan_add",
             "mesh.features.policy.plans:add",
             (
-                Argument("title", place="TITLE", help="The plan's title."),
+                Argument(
+                    "title",
+                    place="TITLE",
+                    help="A title for this set of file restrictions (the plan).",
+                ),
                 Argument(
                     "phase",
                     "texts",
@@ -38,7 +42,11 @@ FAMILY: Final = Family(
                     help="An agent and the files it may change: 'ada*: src/ui/**'. Repeatable.",
                 ),
                 Argument(
-                    "files", "int", least=1, value="N", help="Maximum files changed per task."
+                    "files",
+                    "int",
+                    least=1,
+                    value="N",
+                    help="The maximum number of files that one task may change.",
                 ),
                 Argument(
                     "auto",
@@ -61,9 +69,19 @@ FAMILY: Final = Family(
         Operation(
             "plan_show",
             "mesh.features.policy.plans:show",
-            (_ON._replace(help="Show the plans for this item. Default: the root."),),
+            (
+                _ON._replace(
+                    help=(
+                        "Show the file restrictions (plans) that apply to this item. Default: the "
+                        "root."
+                    )
+                ),
+            ),
             effect="read",
-            help="Show the plans that restrict which files may be changed, nearest first.",
+            help=(
+                "Show the plans (rules for which files tasks may change) of an item and "
+                "its ancestors."
+            ),
             answer=f"a list of {_SHOWN}",
             errors=(_MISSING,),
         ),
@@ -75,13 +93,17 @@ FAMILY: Final = Family(
                     "phase",
                     required=True,
                     place="PHASE",
-                    help="The phase to switch to, or `end` to end the plan.",
+                    help=(
+                        "The phase of work to switch to, or `end` to lift the plan's file "
+                        "restrictions."
+                    ),
                 ),
                 _ON,
             ),
             effect="write",
             help=(
-                "Switch a plan to another phase, which allows other files to be changed, or end it."
+                "Switch a plan (rules for which files tasks may change) to another phase, "
+                "or end it."
             ),
             answer=_SHOWN,
             needs="PLAN",
@@ -93,7 +115,10 @@ FAMILY: Final = Family(
             (
                 Argument("paths", "texts", required=True, place="PATH", help="The files to check."),
                 _ON._replace(
-                    help="The task whose plan applies. Default: those that you have claimed."
+                    help=(
+                        "The task whose file restrictions to check against. Default: the tasks "
+                        "that you have claimed."
+                    )
                 ),
                 Argument(
                     "folder",
@@ -104,7 +129,9 @@ FAMILY: Final = Family(
             ),
             effect="write",
             acts=True,
-            help="Check whether the current plan lets you change these files.",
+            help=(
+                "Check whether your task's file restrictions (its plan) let you change these files."
+            ),
             text="A violation is reported to the planner, as it is by the coding agent and git "
             "hooks.",
             answer="a list of `path, file`; `file` is the path within the repository",

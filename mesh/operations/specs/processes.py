@@ -42,7 +42,10 @@ _SPAWN: Final = Operation(
             "texts",
             default=(),
             value="NAME[=VALUE]",
-            help="Set an environment variable, or pass on yours. Values are never displayed.",
+            help=(
+                "Set an environment variable for the program: NAME=VALUE, or NAME to copy "
+                "it from your shell. Values are never displayed."
+            ),
         ),
         Argument(
             "memory",

@@ -29,7 +29,7 @@ _SQL: Final = Operation(
     "mesh.features.query.sql:sql",
     (
         Argument("query", place="QUERY", help="A SELECT statement."),
-        Argument("save", value="FILE", help="Save the tables to a new SQLite file."),
+        Argument("save", value="FILE", help="Save all queryable tables to a new SQLite file."),
     ),
     effect="read",
     has_custom_command=True,

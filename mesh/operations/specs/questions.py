@@ -73,7 +73,10 @@ FAMILY: Final = Family(
             (_TASK,),
             effect="read",
             is_command=False,
-            help="Get the background that a worker adds to an agent's prompt for a task.",
+            help=(
+                "Return the background information about a task that is added to a coding "
+                "agent's prompt."
+            ),
             answer="`attempts`, `failure`, `questions` and `escalations` as `show` has them; "
             "`parents`, a list of `id, short, title, kind, description`; `prerequisites`, a list "
             "of `id, short, title, status, result, branch`",

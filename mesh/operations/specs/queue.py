@@ -16,7 +16,11 @@ _TASK: Final = Argument(
     "node", required=True, place="TASK", help="The task's id, id prefix or path."
 )
 _ON: Final = Argument(
-    "on", required=True, place="ON", help="A task that it depends on.", is_multiple=True
+    "on",
+    required=True,
+    place="ON",
+    help="The dependency: a task that must be done first.",
+    is_multiple=True,
 )
 _WHO: Final = Argument(
     "who", required=True, place="WHO", help="An agent, a machine or a person.", is_multiple=True
@@ -139,7 +143,13 @@ _HANDOFF: Final = Operation(
 _REDRIVE: Final = Operation(
     "redrive",
     "mesh.features.tasks.queue:redrive",
-    (Argument("node", place="ITEM", help="A task or a subtree. Default: everything."),),
+    (
+        Argument(
+            "node",
+            place="ITEM",
+            help=("The task to requeue, or a project whose tasks to requeue. Default: everything."),
+        ),
+    ),
     effect="write",
     help="Requeue failed or expired tasks.",
     answer="a list of the tasks",

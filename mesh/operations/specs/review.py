@@ -9,7 +9,7 @@ from mesh.operations.spec import Argument, Family, Operation
 _MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")
 _ITEM: Final = Argument(
-    "node", required=True, place="ITEM", help="A project, swarm or task; / for everything."
+    "node", required=True, place="ITEM", help="The project, task group or task; / for everything."
 )
 
 FAMILY: Final = Family(
@@ -20,7 +20,13 @@ FAMILY: Final = Family(
             "review",
             "mesh.features.tasks.review:review",
             (
-                Argument("node", place="TASK", help="The task. A listing also takes a project."),
+                Argument(
+                    "node",
+                    place="TASK",
+                    help=(
+                        "The task to approve or reject, or a project whose tasks in review to list."
+                    ),
+                ),
                 Argument(
                     "approve",
                     "flag",
@@ -37,7 +43,7 @@ FAMILY: Final = Family(
                     "commit",
                     value="ID",
                     bytes_max=64,
-                    help="Refuse unless this is the commit that was submitted.",
+                    help="Fail unless this git commit is the one that was submitted for review.",
                 ),
                 Argument("person", "flag", default=False, is_cli_argument=False),
             ),

@@ -96,7 +96,7 @@ FAMILY: Final = Family(
             ),
             effect="read",
             acts=True,
-            help="Explain why you cannot start a task, down to the root cause.",
+            help=("Explain why you cannot start a task, following its blockers to the root cause."),
             answer="a list of `id, short, title, stage, why, depth`; the first is the task",
             errors=(_MISSING,),
             may="read",
@@ -111,7 +111,11 @@ FAMILY: Final = Family(
                     place="ITEM",
                     help="Show only the activity of this item and its subtree.",
                 ),
-                Argument("since", value="WHEN", help="2h, yesterday, monday, 2026-12-01."),
+                Argument(
+                    "since",
+                    value="WHEN",
+                    help="Show only activity since this time: 2h, yesterday, monday, 2026-12-01.",
+                ),
                 Argument(
                     "limit",
                     "int",
@@ -145,7 +149,7 @@ FAMILY: Final = Family(
                 ),
             ),
             effect="write",
-            help="Create tasks with subtasks and dependencies, all or none.",
+            help="Create several tasks with subtasks and dependencies in one atomic step.",
             text="The plan is a JSON array, given as the argument or with `--file -`. Each task "
             "has a `title`, and may have `subtasks`, any fields, a `ref` that names it within the "
             "plan, and `after`: refs, titles in the plan or existing ids. Example: `mesh batch "

@@ -20,8 +20,8 @@ _OFFLINE: Final = Argument(
     "offline",
     value="TIME",
     help=(
-        "Keep the task claimed while this machine is offline for up to this long: 8h. A person's "
-        "claim never expires anyway."
+        "Keep the task claimed while this machine is offline, for up to this "
+        "long: 8h. Only agents need this: claims by people never expire."
     ),
 )
 _PERSON: Final = Argument(
@@ -40,13 +40,20 @@ _UNDER: Final = Argument(
     "under", option="--under/--parent", value="ITEM", help="Consider only tasks in this subtree."
 )
 _SKILLS: Final = Argument(
-    "skills", value="S,…", help="Consider only tasks that need no skills other than these."
+    "skills",
+    value="S,…",
+    help=(
+        "The agent's skills, separated by commas. Tasks that require any other skill are skipped."
+    ),
 )
 _CHECKS: Final = Argument(
     "checks",
     "flag",
     default=False,
-    help="Consider only tasks that check other agents' submitted work.",
+    help=(
+        "Consider only verification tasks, which run the required checks on work "
+        "that other agents submitted."
+    ),
 )
 _REPOSITORY: Final = Argument(
     "repository",
@@ -207,7 +214,10 @@ _DONE: Final = Operation(
             value="TEXT",
             file="result",
             bytes_max=4 * 1024 * 1024,
-            help="The result. A long text is stored as a document below the task.",
+            help=(
+                "A summary of the work done. A long text is stored as a separate document "
+                "under the task."
+            ),
         ),
         Argument("claim_next", "flag", default=False, help="Also claim the next ready task."),
         _UNDER._replace(help="Claim the next task only from this subtree."),
@@ -225,8 +235,8 @@ _DONE: Final = Operation(
             value="REASON",
             bytes_max=2_000,
             help=(
-                "Complete the task without its required checks, plan and merge. Needs the APPROVE "
-                "permission, and is audited."
+                "Complete the task without its required checks, file restrictions and "
+                "merge. Needs the APPROVE permission, and is audited."
             ),
         ),
     ),
@@ -297,12 +307,18 @@ _STEAL: Final = Operation(
         Argument(
             "allow",
             value="SWARM",
-            help="Instead, let agents of other regions work on this swarm's tasks.",
+            help=(
+                "Claim nothing, but let agents in other regions (groups of machines) take "
+                "tasks from this group of tasks (swarm)."
+            ),
         ),
         Argument(
             "deny",
             value="SWARM",
-            help="Instead, stop letting agents of other regions work on this swarm's tasks.",
+            help=(
+                "Claim nothing, but stop agents in other regions (groups of machines) "
+                "from taking tasks from this group of tasks (swarm)."
+            ),
         ),
     ),
     effect="write",

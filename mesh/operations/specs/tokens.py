@@ -43,8 +43,8 @@ FAMILY: Final = Family(
                     default=(),
                     value="WHAT",
                     help=(
-                        "What the token allows: `read`, `work` (the default: read and change "
-                        "items), `all`, or an operation's name. Repeatable."
+                        "What the API token allows: `read`, `work` (the default: read and change "
+                        "items), `all`, or the name of one API operation. Repeatable."
                     ),
                 ),
                 Argument(
@@ -52,7 +52,7 @@ FAMILY: Final = Family(
                     bytes_max=64,
                     value="SESSION",
                     help=(
-                        "The agent name (session) under which the token acts. Default: the "
+                        "The agent name that requests with this API token act under. Default: the "
                         "token's name."
                     ),
                 ),
@@ -60,8 +60,8 @@ FAMILY: Final = Family(
                     "under",
                     value="ITEM",
                     help=(
-                        "Confine the token to this subtree; all members reject its writes "
-                        "elsewhere."
+                        "Confine the API token to this item and the items below it; every node "
+                        "rejects its writes elsewhere."
                     ),
                 ),
             ),

@@ -23,23 +23,30 @@ _ADD: Final = Operation(
             "type",
             place="TYPE",
             choices=("cron", "event", "deadline", "idle"),
-            help="The trigger type: cron, event, deadline or idle.",
+            help=(
+                "What fires the trigger: a schedule (cron), an event, an approaching "
+                "deadline, or inactivity (idle)."
+            ),
         ),
         Argument(
             "when",
             place="WHEN",
             help=(
-                "When to fire: a cron expression, an event condition, the time before a deadline, "
-                "or the idle time. A deadline also accepts a percentage over the estimate: 15%."
+                "When to fire, by trigger type: a cron expression, an event condition, "
+                "the time left before a due date, or the time without activity. A "
+                "deadline trigger also accepts how far a task has overrun its time "
+                "estimate: 15%."
             ),
         ),
-        Argument("create", value="TITLE", help="On firing, create a task with this title."),
+        Argument(
+            "create", value="TITLE", help="When the trigger fires, create a task with this title."
+        ),
         Argument(
             "set",
             "pairs",
             default=(),
             value="F=V",
-            help="Set a field of the created task. Repeatable.",
+            help="Set a field of the task that the trigger creates. Repeatable.",
         ),
         Argument(
             "notify",
@@ -47,32 +54,41 @@ _ADD: Final = Operation(
             default=(),
             value="WHOM",
             help=(
-                "On firing, send a message to a `mesh tell` recipient or to `assignees`. "
-                "Repeatable."
+                "When the trigger fires, send a message to this agent, machine or person, "
+                "or to the task's `assignees`. Repeatable."
             ),
         ),
-        Argument("text", value="TEXT", help="The text of the message."),
+        Argument("text", value="TEXT", help="The text of the message that the trigger sends."),
         Argument(
             "escalate",
             "flag",
             default=False,
-            help="On firing, notify the contacts of `mesh escalation set`.",
+            help=(
+                "When the trigger fires, notify the escalation contacts; see `mesh escalation set`."
+            ),
         ),
         Argument(
             "spawn",
             value="COMMAND",
             help=(
-                "On firing, start a program on this machine. It must be in the `programs` setting."
+                "When the trigger fires, start this program on this machine. The "
+                "`programs` setting must allow it."
             ),
         ),
         Argument(
-            "time", value="TIME", bytes_max=64, help="Stop the started program after this long."
+            "time",
+            value="TIME",
+            bytes_max=64,
+            help="Stop the program that the trigger starts after this long.",
         ),
         Argument("where", value="CONDITION", help="Fire only for items that match this condition."),
         Argument(
             "for",
             value="TIME",
-            help="Fire only after the item has matched this long without a change.",
+            help=(
+                "Fire only after an item has matched the trigger's condition for this "
+                "long without changing."
+            ),
         ),
         Argument(
             "under",
@@ -83,7 +99,10 @@ _ADD: Final = Operation(
             "zone",
             value="ZONE",
             bytes_max=64,
-            help="Time zone, such as Europe/Berlin. Default: the shell's, or else the node's.",
+            help=(
+                "The schedule's time zone, such as Europe/Berlin. Default: your local "
+                "zone, or else the node's."
+            ),
         ),
         Argument("name", value="TEXT", help="The trigger's name."),
         Argument(
@@ -91,8 +110,8 @@ _ADD: Final = Operation(
             value="NAME",
             bytes_max=64,
             help=(
-                "Use a built-in template: review, debugger, deadlines, stuck, late, audit or "
-                "report."
+                "Start from a predefined trigger: review, debugger, deadlines, stuck, "
+                "late, audit or report."
             ),
         ),
     ),

@@ -7,7 +7,9 @@ from typing import Final
 from mesh.operations.spec import Argument, Family, Operation
 
 _WHO: Final = Argument("who", required=True, place="NODE", help="The node's name or id prefix.")
-_UNDER: Final = Argument("under", value="ITEM", help="Apply to this subtree. Default: everything.")
+_UNDER: Final = Argument(
+    "under", value="ITEM", help="Apply to this item and the items below it. Default: everything."
+)
 _OTHERS: Final = Argument(
     "others", "texts", default=(), place="NODE…", help="The names or id prefixes of further nodes."
 )
@@ -67,8 +69,8 @@ FAMILY: Final = Family(
             (_UNDER,),
             effect="read",
             help=(
-                "List the voting nodes, whether a majority is reachable, and the tasks that wait "
-                "for one."
+                "List the nodes that vote on claims of run-once tasks, whether a majority "
+                "is reachable, and the tasks that wait for a vote."
             ),
             answer=_ANSWER,
         ),
@@ -81,7 +83,7 @@ FAMILY: Final = Family(
                     required=True,
                     place="TASK",
                     is_multiple=True,
-                    help="The exclusive task that is stuck, as in `mesh voters list`.",
+                    help="The stuck run-once (exclusive) task, as shown by `mesh voters list`.",
                 ),
             ),
             effect="write",
@@ -109,7 +111,10 @@ FAMILY: Final = Family(
                     "field",
                     required=True,
                     place="FIELD",
-                    help="The field: KIND.FIELD for one kind of item, or FIELD for all kinds.",
+                    help=(
+                        "The field: KIND.FIELD for one type of item, such as task.title, or FIELD "
+                        "for all types."
+                    ),
                 ),
                 Argument(
                     "level",
@@ -143,7 +148,7 @@ FAMILY: Final = Family(
         ),
     ),
     groups=(
-        ("voters", "Manage the nodes that vote on exclusive tasks."),
+        ("voters", "Manage the nodes that vote on claims of run-once tasks."),
         ("levels", "Show or set the consistency level of fields."),
     ),
 )

@@ -26,7 +26,10 @@ _BOARD: Final = Operation(
         Argument(
             "state",
             choices=("stuck", "waiting", "ready", "claimed", "review", "ended"),
-            help="Return the cards of this column only; all columns are counted.",
+            help=(
+                "Return only the tasks in this board column; the other columns give just "
+                "their totals."
+            ),
         ),
         Argument(
             "limit",
@@ -54,7 +57,7 @@ _BOARD: Final = Operation(
     ),
     effect="read",
     is_command=False,
-    help="Group tasks into the columns of a board.",
+    help="Group tasks by state into the columns of a kanban board.",
     text="`stuck` needs a person, and `waiting` waits for other tasks or a time. Those that are "
     "ready or waiting are sorted by urgency, the others latest first.",
     answer="`under`, `paused`, and `columns`, each with its `count` and `tasks`",
@@ -67,7 +70,7 @@ _SUMMARY: Final = Operation(
     "mesh.features.query.period_summary:period_summary",
     (
         _UNDER,
-        Argument("since", default="1d", help="The start of the period, as for `report`."),
+        Argument("since", default="1d", help="The start of the period: 'this week', 7d, a date."),
         Argument(
             "steps",
             "int",

@@ -31,7 +31,12 @@ FAMILY: Final = Family(
                     most=300,
                     help="How long to wait for a task.",
                 ),
-                Argument("until_empty", "flag", default=False, help="Return if no work is left."),
+                Argument(
+                    "until_empty",
+                    "flag",
+                    default=False,
+                    help="Stop waiting when no unfinished tasks are left.",
+                ),
                 Argument("skip", "texts", default=(), help="The ids of tasks to skip."),
             ),
             effect="write",
@@ -54,7 +59,9 @@ FAMILY: Final = Family(
             "mesh.features.tasks.worker_queue:recall",
             (_PROCESS,),
             is_command=False,
-            help="Cancel the `worker_claim` calls in which a worker process is waiting for a task.",
+            help=(
+                "Cancel a worker process's pending requests for a task, so that it can shut down."
+            ),
             answer="`recalled`, their number",
         ),
         Operation(
@@ -92,7 +99,7 @@ FAMILY: Final = Family(
             effect="write",
             acts=True,
             is_command=False,
-            help="Release a task whose command was interrupted.",
+            help=("Release a claimed task after the worker's command for it was interrupted."),
             text="An exclusive task may be half done, so it waits for a person's answer.",
             answer="the item with `claim`, `result` and `alternates`",
             needs="CLAIM",

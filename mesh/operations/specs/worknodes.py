@@ -22,7 +22,11 @@ _NODES: Final = _NODE._replace(is_multiple=True)
 _BELOW: Final = Argument(
     "under", option="--under/--parent", value="ITEM", help="Include only this item's subtree."
 )
-_PAST: Final = Argument("past", value="ITEM", help="Continue the listing after this item.")
+_PAST: Final = Argument(
+    "past",
+    value="ITEM",
+    help="Continue the listing after this item, the last one of the previous page.",
+)
 _LIMIT: Final = Argument(
     "limit",
     "int",
@@ -69,7 +73,7 @@ _FIELDS: Final = (
         "texts",
         default=(),
         value="TASK",
-        help="The task during which this work was discovered.",
+        help="The task that someone was working on when they discovered this work.",
     ),
 )
 BRIEF: Final = Argument(
@@ -84,7 +88,11 @@ _CREATE: Final = Operation(
     "mesh.features.tree.handlers:create",
     (
         Argument("title", required=True, place="TITLE", help="The title."),
-        Argument("kind", default="task", help="The kind of item; see `mesh kind list`."),
+        Argument(
+            "kind",
+            default="task",
+            help="The type of item, such as task or project; see `mesh kind list`.",
+        ),
         Argument(
             "under", option=_UNDER_OPTIONS, value="ITEM", help="The parent item. Default: the root."
         ),
@@ -100,7 +108,10 @@ _CREATE: Final = Operation(
         ),
         Argument(
             "key",
-            help="An idempotency key: the same parent and key give the same item on every node.",
+            help=(
+                "An idempotency key: creating with the same parent and key again, on any "
+                "node, gives the same item instead of a duplicate."
+            ),
         ),
         Argument(
             "exclusive",
@@ -142,7 +153,7 @@ _SHOW: Final = Operation(
 #: The filters and output options of a listing.
 LISTED: Final = (
     _BELOW,
-    Argument("kind", help="List only items of this kind."),
+    Argument("kind", help="List only items of this kind, such as task or project."),
     Argument("status", help="List only items with this status."),
     Argument(
         "text",
@@ -155,7 +166,10 @@ LISTED: Final = (
         "astray",
         "flag",
         default=False,
-        help="List orphans instead: items added to a folder after it was archived.",
+        help=(
+            "List orphans instead: items that one node added under a parent while "
+            "another archived that parent."
+        ),
     ),
     Argument(
         "where",
@@ -258,14 +272,14 @@ UPDATE: Final = Operation(
             "pairs",
             default=(),
             value="SET=VALUE",
-            help="Add a value to a set field, or an amount to a counter field.",
+            help="Add a value to a multi-valued field, or an amount to a counter field.",
         ),
         Argument(
             "remove",
             "pairs",
             default=(),
             value="SET=VALUE",
-            help="Remove a value from a set field.",
+            help="Remove a value from a multi-valued field.",
         ),
         Argument(
             "local",
@@ -280,8 +294,8 @@ UPDATE: Final = Operation(
             option="--if",
             value="FIELD=VALUE",
             help=(
-                "Write only if FIELD has this value (compare-and-set). The field needs the "
-                "consistency level `consensus`."
+                "Write only if FIELD has this value (compare-and-set). The field must be "
+                "configured for consensus with `mesh levels set`."
             ),
         ),
     ),
@@ -378,13 +392,19 @@ _ORDER: Final = Operation(
             "first",
             required=True,
             place="FIRST",
-            help="The first write: a log entry's id, or an item for its latest write.",
+            help=(
+                "The first write to compare: its id from `mesh history`, or an item, "
+                "meaning that item's latest write."
+            ),
         ),
         Argument(
             "second",
             required=True,
             place="SECOND",
-            help="The second write: a log entry's id, or an item for its latest write.",
+            help=(
+                "The second write to compare: its id from `mesh history`, or an item, "
+                "meaning that item's latest write."
+            ),
         ),
     ),
     effect="read",
@@ -424,7 +444,14 @@ _WATCH: Final = Operation(
     "mesh.features.events.watch:watch",
     (
         Argument("node", place="ITEM", help="Print only events in this subtree."),
-        Argument("cursor", "int", least=0, help="Resume after the event that has this cursor."),
+        Argument(
+            "cursor",
+            "int",
+            least=0,
+            help=(
+                "Resume the stream after this position, the `cursor` of an event printed earlier."
+            ),
+        ),
         Argument(
             "types",
             "texts",
@@ -440,8 +467,8 @@ _WATCH: Final = Operation(
             "flag",
             default=False,
             help=(
-                "Apply the event filters (`mesh membrane`) of nested subtrees, as an outside "
-                "observer sees them."
+                "Hide the events that nested subtrees keep private with an event filter; "
+                "see `mesh membrane`."
             ),
         ),
         Argument(

@@ -64,7 +64,7 @@ def test_valid_values_are_accepted() -> None:
     [
         ([], "JSON object"),
         ({}, "node is missing"),
-        ({"node": 1}, "node is 1"),
+        ({"node": 1}, "invalid node: 1"),
         ({"node": "x" * 100_000}, "at most"),
         ({"node": "\ud800"}, "Unicode"),
         ({"node": "x", "nonsense": 1}, "nonsense"),
@@ -107,5 +107,5 @@ def test_reason_is_limited_to_what_an_entry_can_hold() -> None:
 
 @pytest.mark.parametrize("value", ["\ud800", ["\ud800"], {"\ud800": 1}])
 def test_a_field_value_must_be_unicode(value: Any) -> None:
-    with pytest.raises(UsageError, match="set is"):
+    with pytest.raises(UsageError, match="invalid set"):
         check(OPERATIONS["update"].arguments, {"node": "/", "set": [["title", value]]})

@@ -114,7 +114,7 @@ async def test_an_error_names_the_next_step(tmp_path: Path) -> None:
             await call(mesh, "finish") == "!the argument id is missing; pass it to the tool finish"
         )
         assert (await call(mesh, "show", id="zzzz")).startswith("!no item matches 'zzzz'")
-        assert (await call(mesh, "create", title=["x"])).startswith("!title is ['x']")
+        assert (await call(mesh, "create", title=["x"])).startswith("!invalid title: ['x']")
 
 
 async def test_long_lists_are_paginated(tmp_path: Path) -> None:
