@@ -30,7 +30,7 @@ _TYPES = {
 
 
 def type_name(operation: Operation) -> str:
-    """Return the name of the arguments' type: `GateAddArgs` for `gate_add`."""
+    """Return the name of an operation's argument TypedDict: `GateAddArgs` for `gate_add`."""
     return "".join(word.title() for word in operation.words) + "Args"
 
 
@@ -52,7 +52,7 @@ def _definition(operation: Operation) -> str:
 
 
 def source() -> str:
-    """Return the formatted source of the module."""
+    """Return the source of the generated module that has a TypedDict per operation."""
     text = "\n".join([_HEAD, *(_definition(OPERATIONS[name]) for name in sorted(OPERATIONS))])
     command = [sys.executable, "-m", "ruff", "format", "--stdin-filename", str(MODULE), "-"]
     return subprocess.check_output(command, input=text, text=True, cwd=ROOT)

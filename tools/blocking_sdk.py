@@ -14,7 +14,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 SDK = ROOT / "mesh" / "api" / "sdk"
-TWIN = SDK / "blocking_verbs.py"
+BLOCKING_MODULE = SDK / "blocking_verbs.py"
 HEAD = '''"""
 Operations as synchronous methods.
 
@@ -23,8 +23,8 @@ Generated from `verbs.py` by `python -m tools.blocking_sdk`; edit that file inst
 '''
 
 
-def twin() -> str:
-    """Return the source of the generated module."""
+def blocking_source() -> str:
+    """Return the source of the synchronous SDK: the async one without `async` and `await`."""
     text = (SDK / "verbs.py").read_text(encoding="utf-8")
     text = HEAD + text.partition('"""\n')[2]
     text = re.sub(r"\basync def\b", "def", text)
@@ -37,10 +37,18 @@ def twin() -> str:
 
 
 def _formatted(text: str) -> str:
-    command = [sys.executable, "-m", "ruff", "format", "--stdin-filename", str(TWIN), "-"]
+    command = [
+        sys.executable,
+        "-m",
+        "ruff",
+        "format",
+        "--stdin-filename",
+        str(BLOCKING_MODULE),
+        "-",
+    ]
     done = subprocess.run(command, input=text, capture_output=True, text=True, check=True, cwd=ROOT)
     return done.stdout
 
 
 if __name__ == "__main__":
-    TWIN.write_text(twin(), encoding="utf-8")
+    BLOCKING_MODULE.write_text(blocking_source(), encoding="utf-8")

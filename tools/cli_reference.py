@@ -81,7 +81,7 @@ def _entry(name: str, command: click.Command, operation: Operation | None) -> st
 
 
 def render() -> str:
-    """Return the whole page."""
+    """Return the Markdown page that lists every `mesh` command."""
     context = click.Context(mesh)
     specs = {" ".join(spec.words): spec for spec in OPERATIONS.values() if spec.is_command}
     sections = [_HEADER]

@@ -37,11 +37,11 @@ AUTHORITY_CAVEATS = (4, 5, 6, 7, 9, 10, 11)
 
 
 class Refused(Exception):
-    """The reason why something is invalid."""
+    """A log entry or an audit file failed verification; the message gives the reason."""
 
 
 class Entry(NamedTuple):
-    """A signed header, with its body if the file contains it."""
+    """A signed log entry: its header fields, and its body if the audit file contains it."""
 
     id: bytes
     author: bytes
@@ -71,22 +71,25 @@ def worknode(parent: bytes, key_class: int, key: bytes) -> bytes:
     return blake("worknode", parent + bytes([key_class]) + key, 16)
 
 
-class Mesh:
-    """The contents of the file, with every hash and signature verified."""
+class AuditFile:
+    """The log entries of an exported audit file, with every hash and signature verified."""
 
-    def __init__(self, found: dict[str, Any]) -> None:
-        self.id = bytes.fromhex(found["mesh"])
+    def __init__(self, document: dict[str, Any]) -> None:
+        self.id = bytes.fromhex(document["mesh"])
         self.entries: dict[bytes, Entry] = {}
         self.origins: dict[bytes, tuple[bytes, int, bytes]] = {}
         self.memo: dict[bytes, str | None] = {}
-        for text in found["authority"]:
+        for text in document["authority"]:
             self.read(text)
-        for header, signature in [*found["headers"], *(h for p in found["proofs"] for h in p)]:
+        for header, signature in [
+            *document["headers"],
+            *(h for p in document["proofs"] for h in p),
+        ]:
             self.store(bytes.fromhex(header), bytes.fromhex(signature), None)
-        for node, parent, key_class, key in found["births"]:
+        for node, parent, key_class, key in document["births"]:
             origin = bytes.fromhex(parent), key_class, bytes.fromhex(key)
             if worknode(*origin) != bytes.fromhex(node):
-                raise Refused(f"Worknode {node} does not have the stated origin")
+                raise Refused(f"the id of item {node} is not the hash of its stated parent and key")
             self.origins[bytes.fromhex(node)] = origin
         _, _, _, self.roots, m, _, self.recovery, *_ = self.entries[self.id].body
         self.root, self.single = blake("root-worknode", self.id, 16), m == 1
@@ -100,7 +103,7 @@ class Mesh:
                 self.forks[author, lane] = min(seq, self.forks.get((author, lane), seq))
 
     def read(self, text: str) -> Entry:
-        """Decode and verify a complete entry."""
+        """Decode a hex-encoded log entry, verify its signature and body hash, and store it."""
         header, signature, body = unpack(bytes.fromhex(text))
         return self.store(header, signature, body)
 
@@ -115,7 +118,7 @@ class Mesh:
         except BadSignatureError:
             raise Refused(f"entry {name.hex()} was not signed by its author") from None
         if not kind and name != self.id:
-            raise Refused("the genesis belongs to another mesh")
+            raise Refused("the file's genesis (first) log entry belongs to another mesh")
         try:
             value = None if body is None else unpack(body)
         except ValueError:
@@ -129,29 +132,33 @@ class Mesh:
     # -- chains ---------------------------------------------------------------------------------
 
     def chain(self, entry: Entry) -> tuple[Entry, ...]:
-        """Return the grants from the founder's key to the author. Raises Refused if invalid."""
+        """
+        Return the chain of grants from the mesh's root key to the author of *entry*.
+
+        Raises Refused if the chain is incomplete or a grant exceeds its parent.
+        """
         links: list[Entry] = []
         leaf, author = entry.leaf, entry.author
         while leaf:
             link = self.entries.get(leaf)
             if link is None or link.kind != GRANT or link.body is None:
-                raise Refused("its grant is not in the file")
+                raise Refused("the grant that authorizes the log entry is not in the audit file")
             if link.body[0] != author:
-                raise Refused("its grant was issued to another key")
+                raise Refused("a grant that the log entry relies on was issued to another key")
             links.insert(0, link)
             leaf, author = link.leaf, link.author
         if not (author in self.roots or self.is_recovery_key(author)) or not self.single:
-            raise Refused("its chain does not begin with a founder's key")
+            raise Refused("the log entry's grant chain does not begin with the mesh's root key")
         for depth in range(len(links)):
             self.attenuates(links[: depth + 1])
         return tuple(links)
 
     def is_recovery_key(self, author: bytes) -> bool:
-        """Whether *author* is the recovery key."""
+        """Whether *author* is the recovery key, which can replace a lost or stolen root key."""
         return blake("recovery", author) == self.recovery
 
     def attenuates(self, links: list[Entry]) -> None:
-        """Check that the last of *links* grants no more than its parent."""
+        """Check that the last grant of the chain *links* gives no more than its parent grant."""
         *above, link = links
         _, kind, _, perms, depth, nbf, exp, _, _ = link.body
         parent = above[-1].body if above else (b"", 0, (), ALL, DEPTH_MAX, 0, NEVER_MS, (), "")
@@ -166,11 +173,13 @@ class Mesh:
             "permissions after its deadline": link.ms >= direct.get(11, NEVER_MS + 1),
         }
         for what in (name for name, is_bad in bad.items() if is_bad):
-            raise Refused(f"a grant of its chain gives {what}")
+            raise Refused(
+                f"a delegated grant exceeds what its parent grant allows: it gives {what}"
+            )
         self.paths(links)
 
     def paths(self, links: list[Entry] | tuple[Entry, ...]) -> list[list[bytes]]:
-        """Return the path of Worknodes from the root to each scope of the last link."""
+        """Return the path of item ids from the root to each subtree that the last grant covers."""
         paths = [[self.root]]
         for link in links:
             new = []
@@ -179,7 +188,9 @@ class Mesh:
                 for key_class, key in steps:
                     path.append(worknode(path[-1], key_class, key))
                 if path[-1] != scope:
-                    raise Refused("a grant of its chain is for another Worknode")
+                    raise Refused(
+                        "a grant's path does not lead to the subtree that it claims to cover"
+                    )
                 new.append(path)
             paths = new
         return paths
@@ -204,24 +215,24 @@ class Mesh:
         if not entry.lane and any(
             key not in AUTHORITY_CAVEATS for a in chain for key, _ in a.body[7]
         ):
-            raise Refused("a caveat in its chain forbids grants and revocations")
+            raise Refused("a caveat on the author's grant forbids issuing grants and revocations")
         if chain and (reason := self.why_not(chain[-1])) is not None:
-            raise Refused(f"its grant is invalid: {reason}")
+            raise Refused(f"the grant that authorizes the log entry is invalid: {reason}")
         if entry.kind == GRANT:
             self.attenuates([*chain, entry])
         if chain and not chain[-1].body[5] <= entry.ms < chain[-1].body[6]:
-            raise Refused("it was written outside its grant's validity period")
+            raise Refused("the log entry was written outside its grant's validity period")
         self.check_not_revoked(entry, chain)
         if entry.author in self.roots and self.is_past_rotation(entry):
-            raise Refused("the founder's key was replaced by the recovery key")
+            raise Refused("the entry was signed by a root key that the recovery key had replaced")
         fork = self.forks.get((entry.author, entry.lane))
         if entry.author in self.roots and self.rotation() is not None:
             return
         if fork is not None and entry.seq >= fork and not self.is_pinned(entry, chain):
-            raise Refused("its log has forked before it")
+            raise Refused("the entry is at or after a fork: its author signed two conflicting logs")
 
     def check_not_revoked(self, entry: Entry, chain: tuple[Entry, ...]) -> None:
-        """Check that no revocation of a link in *chain* cuts off *entry*."""
+        """Raise Refused if a grant in *chain* was revoked with a cutoff earlier than *entry*."""
         for revocation in list(self.entries.values()):
             if (
                 revocation.kind not in (REVOKE, SEAL)
@@ -233,10 +244,12 @@ class Mesh:
             if at and self.has_authority(revocation, chain[:at]) and not self.is_ticket(revocation):
                 rows = {row[0]: row[1 + entry.lane] for row in revocation.body[2]}
                 if not self.is_before(entry, rows.get(entry.author)):
-                    raise Refused(f"revoked: {revocation.body[4] or 'no reason given'}")
+                    raise Refused(
+                        f"the author's grant was revoked: {revocation.body[4] or 'no reason given'}"
+                    )
 
     def rotation(self) -> Entry | None:
-        """Return the first entry that replaces the founders' keys with the recovery key."""
+        """Return the first log entry that replaces the mesh's root keys by the recovery key."""
         rotations = [
             e for e in self.entries.values() if e.kind == ROTATE and self.is_recovery_key(e.author)
         ]
@@ -244,7 +257,7 @@ class Mesh:
         return min((e for e in good if not self.why_not(e)), key=lambda e: e.seq, default=None)
 
     def is_past_rotation(self, entry: Entry) -> bool:
-        """Whether *entry* is past the cutoff of a replaced founder's key."""
+        """Whether a replaced root key signed *entry* after the last entry that stays valid."""
         rotation = self.rotation()
         if rotation is None:
             return False
@@ -258,7 +271,12 @@ class Mesh:
         return bool(authority_entry.leaf) and self.entries[authority_entry.leaf].body[1] == JOIN
 
     def has_authority(self, authority_entry: Entry, chain: tuple[Entry, ...]) -> bool:
-        """Whether the author of a revocation, pin or adoption has authority over *chain*."""
+        """
+        Whether the author of *authority_entry* outranks the holder of the grants in *chain*.
+
+        That is required to revoke those grants, to choose between the branches of the holder's
+        forked log (a pin), or to restore its revoked writes (an adoption).
+        """
         try:
             by = self.chain(authority_entry)
         except Refused:
@@ -272,7 +290,7 @@ class Mesh:
         return bool(by[-1].body[3] & REVOKE_P) and all(scopes & set(p) for p in self.paths(chain))
 
     def is_before(self, entry: Entry, tip: tuple[int, bytes] | None) -> bool:
-        """Whether *entry* is the tip or an ancestor of it."""
+        """Whether *entry* is the log entry *tip* (sequence number, hash) or an ancestor of it."""
         if tip is None or entry.seq > tip[0]:
             return False
         fork = self.forks.get((entry.author, entry.lane), tip[0] + 1)
@@ -293,7 +311,7 @@ class Mesh:
         return False
 
     def adopter(self, entry: Entry) -> Entry | None:
-        """Return an adoption that covers this entry."""
+        """Return the log entry that restored *entry* after its author was revoked, if any."""
         grants = [e for e in self.entries.values() if e.kind == GRANT and e.body is not None]
         valid_grants = [g for g in grants if g.body[0] == entry.author and self.why_not(g) is None]
         for authority_entry in list(self.entries.values()):
@@ -312,7 +330,11 @@ class Mesh:
     # -- operations -----------------------------------------------------------------------------
 
     def allows(self, entry: Entry, op: Any, by: Entry) -> bool:
-        """Whether the grant under which *by* was written allows one operation of *entry*."""
+        """
+        Whether the grants behind the log entry *by* authorize the operation *op* of *entry*.
+
+        *by* is *entry* itself, or the entry that restored it after its author was revoked.
+        """
         session, _, _, _, nodes, names, _ = entry.body
         chain = self.chain(by)
         perms = chain[-1].body[3] if chain else ALL
@@ -356,11 +378,11 @@ class Mesh:
         return node in scopes
 
 
-def verify(found: dict[str, Any]) -> list[str]:
-    """Return the file's false claims; empty if there are none."""
-    mesh = Mesh(found)
+def verify(document: dict[str, Any]) -> list[str]:
+    """Describe each entry or operation that an audit file wrongly marks as valid."""
+    mesh = AuditFile(document)
     problems = []
-    for item in found["entries"]:
+    for item in document["entries"]:
         entry = mesh.read(item["entry"])
         reason, by = mesh.why_not(entry), entry
         if (
@@ -387,16 +409,16 @@ def main() -> int:
     if len(sys.argv) != 2:
         print(__doc__)
         return 2
-    found = json.loads(Path(sys.argv[1]).read_text("utf-8"))
+    document = json.loads(Path(sys.argv[1]).read_text("utf-8"))
     try:
-        problems = verify(found)
+        problems = verify(document)
     except (Refused, KeyError, ValueError, TypeError, IndexError) as error:
         problems = [f"the file is invalid: {error!r}"]
     for line in problems:
         print(line)
-    count = len(found.get("entries", ()))
+    count = len(document.get("entries", ()))
     if not problems:
-        print(f"✓ {count} entries verified against the grants known at {found['made_at']}")
+        print(f"✓ {count} entries verified against the grants known at {document['made_at']}")
     return bool(problems)
 
 

@@ -43,7 +43,7 @@ class Prerequisite(WorknodeRef):
 
 
 class Brief(TaskHistory):
-    """The result of `brief`. `parents` begins with the nearest."""
+    """A task's history, its ancestors (`parents`, nearest first) and its prerequisites."""
 
     parents: list[Parent]
     prerequisites: list[Prerequisite]
@@ -82,7 +82,7 @@ async def brief(context: Context, args: BriefArgs) -> Brief:
 
 
 def _result(replica: Replica, other: WorknodeId) -> str | None:
-    """The result of a task or the choice of a decision."""
+    """Return a task's result text, or else a decision's choice or the reason for closing."""
     result = replica.store.task_state(other).result
     if result is None:
         return _text(replica, other, "choice") or _text(replica, other, "close_reason")

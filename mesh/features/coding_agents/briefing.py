@@ -49,7 +49,11 @@ of {title, after: [titles], subtasks}
 
 
 def text_of(data: Briefing, *, commands: str = COMMANDS) -> str:
-    """Render a briefing, most useful sections first, omitting what exceeds the budget."""
+    """
+    Render the `mesh prime` text that introduces a coding agent to its tasks.
+
+    The most useful sections come first, and lines that exceed the LLM token budget are omitted.
+    """
     intro = f"The mesh {_quoted(data['mesh'])} is a task list shared by agents and people"
     lines = [f"{intro} across machines. You are {_one_line(data['agent'])}."]
     if not data["running"]:
@@ -70,7 +74,7 @@ def text_of(data: Briefing, *, commands: str = COMMANDS) -> str:
 
 
 def tokens(text: str) -> float:
-    """Estimate the tokens in *text*. Calibrated against one tokenizer; rarely an underestimate."""
+    """Estimate the LLM tokens in *text*; calibrated on one tokenizer, and rarely too low."""
     return sum(
         (len(word) + 5) // 6 if word[0].isalpha() and word.isascii() else _TOKENS[_size(word)]
         for word in _WORD_OR_SYMBOL.findall(text)

@@ -88,12 +88,20 @@ def _normalize(event: str) -> str:
 
 
 def moment_of(event: str) -> str:
-    """Map an agent's hook event to a point in its session; empty if the event is not handled."""
+    """
+    Map a coding agent's hook event name to a tool-independent one, such as `start`.
+
+    The result is one of `MOMENTS`, or an empty string if the event is not handled.
+    """
     return event if event in MOMENTS else _EVENTS.get(_normalize(event), "")
 
 
 def output(tool: str, event: str, response: HookResponse) -> str:
-    """Return the hook's output; empty if printing nothing lets the agent continue."""
+    """
+    Format *response* as the JSON that the coding agent *tool* expects from a hook.
+
+    The result is empty if the hook should print nothing, which lets the agent continue.
+    """
     moment = moment_of(event)
     if tool == "opencode":
         # Our own plugin reads it.

@@ -70,18 +70,22 @@ class _SessionState:
 
 
 class _Sessions(dict[str, _SessionState]):
-    """The sessions of one node, least recently used first."""
+    """The hook state of each coding agent session on this node, least recently used first."""
 
 
 class HookResult(TypedDict):
-    """The text to show the agent, and whether to block its current action."""
+    """A hook's response: text for the coding agent, and whether to block its current action."""
 
     text: str
     halts: bool
 
 
 async def hook(context: Context, args: HookArgs) -> HookResult:
-    """Return the text for the agent, which may be empty, and whether to block its action."""
+    """
+    Handle a coding agent's hook event, such as session start or an upcoming tool call.
+
+    Returns the text to show the agent, which may be empty, and whether to block its action.
+    """
     moment = moment_of(args["event"])
     session = _session(context, (context.session, *args["others"]))
     context = evolve(context, session=session)
@@ -123,7 +127,11 @@ async def _release_all(context: Context, state: _SessionState) -> None:
 
 
 def _subagent_response(state: _SessionState, subagent: str, moment: str) -> HookResult:
-    """Stop a subagent once for a lost claim, but keep that news and all messages for its parent."""
+    """
+    Block a subagent's tool call once if its parent agent has lost its claim on a task.
+
+    The notice stays queued, as do all messages, so that the parent agent still receives them.
+    """
     notices = state.notices[state.subagents.get(subagent, 0) :]
     if moment != USE or not notices:
         return {"text": "", "halts": False}
@@ -132,7 +140,11 @@ def _subagent_response(state: _SessionState, subagent: str, moment: str) -> Hook
 
 
 async def _plan_violation(context: Context, args: HookArgs) -> str:
-    """Return why the plan forbids this edit, if it does. Unlike news, this is repeated."""
+    """
+    Return why the rules on which files a task may change (the plan) forbid this edit.
+
+    The result is empty if the edit is allowed. Unlike other notices, it is repeated on every try.
+    """
     folder = args["folder"] or "/"
     paths = (in_repository(folder, path) for path in args["paths"])
     try:
@@ -143,7 +155,7 @@ async def _plan_violation(context: Context, args: HookArgs) -> str:
 
 
 async def _new_messages(context: Context, state: _SessionState) -> str:
-    """Return the messages that arrived since the session's previous hook call."""
+    """Return, as text for a coding agent, the unread messages that no hook has shown it yet."""
     new = [message_id for message_id in await unread(context) if message_id not in state.messages]
     state.messages.update(new)
     views = [message_view(context, message_id) for message_id in new[:_MESSAGES_MAX]]
@@ -183,10 +195,10 @@ def _claims_of(context: Context, caller: Caller) -> dict[WorknodeId, Step]:
 
 def _session(context: Context, names: tuple[str, ...]) -> str:
     """
-    Return the session alias under which the agent has claimed tasks.
+    Return which of the candidate *names* for a coding agent's session has its task claims.
 
-    A hook may see a different environment than the agent's own commands. A session that has just
-    lost its only claim keeps its previous alias.
+    There are several candidates because a hook may see different environment variables than the
+    agent's own commands. A session that has just lost its only claim keeps the name it had.
     """
     states = context.services.get(_Sessions)
     holding = (
@@ -199,7 +211,7 @@ def _session(context: Context, names: tuple[str, ...]) -> str:
 
 
 def _lost_claims(context: Context, state: _SessionState) -> list[str]:
-    """Return a sentence for each claim lost since the session's previous hook call."""
+    """Return a notice for each task claim that the agent has lost since its last hook call."""
     replica, caller = context.node.replica, Caller.of(context)
     claims = _claims_of(context, caller)
     notices = []

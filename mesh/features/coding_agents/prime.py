@@ -75,7 +75,7 @@ class FinishedTask(WorknodeRef, Authorship):
 
 
 class Briefing(TypedDict):
-    """The result of `prime`."""
+    """What a coding agent needs at session start: its tasks, messages and recent decisions."""
 
     mesh: str
     node: str
@@ -94,7 +94,7 @@ class Briefing(TypedDict):
 
 
 async def prime(context: Context, args: PrimeArgs | ContinueArgs) -> Briefing:
-    """Collect the briefing for the caller."""
+    """Collect a coding agent's start-of-session briefing: tasks, messages and decisions."""
     node = context.node
     memory = await memory_index(node)
     await node.settled()
@@ -151,7 +151,11 @@ def _task(context: Context, task: WorknodeId) -> PrimedTask:
 
 
 def _blocked(context: Context, work: list[WorknodeId]) -> list[BlockedTask]:
-    """Return the open siblings of *work* that wait for a task or a person, with the reason."""
+    """
+    Return the open siblings of the tasks in *work* that wait for another task or a person.
+
+    Each comes with the reason why it cannot start.
+    """
     backlog, replica, now_ms = (
         context.node.tasks,
         context.node.replica,
@@ -173,7 +177,7 @@ def _blocked(context: Context, work: list[WorknodeId]) -> list[BlockedTask]:
 
 
 def _ended(context: Context, task: WorknodeId) -> FinishedTask:
-    """Return a finished task with its author, time and result."""
+    """Describe a finished task: who completed it, when, and with which result."""
     replica, view = context.node.replica, context.view(task)
     result = replica.store.task_state(task).result
     if result is None:
@@ -192,7 +196,11 @@ def _ended(context: Context, task: WorknodeId) -> FinishedTask:
 def _latest(
     context: Context, memory: MemoryIndex, kind: str, nearby: frozenset[WorknodeId]
 ) -> list[WorknodeId]:
-    """Return the newest records of *kind*, those related to the current work first."""
+    """
+    Return the newest decisions, errors or notes, depending on *kind*.
+
+    Those related to *nearby* (the agent's tasks and their ancestors) come first.
+    """
     replica = context.node.replica
 
     def is_unrelated(record_id: WorknodeId) -> bool:

@@ -17,7 +17,11 @@ from mesh.worknode.view import kind_of
 
 
 def derived_type(replica: Readable, event: Event) -> str | None:
-    """Return the derived type of *event*, or None if it has none."""
+    """
+    Return a more specific type for a generic create or update event, or None.
+
+    For example, a `node.created` event for a task gives `task.created`.
+    """
     kind, fields = kind_of(replica.store, event.node), read_fields(replica, event.node)
     if event.type == "node.created":
         about = fields.register(NS_SELF, "about") if kind == "alert" else None

@@ -8,7 +8,7 @@ from mesh.worknode.text import Json
 
 
 class EventView(TypedDict):
-    """One event; `short` and `title` are None if its Worknode does not exist here."""
+    """One event as JSON; `short` (abbreviated id) and `title` are None if its item is unknown."""
 
     type: str
     cursor: int

@@ -25,7 +25,11 @@ FOLDER: Final = "events"
 
 
 async def register(context: Context, args: AgentRegisterArgs) -> WorknodeSummary:
-    """Create or update the caller's agent, which its first claim would otherwise create."""
+    """
+    Create or update the caller's agent record with its role, model and capabilities.
+
+    Registering is optional: the record is also created when the agent first claims a task.
+    """
     node, session = context.node, context.session
     replica = node.replica
     agent = agent_of(replica, replica.author, session_id(session))
@@ -46,7 +50,7 @@ async def emit(context: Context, args: EmitArgs) -> WorknodeSummary:
     """
     Emit a custom event.
 
-    The event is the creation of a Worknode, so it also reaches nodes that are offline now.
+    The event is stored as a replicated item, so it also reaches nodes that are offline now.
     """
     replica = context.node.replica
     about = resolve(replica, args["about"]) if args["about"] else None

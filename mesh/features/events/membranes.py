@@ -57,7 +57,7 @@ MembraneRules = TypedDict(
 
 
 class MembraneView(MembraneRules):
-    """A membrane with the path of the Worknode that it surrounds."""
+    """The rules of an event filter (membrane), with the path of the subtree it applies to."""
 
     of: str
 
@@ -80,7 +80,7 @@ class Membrane:
     accepts: dict[str, tuple[str, ...]]
 
     def as_json(self) -> MembraneRules:
-        """Return the rules as they are stored in the register."""
+        """Return the event filter's rules in the JSON form in which they are stored."""
         return {
             "version": self.version,
             "pass": list(self.passes),
@@ -92,7 +92,12 @@ class Membrane:
 
 
 def membrane_at(replica: Readable, subtree: WorknodeId) -> Membrane | None:
-    """Return a Worknode's own membrane, or the swarm default. Malformed rules are ignored."""
+    """
+    Return the event filter (membrane) set on the root item of *subtree*, or None.
+
+    A swarm (an item that groups tasks) without one gets a default filter. Malformed rules are
+    ignored.
+    """
     match to_json(read_fields(replica, subtree).register(NS_PLAN, FIELD)):
         case {
             "version": int(version),
@@ -121,7 +126,7 @@ def membrane_at(replica: Readable, subtree: WorknodeId) -> Membrane | None:
 def _between(
     replica: Readable, worknode_id: WorknodeId, under: WorknodeId | None
 ) -> Iterator[Membrane]:
-    """Yield the event filters between a Worknode and a subscriber at *under*, innermost first."""
+    """Yield the event filters on an item and its ancestors below *under*, innermost first."""
     for subtree in (worknode_id, *ancestors_of(replica.store, worknode_id)):
         if subtree in {under, replica.store.root}:
             return
@@ -135,7 +140,11 @@ def _between(
 def filter_outbound(
     context: Context, event: Event, view: EventView, under: WorknodeId | None
 ) -> EventView | None:
-    """Return the event as a subscriber at *under* sees it, or None if it is filtered out."""
+    """
+    Apply the event filters between an event's item and a subscriber to the subtree *under*.
+
+    Returns the event, possibly renamed or with fields removed, or None if a filter blocks it.
+    """
     replica = context.node.replica
     subject, outbound = event.node, view.copy()
     if event.type == "node.created" and (emitted := _emitted(replica, event.node)) is not None:
@@ -159,13 +168,21 @@ def filter_outbound(
 
 
 def subject_of(replica: Readable, event: Event) -> WorknodeId:
-    """Return the Worknode that an event is about; for an emitted event, not its own record."""
+    """
+    Return the id of the item that an event is about.
+
+    For a custom event from `mesh emit`, that is the item it refers to, not the one that stores it.
+    """
     emitted = _emitted(replica, event.node) if event.type == "node.created" else None
     return event.node if emitted is None else emitted[0]
 
 
 def _emitted(replica: Readable, worknode_id: WorknodeId) -> tuple[WorknodeId, str, Json] | None:
-    """Return the subject, type and data of a record that `mesh emit` created."""
+    """
+    Return the subject item, type and data of a custom event stored by `mesh emit`.
+
+    Returns None if *worknode_id* is not such an event.
+    """
     if replica.store.parent(worknode_id) != folder_named(replica.store, "events"):
         return None
     reader = read_fields(replica, worknode_id)
@@ -183,10 +200,10 @@ def _emitted(replica: Readable, worknode_id: WorknodeId) -> tuple[WorknodeId, st
 
 def check_inbound(context: Context, about: WorknodeId, name: str, data: Json) -> None:
     """
-    Refuse an event that a membrane above *about* does not accept.
+    Refuse a custom event unless the event filters on *about* and its ancestors accept it.
 
     Raises:
-        Precondition: The type is not accepted, or a required field is missing.
+        Precondition: The event type is not accepted, or a required data field is missing.
     """
     replica = context.node.replica
     for membrane in _between(replica, about, None):
@@ -213,7 +230,7 @@ def check_inbound(context: Context, about: WorknodeId, name: str, data: Json) ->
 
 
 async def set_(context: Context, args: MembraneSetArgs) -> MembraneView:
-    """Replace the membrane of a subtree and increment its version."""
+    """Replace the event filter (membrane) of a subtree and increment the filter's version."""
     replica, subtree = context.node.replica, resolve(context.node.replica, args["node"])
     if subtree == replica.store.root:
         raise UsageError(
@@ -251,7 +268,7 @@ def _view(context: Context, membrane: Membrane) -> MembraneView:
 
 
 async def show(context: Context, args: MembraneShowArgs) -> list[MembraneView]:
-    """List the event filters (membranes) around a Worknode, innermost first."""
+    """List the event filters (membranes) on an item and its ancestors, innermost first."""
     replica = context.node.replica
     worknode_id = resolve(replica, args["node"])
     return [_view(context, membrane) for membrane in _between(replica, worknode_id, None)]

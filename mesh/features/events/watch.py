@@ -45,7 +45,7 @@ class WatchResult(TypedDict):
 
 @define(eq=False)
 class EventStream:
-    """A pull-based stream of event documents; see `Subscription`."""
+    """One subscriber's filtered stream of JSON events, read one at a time with `next`."""
 
     _context: Context
     _types: frozenset[str]
@@ -57,7 +57,11 @@ class EventStream:
 
     @classmethod
     def begin(cls, context: Context, args: WatchArgs) -> EventStream:
-        """Subscribe with the arguments of `watch`. Close the result to free its subscriber slot."""
+        """
+        Subscribe to the node's events, filtered by the arguments of `mesh watch`.
+
+        Close the returned stream when done: the number of subscribers is limited.
+        """
         if not context.is_running:
             raise Precondition(
                 "the node is not running, so there are no events to watch", hint="start it: mesh up"
@@ -78,11 +82,16 @@ class EventStream:
 
     @property
     def cursor(self) -> int:
-        """The position of the last event examined."""
+        """The position of the last event examined, from which the stream can be resumed."""
         return self._events.cursor
 
     async def next(self) -> EventView | StreamNotice:
-        """Return the next matching event, a reset, or a keepalive if those were requested."""
+        """
+        Wait for the next event that matches the subscriber's filters, and return it.
+
+        May instead return a notice that events were missed (`reset`) or, if the subscriber asked
+        for them, a keepalive (`mark`).
+        """
         item = None
         if self._is_started or not self._has_keepalives:
             with trio.move_on_after(KEEPALIVE_S if self._has_keepalives else math.inf):
@@ -130,10 +139,10 @@ async def watch(context: Context, args: WatchArgs) -> WatchResult:
 
 def concerns(store: Store, event: Event, under: WorknodeId) -> bool:
     """
-    Whether an event concerns the subtree *under*, now or at the time of the event.
+    Whether an event's item is in the subtree *under* now, or was when the event occurred.
 
-    A subscriber therefore also sees items leave the subtree. A Worknode that has no position now
-    may have been in it. Cost: O(depth), plus O(its moves) if it is not in the subtree now.
+    A subscriber therefore also sees items leave the subtree. An item whose place in the tree is
+    unknown is taken to match. Cost: O(depth), plus O(its moves) if it is not in the subtree now.
     """
     is_unplaced = True
     for position in _positions(store, event):
@@ -144,12 +153,12 @@ def concerns(store: Store, event: Event, under: WorknodeId) -> bool:
 
 
 def _positions(store: Store, event: Event) -> Iterator[WorknodeId]:
-    """Yield the Worknode if it is in the tree, and its parents before and after the event."""
+    """Yield the event's item, if still in the tree, and its parents before and after the event."""
     if event.node == store.root or store.parent(event.node) is not None:
         yield event.node
     origin, record = store.births.get(event.node), store.worknodes.get(event.node)
     moves = record.moves.values() if record is not None else ()
-    # Avoid sorting: a Worknode may be moved thousands of times, and each move is an event.
+    # Avoid sorting: an item may be moved thousands of times, and each move is an event.
     before = max((move for move in moves if move.key[0] < event.hlc), key=_key, default=None)
     if before is not None:
         yield before.parent

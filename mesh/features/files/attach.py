@@ -75,21 +75,25 @@ class NewFile:
             raise UsageError(f"{media!r:.80} is not a valid media type", hint="example: image/png")
         if not all(isinstance(value, str) for value in self.meta.values()):
             raise UsageError(
-                "a metadata value is not a string", hint="pass text, such as --meta commit=4f2a9c"
+                "a value in the file's metadata is not a string",
+                hint="pass text, such as --meta commit=4f2a9c",
             )
         if (
             len("".join([*self.meta, *self.meta.values()]).encode(errors="replace"))
             > META_BYTES_MAX
         ):
-            raise UsageError(f"the metadata is longer than {META_BYTES_MAX} bytes")
+            raise UsageError(
+                f"the file's metadata is longer than {META_BYTES_MAX} bytes",
+                hint="pass fewer or shorter --meta values",
+            )
 
 
 async def attach(context: Context, args: AttachArgs) -> list[FileView]:
-    """Attach local files. All paths are checked before the first file is stored."""
+    """Attach local files to a task or other item, checking all paths before storing any."""
     owner, paths = resolve(context.node.replica, args["node"]), [Path(p) for p in args["files"]]
     if not paths or (args["name"] and len(paths) > 1):
         raise UsageError(
-            f"{len(paths)} files were given",
+            f"wrong number of files to attach: {len(paths)}",
             hint="name at least one file; with --name, exactly one",
         )
     details = args["role"], args["media_type"], dict(args["meta"]), args["pin"]
@@ -102,7 +106,7 @@ async def attach(context: Context, args: AttachArgs) -> list[FileView]:
 
 
 async def upload(context: Context, args: FileUploadArgs) -> FileView:
-    """Attach a small file whose content is in the arguments."""
+    """Attach a small file to a task or other item; its content is a base64 argument."""
     try:
         content = base64.b64decode(args["content"], validate=True)
     except ValueError:
@@ -120,7 +124,7 @@ async def upload(context: Context, args: FileUploadArgs) -> FileView:
 async def upload_stream(
     chunks: AsyncIterable[bytes], size: int, context: Context, args: FileUploadArgs
 ) -> FileView:
-    """Attach the *size* bytes of a stream. A stream that ends early attaches nothing."""
+    """Attach a stream of *size* bytes as a file. A stream that ends early attaches nothing."""
     storage, owner = FileStorage.of(context.node), resolve(context.node.replica, args["node"])
     details = args["role"], args["media_type"], dict(args["meta"]), args["pin"]
     new = NewFile(owner, args["name"], *details)
@@ -135,7 +139,7 @@ async def upload_stream(
 
 
 async def attach_path(context: Context, new: NewFile, path: Path, size: int) -> FileRecord:
-    """Attach the first *size* bytes of a local file."""
+    """Copy the first *size* bytes of a local file into the blob store and attach them."""
     storage = FileStorage.of(context.node)
     async with open_writer(storage, new.name, size) as writer:
         with await trio.to_thread.run_sync(_open, path) as source:
@@ -146,7 +150,7 @@ async def attach_path(context: Context, new: NewFile, path: Path, size: int) -> 
 
 @asynccontextmanager
 async def open_writer(storage: FileStorage, name: str, size: int) -> AsyncIterator[BlobWriter]:
-    """Open a writer for a blob of *size* bytes, within the size limit and the quota."""
+    """Open a writer for a blob of *size* bytes, enforcing the file size limit and disk quota."""
     _check_size(name, size)
     async with storage.reserve(size):
         with closing(await storage.run(BlobWriter, storage.blobs)) as writer:
@@ -154,7 +158,11 @@ async def open_writer(storage: FileStorage, name: str, size: int) -> AsyncIterat
 
 
 async def publish(context: Context, new: NewFile, writer: BlobWriter) -> FileRecord:
-    """Store what was written and sign its record. Repeating an attachment returns the first."""
+    """
+    Commit the blob in *writer* and write the replicated record that attaches it to an item.
+
+    If the same file is already attached to that item, the existing record is returned.
+    """
     node, storage = context.node, FileStorage.of(context.node)
     async with storage.lock:
         existing = _find_same(context, new, writer.digest)
@@ -219,7 +227,8 @@ def _guess_media_type(name: str) -> str:
 def _check_size(name: str, size: int) -> None:
     if size > FILE_BYTES_MAX:
         raise UsageError(
-            f"{name!r:.200} has {size} bytes, and the limit is {format_size(FILE_BYTES_MAX)}",
+            f"the file {name!r:.200} has {size} bytes, "
+            f"and the limit is {format_size(FILE_BYTES_MAX)}",
             hint="compress or split it",
         )
 
@@ -252,7 +261,7 @@ def _open(path: Path) -> BinaryIO:
 
 
 def _copy_some(source: BinaryIO, writer: BlobWriter, size: int) -> bool:
-    """Copy a few megabytes, and return whether there is more."""
+    """Copy a few megabytes from *source* to *writer*, and return whether more may remain."""
     for _ in range(16):
         data = source.read(min(BLOCK_BYTES, size - writer.size))
         if not data:

@@ -23,19 +23,19 @@ _POLL_S: Final = 0.5
 
 async def ensure_local(context: Context, record: FileRecord, wait_s: float = 0) -> None:
     """
-    Return when this node has a copy that matches the file's hash.
+    Ensure that this node has a hash-verified copy of an attached file, fetching it if needed.
 
     A corrupted copy is removed and fetched again. An interrupted download is resumed.
 
     Args:
         context: Receives progress reports.
-        record: The file.
-        wait_s: How long to keep searching while no holder is reachable.
+        record: The attached file.
+        wait_s: How long to keep retrying while no peer with a copy is reachable.
 
     Raises:
         NotFound: The file was deleted or has expired.
-        Unavailable: No holder is reachable; the message names them.
-        Precondition: There is no room for it.
+        Unavailable: No peer with a copy is reachable; the message names those peers.
+        Precondition: The disk or the file quota has no room for the file.
     """
     node, storage = context.node, FileStorage.of(context.node)
     record = _still_live(context, record)
@@ -86,11 +86,14 @@ async def _download(context: Context, record: FileRecord) -> MeshError | None:
 
 
 def _still_live(context: Context, record: FileRecord) -> FileRecord:
-    """Return the current state of *record*. Raises NotFound if its bytes should be gone."""
+    """Re-read an attached file's record. Raises NotFound if the file is deleted or expired."""
     current = file_record(context.node.replica.store, record.id)
     if current is None or not is_live(context.node, current):
         state = "has expired" if current and not current.is_deleted else "was deleted"
-        raise NotFound(f"the file {record.name!r:.200} {state}", hint="attach it again")
+        raise NotFound(
+            f"the file {record.name!r:.200} {state}, so its content is no longer available",
+            hint="attach it again",
+        )
     return current
 
 

@@ -28,17 +28,17 @@ SWEEP_S: Final = 600.0
 
 @define(eq=False)
 class LogPublisher:
-    """The state of the service on one node."""
+    """A background service that attaches the output logs of finished task runs to their tasks."""
 
     node: Node
     _store: Store | None = None
     _changed: set[WorknodeId] = field(factory=set)
-    #: Tasks with a log that is still being written. Closing it changes no Worknode.
+    #: Tasks with a log that is still being written. Closing it changes no item.
     _running: set[WorknodeId] = field(factory=set)
     _sweep_due_s: float = 0.0
 
     async def step(self) -> None:
-        """Attach the logs that have been finished since the last call."""
+        """Attach to its task each local output log that was finished since the last call."""
         node = self.node
         if self._store is not node.replica.store:
             self._store = node.replica.store
@@ -89,7 +89,7 @@ class LogPublisher:
 
 
 async def publish_logs(node: Node) -> None:
-    """Run the publisher for as long as the node runs."""
+    """Keep attaching the output logs of finished task runs to their tasks, until cancelled."""
     publisher = LogPublisher(node)
     while True:
         await trio.sleep(POLL_S)

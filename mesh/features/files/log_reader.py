@@ -38,7 +38,11 @@ RUNS_MAX: Final = 10
 
 
 class LogChunk(TypedDict):
-    """Output of a process, or of a task's `attempt`; `place` is the offset to continue from."""
+    """
+    A piece of the output of a supervised process, or of run number `attempt` of a task.
+
+    `place` is the byte offset from which to continue, and `over` is true when no more will follow.
+    """
 
     text: str
     place: int
@@ -48,7 +52,12 @@ class LogChunk(TypedDict):
 
 @frozen
 class LogSource:
-    """A log at one instant. `read` takes an offset and a length, and may return fewer bytes."""
+    """
+    A local or remote output log, with its size at the time it was opened.
+
+    `read` takes an offset and a length, and may return fewer bytes. `is_over` is true if the log
+    will not grow any more.
+    """
 
     size: int
     is_over: bool
@@ -56,7 +65,12 @@ class LogSource:
 
     @classmethod
     def of_file(cls, path: Path, *, is_over: bool) -> LogSource:
-        """Open a local log. Determine *is_over* first, so that a finished log is read in full."""
+        """
+        Open a local log file; *is_over* says whether its writer has finished.
+
+        Determine *is_over* before this call reads the size, so that the end of the log is not
+        missed.
+        """
         try:
             size = path.stat().st_size
         except FileNotFoundError:
@@ -64,7 +78,7 @@ class LogSource:
         return cls(size, is_over, partial(_read_file, path))
 
     async def chunk(self, after: int | None, lines: int) -> LogChunk:
-        """Read the last *lines*, or continue from the offset *after*."""
+        """Read the log's last *lines* lines, or continue from the byte offset *after* if given."""
         start = max(0, self.size - OUTPUT_BYTES_MAX) if after is None else after
         if start > self.size:
             start = 0  # A process's log is truncated when it is full.
@@ -91,11 +105,11 @@ async def read_log(
     context: Context, task: WorknodeId, attempt: int | None, after: int | None, lines: int
 ) -> LogChunk:
     """
-    Read the log of an attempt; by default, of the latest one that has a readable log.
+    Read the output of one run (attempt) of a task; by default, the latest with a log.
 
     Raises:
         NotFound: There is no such log, or it was deleted or has expired.
-        Unavailable: No node that has it is reachable.
+        Unavailable: No node that has the log is reachable.
     """
     node = context.node
     attached = logs_of(node.replica.store, task)
@@ -154,16 +168,19 @@ async def _read_remote(
     context: Context, run: tuple[NodeKey, int], subject: bytes, offset: int, length: int
 ) -> bytes:
     node, (author, attempt) = context.node, run
-    where = f"the log of attempt {attempt} is only on {context.views().who(author)}"
+    peer = context.views().who(author)
     hello = node.hellos().get(author)
     if hello is not None and not hello.features & FEATURE_FILES:
-        raise Unavailable(f"{where}, whose version does not share logs", hint="upgrade that node")
+        raise Unavailable(
+            f"the log of attempt {attempt} is only on {peer}, whose version does not share logs",
+            hint="upgrade that node",
+        )
     if hello is not None or author in node.beats.alive(node.now()):
         with suppress(Unavailable, Unknown):
             reply = await node.request(lambda n: ReadRemote(n, subject, (author,), offset, length))
             return cast("tuple[int, bytes]", reply)[1]
     raise Unavailable(
-        f"{where}, which is not reachable",
+        f"the log of attempt {attempt} is only on {peer}, which is not reachable",
         hint="try again when both nodes are running and connected; `mesh peers` shows that",
     )
 

@@ -48,7 +48,7 @@ VERIFY_BYTES_MAX: Final = 256 * 1024 * 1024
 
 @define
 class _PendingCopy:
-    """A file that is short of copies."""
+    """When this node will next try to copy an attached file that has too few replicas."""
 
     due_s: float
     retry_s: float = RETRY_S
@@ -56,7 +56,7 @@ class _PendingCopy:
 
 @define(eq=False)
 class Replicator:
-    """The state of the service on one node."""
+    """A background service that copies under-replicated files here and removes expired ones."""
 
     node: Node
     storage: FileStorage
@@ -67,7 +67,11 @@ class Replicator:
     _sweep_due_s: float = 0.0
 
     async def run(self) -> None:
-        """Run until cancelled. Downloads have their own task, so that they delay no deletion."""
+        """
+        Replicate and clean up attached files until cancelled.
+
+        Downloads run in a separate trio task, so that they never delay a deletion.
+        """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._copy_files)
             while True:
@@ -75,7 +79,12 @@ class Replicator:
                 await self.review()
 
     async def review(self) -> None:
-        """Act on the records that have changed, and on all of them if a sweep is due."""
+        """
+        Schedule a copy of, or remove, each attached file whose record has changed.
+
+        Every `SWEEP_S` seconds, and when a peer with copies disappears or returns, all files are
+        checked.
+        """
         index = await self.storage.index(is_background=True)
         if trio.current_time() >= self._sweep_due_s:
             self._sweep_due_s = trio.current_time() + SWEEP_S
@@ -138,7 +147,7 @@ class Replicator:
         return is_responsive and is_present(self.node, holder)
 
     def _online(self) -> set[NodeKey]:
-        """Return the other members that are online, except those known to lack file support."""
+        """Return the peers that are online, except those known not to support file transfer."""
         hellos = self.node.hellos()
         online = {*self.node.beats.alive(self.node.now()), *hellos}
         return {key for key in online if key not in hellos or hellos[key].features & FEATURE_FILES}
@@ -188,7 +197,7 @@ class Replicator:
         return record
 
     async def _sweep_disk(self) -> None:
-        """Remove what no record names, and verify the blobs that were checked longest ago."""
+        """Delete old blobs that no file record refers to, and re-hash those due for a check."""
         storage, now_ms = self.storage, self.node.now().wall_ms
         stored = await storage.run(storage.blobs.scan)
         await storage.run(storage.blobs.discard_partial, now_ms - ORPHAN_S * 1000)
@@ -209,14 +218,14 @@ def _is_suspect(record: FileRecord, info: BlobInfo, now_ms: int) -> bool:
 
 
 async def replicate(node: Node, quota: Callable[[], int | None] = lambda: None) -> None:
-    """Run the replicator for as long as the node runs. *quota* returns the limit in bytes."""
+    """Replicate attached files until cancelled. *quota* returns the storage limit in bytes."""
     storage = FileStorage.of(node)
     storage.quota = quota
     await Replicator(node, storage).run()
 
 
 async def sole_copies(node: Node) -> list[FileRecord]:
-    """Return the files that this node stores and no other current member has confirmed."""
+    """Return the attached files stored here of which no other member has reported a copy."""
     storage = FileStorage.of(node)
     return [
         record

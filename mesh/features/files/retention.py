@@ -17,7 +17,7 @@ from mesh.worknode.files import FileRecord
 from mesh.worknode.names import ancestors_of, is_archived
 from mesh.worknode.reading import register
 
-#: The register, on any Worknode, that sets the retention period of its subtree in seconds.
+#: The register, on any item, that sets the retention period of its subtree in seconds.
 KEEP: Final = "_files_keep"
 DAY_S: Final = 86_400
 KEEP_S_DEFAULT: Final = 30 * DAY_S
@@ -29,7 +29,7 @@ _FAILED: Final = frozenset({"failed", "expired"})
 
 
 def keep_s(node: Node, worknode_id: WorknodeId) -> int:
-    """Return the retention period that applies to a Worknode: the nearest setting above it."""
+    """Return the file retention period in seconds, from the item or its nearest ancestor."""
     store = node.replica.store
     ancestor: WorknodeId | None = worknode_id
     seen = set()
@@ -38,14 +38,14 @@ def keep_s(node: Node, worknode_id: WorknodeId) -> int:
         value = register(node.replica, ancestor, NS_PLAIN, KEEP)
         if type(value) is int:
             return max(value, KEEP_S_MIN)
-        # An archived Worknode keeps the setting of the place where it was created.
+        # An archived item keeps the setting of the place where it was created.
         parent = store.parent(ancestor)
         ancestor = store.births[ancestor].parent if parent == TRASH else parent
     return KEEP_S_DEFAULT
 
 
 def expires_ms(node: Node, record: FileRecord) -> int | None:
-    """Return when a file expires, or None if it is kept for now."""
+    """Return when an attached file expires (Unix ms), or None if it is not yet due to expire."""
     store, backlog = node.replica.store, node.tasks
     if record.is_pinned:
         return None
@@ -72,7 +72,7 @@ def expires_ms(node: Node, record: FileRecord) -> int | None:
 
 
 def is_live(node: Node, record: FileRecord) -> bool:
-    """Whether the file's bytes should still exist."""
+    """Whether an attached file is neither deleted nor expired, so its content must be kept."""
     if record.is_deleted:
         return False
     if record.created_ms + 1000 * KEEP_S_MIN > node.now().wall_ms:

@@ -47,12 +47,12 @@ async def save_all(
     context: Context, task: WorknodeId, records: Sequence[FileRecord], folder: Path, *, force: bool
 ) -> dict[WorknodeId, Path]:
     """
-    Save the files of *task* in *folder*, and those of other tasks in subfolders named by their ids.
+    Save the files of *task* in *folder*, and other tasks' files in subfolders named by id.
 
-    Of files with the same name, the newest keeps it and the others get their id as a prefix.
+    If files have the same name, the newest keeps it and the others get their id as a prefix.
 
     Raises:
-        LocalError: Why the first file was not saved. The others have been tried.
+        LocalError: At least one file was not saved. All are tried, and the first error is reported.
     """
     targets: dict[Path, FileRecord] = {}
     for record in reversed(records):

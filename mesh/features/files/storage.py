@@ -19,7 +19,7 @@ from mesh.worknode.files import FileIndex
 
 #: Files may not take the last of the disk: the log needs it.
 DISK_RESERVE_BYTES: Final = 256 * 1024 * 1024
-#: Worknodes that are indexed between two checks of the time slice.
+#: Items that are indexed between two checks of the time slice.
 _INDEX_BATCH: Final = 64
 
 _Result = TypeVar("_Result")
@@ -37,12 +37,12 @@ def format_size(count: int) -> str:
 @define(eq=False)
 class FileStorage:
     """
-    One node's stored files: the blob store, its index and its quota.
+    One node's attached files: the blob store, its index and its quota.
 
     Attributes:
-        quota: Returns the limit on stored bytes. Only the node's own process has settings, so there
-            is no quota for an embedded or a stopped node.
-        lock: Held to add or remove a blob together with the check or write of its record.
+        quota: Returns the limit on stored bytes. Only the daemon reads that setting, so there is no
+            quota when the node is used as a library or while the daemon is stopped.
+        lock: Held while a blob is added or removed and its file record is checked or written.
     """
 
     node: Node
@@ -57,7 +57,11 @@ class FileStorage:
         return node.services.get(cls, lambda: cls(node, BlobStore.of(node.home.path)))
 
     async def index(self, *, is_background: bool = False) -> FileIndex:
-        """Return the complete index. The first call reads every open Worknode, in time slices."""
+        """
+        Return the up-to-date index of attached files.
+
+        The first call reads every unfinished item, yielding to other trio tasks as it goes.
+        """
         slices = TimeSlices(self.node, is_background)
         while True:
             await self.node.settled()
@@ -81,7 +85,8 @@ class FileStorage:
         Reserve room for a new blob, evicting the least recently used cached files if necessary.
 
         Raises:
-            Precondition: The confirmed copies and other reservations leave no room.
+            Precondition: There is no room, because the rest is reserved or is used by replicas that
+                this node has promised to keep.
         """
         self._reserved += size
         try:
@@ -111,7 +116,7 @@ class FileStorage:
                     excess -= stored[digest].size
 
     def _is_cached(self, index: FileIndex, digest: bytes) -> bool:
-        """Whether this node can drop a blob because only others are responsible for it."""
+        """Whether a blob is only cached here, and can be evicted: other nodes keep its replicas."""
         records = index.with_digest(digest)
         return bool(records) and all(
             record.holders and self.node.node_key not in record.holders
@@ -124,7 +129,7 @@ def _no_room(size: int, used: int, quota: int | None, free: int) -> Precondition
     if quota is None:
         return Precondition(
             f"cannot store {format_size(size)}: the disk has {format_size(free)} free, and "
-            f"{format_size(DISK_RESERVE_BYTES)} are reserved for the log",
+            f"{format_size(DISK_RESERVE_BYTES)} are reserved for the node's database",
             hint="free some disk space, or delete files with `mesh file delete`",
         )
     return Precondition(

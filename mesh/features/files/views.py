@@ -22,7 +22,7 @@ _HASH: Final = re.compile(r"[0-9a-f]{64}")
 
 
 class FileView(TypedDict):
-    """An attached file. `copies` names the members that have confirmed one."""
+    """An attached file as JSON. `copies` names the nodes that have reported storing a copy."""
 
     id: str
     short: str
@@ -66,18 +66,20 @@ def file_view(context: Context, record: FileRecord) -> FileView:
 
 
 def holders(node: Node, record: FileRecord) -> list[NodeKey]:
-    """Return the current members that have confirmed a copy."""
+    """Return the cluster members that have reported storing a copy of an attached file."""
     return sorted(key for key in record.holders if is_present(node, key))
 
 
 def is_present(node: Node, key: NodeKey) -> bool:
-    """Whether *key* is a member that has not left. It may be offline."""
+    """Whether the node with this key is still a member of the cluster, even if it is offline."""
     return is_member(node.replica, key, node.now()) and not has_left(node.replica.store, key)
 
 
 async def find_files(context: Context, reference: str) -> list[FileRecord]:
     """
-    Return the file with this id or path, or all files with this SHA-256 hash, live ones first.
+    Return the attached file with this id or path, or all with this SHA-256 hash.
+
+    Files that are neither deleted nor expired come first.
 
     Raises:
         NotFound: There is no such file.

@@ -1,7 +1,8 @@
 """
-The replicated side of landing: what workers and landers record on tasks. Git is in `cli.git`.
+The replicated side of landing (merging a task's commit). The git commands are in `cli.git`.
 
-A worker records the target (`_land`) and its commits (`_change`). The task rules then hold the
-delivery in the stage `landing` until a lander records the merge (`_landed`) or rejects it. Any
-member can write these registers, so `records` validates them before they reach a command line.
+A worker records the target branch (`_land`) and its commits (`_change`) on the task. The task then
+stays in the stage `landing` until a lander, the process that merges commits, records the merge
+(`_landed`) or rejects the commit. Any member can write these registers, so `records` validates them
+before they reach a command line.
 """

@@ -34,12 +34,12 @@ from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import from_json
 
-#: Worknodes that are searched for the commits of a task's prerequisites.
+#: Items that are searched for the commits of a task's prerequisites.
 SEARCHED_MAX: Final = 2_000
 
 
 class Prerequisite(WorknodeRef):
-    """A completed task whose commit another task starts from."""
+    """A completed task whose git commit another task's worktree starts from."""
 
     commit: str
     by: str
@@ -47,7 +47,7 @@ class Prerequisite(WorknodeRef):
 
 
 class StartingPoint(TypedDict):
-    """The branch named on a task, the work of its earlier attempts, and its prerequisites."""
+    """What a task's git worktree starts from: its branch, earlier commits and prerequisites."""
 
     branch: str | None
     change: Change | None
@@ -92,8 +92,8 @@ def _prerequisites(
     """
     Yield the nearest completed tasks with commits in *repository* that *task_id* builds on.
 
-    These are its subtasks and the dependencies of itself and its ancestors. One without a commit,
-    such as an epic or a decision, stands for its own subtasks and dependencies.
+    These are its subtasks, its dependencies and its ancestors' dependencies. If one of them has no
+    commit, such as an epic or a decision, its own subtasks and dependencies are searched instead.
     """
     replica, backlog = context.node.replica, context.node.tasks
     store = replica.store
@@ -133,7 +133,7 @@ async def record(context: Context, args: ChangeRecordArgs) -> Change:
     if claim is None or (claim is not task_state.holder and claim.attempt < task_state.top):
         short = short_id(replica, task_id)
         raise Conflict(
-            f"the latest attempt at task {short} is not yours",
+            f"cannot record the commit: the latest claim on task {short} is not yours",
             hint=f"see who is working on it: mesh show {short}",
         )
     change: Change = {

@@ -38,7 +38,7 @@ class CheckView(TypedDict):
 
 
 class DiffView(WorknodeRef):
-    """A task's change. If `patch` is None, `unavailable` says why."""
+    """The git diff of a task's commit. If `patch` is None, `unavailable` gives the reason."""
 
     target: str | None
     via: str | None
@@ -83,7 +83,7 @@ async def diff(context: Context, args: DiffArgs) -> DiffView:
 
 
 def _commit(context: Context, task_id: WorknodeId) -> str:
-    """Return the commit that landed or awaits a decision, else the latest one of any attempt."""
+    """Return the task's git commit that was merged or awaits review or merging, else its latest."""
     node = context.node
     landing, change = landing_of(node.replica, task_id), change_of(node.replica, task_id)
     delivered = commit_in(mapping_at(node.replica, task_id, DELIVERED).get("commit"))
@@ -112,7 +112,7 @@ def _latest(context: Context, task_id: WorknodeId, role: str, commit: str) -> Fi
 
 
 async def _read(context: Context, record: FileRecord) -> tuple[str | None, str]:
-    """Return the text of a file, or None and the reason."""
+    """Return an attached file's text and "", or None and the reason why it cannot be read."""
     if record.size > TEXT_BYTES_MAX:
         return None, f"{record.name} is larger than {TEXT_BYTES_MAX} bytes"
     try:

@@ -57,8 +57,8 @@ class QueuedDelivery(WorknodeRef):
     """
     A task's submitted commit (delivery) that waits to be merged.
 
-    `key` identifies it in the target's history, and is the same for duplicate attempts. `is_held`
-    means that another lander is working on it.
+    `key` identifies the task's merge in the target branch's history, and is the same if two workers
+    did the task concurrently. `is_held` means that another process has claimed it for merging.
     """
 
     key: str
@@ -103,7 +103,11 @@ def _queued(
 
 
 async def claim(context: Context, args: LandingClaimArgs) -> WorkView:
-    """Claim a task to merge its commit. Repeating this confirms the claim and the approval."""
+    """
+    Claim a task in order to merge its commit.
+
+    Calling this again checks that the caller still has the claim and the commit is still approved.
+    """
     task_id = resolve(context.node.replica, args["node"])
     _require_landing(context, task_id, args["commit"])
     await claim_delivery(context, task_id)

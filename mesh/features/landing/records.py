@@ -20,10 +20,11 @@ _COMMIT: Final = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 
 class Target(TypedDict):
     """
-    Where a task is to be merged.
+    The git branch into which a task's commit is to be merged.
 
-    `repository` is the first commit of the repository, `checked` whether the worker asked for a
-    check, and `round` a number that changes when a completed task is reopened and worked on again.
+    `repository` identifies the repository by its first commit. `checked` is whether the worker
+    asked for a test command to pass before the merge. `round` changes when a completed task is
+    reopened and worked on again.
     """
 
     branch: str
@@ -34,7 +35,7 @@ class Target(TypedDict):
 
 
 class Change(TypedDict):
-    """The latest commit of work on a task, and the commit against which it is measured."""
+    """The latest git commit made for a task, and the base commit against which it is diffed."""
 
     repository: str | None
     base: str
@@ -47,7 +48,8 @@ class Landing(TypedDict):
     The record of how a task's commit was merged into its target branch.
 
     `commit` is the merge commit and `merged` its second parent. If there was nothing to merge, they
-    are the target's tip and None. `term` identifies the lander with `--via mesh`.
+    are the branch's tip and None. If the branch is shared between nodes without a git server
+    (`--via mesh`), `term` identifies the node that merged and its period in charge.
     """
 
     branch: str
@@ -57,7 +59,7 @@ class Landing(TypedDict):
 
 
 def commit_in(value: Json) -> str | None:
-    """Return *value* if it is a full commit id."""
+    """Return *value* if it is a full git commit hash, otherwise None."""
     return value if isinstance(value, str) and _COMMIT.fullmatch(value) else None
 
 
@@ -74,7 +76,7 @@ def text_in(value: Json) -> str | None:
 
 
 def mapping_at(replica: Readable, node: WorknodeId, name: str) -> Mapping[str, Json]:
-    """Return a plain register that holds a mapping; an empty one if it holds anything else."""
+    """Return the item's field *name* if its value is a mapping, otherwise an empty mapping."""
     value = to_json(read_fields(replica, node).register(NS_PLAIN, name))
     return value if isinstance(value, dict) else {}
 
@@ -108,12 +110,12 @@ def change_of(replica: Readable, task_id: WorknodeId) -> Change | None:
 
 
 def describe(landing: Landing) -> str:
-    """Return the entry for the task's `commits` field, where people see the landing."""
+    """Return a line that names the merge commit and branch, for the task's `commits` field."""
     return f"{landing['commit'][:12]} landed on {landing['branch']}"
 
 
 def landing_of(replica: Readable, task_id: WorknodeId) -> Landing | None:
-    """Return how the task landed; None if it has not, or has been reopened since."""
+    """Return the record of the task's merge; None if it is unmerged or was reopened since."""
     stored = mapping_at(replica, task_id, LANDED)
     branch, commit = text_in(stored.get("branch")), commit_in(stored.get("commit"))
     if branch is None or commit is None or replica.store.task_state(task_id).result is None:

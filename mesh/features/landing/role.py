@@ -55,7 +55,7 @@ FOLDER: Final = "landing"
 
 
 class Segment(TypedDict):
-    """A bundle that ends at `commit`. `file` is None if the history was too large to share."""
+    """A git bundle with a branch's history up to `commit`; `file` is None if it was too large."""
 
     commit: str
     file: str | None
@@ -63,10 +63,11 @@ class Segment(TypedDict):
 
 class RoleView(TypedDict):
     """
-    The node that may merge into one branch (the lander). `epoch` counts its holders so far.
+    The one node that may merge into a git branch (the lander), and the history it published.
 
-    `handover` is the last tip that the holder accepted from its predecessor. `superseded` has the
-    chains of earlier terms, and `superseded_writes` changes whenever one of them is heard from.
+    `epoch` increases whenever another node takes over. `handover` is the branch tip at which the
+    current lander took over. `segments` lists its git bundles, and `superseded` those of earlier
+    landers. `superseded_writes` changes whenever a write by an earlier lander arrives.
     """
 
     folder: str
@@ -86,7 +87,7 @@ class Advanced(TypedDict):
 
 
 class EarlierLanding(WorknodeRef):
-    """A task that a previous holder of the lander role has merged."""
+    """A task whose commit was merged by a node that used to be in charge of the target branch."""
 
     commit: str
 
@@ -99,7 +100,7 @@ class _Chain:
 
 @frozen
 class _Role:
-    """The registers of one repository and branch, as they are now."""
+    """Access to the replicated fields that record which node may merge into one git branch."""
 
     context: Context
     repository: str
@@ -157,7 +158,7 @@ class _Role:
         }
 
     def require(self) -> RoleView:
-        """Return the role if this node holds it. Raises Conflict."""
+        """Return the branch's merge state. Raises Conflict unless this node may merge into it."""
         view = self.view()
         if not view["is_mine"]:
             raise Conflict(
@@ -181,7 +182,12 @@ def _term(epoch: int, node: str) -> str:
 
 
 def count_landing(context: Context, repository: str, branch: str) -> tuple[str, Write]:
-    """Return this node's term, and a write by which a successor notices that it landed a task."""
+    """
+    Return this node's term as the branch's sole merger, and a write to submit with a merge.
+
+    The write increments a counter. If another node has taken over meanwhile, the change makes it
+    check for merges that its own history lacks.
+    """
     role = _Role(context, repository, branch)
     return role.term, role.chain_write(role.term, role.require()["segments"])
 
@@ -191,7 +197,11 @@ async def show(context: Context, args: LanderShowArgs) -> RoleView:
 
 
 async def assume(context: Context, args: LanderAssumeArgs) -> RoleView:
-    """Make this node the lander of a branch at `commit`. Without one, only check that it may."""
+    """
+    Make this node the only one that may merge into a branch, starting at `commit`.
+
+    If `commit` is None, only check that this node is allowed to take charge of the branch.
+    """
     node, role = context.node, _Role(context, args["repository"], args["branch"])
     if role.view()["is_mine"] or (role.epoch and not args["take_over"]):
         return role.require()
@@ -220,7 +230,11 @@ async def advance(context: Context, args: LanderAdvanceArgs) -> Advanced:
 
 
 async def audit(context: Context, args: LanderAuditArgs) -> list[EarlierLanding]:
-    """List the tasks that previous landers have merged. Cost: O(Worknodes) after a handover."""
+    """
+    List the tasks merged into a branch by nodes that were previously in charge of it.
+
+    Cost: O(tasks) if the branch has ever changed hands.
+    """
     replica, role = context.node.replica, _Role(context, args["repository"], args["branch"])
     if not role.view()["superseded"]:
         return []
@@ -245,7 +259,7 @@ async def reopen(context: Context, args: LandingReopenArgs) -> WorkView:
     if landing is None or target is None or not attempt or landing["commit"] != args["commit"]:
         short = short_id(replica, task_id)
         raise Conflict(
-            f"task {short} was not merged as that commit",
+            f"cannot requeue task {short}: it was not merged as commit {args['commit'][:12]}",
             hint=f"see its merge commit: mesh diff {short}",
         )
     _Role(context, target["repository"] or "", landing["branch"]).require()

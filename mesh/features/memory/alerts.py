@@ -17,7 +17,7 @@ from mesh.worknode.view import kind_of
 
 
 async def open_escalations(context: Context, task_id: WorknodeId) -> list[WorknodeId]:
-    """Return the unresolved escalations of a task. Cost: O(alerts)."""
+    """Return the unresolved alerts that ask a person to look at this task. Cost: O(alerts)."""
     store = context.node.replica.store
     if index := await ready_index(context.node):
         candidates = of_kind(index, KIND)
@@ -33,7 +33,7 @@ async def open_escalations(context: Context, task_id: WorknodeId) -> list[Workno
 
 
 def is_open_escalation(replica: Readable, alert: WorknodeId) -> bool:
-    """Whether *alert* is an escalation that is neither resolved nor archived."""
+    """Whether *alert* asks for a person's attention and is neither resolved nor archived."""
     reader = read_fields(replica, alert)
     return (
         reader.register(NS_PLAIN, ESCALATES) is True

@@ -62,7 +62,7 @@ class _MemoryFields(TypedDict, total=False):
 
 
 class RememberedView(WorknodeSummary, Authorship, _MemoryFields):
-    """A decision, error or note, with the fields of its kind."""
+    """A recorded decision, error or note as JSON, with the fields that its type has."""
 
 
 class RecordedError(RememberedView):
@@ -72,13 +72,17 @@ class RecordedError(RememberedView):
 
 
 class SimilarError(RememberedView):
-    """A search result; `likeness` is from 0 to 1, or None for a pattern match."""
+    """
+    A recorded error found by a search; `likeness` is its similarity to the query, 0 to 1.
+
+    `likeness` is None if the search was by regular expression.
+    """
 
     likeness: float | None
 
 
 def remembered_view(context: Context, node: WorknodeId) -> RememberedView:
-    """Return a record's title, content, author and time."""
+    """Return the title, content, author and time of a recorded decision, error or note."""
     view = context.view(node)
     fields = {name: view["fields"].get(name) for name in _FIELDS.get(view["kind"], _NOTE)}
     return {**context.views().brief(node), **cast("_MemoryFields", fields), **view["created"]}
@@ -97,10 +101,10 @@ async def _store_record(
     key: bytes | None = None,
 ) -> WorknodeId:
     """
-    Store a record under `under` or in the memory folder; with *key*, update an existing one.
+    Store a decision, error or note below the item *under*, or in the default folder.
 
-    The record is related to the caller's claimed tasks, so that the next agent to work on them sees
-    it.
+    If a record with *key* exists, it is updated instead. The record is linked to the tasks that the
+    caller has claimed, so that the next agent to work on them sees it.
     """
     replica = context.node.replica
     held = tasks_claimed_by(context, Caller.of(context))
@@ -167,7 +171,11 @@ def caller_name(context: Context) -> str:
 
 
 def comment_on(context: Context, node: WorknodeId, text: str) -> Append:
-    """Build a comment on *node* that names the caller; the entry names only the machine."""
+    """
+    Build a write that adds a comment to the item *node*, with the calling agent's name.
+
+    The name is needed because the signed log entry identifies only the machine.
+    """
     author = [("author", caller_name(context))] if context.session else []
     return Append(node, NS_COMMENT, "comments", (TAG_PAIRS, *author, ("text", text)))
 
@@ -181,7 +189,7 @@ def title_from(text: str) -> str:
 
 
 async def decide(context: Context, args: DecideArgs) -> RememberedView:
-    """Record a decision, and mark the one that it supersedes."""
+    """Record a decision and, if it replaces an earlier one, mark that one as superseded."""
     replica = context.node.replica
     old = resolve(replica, args["supersedes"]) if args["supersedes"] else None
     fields = {
@@ -248,7 +256,7 @@ async def error_add(context: Context, args: ErrorAddArgs) -> RecordedError:
 
 
 async def recall(context: Context, args: RecallArgs) -> list[RememberedView]:
-    """Return the best matches for the search terms, or the newest records if there are none."""
+    """Search recorded decisions, errors and notes; without search terms, return the newest."""
     memory = await memory_index(context.node)
     kinds = KINDS if args["kind"] is None else {_KINDS[args["kind"]]}
     if args["text"]:
@@ -259,12 +267,12 @@ async def recall(context: Context, args: RecallArgs) -> list[RememberedView]:
     return [remembered_view(context, node) for node in matches]
 
 
-#: Worknode kinds by their user-facing names.
+#: Item kinds by their user-facing names.
 _KINDS: Final = {"decision": "decision", "error": "issue", "note": "document"}
 
 
 async def error_find(context: Context, args: ErrorFindArgs) -> list[SimilarError]:
-    """Return similar errors, most similar first."""
+    """Find recorded errors that resemble a message (best first) or match a regular expression."""
     if args["matching"] is not None:
         return await _matching(context, args["matching"], args["limit"])
     text = _message(args["text"])
@@ -277,7 +285,11 @@ async def error_find(context: Context, args: ErrorFindArgs) -> list[SimilarError
 
 
 async def _matching(context: Context, pattern: str, limit: int) -> list[SimilarError]:
-    """Return the errors that match *pattern*, newest first. Cost: O(text) for any pattern."""
+    """
+    Return the recorded errors that match the regular expression *pattern*, newest first.
+
+    Matching uses RE2, so it takes linear time for any pattern.
+    """
     try:
         re2 = import_module("re2")
     except ImportError:
@@ -311,7 +323,7 @@ async def _matching(context: Context, pattern: str, limit: int) -> list[SimilarE
 
 
 async def known_fixes(context: Context, text: str, *, but: bytes = b"") -> list[RememberedView]:
-    """Return the fixes that any machine has recorded for the same error."""
+    """Return the recorded errors that match the error message *text* and have a fix."""
     memory = await memory_index(context.node)
     matches = memory.alike(context.node.replica, text, 3, context.can_see)
     views = [

@@ -33,18 +33,22 @@ ENDED_MAX: Final = 64
 QUERY_WORDS_MAX: Final = 32
 _WORD: Final = re.compile(r"\w+")
 _PAGE_ROWS: Final = 128
-#: Whether the caller may see a Worknode; see `Context.can_see`.
+#: Whether the caller may see an item; see `Context.can_see`.
 Visible: TypeAlias = Callable[[WorknodeId], bool]
 
 
 @frozen
 class MemoryIndex:
-    """Queries over the index of one node. They leave out archived Worknodes."""
+    """
+    Searches of the local index for decisions, errors, notes, messages and completed tasks.
+
+    Archived items are left out.
+    """
 
     index: Index
 
     def latest(self, kinds: Iterable[str], count: int, visible: Visible) -> list[WorknodeId]:
-        """Return the newest Worknodes of these kinds."""
+        """Return the ids of the *count* newest visible items whose type is in *kinds*."""
         conditions = (Where(f"state = {State.OTHER} AND kind = ?", (kind,)) for kind in kinds)
         rows = merge(*(self._newest("created_hlc", where) for where in conditions), reverse=True)
         return self._first(rows, count, visible)
@@ -76,7 +80,7 @@ class MemoryIndex:
     def search(
         self, text: str, kinds: Iterable[str], limit: int, visible: Visible
     ) -> list[WorknodeId]:
-        """Return the records that match the most words of *text*, best first."""
+        """Return the decisions, errors or notes that best match the words of *text*, best first."""
         if not has_tokenizer("porter"):
             raise Precondition(
                 "this Python's SQLite has no full-text search (FTS5)",
@@ -127,5 +131,5 @@ class MemoryIndex:
 
 
 async def memory_index(node: Node) -> MemoryIndex:
-    """Return the up-to-date memory index of *node*."""
+    """Update the node's index and return an object for searching decisions, errors and notes."""
     return MemoryIndex(await current_index(node, history=False))

@@ -63,7 +63,7 @@ MessageView = TypedDict(
 
 
 async def tell(context: Context, args: TellArgs) -> MessageView:
-    """Send a message."""
+    """Send a message to an agent, a person, a machine, everyone, or a task's claimant."""
     replica = context.node.replica
     address, display_name = await address_of(context, args["to"])
     caller = Caller.of(context)

@@ -34,12 +34,16 @@ class _Cause:
 
 @define
 class Alerts:
-    """A state machine that turns check results into alerts. Times come from a monotonic clock."""
+    """
+    A state machine that turns health check results into alerts, without repeating them.
+
+    Times come from a monotonic clock.
+    """
 
     _causes: dict[tuple[str, str], _Cause] = field(factory=dict)
 
     def update(self, check: Check, problems: Iterable[Problem], now_s: float) -> list[Alert]:
-        """Record the *problems* that *check* found, if any, and return the alerts to send."""
+        """Record the *problems* that a health check found, and return the alerts to send."""
         alerts: list[Alert] = []
         present = {(check.name, problem.subject): problem for problem in problems}
         for key, problem in present.items():

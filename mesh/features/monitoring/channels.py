@@ -25,7 +25,7 @@ WEB: Final = ("http://", "https://")
 
 
 def is_channel(text: str) -> bool:
-    """Whether *text* is a valid channel address."""
+    """Whether *text* is a valid destination for alerts: `console`, `file:`, `mailto:` or a URL."""
     if text.startswith(MAIL):
         return "@" in text
     is_file = text.startswith(FILE + "/")
@@ -34,10 +34,12 @@ def is_channel(text: str) -> bool:
 
 def deliver(channel: str, alert: dict[str, Any], mail_server: str) -> None:
     """
-    Deliver one alert. This blocks, so call it in a thread.
+    Send one alert to the console, a file, an email address or a webhook.
+
+    This blocks, so call it in a thread.
 
     Raises:
-        OSError: The receiver did not accept it.
+        OSError: The receiver did not accept the alert.
     """
     if channel == CONSOLE:
         print(_summary(alert), file=sys.stderr, flush=True)  # noqa: T201 - the console channel
@@ -58,7 +60,7 @@ def _summary(alert: dict[str, Any]) -> str:
 
 
 def _post(url: str, alert: dict[str, Any]) -> None:
-    """Post the alert with the keys that Slack and Mattermost (`text`) and Discord require."""
+    """POST an alert to a webhook, with the JSON keys that Slack, Mattermost and Discord need."""
     import urllib.request  # noqa: PLC0415 - slow to import
 
     message = f"[{alert['mesh']}] {_summary(alert)}"

@@ -18,7 +18,12 @@ PRUNE_S: Final = 1.0
 
 
 def departed(node: Node) -> set[NodeKey]:
-    """Return the disconnected peers that were ephemeral, or were forgotten mesh-wide."""
+    """
+    Return the disconnected peers that are not expected to come back.
+
+    These are unresponsive short-lived machines (such as CI runners), and peers that were removed
+    everywhere with `mesh forget --everywhere`.
+    """
     replica, beats, now = node.replica, node.beats, node.now()
     absent = [view for view in node.known_peers() if view.node and view.state != "connected"]
     forgotten_ms = forgotten(replica) if absent else {}
@@ -37,7 +42,7 @@ def departed(node: Node) -> set[NodeKey]:
 
 
 async def prune_peers(node: Node) -> None:
-    """Stop listing and dialling departed peers, for as long as the node runs."""
+    """Keep removing peers that will not come back from the peer list, until cancelled."""
     while True:
         # If the node is too busy or cannot write, retry on the next pass.
         with suppress(MeshError):

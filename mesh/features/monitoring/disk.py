@@ -1,4 +1,4 @@
-"""Disk usage of a home, by category, and its growth rate."""
+"""Disk usage of a node's data directory (home), by category, and its growth rate."""
 
 from __future__ import annotations
 
@@ -31,7 +31,11 @@ _TABLES: Final = {
 
 
 class DiskUsage(TypedDict):
-    """The size of a home in bytes: in total, by category, per entry and per day."""
+    """
+    The size of a node's data directory in bytes: in total, by category and per log entry.
+
+    `a_day` is the estimated growth in bytes per day.
+    """
 
     bytes: int
     free_bytes: int
@@ -49,7 +53,11 @@ class _TableSizes:
 
 
 async def disk(node: Node) -> DiskUsage:
-    """Measure the home; `a_day` is None until there is enough data to estimate growth."""
+    """
+    Measure the disk usage of a node's data directory.
+
+    `a_day`, the growth in bytes per day, is None until there is enough history to estimate it.
+    """
     cache, now_s = node.services.get(_TableSizes), trio.current_time()
     if now_s - cache.measured_s > CACHE_S:
         cache.by_category = await trio.to_thread.run_sync(_database, node.home.database_path)
@@ -82,7 +90,7 @@ def _database(path: Path) -> dict[str, int]:
 
 
 def _files(home: Path) -> dict[str, int]:
-    """Return the total file sizes by category."""
+    """Return the total size of the files in a node's data directory, by category."""
     by_category = {"database": 0, "logs": 0, "processes": 0, "files": 0, "old": 0, "index": 0}
     for path in home.rglob("*"):
         try:
@@ -104,7 +112,11 @@ def _files(home: Path) -> dict[str, int]:
 
 
 def _daily_growth(node: Node, entry_bytes: float) -> int | None:
-    """Estimate bytes per day from the entries of the last `GROWTH_S`, or since the first entry."""
+    """
+    Estimate the bytes added per day from the log entries of the last `GROWTH_S` seconds.
+
+    Returns None if there is less than an hour of history.
+    """
     table, now_ms = node.replica.table, node.now().wall_ms
     since_ms = now_ms - 1_000 * GROWTH_S
     count = table.count_since(pack(max(int(since_ms), 0), 0))

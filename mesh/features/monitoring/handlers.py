@@ -13,7 +13,7 @@ from mesh.operations.context import Context
 
 
 class ProblemView(TypedDict):
-    """A problem and its remedy."""
+    """A problem that a health check found, and how to fix it."""
 
     found: str
     remedy: str

@@ -14,7 +14,7 @@ from mesh.worknode.view import kind_of
 
 
 async def logs(context: Context, args: LogsArgs) -> LogChunk:
-    """Read the end of the output, or continue from the offset `after`."""
+    """Read the last lines of a process's or task's output, or continue from byte `after`."""
     name = args["name"]
     if not is_process(context, name) and (task := _task_named(context, name)) is not None:
         return await read_log(context, task, args["attempt"], args["after"], args["lines"])

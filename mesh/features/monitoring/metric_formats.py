@@ -101,7 +101,7 @@ def _buckets(steps: list[int]) -> list[tuple[str, float]]:
 
 
 def influx(metrics: Mapping[str, Any]) -> str:
-    """Render one line for the node, one per operation and one per agent."""
+    """Render metrics in the InfluxDB line protocol: a line per node, operation and agent."""
     at_ns = time.time_ns()
     node = {"node": metrics["node"]["name"] or metrics["node"]["id"][:8]}
     gauges = {name: metrics[section][key] for section, key, name, _ in _GAUGES}
@@ -117,7 +117,7 @@ def influx(metrics: Mapping[str, Any]) -> str:
 
 
 def _tag(value: str) -> str:
-    """Escape a tag value, in which spaces, commas and equals signs are special."""
+    """Escape an InfluxDB tag value, in which spaces, commas and equals signs are special."""
     return _TAG.sub(r"\\\1", " ".join(value.split())) or "-"
 
 

@@ -32,7 +32,11 @@ _PEERS: Final = "peers"
 
 @define(eq=False)
 class Monitor:
-    """The monitor of one node. `settings` returns the current `alerts`, `mail_server` and so on."""
+    """
+    A background service that runs one node's health checks and sends their alerts.
+
+    `settings` returns the node's current configuration, including the alert destinations.
+    """
 
     node: Node
     settings: Callable[[], Mapping[str, Any]]
@@ -42,7 +46,7 @@ class Monitor:
     _nursery: trio.Nursery | None = None
 
     async def run(self) -> None:
-        """Run each check at its interval until cancelled."""
+        """Run each health check at its own interval, until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             for check in CHECKS:
@@ -67,7 +71,7 @@ class Monitor:
         self.dispatch(alert)
 
     def dispatch(self, alert: Alert) -> None:
-        """Send *alert* to every configured channel."""
+        """Start sending *alert* to each configured destination, such as a webhook or a mailbox."""
         problem, node = alert.problem, self.node
         payload = {
             "at": iso(node.now().wall_ms),
@@ -87,7 +91,7 @@ class Monitor:
                 nursery.start_soon(self._deliver, channel, payload, server)
 
     async def _record(self, alert: Alert) -> None:
-        """Record the alert in the mesh, so that peers do not raise it too."""
+        """Store or resolve a peer-down alert in the replicated data, so peers do not repeat it."""
         replica = self.node.replica
         records = (
             resolve_writes(replica, alert.problem.subject)
@@ -127,7 +131,7 @@ class Monitor:
 
 
 async def run_check(node: Node, check: Check, backup_folder: str) -> list[Problem]:
-    """Run *check* and return its problems; an error or a timeout is also a problem."""
+    """Run a health check and return its problems; an error or a timeout is also a problem."""
     problems: list[Problem] = []
     with trio.move_on_after(check.time_s) as scope:
         try:
@@ -143,7 +147,7 @@ async def run_check(node: Node, check: Check, backup_folder: str) -> list[Proble
 async def run_monitor(
     node: Node, settings: Callable[[], Mapping[str, Any]], backup_folder: str = ""
 ) -> None:
-    """Monitor *node* until it stops."""
+    """Run the health checks of *node* and send their alerts, until the node stops."""
     monitor = node.services.add(Monitor(node, settings, backup_folder))
     try:
         async with trio.open_nursery() as nursery:

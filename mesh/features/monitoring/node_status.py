@@ -20,14 +20,18 @@ class PeerStatus(MemberRef):
 
 
 class ClockStatus(TypedDict):
-    """The median offset of the peers' clocks, and the lead of the hybrid logical clock."""
+    """
+    Clock health: the median offset of the peers' clocks from this node's (`skew_ms`).
+
+    `ahead_ms` is how far the hybrid logical clock is ahead of this node's wall clock.
+    """
 
     skew_ms: int | None
     ahead_ms: int
 
 
 class Goodbye(TypedDict):
-    """A peer's reason for closing a link."""
+    """The reason that a peer gave for closing its connection to this node."""
 
     node_id: str
     code: int
@@ -35,7 +39,7 @@ class Goodbye(TypedDict):
 
 
 class NodeStatus(TypedDict):
-    """The keys of `Node.status` that handlers use; the others pass through unchanged."""
+    """A node's status report as JSON; only the keys that request handlers read are declared."""
 
     node_id: str
     running: bool
@@ -55,5 +59,5 @@ class NodeStatus(TypedDict):
 
 
 def node_status(node: Node) -> NodeStatus:
-    """Return a fresh status document, which the caller may modify."""
+    """Return the node's current status report as a new dict, which the caller may modify."""
     return cast("NodeStatus", node.status())

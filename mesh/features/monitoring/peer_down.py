@@ -35,7 +35,12 @@ _ORDER: Final = b"worknode-mesh alert order"
 
 
 def down_peers(node: Node) -> Iterator[Problem]:
-    """Yield the members that were seen since startup, are now down, and are ours to report."""
+    """
+    Yield a problem for each peer that has stopped responding and that this node must report.
+
+    Only peers seen since startup are considered. Live nodes take turns in a fixed order, so that
+    normally only one of them reports each failure.
+    """
     now, beats, replica = node.now(), node.beats, node.replica
     # Ephemeral machines neither raise these alerts nor are their subject.
     members = {
@@ -73,7 +78,11 @@ def down_peers(node: Node) -> Iterator[Problem]:
 
 
 def has_new_key(view: PeerView, views: Sequence[PeerView]) -> bool:
-    """Whether a member with another key answers at *view*'s address, so the machine is up."""
+    """
+    Whether a peer with a different key is connected at the address of the peer *view*.
+
+    The machine is then up, under a new identity, and must not be reported as down.
+    """
     return any(
         other.state == "connected" and not set(other.addresses).isdisjoint(view.addresses)
         for other in views
@@ -82,7 +91,11 @@ def has_new_key(view: PeerView, views: Sequence[PeerView]) -> bool:
 
 
 def reporter_of(replica: Replica, about: NodeKey, since_ms: int) -> NodeKey | None:
-    """Return the node that reported *about* as down since *since_ms*. Cost: O(all alerts)."""
+    """
+    Return the node that has reported the peer *about* as down since *since_ms*, if any.
+
+    Cost: O(all alerts).
+    """
     for alert in _alerts(replica, about.hex()):
         creation, origin = replica.store.creation(alert), replica.store.births.get(alert)
         if creation and origin and milliseconds(creation[1].hlc) >= since_ms:
@@ -108,7 +121,11 @@ def resolve_writes(replica: Replica, about: str) -> list[Write]:
 
 
 def stale_alert_writes(node: Node) -> list[Write]:
-    """Return the writes that resolve alerts from before a restart, for nodes now back or gone."""
+    """
+    Return writes that resolve this node's peer-down alerts for peers now back or removed.
+
+    This catches alerts raised before a restart, which the in-memory alert state has forgotten.
+    """
     replica, now = node.replica, node.now()
     views = node.known_peers()
     gone = set(replica.entry_store.ledger.members()).difference(view.node for view in views)
@@ -129,7 +146,7 @@ def stale_alert_writes(node: Node) -> list[Write]:
 
 
 def alert_writes(replica: Replica, problem: Problem, *, severity: str, nonce: bytes) -> list[Write]:
-    """Return the writes that record this node's alert for its peers."""
+    """Return the writes that store an alert as a replicated item, so that peers can see it."""
     folder = folder_named(replica.store, ALERTS)
     alert = worknode_id(folder, CLASS_OWN, own_key(replica.author, nonce))
     fields = {"about": problem.subject, "severity": severity, "remedy": problem.remedy}

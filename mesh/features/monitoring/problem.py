@@ -7,7 +7,11 @@ from crdt.classes import frozen
 
 @frozen
 class Problem:
-    """A problem and its remedy; `subject` distinguishes the problems of one check."""
+    """
+    A problem that a health check found, and how to fix it.
+
+    `subject` distinguishes several problems found by one check; for example, it names a process.
+    """
 
     subject: str
     found: str

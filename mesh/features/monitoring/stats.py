@@ -41,7 +41,7 @@ class NodeStats(TypedDict):
 
 
 class MeshStats(TypedDict):
-    """Membership, replication and queue counts."""
+    """One node's counts of cluster members, peer connections, log entries and queued inputs."""
 
     members: int
     peers: int
@@ -66,7 +66,7 @@ class TimingStats(TypedDict):
 
 
 class AgentStats(TypedDict):
-    """An agent's work in the last `AGENT_WINDOW_S`; `busy` is a fraction of that time."""
+    """An agent's completed tasks in the last hour; `busy` is the fraction spent on tasks."""
 
     name: str
     completed: int
@@ -75,7 +75,7 @@ class AgentStats(TypedDict):
 
 
 class Stats(TypedDict):
-    """All metrics; `lines` is present if a text format was requested."""
+    """All metrics of a node; `lines` has them as Prometheus or InfluxDB text, if requested."""
 
     node: NodeStats
     mesh: MeshStats
@@ -159,7 +159,7 @@ def _timing_stats(timing: Timing) -> TimingStats:
 
 @define
 class _Work:
-    """One agent's work within the window."""
+    """How many tasks one agent completed in the last hour, and the time it spent on tasks."""
 
     completed: int = 0
     took_ms: int = 0
@@ -202,7 +202,11 @@ async def _agents(context: Context, index: Index) -> list[AgentStats]:
 
 
 async def _completed(index: Index, since_ms: int) -> dict[int, _Work]:
-    """Add up the results since *since_ms* by actor. SQLite does so, a page at a time."""
+    """
+    Add up, per agent, the tasks completed since *since_ms* and the time spent on them.
+
+    The sums are computed in SQLite in batches, yielding to other trio tasks in between.
+    """
     totals: defaultdict[int, _Work] = defaultdict(_Work)
     slices, first_ms = TimeSlices(index.node), since_ms
     tasks = f"FROM item WHERE {TASKS.sql} AND ended_ms >= ?1"

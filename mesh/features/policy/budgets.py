@@ -41,7 +41,7 @@ _ALL_TIME: Final = "total"
 
 
 class BudgetAmounts(TypedDict):
-    """Limits, of which None is unlimited, or the amounts used."""
+    """Agent runs, LLM tokens and dollars: a budget's limits (None: unlimited) or its use."""
 
     runs: int | None
     tokens: int | None
@@ -49,7 +49,7 @@ class BudgetAmounts(TypedDict):
 
 
 class BudgetView(TypedDict):
-    """A budget and its use in the last `period_s` seconds (None: ever)."""
+    """A spending budget and its use in the last `period_s` seconds (None: all time)."""
 
     of: WorknodeRef
     period_s: int | None
@@ -61,14 +61,14 @@ class BudgetView(TypedDict):
 
 
 class RecordedUsage(WorknodeRef):
-    """A task, and the usage of the attempt that was reported on."""
+    """A task, and the LLM tokens, cost and time recorded for one run (attempt) of it."""
 
     attempt: int
     usage: Usage
 
 
 async def set_(context: Context, args: BudgetSetArgs) -> BudgetView:
-    """Replace the budget of a subtree."""
+    """Set the limits on agent runs, LLM tokens and cost for the tasks in a subtree."""
     subtree = resolve(context.node.replica, args["node"])
     if args["runs"] is None and args["tokens"] is None and args["cost"] is None:
         raise UsageError("the budget has no limit", hint="add --cost, --tokens or --runs")
@@ -107,7 +107,11 @@ async def remove(context: Context, args: BudgetRemoveArgs) -> WorknodeRef:
 
 
 async def show(context: Context, args: BudgetShowArgs) -> list[BudgetView]:
-    """Return the budgets that apply to a Worknode, or all budgets. Cost of all: O(Worknodes)."""
+    """
+    Return the spending budgets that apply to an item or, without an item, all budgets.
+
+    Listing all of them costs O(unfinished items).
+    """
     if args["node"]:
         return budgets_on(context, resolve(context.node.replica, args["node"]))
     store, slices = context.node.replica.store, TimeSlices(context.node)
@@ -120,7 +124,7 @@ async def show(context: Context, args: BudgetShowArgs) -> list[BudgetView]:
 
 
 def budgets_on(context: Context, worknode_id: WorknodeId) -> list[BudgetView]:
-    """Return the budgets that apply to a Worknode, nearest first."""
+    """Return the spending budgets set on an item and its ancestors, nearest first."""
     replica = context.node.replica
     return [_view(replica, spending) for spending in _visible_spending(context, worknode_id)]
 
@@ -154,7 +158,7 @@ def _percent(spending: Spending) -> int:
 
 
 def warning_of(replica: Replica, spending: Spending) -> str | None:
-    """Describe a budget that is nearly or fully used; return None for any other."""
+    """Return a warning if a spending budget is nearly or fully used, otherwise None."""
     if spending.share < WARNING_SHARE:
         return None
     name = f"{short_id(replica, spending.subtree)} ({title_of(replica, spending.subtree)})"
@@ -163,7 +167,11 @@ def warning_of(replica: Replica, spending: Spending) -> str | None:
 
 
 async def record_usage(context: Context, args: UsageRecordArgs) -> RecordedUsage:
-    """Record the totals of one of this node's attempts. Repeating a report changes nothing."""
+    """
+    Record the LLM tokens, cost and time of one run (attempt) of a task on this node.
+
+    The figures are totals for the run, so repeating a report changes nothing.
+    """
     task_id = resolve(context.node.replica, args["node"])
     attempt = _own_attempt(context, task_id, args["attempt"])
     report = {

@@ -30,7 +30,12 @@ _SAFE_OPTIONS: Final = ("-c", "log.showSignature=false", "-c", "core.fsmonitor=f
 def parse_patterns(text: str) -> list[str]:
     """Parse a list of patterns such as `src/**, *.md`. Raises UsageError."""
     patterns = [part.strip() for part in text.split(",") if part.strip()]
-    if not patterns or len(patterns) > PATTERNS_MAX:
+    if len(patterns) > PATTERNS_MAX:
+        raise UsageError(
+            f"too many file patterns: {len(patterns)}",
+            hint=f"use at most {PATTERNS_MAX}; a pattern such as src/** covers a whole folder",
+        )
+    if not patterns:
         raise UsageError(
             f"{text!r:.80} contains no file pattern", hint="list patterns such as src/**, docs/*.md"
         )
@@ -59,7 +64,11 @@ def _parts(pattern: str) -> list[str]:
 
 
 def _matches(path: Sequence[str], pattern: Sequence[str]) -> bool:
-    """Match without backtracking, so that no pattern written by a member can be slow."""
+    """
+    Match path components against glob components, where `**` spans any number of folders.
+
+    There is no backtracking, so a malicious pattern cannot make this slow.
+    """
     # The numbers of path components that the pattern so far can have consumed.
     reached = {0}
     for part in pattern:
@@ -78,7 +87,11 @@ def _matches(path: Sequence[str], pattern: Sequence[str]) -> bool:
 
 
 def in_repository(folder: str, path: str) -> str | None:
-    """Make *path*, as named in *folder*, relative to its repository; None outside of one."""
+    """
+    Resolve *path* against *folder*, and return it relative to its git repository's root.
+
+    Returns None if the path is not in a repository.
+    """
     absolute = Path(folder) / path
     # Judge a symbolic link by its target.
     real = Path(os.path.realpath(absolute))
@@ -88,9 +101,10 @@ def in_repository(folder: str, path: str) -> str | None:
 
 async def committed_files(folder: str, branch: str | None, since_s: int) -> list[str]:
     """
-    Return the files changed since *since_s* on *branch*, or on HEAD if there is none.
+    Return the files changed by commits since the Unix time *since_s* on a git branch.
 
-    The list is empty outside of a repository, or without git.
+    HEAD is used if *branch* is None or does not exist. The list is empty if *folder* is not in a
+    repository, or if git is not installed.
     """
     since = (f"--since=@{since_s}", "--no-merges", "--no-renames", "--format=", "--name-only", "-z")
     for name in filter(None, (branch, "HEAD")):
@@ -102,7 +116,7 @@ async def committed_files(folder: str, branch: str | None, since_s: int) -> list
 
 
 async def revision(folder: str, branch: str | None) -> str | None:
-    """Return the commit of *branch*, else of HEAD; None if there is none."""
+    """Return the commit hash of *branch*, falling back to HEAD; None if neither exists."""
     for name in filter(None, (branch, "HEAD")):
         args = ("rev-parse", "--verify", "--quiet", "--end-of-options", f"{name}^{{commit}}")
         output = await _git(folder, *args)

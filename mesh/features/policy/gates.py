@@ -35,12 +35,12 @@ from mesh.worknode.task_state import COMPLETED
 from mesh.worknode.text import Json, from_json
 from mesh.worknode.view import kind_of
 
-#: Gates on one Worknode. A guess.
+#: Gates on one item. A guess.
 GATES_MAX: Final = 32
 _NAME_BYTES_MAX: Final = 64
-#: Worknodes that a listing reads before it yields to other calls.
+#: Items that a listing reads before it yields to other calls.
 _CHECKPOINT_ITEMS: Final = 200
-#: Worknodes that define a gate, and completed tasks if the mesh has any gate.
+#: Items that define a gate, and completed tasks if the mesh has any gate.
 _GATED: Final = Where("gates IS NOT NULL") | (
     Where(f"state IN ({State.UNAPPROVED}, {State.DONE})")
     & Where("EXISTS (SELECT 1 FROM item WHERE gates IS NOT NULL)")
@@ -48,26 +48,30 @@ _GATED: Final = Where("gates IS NOT NULL") | (
 
 
 class NamedGate(GateRules):
-    """A gate as a validator receives it."""
+    """The name and rules of a check (gate) that a task must pass before it is completed."""
 
     name: str
 
 
 class GateView(NamedGate):
-    """A gate with the path of the Worknode that defines it."""
+    """A check (gate) that tasks must pass; `of` is the path of the item that defines it."""
 
     of: str
 
 
 class GateList(TypedDict):
-    """Gates, and the tasks that were completed without passing them."""
+    """The checks (gates) that tasks must pass, and the tasks completed without passing them."""
 
     gates: list[GateView]
     unattested: list[WorknodeRef]
 
 
 def gates_of(context: Context, task_id: WorknodeId) -> list[Gate]:
-    """Return the gates that a task must pass. A validator's check task has none."""
+    """
+    Return the checks (gates) that a task must pass before it is completed.
+
+    A task that exists only to run another task's checks has none of its own.
+    """
     store = context.node.replica.store
     gates = [] if checked_task(store, task_id) else gates_over(store, task_id)
     if not any(gate.rules.get("where") for gate in gates):
@@ -76,7 +80,11 @@ def gates_of(context: Context, task_id: WorknodeId) -> list[Gate]:
 
 
 def matching(context: Context, gates: Iterable[Gate], view: Mapping[str, Json]) -> list[Gate]:
-    """Return those of *gates* whose condition, if any, holds for a task's view."""
+    """
+    Return the required checks (gates) that apply to the task whose JSON form is *view*.
+
+    A check applies if it has no `where` filter, or if the task matches that filter.
+    """
     parsing = parse_context(context)
     return [
         gate
@@ -86,12 +94,12 @@ def matching(context: Context, gates: Iterable[Gate], view: Mapping[str, Json]) 
 
 
 def required_verdicts(gates: Iterable[Gate]) -> set[Verdict]:
-    """Return the verdicts that these gates require."""
+    """Return the approvals (automated, human or both) that these task checks require."""
     return {name for gate in gates for name in verdicts_required_by(gate)}
 
 
 def missing_verdicts(context: Context, task_id: WorknodeId, delivery: Delivery) -> set[Verdict]:
-    """Return the approvals (by a validator or a person) that a submitted result still needs."""
+    """Return the approvals (automated or human) that a task's submitted result still needs."""
     record = context.node.replica.store.worknodes[task_id]
     if "needs" in delivery.document or verdict_on(record, OVERRIDE, delivery.document):
         return set(delivery.missing)
@@ -116,7 +124,7 @@ def _subtree(context: Context, on: str | None) -> WorknodeId:
 
 
 async def add(context: Context, args: GateAddArgs) -> GateView:
-    """Define a gate, or replace the one of that name."""
+    """Define a check (gate) that a subtree's tasks must pass, replacing any of the same name."""
     subtree, name = _subtree(context, args["on"]), args["name"].strip()
     if not name or len(name.encode()) > _NAME_BYTES_MAX:
         raise UsageError(
@@ -176,7 +184,11 @@ async def remove(context: Context, args: GateRemoveArgs) -> GateView:
 
 
 async def list_(context: Context, args: GateListArgs) -> GateList:
-    """List the gates above and below a Worknode, and the tasks that completed without them."""
+    """
+    List the required checks (gates) defined on an item, its ancestors and its descendants.
+
+    Also list the tasks below the item that were completed without passing their checks.
+    """
     replica, subtree = context.node.replica, _subtree(context, args["on"])
     gates, unattested = gates_over(replica.store, subtree), []
     for number, (_, task_id) in enumerate(await descendants(context.node, subtree, _GATED), 1):

@@ -1,7 +1,7 @@
 """
 Plans: which files the tasks of a subtree may change, in which phase and by which agent.
 
-A subtree has at most one plan Worknode, with a derived id. Its rules are in the PLAN namespace, so
+A subtree has at most one plan item, with a derived id. Its rules are in the PLAN namespace, so
 a member without that permission cannot change, replace or archive them away.
 """
 
@@ -66,14 +66,14 @@ _NONCE: Final = b"worknode-mesh plan violation"
 
 
 class ScopeView(TypedDict):
-    """The file patterns of one phase or agent."""
+    """The glob patterns of the files that may be changed in one work phase or by one agent."""
 
     name: str
     files: list[str]
 
 
 class PlanView(TypedDict):
-    """A plan with the path of the Worknode that it governs."""
+    """A plan (rules on which files tasks may change) as JSON; `of` is its subtree's path."""
 
     id: str
     short: str
@@ -95,7 +95,7 @@ class CheckedPath(TypedDict):
 
 @frozen
 class Scope:
-    """The file patterns of one phase or agent."""
+    """The glob patterns of the files that may be changed in one work phase or by one agent."""
 
     name: str
     files: tuple[str, ...]
@@ -103,7 +103,7 @@ class Scope:
 
 @frozen
 class Plan:
-    """The rules of one subtree, and its current phase."""
+    """Rules on which files the tasks of a subtree may change, per work phase and per agent."""
 
     id: WorknodeId
     phase: str
@@ -114,16 +114,21 @@ class Plan:
     is_auto: bool = False
 
     def postpones(self, labels: Collection[object]) -> bool:
-        """Return whether a task with these *labels* belongs only to phases that are yet to come."""
+        """
+        Return whether a task must wait because its *labels* name only later work phases.
+
+        This applies only if the phases advance automatically.
+        """
         names = [scope.name for scope in self.phases]
         own = [index for index, name in enumerate(names) if name in labels]
         return self.is_auto and bool(own) and self.phase in names[: own[0]]
 
     def violation(self, path: str, names: frozenset[str], *, is_committed: bool) -> str:
         """
-        Return why an agent with these *names* may not change *path*; empty if it may.
+        Return why an agent known by these *names* may not change the file *path*; "" if it may.
 
-        With *is_committed* the change was made earlier, so the earlier phases count, too.
+        With *is_committed*, the change is already in git, so files that earlier work phases allowed
+        are accepted too.
         """
         position = next(
             (index for index, scope in enumerate(self.phases) if scope.name == self.phase), None
@@ -148,7 +153,11 @@ class Plan:
 
 
 def plan_at(replica: Readable, subtree: WorknodeId, *, is_any: bool = False) -> Plan | None:
-    """Return the plan defined on this Worknode. One that has ended needs *is_any*."""
+    """
+    Return the rules on which files tasks may change (the plan) set on *subtree* itself.
+
+    Returns None if there is no plan, or if it has been ended and *is_any* is false.
+    """
     plan_id = worknode_id(subtree, CLASS_SHARED, KEY)
     if not replica.store.exists(plan_id):
         return None
@@ -172,7 +181,12 @@ def plan_at(replica: Readable, subtree: WorknodeId, *, is_any: bool = False) -> 
 def _current_phase(
     replica: Readable, subtree: WorknodeId, phases: Sequence[Scope], start: str
 ) -> str:
-    """Return the first phase from *start* that has open tasks, or none yet. Cost: O(open tasks)."""
+    """
+    Return the first work phase, from *start* on, whose tasks are not all finished.
+
+    A task belongs to a phase if it has the phase's name as a label. A phase with no tasks yet is
+    unfinished. Cost: O(open tasks).
+    """
     store, names = replica.store, list(dropwhile(start.__ne__, (scope.name for scope in phases)))
 
     def labels(item: WorknodeId) -> Sequence[object]:
@@ -196,7 +210,7 @@ def _current_phase(
 
 
 def _scopes(stored: Json) -> tuple[Scope, ...]:
-    """Parse a list of scopes, skipping whatever a later version may have added."""
+    """Parse a stored list of named file pattern sets, skipping elements in an unknown format."""
     scopes = []
     for item in stored if isinstance(stored, list) else ():
         match item:
@@ -206,7 +220,11 @@ def _scopes(stored: Json) -> tuple[Scope, ...]:
 
 
 def plans_over(replica: Readable, target_id: WorknodeId) -> Iterator[Plan]:
-    """Yield every plan that applies to a Worknode, nearest first. All of them must be obeyed."""
+    """
+    Yield the file-change rules (plans) of an item and its ancestors, nearest first.
+
+    All of them must be obeyed.
+    """
     for ancestor in (target_id, *ancestors_of(replica.store, target_id)):
         if (plan := plan_at(replica, ancestor)) is not None:
             yield plan
@@ -219,16 +237,16 @@ async def check_paths(
     context: Context, paths: Sequence[str], task: WorknodeId | None = None
 ) -> None:
     """
-    Refuse changes to files that the plans of the caller's tasks do not allow.
+    Refuse changes to files that the file-change rules (plans) of the caller's tasks forbid.
 
     Args:
         context: The current call.
-        paths: Relative to the repository's root.
-        task: The task for which the files were changed. Without one, they are about to be changed
-            for any task that the caller holds.
+        paths: The files, relative to the repository's root.
+        task: The task for which the files were already changed. If None, they are about to be
+            changed, for any task that the caller has claimed.
 
     Raises:
-        PlanViolation: With the first reasons. Each file also raises one alert.
+        PlanViolation: Lists the first few violations. An alert is also stored for each of them.
     """
     replica = context.node.replica
     caller = Caller.of(context)
@@ -278,7 +296,11 @@ def _violations(
 
 
 async def _raise_alert(context: Context, plan: Plan, path: str, why: str) -> None:
-    """Raise an alert for planners, once per agent, file and phase."""
+    """
+    Store an alert that an agent tried to change a forbidden file.
+
+    There is at most one alert per agent, file and work phase.
+    """
     replica, agent = context.node.replica, caller_name(context)
     folder = folder_named(replica.store, ALERTS)
     cause = b"\0".join([plan.id, plan.phase.encode(), agent.encode(), path.encode()])
@@ -301,7 +323,11 @@ async def _raise_alert(context: Context, plan: Plan, path: str, why: str) -> Non
 
 
 async def check_commits(context: Context, task: WorknodeId, folder: str | None) -> None:
-    """Check the commits made for *task* against its plans, in case the hooks were bypassed."""
+    """
+    Check that the git commits made for *task* change only files that it may change.
+
+    This catches edits that bypassed the coding agent's hooks.
+    """
     replica = context.node.replica
     if not folder or next(plans_over(replica, task), None) is None:
         return
@@ -316,7 +342,7 @@ async def check_commits(context: Context, task: WorknodeId, folder: str | None) 
 
 
 def may_plan(context: Context) -> bool:
-    """Return whether this node has the permission PLAN on any subtree."""
+    """Whether this node may set project rules (the PLAN permission) on at least one subtree."""
     entries, own_key_ = context.node.replica.entry_store, context.node.node_key
     if entries.ledger.leads(own_key_):
         return True
@@ -325,7 +351,7 @@ def may_plan(context: Context) -> bool:
 
 
 def open_violations(context: Context, count: int) -> list[str]:
-    """Return the titles of the latest unresolved plan violations."""
+    """Return the titles of the latest unresolved alerts about changes to forbidden files."""
     replica = context.node.replica
     folder, titles = folder_named(replica.store, ALERTS), []
     for alert in reversed(replica.store.siblings(folder)):
@@ -348,15 +374,18 @@ def _subtree(context: Context, on: str | None) -> WorknodeId:
 
 
 async def add(context: Context, args: PlanAddArgs) -> PlanView:
-    """Define the plan of a subtree, replacing any earlier one."""
+    """Set the rules on which files a subtree's tasks may change, replacing any earlier ones."""
     replica, subtree = context.node.replica, _subtree(context, args["on"])
     phases = [_read_scope(text) for text in args["phase"]]
     agents = [_read_scope(text) for text in args["agent"]]
     if not phases and not agents and args["files"] is None:
-        raise UsageError("the plan has no rules", hint="add one: --phase 'build: src/**, tests/**'")
+        raise UsageError(
+            "the plan has no rules on which files tasks may change",
+            hint="add one: --phase 'build: src/**, tests/**'",
+        )
     if len(phases) > PHASES_MAX or len(agents) > AGENTS_MAX:
         raise UsageError(
-            "the plan has too many phases or agents",
+            f"the plan has file rules for more than {PHASES_MAX} phases or {AGENTS_MAX} agents",
             hint="split it into separate plans for smaller subtrees",
         )
     for scope in agents:
@@ -394,7 +423,7 @@ def _read_scope(text: str) -> ScopeView:
 
 
 async def show(context: Context, args: PlanShowArgs) -> list[PlanView]:
-    """List the plans that apply to a Worknode, nearest first."""
+    """List the file-change rules (plans) of an item and its ancestors, nearest first."""
     replica, target_id = context.node.replica, _subtree(context, args["on"])
     ancestors = (target_id, *ancestors_of(replica.store, target_id))
     return [
@@ -422,12 +451,12 @@ def _plan_view(context: Context, subtree: WorknodeId) -> PlanView:
 
 
 async def phase(context: Context, args: PlanPhaseArgs) -> PlanView:
-    """Switch a plan to another phase, or end it."""
+    """Switch a plan (rules on which files tasks may change) to another phase, or end it."""
     replica, subtree = context.node.replica, _subtree(context, args["on"])
     plan = plan_at(replica, subtree, is_any=True)
     if plan is None:
         raise NotFound(
-            "there is no plan",
+            "there is no plan (rules on which files tasks may change) on this item",
             hint="create one with `mesh plan add`, or name the item that has it: --on ITEM",
         )
     names, wanted = [scope.name for scope in plan.phases], args["phase"]
@@ -444,7 +473,7 @@ async def phase(context: Context, args: PlanPhaseArgs) -> PlanView:
 
 
 async def check(context: Context, args: PlanCheckArgs) -> list[CheckedPath]:
-    """Check that the caller may change these files now."""
+    """Check that the file-change rules of the caller's tasks allow it to edit these files now."""
     task = resolve(context.node.replica, args["on"]) if args["on"] else None
     folder = args["folder"] or "/"
     files = {path: in_repository(folder, path) for path in args["paths"]}

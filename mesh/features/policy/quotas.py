@@ -19,11 +19,11 @@ from mesh.worknode.view import kind_of
 
 def check_quota(context: Context, parent: WorknodeId, kind: str) -> None:
     """
-    Refuse a new Worknode below *parent* if a swarm above it is full.
+    Refuse a new item below *parent* if a task group (swarm) above it would exceed a limit.
 
     Raises:
-        BackPressure: The swarm has its maximum of open tasks.
-        Precondition: The Worknode would be too deep.
+        BackPressure: The group already has its maximum number of open tasks.
+        Precondition: The item would be nested deeper than the group allows.
     """
     store = context.node.replica.store
     for depth, swarm in enumerate([parent, *ancestors_of(store, parent)], 1):
@@ -36,7 +36,7 @@ def check_quota(context: Context, parent: WorknodeId, kind: str) -> None:
         if depth_max is not None and depth > depth_max:
             raise Precondition(
                 f"{_label(context, swarm)} allows at most {depth_max} levels of items",
-                hint="create the item nearer to the top, or raise the swarm's field depth_max",
+                hint="nest the item less deeply, or raise that task group's field depth_max",
             )
         if tasks_max is None or kind not in CLAIMABLE:
             continue
@@ -45,7 +45,7 @@ def check_quota(context: Context, parent: WorknodeId, kind: str) -> None:
         if count >= tasks_max:
             raise BackPressure(
                 f"{_label(context, swarm)} has {count} open tasks, and its limit is {tasks_max}",
-                hint="try again when some are done, or raise the swarm's field tasks_max",
+                hint="try again when some are done, or raise that task group's field tasks_max",
             )
 
 

@@ -41,7 +41,11 @@ _SUMS: Final = """
 
 @frozen
 class Budget:
-    """The limits of a subtree. None is no limit; a period of None is all time."""
+    """
+    Limits on the agent runs, LLM tokens and cost of a subtree's tasks in a rolling period.
+
+    A limit of None is unlimited, and a period of None is all time.
+    """
 
     period_s: int | None = None
     runs: int | None = None
@@ -50,7 +54,7 @@ class Budget:
 
 
 class Amounts(NamedTuple):
-    """The runs, tokens and money that one or more task attempts have used."""
+    """Totals of agent runs, LLM tokens and cost; `unpriced_runs` reported no cost."""
 
     runs: int = 0
     tokens: int = 0
@@ -60,7 +64,7 @@ class Amounts(NamedTuple):
 
 @frozen
 class Spending:
-    """A budget, the Worknode that has it, and what was used in its current period."""
+    """A spending budget, the subtree it is set on, and what was used in its current period."""
 
     subtree: WorknodeId
     budget: Budget
@@ -68,7 +72,7 @@ class Spending:
 
     @property
     def share(self) -> float:
-        """The used fraction of the tightest limit; a limit of zero is used up."""
+        """The highest used fraction among the budget's limits; a limit of zero is fully used."""
         pairs = (
             (self.used.runs, self.budget.runs),
             (self.used.tokens, self.budget.tokens),
@@ -93,7 +97,11 @@ def budget_of(store: Store, subtree: WorknodeId) -> Budget | None:
 
 
 def spending_on(node: Node, worknode_id: WorknodeId) -> list[Spending]:
-    """Return the budgets that apply to a Worknode, nearest first. Cost without any: O(depth)."""
+    """
+    Return the spending budgets of an item and its ancestors with their use, nearest first.
+
+    Cost: O(depth) if there are none.
+    """
     store = node.replica.store
     return [
         _ledger(node).spending(subtree, budget, node.now().wall_ms)
@@ -103,7 +111,7 @@ def spending_on(node: Node, worknode_id: WorknodeId) -> list[Spending]:
 
 
 def tracked_spending(node: Node) -> list[Spending]:
-    """Return the budgets that this node has had to evaluate since it started."""
+    """Return the current use of each budget that this node has checked since it started."""
     ledger = node.services.find(_Ledger)
     subtrees = [] if ledger is None else sorted(ledger.windows)
     return [
@@ -116,7 +124,7 @@ def tracked_spending(node: Node) -> list[Spending]:
 
 @define(eq=False)
 class _Window:
-    """The running total of the indexed runs in one subtree that are later than `since_ms`."""
+    """A running total of the agent runs, LLM tokens and cost in one subtree since `since_ms`."""
 
     subtree: WorknodeId
     period_s: int | None
@@ -146,7 +154,7 @@ class _Window:
 
 
 class _Ledger:
-    """The windows of one node, kept current by observing its index."""
+    """Running totals of spending per budget, updated as the node's task index changes."""
 
     def __init__(self, index: Index) -> None:
         self.windows: dict[WorknodeId, _Window] = {}
@@ -172,7 +180,7 @@ class _Ledger:
             self._invalidate()
 
         def is_needed(node: WorknodeId) -> bool:
-            # A Worknode that is outside now may have been inside when it was indexed.
+            # An item that is outside now may have been inside when it was indexed.
             return is_within(store, node, window.subtree) or index.is_indexed(node)
 
         if window.used is not None:

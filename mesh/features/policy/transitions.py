@@ -56,7 +56,11 @@ _Register = tuple[int, str]
 
 
 async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
-    """Refuse writes that bypass a gate, plan, landing or claim; return the audit records."""
+    """
+    Refuse writes that bypass a task's required checks, file rules, merge or claim.
+
+    Returns audit records to add to the batch if an authorized person exempts tasks from such rules.
+    """
     store = context.node.replica.store
     by_target: defaultdict[WorknodeId, list[Write]] = defaultdict(list)
     for write in writes:
@@ -75,7 +79,11 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
 def _check_task(
     context: Context, task_id: WorknodeId, batch: Sequence[Write], ended: set[WorknodeId]
 ) -> None:
-    """Check the writes to one task; *ended* are all tasks that the batch writes a result for."""
+    """
+    Refuse writes to one task that would complete or release it against its rules.
+
+    *ended* holds every task for which the same batch writes a result.
+    """
     registers = {
         (write.ns, write.name): write.value for write in batch if isinstance(write, SetRegister)
     }
@@ -97,7 +105,7 @@ def _check_task(
 
 
 def _reject_new_gates(context: Context, task_id: WorknodeId, batch: Sequence[Write]) -> None:
-    """Refuse to complete a task with the same writes that bring it under a gate."""
+    """Refuse a batch that both completes a task and makes a new required check apply to it."""
     replica = context.node.replica
     edits = [write for write in batch if isinstance(write, SetRegister | AddToSet | RemoveFromSet)]
     gates = [gate for gate in gates_over(replica.store, task_id) if gate.rules.get("where")]
@@ -122,7 +130,12 @@ def _is_reviewed(context: Context, task_id: WorknodeId) -> bool:
 def _check_completion(
     context: Context, task_id: WorknodeId, written: set[_Register], ended: set[WorknodeId]
 ) -> None:
-    """Check a result or a status `completed` that is written together with these registers."""
+    """
+    Refuse to complete a task that still needs checks, approval, a merge or the claim.
+
+    *written* holds the task's fields that the same batch sets, which may supply an approval.
+    *ended* holds every task for which the batch writes a result.
+    """
     replica = context.node.replica
     store, short = replica.store, short_id(replica, task_id)
     state = store.task_state(task_id)
@@ -172,7 +185,7 @@ def _check_approved(context: Context, task_id: WorknodeId, written: set[_Registe
         (NS_APPROVAL, verdict) for verdict in missing_verdicts(context, task_id, delivery)
     } - written:
         raise Precondition(
-            f"{short} is in review",
+            f"task {short} is in review, and cannot be completed until it is approved",
             hint=f"approve or reject it with `mesh review {short}`{override}",
         )
     elif delivery.target and (NS_PLAIN, LANDED) not in written:
@@ -183,7 +196,12 @@ def _check_approved(context: Context, task_id: WorknodeId, written: set[_Registe
 
 
 def _check_holder(context: Context, task_id: WorknodeId) -> None:
-    """Require APPROVE to take an exclusive, gated or planned task from its holder."""
+    """
+    Require the APPROVE permission to end another agent's claim on a restricted task.
+
+    A task is restricted if its claim needs a majority vote, if its work must be reviewed or merged,
+    or if it has rules on which files it may change.
+    """
     replica = context.node.replica
     holder = replica.store.task_state(task_id).holder
     if holder is None or Caller.of(context).has_made(replica, holder):
@@ -204,7 +222,12 @@ def _check_holder(context: Context, task_id: WorknodeId) -> None:
 
 
 def _escaped(context: Context, target: WorknodeId, batch: Sequence[Write]) -> list[str]:
-    """Name the gates and plans that would stop applying to open tasks at or below *target*."""
+    """
+    Name the required checks and file rules that *batch* would lift from open tasks.
+
+    Moving *target* can take it and its descendants out of a rule's subtree, and editing it can make
+    it stop matching a rule's filter.
+    """
     replica = context.node.replica
     store = replica.store
     moves = [write for write in batch if isinstance(write, Move) and write.parent != TRASH]
@@ -245,7 +268,7 @@ def _is_open(context: Context, task_id: WorknodeId) -> bool:
 def _edited(
     context: Context, task_id: WorknodeId, edits: Sequence[SetRegister | AddToSet | RemoveFromSet]
 ) -> dict[str, Json]:
-    """Return the task's view as it would be after the edits, but with its current status."""
+    """Return a task's JSON form as it would be after *edits*, but with its current status."""
     view = context.view(task_id)
     fields = dict(view["fields"])
     for edit in edits:
@@ -263,7 +286,11 @@ def _edited(
 
 
 def _exemption(context: Context, target: WorknodeId, escaped: Sequence[str]) -> Write:
-    """Return the audit record for removing a task from gates or plans. Raises Denied."""
+    """
+    Return the write that records who exempted a task from required checks or file rules.
+
+    Raises Denied unless the caller is a person with the APPROVE or PLAN permission.
+    """
     namespaces = {NS_APPROVAL: APPROVE, NS_PLAN: PLAN}
     namespace = next(
         (ns for ns, perms in namespaces.items() if permission_filter(context, perms)(target)), None

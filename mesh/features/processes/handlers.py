@@ -78,7 +78,9 @@ async def register(context: Context, args: RegisterArgs) -> ProcessView:
     """Register a process that was started externally, so that it is listed and can be stopped."""
     supervisor, info = supervisor_of(context.node), inspect_process(args["pid"])
     if info is None or info.is_over:
-        raise NotFound(f"no process {args['pid']} on this machine", hint="ps -e")
+        raise NotFound(
+            f"no process {args['pid']} on this machine", hint="find its process id with `ps -e`"
+        )
     name = _name(args["name"], info.program or "process", supervisor.processes)
     plan = Plan(name, args["type"], info.command, restart="never", is_ours=False)
     now_ms = context.node.now().wall_ms
@@ -91,14 +93,14 @@ async def _wait_until_started(context: Context, supervised: SupervisedProcess) -
     await supervisor_of(context.node).publish()
     if supervised.state.status == "failed" and not supervised.state.ended_ms:
         raise Precondition(
-            f"{supervised.plan.name} {supervised.state.reason}",
+            f"the process {supervised.plan.name} failed: {supervised.state.reason}",
             hint="check the command and its arguments",
         )
     return _local_view(context, supervised)
 
 
 def _name(name: str | None, program: str, taken: dict[str, SupervisedProcess]) -> str:
-    """Return the requested name, or the program's name with a number added if it is taken."""
+    """Validate the requested process name, or derive an unused one from the program's name."""
     if name is not None:
         if _NAME.fullmatch(name) is None:
             raise UsageError(
@@ -128,7 +130,7 @@ def _bytes(text: str | None) -> int | None:
         return None
     match = _SIZE.fullmatch(text.strip())
     if match is None:
-        raise UsageError(f"{text!r:.80} is not a size", hint="write 500M or 2G")
+        raise UsageError(f"{text!r:.80} is not a size", hint="give the memory limit as 500M or 2G")
     return int(match[1]) << {"": 0, "K": 10, "M": 20, "G": 30}[match[2].upper()]
 
 
@@ -221,7 +223,11 @@ def _process(fields: dict[str, Value]) -> Process | None:
 
 
 def _find(context: Context, name: str) -> SupervisedProcess:
-    """Return the local process of this name; the error for a remote one names its node."""
+    """
+    Return this node's supervised process of this name.
+
+    If it runs on another node instead, the error names that node.
+    """
     supervised = supervisor_of(context.node).processes.get(name)
     if supervised is None:
         others = (

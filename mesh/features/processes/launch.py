@@ -32,7 +32,7 @@ _POLL_S: Final = 0.05
 
 
 def marker_of(node: Node, name: str) -> str:
-    """Return the environment marker that identifies the processes started under this name."""
+    """Return the `NAME=value` environment entry that tags a process and its OS descendants."""
     return f"{MARKER}={node.node_key.hex()[:16]}/{name}"
 
 
@@ -43,11 +43,12 @@ def log_of(node: Node, name: str) -> Path:
 
 async def start(node: Node, plan: Plan, user: str = "") -> trio.Process:
     """
-    Start the process that *plan* describes, as *user* if one is named.
+    Start the OS process that *plan* specifies, as the Unix user *user* if one is named.
 
     Raises:
         OSError: The program is missing, or the system refused to start it.
-        Precondition: A sandbox was requested, but this machine has none; or *user* cannot be used.
+        Precondition: A sandbox was requested but is not available, or *user* does not exist or
+            cannot be switched to.
     """
     name, _, value = marker_of(node, plan.name).partition("=")
     environment = {"MESH_HOME": str(node.home.path), **plan.environment, name: value}
@@ -70,22 +71,28 @@ async def start(node: Node, plan: Plan, user: str = "") -> trio.Process:
 
 
 def _credentials(user: str, environment: dict[str, str]) -> dict[str, Any]:
-    """Return the `Popen` options that switch to *user*, and name it in *environment*."""
+    """Return the `Popen` options to run as *user*, and set HOME and USER in *environment*."""
     try:
         account = pwd.getpwnam(user)
     except KeyError:
-        raise Precondition(f"spawn_user {user!r:.80} is not a user of this machine") from None
+        raise Precondition(
+            f"the setting spawn_user {user!r:.80} is not a user of this machine",
+            hint="name an existing user: mesh config set spawn_user NAME",
+        ) from None
     if account.pw_uid == os.geteuid():
         return {}
     if os.geteuid() != 0:
-        raise Precondition(f"spawn_user is {user!r:.80}, but only root can switch users")
+        raise Precondition(
+            f"the setting spawn_user is {user!r:.80}, but only root can switch users",
+            hint="run the node as root or as that user, or clear the setting",
+        )
     environment.update(HOME=account.pw_dir, USER=user, LOGNAME=user)
     groups = os.getgrouplist(user, account.pw_gid)
     return {"user": account.pw_uid, "group": account.pw_gid, "extra_groups": groups}
 
 
 def _wrapper_command(node: Node, plan: Plan) -> tuple[str, ...]:
-    """Return the wrapper commands to put before the command; each one execs the next."""
+    """Return the `setpriv` and sandbox (`bwrap`) arguments to put before a process's command."""
     setpriv = shutil.which("setpriv")
     unprivileged = (setpriv, "--no-new-privs", "--") if setpriv else ()
     if not plan.is_sandboxed:
@@ -120,7 +127,7 @@ def _wrapper_command(node: Node, plan: Plan) -> tuple[str, ...]:
 
 
 def truncate_log(path: Path) -> None:
-    """Truncate the log to its size limit. Output written concurrently may be lost."""
+    """Rotate a process's log file if it is too large. Concurrent output may be lost."""
     with suppress(OSError):
         if path.stat().st_size > LOG_BYTES_MAX:
             shutil.copyfile(path, path.with_name(f"{path.name}.1"))
@@ -128,7 +135,7 @@ def truncate_log(path: Path) -> None:
 
 
 async def terminate(node: Node, plan: Plan, process: Process) -> None:
-    """End a process, and its whole tree if this node started it: SIGTERM first, then SIGKILL."""
+    """Stop an OS process with SIGTERM, then SIGKILL; also its children if this node started it."""
     if plan.is_ours:
         tree = ProcessTree(marker_of(node, plan.name), process)
         await trio.to_thread.run_sync(tree.terminate, GRACE_S)
@@ -143,7 +150,11 @@ async def terminate(node: Node, plan: Plan, process: Process) -> None:
 
 
 def find_orphan(node: Node, plan: Plan) -> Process | None:
-    """Find a process that the node started but was killed before recording."""
+    """
+    Find a running OS process that this node started just before the node itself crashed.
+
+    Its process id was never saved, so it is recognized by an environment variable.
+    """
     members = ProcessTree(marker_of(node, plan.name)).members()
     infos = filter(None, map(inspect_process, members))
     return next((info.process for info in infos if info.parent not in members), None)

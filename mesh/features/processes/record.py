@@ -1,5 +1,5 @@
 """
-Replicated process records: one Worknode per node and process name, in one folder.
+Replicated process records: one item per node and process name, in one folder.
 
 Only a process's own node can write its record, so records cannot be forged. Secrets in the command
 are masked, and only the names of environment variables are published.
@@ -36,7 +36,7 @@ _FIELDS: Final = (
 
 @frozen
 class ProcessRecord:
-    """The published state of one process."""
+    """The replicated state of one supervised OS process, as its node last published it."""
 
     worknode: WorknodeId
     node: NodeKey
@@ -55,7 +55,7 @@ class ProcessRecord:
 
 
 def folder(replica: Readable) -> WorknodeId:
-    """Return the id of the processes folder, whether or not it exists."""
+    """Return the id of the tree item that groups all process records, even if not yet created."""
     return folder_named(replica.store, PROCESSES)
 
 
@@ -66,7 +66,7 @@ def worknode_of(replica: Replica, name: str, author: NodeKey) -> WorknodeId:
 
 
 def values(plan: Plan, state: State) -> dict[str, Value]:
-    """Return the field values to publish; those that do not apply are nil."""
+    """Return the fields of a supervised process's replicated record; unused ones are None."""
     return {
         "type": plan.type,
         "status": state.status,
@@ -83,7 +83,7 @@ def values(plan: Plan, state: State) -> dict[str, Value]:
 
 
 def writes(replica: Replica, plan: Plan, state: State) -> list[Write]:
-    """Return the writes that bring the record up to date, if any."""
+    """Return the writes, if any, that update a supervised process's replicated record."""
     node, parent = worknode_of(replica, plan.name, replica.author), folder(replica)
     creation = folder_writes(replica.store, PROCESSES)
     if not replica.store.exists(node):
@@ -117,7 +117,7 @@ def process_records(node: Node) -> Iterator[ProcessRecord]:
 
 
 def milliseconds_of(value: Value) -> int | None:
-    """Parse a timestamp in the format that `values` writes."""
+    """Return a process record's timestamp field as Unix milliseconds; None if it is not one."""
     match value:
         case (tag, int(ms)) if tag == TAG_INSTANT:
             return ms

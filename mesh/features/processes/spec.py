@@ -1,5 +1,5 @@
 """
-Process specifications and their state, saved in the home across node restarts.
+Process specifications and their state, saved in the node's data directory across restarts.
 
 The file contains the unmasked command and environment, so it is as private as the node's key.
 `mesh.features.processes.record` defines what is published to the mesh.
@@ -30,7 +30,7 @@ ACTIVE: Final = frozenset({"starting", "running", "stopping"})
 
 @frozen
 class Health:
-    """The local port of a health probe, and its interval."""
+    """The settings of a process's health probe: local port, HTTP path and interval."""
 
     port: int
     #: The HTTP path to request; if empty, accepting the connection is enough.
@@ -40,7 +40,11 @@ class Health:
 
 @frozen
 class Plan:
-    """How to run a process. One that was started externally has no command to restart it with."""
+    """
+    How to run a supervised process: command, environment, restart policy and limits.
+
+    `is_ours` is false for a process that was started externally, which cannot be restarted.
+    """
 
     name: str
     type: str
@@ -74,7 +78,7 @@ class State:
 
 def write(folder: Path, plan: Plan, state: State) -> None:
     """
-    Save *plan* and *state* atomically.
+    Atomically save a supervised process's specification and state as JSON in *folder*.
 
     Raises:
         OSError: The file cannot be written.
@@ -90,7 +94,7 @@ def write(folder: Path, plan: Plan, state: State) -> None:
 
 
 def read_all(node: Node) -> list[tuple[Plan, State]]:
-    """Load the processes that the previous run saved. Unreadable files are logged and skipped."""
+    """Load the supervised processes saved before the node restarted; log and skip bad files."""
     saved = []
     for path in sorted((node.home.path / FOLDER).glob("*.json")):
         try:

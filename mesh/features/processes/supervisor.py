@@ -97,7 +97,7 @@ class ProcessSupervisor:
         existing = self.processes.get(plan.name)
         if existing is not None and not existing.finished.is_set():
             raise Conflict(
-                f"{plan.name} is already running",
+                f"a process named {plan.name} is already running",
                 hint="stop it with `mesh stop`, or choose another name",
             )
         if state.process is None:
@@ -129,7 +129,7 @@ class ProcessSupervisor:
         remove(self.node.home.path / FOLDER, name)
 
     def remember(self, plan: Plan, state: State) -> None:
-        """Track a stopped process, so that it can be restarted."""
+        """Add a stopped process to the supervisor's list, so that a user can restart it later."""
         supervised = self.processes[plan.name] = SupervisedProcess(plan, state)
         supervised.started.set()
         supervised.finished.set()
@@ -151,7 +151,7 @@ class ProcessSupervisor:
         return self.processes
 
     async def stop(self, supervised: SupervisedProcess) -> None:
-        """Stop a process permanently, and wait until it and its descendants have ended."""
+        """Stop an OS process without restarting it, and wait until it and its children exit."""
         supervised.state.is_wanted = False
         supervised.scope.cancel()
         await supervised.finished.wait()
@@ -255,7 +255,7 @@ class ProcessSupervisor:
                     return _Exit(reason=f"it failed {failed_probes} health checks in a row")
 
     def _exceeded_limit(self, supervised: SupervisedProcess) -> _Exit | None:
-        """Return the resource limit that the process has exceeded, if any."""
+        """Return the reason to stop a process that is over its time, CPU or memory limit."""
         plan, used = supervised.plan, supervised.usage
         ran_s = (self.node.now().wall_ms - supervised.state.started_ms) / 1000
         if plan.time_s is not None and ran_s > plan.time_s:
@@ -269,7 +269,7 @@ class ProcessSupervisor:
         return None
 
     async def _end(self, supervised: SupervisedProcess) -> int | None:
-        """Stop the process and its descendants; return its exit code if it was our child."""
+        """Stop an OS process and its children; return its exit code if we are its parent."""
         state, code = supervised.state, None
         if state.process is not None:
             await launch.terminate(self.node, supervised.plan, state.process)
@@ -294,7 +294,7 @@ class ProcessSupervisor:
         self._unpublished.add(supervised.plan.name)
 
     async def publish(self) -> None:
-        """Publish changed process states to the mesh. Refused writes are retried later."""
+        """Write changed process states to the replicated data. Failed writes are retried later."""
         async with self._publish_lock:
             for name in sorted(self._unpublished):
                 supervised = self.processes.get(name)

@@ -39,7 +39,7 @@ class Activity(WorknodeRef):
 
 
 async def log(context: Context, args: LogArgs) -> list[Activity]:
-    """List the latest changes, newest first."""
+    """List the latest changes to tasks and other items, newest first."""
     node, limit = context.node, args["limit"]
     replica, slices = node.replica, TimeSlices(node)
     root = resolve(replica, args["node"]) if args["node"] else None
@@ -95,7 +95,7 @@ def _rows(context: Context, n: int, root: WorknodeId | None) -> Iterator[Activit
 
 
 def _action(payloads: Sequence[object], names: Sequence[str]) -> str | None:
-    """Name the most significant of one entry's operations on an item."""
+    """Summarize the operations that one log entry made on an item as a verb, such as "moved"."""
     by_type = {type(payload): payload for payload in payloads}
     result, move = by_type.get(ops.Result), by_type.get(ops.Move)
     if ops.Create in by_type:

@@ -69,7 +69,7 @@ class WaitDetails(TypedDict):
 
 
 class Card(WaitDetails):
-    """One task on the board."""
+    """One task as shown on the kanban board."""
 
     id: str
     short: str
@@ -90,14 +90,14 @@ class Card(WaitDetails):
 
 
 class Column(TypedDict):
-    """The number of tasks in one state, and the first of them."""
+    """One column of the kanban board: its number of tasks, and the first few of them."""
 
     count: int
     tasks: list[Card]
 
 
 class Board(TypedDict):
-    """The tasks below a Worknode by column, and whether that Worknode itself is paused."""
+    """A kanban board of the tasks below an item, and whether work under that item is paused."""
 
     under: WorknodeSummary
     paused: bool
@@ -105,7 +105,11 @@ class Board(TypedDict):
 
 
 async def board(context: Context, args: BoardArgs) -> Board:
-    """Count every column, and return the first cards of all of them or of the requested one."""
+    """
+    Build a kanban board: the number of tasks in each column, and the first few of them.
+
+    If `state` names a column, tasks are listed only for that column.
+    """
     under, slices = subtree_root(context, args["under"]), TimeSlices(context.node)
     index = await current_index(context.node)
     ended_count, ended = await _finished(index, under, args)
@@ -157,7 +161,7 @@ async def _finished(
 
 
 def _filters(context: Context, args: BoardArgs) -> Iterator[Callable[[WorknodeId, Row], bool]]:
-    """Yield a test for each filter in *args*, the cheapest first."""
+    """Yield a predicate on tasks for each filter option in *args*, the cheapest first."""
     node, now_ms = context.node, context.node.now().wall_ms
 
     def has_member(name: str, wanted: str, task_id: WorknodeId, _: Row) -> bool:
@@ -178,7 +182,7 @@ def _filters(context: Context, args: BoardArgs) -> Iterator[Callable[[WorknodeId
 def _columns(
     backlog: Backlog, now_ms: int, rows: Mapping[WorknodeId, Row], *, has_review: bool
 ) -> dict[str, list[_SortableTask]]:
-    """Place each open task in the column in which `backlog` counts it. Cost: a few µs per task."""
+    """Group open tasks into kanban columns, each task with its sort key. Cost: µs per task."""
     names = ("stuck", "waiting", "ready", "claimed", *(["review"] if has_review else []))
     columns: dict[str, list[_SortableTask]] = {name: [] for name in names}
     ready = set(backlog.ready(now_ms))

@@ -28,7 +28,11 @@ _Edges = Mapping[WorknodeId, frozenset[WorknodeId]]
 
 
 class GraphTask(WorknodeRef):
-    """`needs` has its prerequisites in the graph; `blocks` counts the open tasks behind it."""
+    """
+    A task in a dependency graph: `needs` lists the ids of the tasks that it depends on.
+
+    `blocks` is the number of open tasks that depend on it, directly or indirectly.
+    """
 
     stage: Stage | None
     needs: list[str]
@@ -36,7 +40,11 @@ class GraphTask(WorknodeRef):
 
 
 class Graph(TypedDict):
-    """`count` includes the tasks beyond the limit. `blockers` wait for no other task."""
+    """
+    A graph of task dependencies; `count` includes tasks left out because of the size limit.
+
+    `blockers` are the tasks that hold up the most others while not waiting for any task themselves.
+    """
 
     under: WorknodeRef
     count: int
@@ -45,7 +53,11 @@ class Graph(TypedDict):
 
 
 async def dependency_graph(context: Context, args: DependencyGraphArgs) -> Graph:
-    """Return the tasks that have dependencies, and their prerequisites wherever those are."""
+    """
+    Return a subtree's tasks that have dependencies, and the tasks they depend on.
+
+    The latter are included even if they are outside the subtree.
+    """
     root, slices = subtree_root(context, args["under"]), TimeSlices(context.node)
     needs: dict[WorknodeId, frozenset[WorknodeId]] = {}
     open_needs: dict[WorknodeId, frozenset[WorknodeId]] = {}
@@ -87,7 +99,11 @@ async def dependency_graph(context: Context, args: DependencyGraphArgs) -> Graph
 
 
 async def _finished_dependants(context: Context, root: WorknodeId) -> list[WorknodeId]:
-    """Return the finished tasks below *root* that have a dependency, whichever side declares it."""
+    """
+    Return the finished tasks below *root* that may depend on another task.
+
+    A dependency can be stored on either task (`depends_on` or `blocks`), so both ends are returned.
+    """
     node, slices = context.node, TimeSlices(context.node)
     index, candidates = await current_index(node), set[WorknodeId]()
     query = "SELECT id FROM item WHERE key BETWEEN ? AND ? AND has_dependencies"
@@ -148,7 +164,7 @@ def count_blocked(open_needs: _Edges) -> dict[WorknodeId, int]:
 
 
 def _nearest_first(starts: Iterable[WorknodeId], needs: _Edges) -> list[WorknodeId]:
-    """List the connected components of *starts* in turn, each breadth first."""
+    """List the tasks connected by dependencies to each of *starts* in turn, breadth first."""
     dependants = _reversed(needs)
     seen: dict[WorknodeId, None] = {}
     for start in starts:

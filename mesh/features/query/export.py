@@ -26,7 +26,7 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json
 from mesh.worknode.view import WorknodeView
 
-#: Worknodes per chunk; other tasks run between chunks.
+#: Items per chunk; other tasks run between chunks.
 _CHUNK_ITEMS: Final = 50
 #: Leading characters that make a spreadsheet read a cell as a formula, including the full-width
 #: forms.
@@ -58,14 +58,14 @@ _COLUMNS: Final = (
 
 
 class Export(TypedDict):
-    """The number of Worknodes exported, and the text unless it was streamed."""
+    """The number of items exported, and the exported text unless it was streamed."""
 
     count: int
     text: str | None
 
 
 async def export(context: Context, args: ExportArgs) -> Export:
-    """Stream a subtree in parts, or return it whole if the caller cannot receive a stream."""
+    """Export a subtree as JSON Lines, CSV or Markdown; streamed if the caller supports it."""
     replica = context.node.replica
     top = resolve(replica, args["node"]) if args["node"] else replica.store.root
     below = await descendants(context.node, top)
@@ -91,7 +91,7 @@ async def export(context: Context, args: ExportArgs) -> Export:
 
 
 def _lines(views: Iterator[tuple[int, WorknodeView]]) -> str:
-    """Render each Worknode as one line, in the format of `mesh show --json`."""
+    """Render each item as one line of JSON, in the format of `mesh show --json`."""
     return "".join(json.dumps(view, ensure_ascii=False) + "\n" for _, view in views)
 
 
@@ -142,7 +142,7 @@ def _outline(views: Iterator[tuple[int, WorknodeView]]) -> str:
     return "".join(lines)
 
 
-#: For each format, its header and the function that renders (depth, Worknode) pairs.
+#: For each format, its header and the function that renders (depth, item) pairs.
 _FORMATS: Final[dict[str, tuple[str, Callable[[Iterator[tuple[int, WorknodeView]]], str]]]] = {
     "jsonl": ("", _lines),
     "csv": (",".join(_COLUMNS) + "\r\n", _table),

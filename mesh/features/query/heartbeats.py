@@ -1,4 +1,4 @@
-"""The latest heartbeats of other members, including those to which this node has no link."""
+"""The latest heartbeats of other members, including those that are not directly connected."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from mesh.operations.context import Context
 
 
 class Heartbeat(TypedDict):
-    """A member's region, the age of its latest heartbeat, and whether that is recent."""
+    """A peer's location label (region), its last heartbeat's age, and whether it seems alive."""
 
     node_id: str
     name: str

@@ -46,7 +46,7 @@ _View = TypeVar("_View")
 
 
 class WorknodeLine(WorknodeSummary):
-    """A row of a short listing."""
+    """The summary of one item in a listing: id, title, status, priority and path."""
 
     priority: Json
     path: str
@@ -68,7 +68,7 @@ _BRIEF_TITLE_CHARACTERS: Final = 120
 
 
 class BriefRow(TypedDict):
-    """A row of a brief listing. For anything but a task, `stage` is the kind."""
+    """An item in the compact `--brief` listing; `stage` is a task's state, else the item type."""
 
     short: str
     title: str
@@ -84,7 +84,7 @@ class Brief(TypedDict):
 
 
 class WorknodeRef(TypedDict):
-    """A reference to a Worknode within another document."""
+    """A reference to a tree item in a JSON response: its id, abbreviated id and title."""
 
     id: str
     short: str
@@ -92,14 +92,14 @@ class WorknodeRef(TypedDict):
 
 
 class TreeRow(WorknodeSummary):
-    """A Worknode with its distance from the top of the listed tree."""
+    """An item in a tree listing, with its depth below the listing's top item."""
 
     depth: int
 
 
 @frozen
 class Query:
-    """A selection of Worknodes; the attributes are the options of `mesh list`."""
+    """A query for tasks and other items; the attributes are the options of `mesh list`."""
 
     limit: int
     under: str | None = None
@@ -137,7 +137,11 @@ async def list_(context: Context, args: ListArgs | SearchArgs) -> list[Listed] |
 
 
 def brief(context: Context, ids: Sequence[WorknodeId | None], limit: int) -> Brief:
-    """Return the first of *ids* as brief rows. The default limit means `BRIEF_ROWS` here."""
+    """
+    Return compact rows for the first *limit* items of *ids*, and how many were left out.
+
+    If *limit* is the default for listings, the smaller `BRIEF_ROWS` is used instead.
+    """
     shown = ids[: BRIEF_ROWS if limit == WORKNODES_MAX else limit]
     views = [LazyView(context.views(), item) for item in shown if item is not None]
     items: list[BriefRow] = [
@@ -153,7 +157,7 @@ def brief(context: Context, ids: Sequence[WorknodeId | None], limit: int) -> Bri
 
 
 async def run_query(context: Context, query: Query) -> list[Listed]:
-    """Return the Worknodes that *query* selects, in its order."""
+    """Return the items that *query* selects, in the order that it asks for."""
     parsing, limit = parse_context(context), query.limit
     item_filter, conditions = _filter(context, query, parsing), _conditions(query, parsing)
     columns = columns_of(query.fields, parsing)
@@ -192,7 +196,7 @@ async def run_query(context: Context, query: Query) -> list[Listed]:
 async def _walk(
     context: Context, query: Query, kinds: KindRegistry, limit: int | None
 ) -> Iterator[tuple[int, WorknodeId]]:
-    """Return the candidate Worknodes for *query* with their depths, in order."""
+    """Return the items that may match *query*, with their depths; the caller filters further."""
     node, hint = context.node, _hint(query, kinds)
     past = resolve(node.replica, query.past) if query.past else None
     if past is not None:
@@ -224,7 +228,7 @@ async def _walk(
 
 
 def _hint(query: Query, kinds: KindRegistry) -> Where:
-    """Return a condition on the index that all results meet, so that the others are not read."""
+    """Return an SQL condition that every match of *query* meets, to skip other items cheaply."""
     hint = EVERYTHING
     if query.kind:
         hint &= Where("kind = ?", (kinds.canonical_name(query.kind),))
@@ -249,7 +253,7 @@ def _hint(query: Query, kinds: KindRegistry) -> Where:
 
 
 def reference(replica: Readable, worknode_id: WorknodeId) -> WorknodeRef:
-    """Return the ids and title of a Worknode."""
+    """Return the id, abbreviated id and title of a tree item, for use in a JSON response."""
     return {
         "id": id_text(worknode_id),
         "short": short_id(replica, worknode_id),
@@ -265,7 +269,7 @@ def columns_of(names: str | None, parsing: ParseContext) -> list[FieldRef]:
 
 
 def parse_context(context: Context) -> ParseContext:
-    """Return the parsing context of this request: kinds, the time and Worknode name lookup."""
+    """Return what parsing user input needs: item types, the time, and item lookup by name."""
     replica = context.node.replica
     return ParseContext(
         registry=KindRegistry.from_store(replica.store),
@@ -280,7 +284,7 @@ ItemFilter = Callable[[WorknodeId], bool]
 
 
 def _filter(context: Context, query: Query, parsing: ParseContext) -> ItemFilter | None:
-    """Return the filter to apply before building a Worknode's view, or None if all match."""
+    """Return a cheap test of an item's type, status and owner; None if *query* needs none."""
     kinds, status = parsing.registry, query.status
     kind = query.kind and kinds.canonical_name(query.kind)
     is_mine = ownership_filter(context) if query.mine else None
@@ -289,7 +293,7 @@ def _filter(context: Context, query: Query, parsing: ParseContext) -> ItemFilter
 
     @cache
     def resolve_status(status: str, name: str) -> str:
-        """Translate *status* to this kind's vocabulary; for a task, `done` means `completed`."""
+        """Map *status* to its name for the item type *name*; a task's `done` is `completed`."""
         return as_choice(choice_of(status, kinds.statuses(name)) or status)
 
     def matches(worknode_id: WorknodeId) -> bool:
@@ -306,7 +310,7 @@ def _filter(context: Context, query: Query, parsing: ParseContext) -> ItemFilter
 
 
 def _conditions(query: Query, parsing: ParseContext) -> list[Predicate]:
-    """Return the predicates for `where` and for the options that abbreviate a condition."""
+    """Return predicates for the query's `--where` text and for shorthands such as `--label`."""
     texts = [] if query.where is None else [query.where]
     shorthands = {"priority": query.priority, "assignees": query.assignee, "labels": query.label}
     for name, value in shorthands.items():
@@ -332,7 +336,7 @@ def _conditions(query: Query, parsing: ParseContext) -> list[Predicate]:
 
 @frozen
 class Order:
-    """A sort order by one field; views without that field come last."""
+    """A sort order by one field; items without that field come last."""
 
     by: FieldRef
     is_reverse: bool
@@ -343,7 +347,7 @@ class Order:
         return cls(resolve_field(text.removeprefix("-"), parsing), text.startswith("-"))
 
     def first(self, views: list[Listed], limit: int) -> list[Listed]:
-        """Return the first *limit* of *views* after a stable sort."""
+        """Stably sort the items in *views* by this order's field, and return the first *limit*."""
         with_value = [view for view in views if self.by.get(view) not in (None, "", [])]
         with_value.sort(key=lambda view: _key(self.by.get(view)), reverse=self.is_reverse)
         rest = [view for view in views if self.by.get(view) in (None, "", [])]
@@ -363,7 +367,7 @@ def _select_fields(view: Mapping[str, Json], columns: list[FieldRef]) -> ChosenF
 
 
 def _reject_unknown_names(registry: KindRegistry, query: Query) -> None:
-    """After an empty result, raise UsageError if the query names something that does not exist."""
+    """Raise UsageError if a query that found nothing names an unknown item type or status."""
     kind, status = query.kind, query.status
     if kind is not None:
         registry.known(kind)
@@ -375,12 +379,12 @@ def _reject_unknown_names(registry: KindRegistry, query: Query) -> None:
 def _after(
     candidates: Iterator[tuple[int, WorknodeId]], worknode_id: WorknodeId, name: str
 ) -> Iterator[tuple[int, WorknodeId]]:
-    """Return the Worknodes that come after *worknode_id*."""
+    """Skip the *candidates* up to and including *worknode_id*, to resume a paginated listing."""
     rest = dropwhile(lambda item: item[1] != worknode_id, candidates)
     if next(rest, None) is None:
         raise Precondition(
             f"cannot continue after {name!r:.200}: it is not in the results",
-            hint="start again without --past",
+            hint="list from the first page again, without --past",
         )
     return rest
 
@@ -409,10 +413,10 @@ async def each_view(
     make: ViewBuilder[_View],
 ) -> AsyncGenerator[tuple[int, _View], None]:
     """
-    Yield (depth, view) for the matching *worknodes*, with checkpoints in between.
+    Yield (depth, JSON form) for each of the items that is visible and passes the filter.
 
-    *worknodes* must not read the live tree, which can change at a checkpoint. Each view reflects
-    the state when it is built.
+    Other trio tasks run in between, so *worknodes* must not iterate over the live tree, which can
+    change. Each JSON form reflects the state at the time it is built.
     """
     views = context.views()
     checkpoint_interval = _CHECKPOINT_VIEWS if make in {Views.view, LazyView} else _CHECKPOINT_LINES
@@ -428,7 +432,7 @@ async def each_view(
 
 
 def short_line(views: Views, worknode_id: WorknodeId) -> WorknodeLine:
-    """Return the short row of a listing, which is cheaper than a view."""
+    """Return an item's summary for a listing, which is cheaper to build than its full JSON."""
     line = line_of(views.replica, worknode_id, views.kinds)
     short = short_id(views.replica, worknode_id)
     return {

@@ -33,20 +33,20 @@ _Event = tuple[int, WorknodeId]
 
 
 class TaskEvent(WorknodeRef):
-    """A task, and when it had the outcome."""
+    """A task, and the time at which it was completed, failed or was worked on twice."""
 
     at: str
 
 
 class Outcome(TypedDict):
-    """The number of tasks with one outcome, and the latest of them."""
+    """The number of tasks with one outcome, such as done or failed, and the latest of them."""
 
     count: int
     tasks: list[TaskEvent]
 
 
 class Totals(TypedDict):
-    """The attempts on one machine: of one program there, or of all if `worker` is None."""
+    """Totals of the task runs on one machine: by one agent program, or all if `worker` is None."""
 
     worker: str | None
     machine: str
@@ -57,10 +57,10 @@ class Totals(TypedDict):
 
 class Series(TypedDict):
     """
-    One value for each interval of `step_s` seconds, starting at `since`.
+    Time series of task activity, with one value per `step_s` seconds of the reported period.
 
-    `failures` counts failed and rejected attempts. `open` is the number of unfinished tasks at the
-    end of the interval; a reopened task counts as if it had never been finished.
+    `failures` counts the task runs that failed or were rejected. `open` is the number of unfinished
+    tasks at the end of the interval; a reopened task is treated as if it had never been finished.
     """
 
     step_s: float
@@ -71,7 +71,7 @@ class Series(TypedDict):
 
 
 class PeriodSummary(TypedDict):
-    """The result of `period_summary`."""
+    """The tasks done, failed and duplicated in a period, with usage totals and time series."""
 
     since: str
     until: str
@@ -95,13 +95,13 @@ class _Period:
         return max(1, self.until_ms - self.since_ms)
 
     def step_of(self, at_ms: int) -> int:
-        """Return the interval of a time. One outside the period counts for the nearest."""
+        """Return the index of the interval that contains *at_ms*, clamped to the period."""
         return min(max((at_ms - self.since_ms) * self.steps // self.length_ms, 0), self.steps - 1)
 
 
 @define
 class _Events:
-    """The number of tasks with one outcome, and a heap of the latest."""
+    """A count of the tasks with one outcome, such as done or failed, and a heap of the latest."""
 
     count: int = 0
     latest: list[_Event] = field(factory=list)
@@ -113,7 +113,7 @@ class _Events:
 
 @define
 class _Attempts:
-    """The totals of some runs."""
+    """The numbers of successful and failed task runs in a group, and their LLM usage and cost."""
 
     done: int = 0
     failed: int = 0
@@ -127,7 +127,7 @@ class _Attempts:
 
 @define
 class _Summary:
-    """The totals accumulated from the rows of the index."""
+    """An accumulator of the task outcomes, usage and time series for one reporting period."""
 
     context: Context
     index: Index
@@ -178,7 +178,11 @@ class _Summary:
 
 
 async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSummary:
-    """Cost: O(tasks); only the rows of those that were open during the period are decoded."""
+    """
+    Summarize a period: tasks done and failed, usage by worker and machine, and time series.
+
+    Cost: O(tasks), but only the tasks that were open during the period are decoded.
+    """
     root, now_ms = subtree_root(context, args["under"]), context.node.now().wall_ms
     period = _Period(
         parse_period_start(args["since"] or "1d", now_ms, LocalZone()), now_ms, args["steps"]
@@ -219,7 +223,7 @@ def _outcome(context: Context, events: _Events) -> Outcome:
 def _totals(
     context: Context, groups: Mapping[tuple[NodeKey, str | None], _Attempts]
 ) -> list[Totals]:
-    """Return the totals of each group, those with the most runs first."""
+    """Return the task run totals per machine and agent program, those with most runs first."""
     label = context.labels()
     return [
         {
@@ -234,6 +238,6 @@ def _totals(
 
 
 def _program(session: str) -> str:
-    """Return the name of a session without its process id or session id."""
+    """Return the agent program's name, such as `claude`, from a session name, without any ids."""
     name = sessions.label(session)
     return (name.partition(" ")[0] if sessions.is_detected(session) else name) or "default"

@@ -58,19 +58,19 @@ class FinishedTask(WorknodeRef):
 
 
 class FailedTask(WorknodeRef):
-    """A task in the stage `failed` now, whatever the period, and why its last attempt failed."""
+    """A task that is currently failed, even if from before the report's period, and why."""
 
     reason: str | None
 
 
 class DuplicatedTask(WorknodeRef):
-    """A task on which two attempts overlapped, and the evidence."""
+    """A task that two agents worked on at the same time; `why` is how that was detected."""
 
     why: Duplication
 
 
 class Contribution(TypedDict):
-    """The totals of one person or agent."""
+    """How many tasks one person or agent finished in a report's period, and the time taken."""
 
     who: str
     is_agent: bool
@@ -79,7 +79,7 @@ class Contribution(TypedDict):
 
 
 class Report(TypedDict):
-    """The result of `mesh report`."""
+    """A progress report on a subtree: task counts, time spent, LLM usage and contributors."""
 
     of: WorknodeRef
     since: str | None
@@ -102,7 +102,7 @@ class Report(TypedDict):
 
 @define
 class _Totals:
-    """The totals accumulated from the rows of the index, in the order of the tree."""
+    """An accumulator of a progress report's counts and sums, fed one indexed item at a time."""
 
     context: Context
     index: Index
@@ -174,7 +174,7 @@ class _Totals:
 
 
 async def report(context: Context, args: ReportArgs) -> Report:
-    """Build the report in one pass over the index. Cost: O(Worknodes in the subtree)."""
+    """Build a progress report for a subtree in one pass. Cost: O(items in the subtree)."""
     node, now_ms = context.node, context.node.now().wall_ms
     root = resolve(node.replica, args["node"]) if args["node"] else node.replica.store.root
     since = parse_period_start(args["since"], now_ms, LocalZone()) if args["since"] else 0

@@ -1,4 +1,4 @@
-"""Saved queries, stored as Worknodes of the kind `view` so that every member can run them."""
+"""Saved queries, stored as items of the kind `view` so that every member can run them."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ from mesh.worknode.resolve import resolve
 async def search(
     context: Context, text: str, where: Where, *, under: str | None, archived: bool, astray: bool
 ) -> Iterator[WorknodeId]:
-    """Return the Worknodes that contain *text* in the selected part of the tree, best first."""
+    """Return the items that contain *text* in the selected part of the tree, best match first."""
     index, replica = await current_index(context.node), context.node.replica
     if astray:
         orphans = frozenset(context.node.astray.find())

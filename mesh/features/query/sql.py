@@ -67,7 +67,7 @@ class SqlResult(TypedDict):
 
 
 class SavedDatabase(SqlResult):
-    """The result of `--save`, which has no rows."""
+    """The path of a saved SQLite copy of the tree and its number of items; `rows` is empty."""
 
     file: str
     worknodes: int
@@ -75,19 +75,24 @@ class SavedDatabase(SqlResult):
 
 @frozen
 class _Queries:
-    """The queries that are running on one node."""
+    """The limit on how many SQL queries one node runs at a time."""
 
     limiter: trio.CapacityLimiter = field(factory=lambda: trio.CapacityLimiter(QUERIES_MAX))
 
 
 async def sql(context: Context, args: SqlArgs) -> SqlResult:
-    """Run one query, or save the copy."""
+    """Run an SQL query on a temporary SQLite copy of the tree, or save that copy as a file."""
     query, save = args["query"], args["save"]
     if query is None and save is not None:
         return await _save(context, Path(save))
-    if query is None or save is not None:
+    if save is not None:
         raise UsageError(
-            "no query was given",
+            "a query cannot be combined with --save",
+            hint="run the query without --save, or save the copy without a query",
+        )
+    if query is None:
+        raise UsageError(
+            "no SQL query was given",
             hint='use --save FILE, or pass one: mesh sql "SELECT * FROM tasks"',
         )
     async with context.services.get(_Queries).limiter:
@@ -116,7 +121,7 @@ async def _save(context: Context, path: Path) -> SavedDatabase:
 
 
 async def _copy(context: Context, path: Path) -> int:
-    """Copy all Worknodes of the tree into a new database, and return their number."""
+    """Copy all items of the tree into a new database, and return their number."""
     root = context.node.replica.store.root
     below = await descendants(context.node, root)
     worknodes = chain([(0, root)], ((depth + 1, item) for depth, item in below))
@@ -197,7 +202,10 @@ async def _query(path: Path, query: str) -> SqlResult:
         raise Unavailable(f"the query took longer than {QUERY_S_MAX:g} s", hint=_USE_SAVE)
     if child.returncode:
         detail = child.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        raise Unavailable(f"the query's process exited with {child.returncode}: {detail}")
+        raise Unavailable(
+            f"the subprocess that ran the SQL query exited with code {child.returncode}: {detail}",
+            hint=_USE_SAVE,
+        )
     reply = await trio.to_thread.run_sync(json.loads, child.stdout)
     if "too_large" in reply:
         raise UsageError(

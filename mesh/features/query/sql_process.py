@@ -21,7 +21,11 @@ _ALLOWED: Final = frozenset(
 
 
 def run(request: dict[str, Any]) -> dict[str, Any]:
-    """Return `columns` and `rows`, or SQLite's `error`. Raises MemoryError beyond the limits."""
+    """
+    Run a read-only SQL query, and return its `columns` and `rows` or SQLite's `error`.
+
+    Raises MemoryError if the query exceeds its limit on memory or on the result's size.
+    """
     with closing(sqlite3.connect(request["uri"], uri=True)) as database:
         database.execute(f"PRAGMA hard_heap_limit = {request['memory_bytes']:d}")
         # Temporary tables then count against that limit instead of filling the disk.

@@ -11,7 +11,7 @@ from mesh.worknode.task import Row
 
 
 def subtree_root(context: Context, name: str | None) -> WorknodeId:
-    """Resolve an `under` argument, which defaults to the root of the mesh."""
+    """Return the id of the item that *name* refers to, or of the tree's root if it is empty."""
     replica = context.node.replica
     return resolve(replica, name) if name else replica.store.root
 

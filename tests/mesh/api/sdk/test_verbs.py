@@ -35,6 +35,6 @@ def test_method_arguments_match_the_operation(name: str) -> None:
 
 
 def test_synchronous_client_is_up_to_date() -> None:
-    assert blocking_sdk.TWIN.read_text() == blocking_sdk.twin(), (
+    assert blocking_sdk.BLOCKING_MODULE.read_text() == blocking_sdk.blocking_source(), (
         "write it: python -m tools.blocking_sdk"
     )

@@ -216,7 +216,7 @@ def test_standalone_verifier_agrees_with_the_ledger(number: int) -> None:
         ],
         "births": [],
     }
-    mesh = verifier.Mesh(export)
+    mesh = verifier.AuditFile(export)
     for n, entry in enumerate(entries, 1):
         read = mesh.entries[entry.id]
         counts = mesh.why_not(read) is None or (read.lane and mesh.adopter(read) is not None)

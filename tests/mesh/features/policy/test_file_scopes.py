@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from mesh.core.errors import UsageError
 from mesh.features.policy.file_scopes import (
+    PATTERNS_MAX,
     committed_files,
     in_repository,
     is_within,
@@ -44,6 +45,11 @@ def test_no_pattern_takes_long(pattern: str, path: str) -> None:
 def test_invalid_scope_is_refused(text: str) -> None:
     with pytest.raises(UsageError):
         parse_patterns(text)
+
+
+def test_too_many_patterns_are_reported_as_such() -> None:
+    with pytest.raises(UsageError, match="too many file patterns"):
+        parse_patterns(",".join(["src"] * (PATTERNS_MAX + 1)))
 
 
 def test_symlinks_are_resolved(tmp_path: Path) -> None:

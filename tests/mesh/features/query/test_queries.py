@@ -128,6 +128,8 @@ async def test_tables_are_saved_for_other_tools(tmp_path: Path) -> None:
         assert rows == [("=1+1",)]
         with pytest.raises(Conflict, match="exists"):
             await mesh.do("sql", save=str(path))
+        with pytest.raises(UsageError, match="cannot be combined"):
+            await mesh.do("sql", query="SELECT 1", save=str(path))
 
 
 @pytest.mark.parametrize(
