@@ -1,4 +1,4 @@
-"""Supervision of a node's background services: alerts, triggers, backups and claim upkeep."""
+"""Supervision of a node's background services: alerts, triggers, backups and claim cleanup."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ RESTART_DELAY_S: Final = 10.0
 
 
 async def run_with_restart(node: Node, name: str, run: Callable[[], Awaitable[None]]) -> None:
-    """Run *run* while the node runs; after an error, log it and restart only this service."""
+    """Run the background service *run*; after an error, log it and restart the service later."""
     while True:
         try:
             await run()

@@ -38,13 +38,13 @@ BODY_S_MAX: Final = 30.0
 GRACE_S: Final = 2.0
 #: How often a call that waits checks that its token is still valid.
 _TOKEN_CHECK_S: Final = 1.0
-#: Parsing more JSON than this on the event loop would delay the links' keepalives.
+#: Parsing more JSON than this on the event loop would delay the keepalives to peers.
 _INLINE_PARSE_BYTES: Final = 64 * 1024
 
 
 @define(eq=False)
 class Calls:
-    """The calls in progress on *node*; setting `stop` shuts the node down."""
+    """Runs API calls on *node* within concurrency limits; setting `stop` shuts the node down."""
 
     node: Node
     stop: trio.Event
@@ -53,7 +53,11 @@ class Calls:
 
     @contextmanager
     def slot(self, operation: Operation) -> Iterator[None]:
-        """Reserve a slot for this kind of operation. Raises BackPressure if none is free."""
+        """
+        Count a call against the concurrency limit for its class of operation, during the block.
+
+        Raises BackPressure if that limit has been reached.
+        """
         queue, limit = "plain", CONCURRENT_CALLS_MAX
         if operation.is_stream:
             queue, limit = "stream", CONCURRENT_STREAMS_MAX
@@ -62,7 +66,9 @@ class Calls:
         elif operation.bytes_max > LARGE_BYTES:
             queue, limit = "large", CONCURRENT_LARGE_CALLS_MAX
         if self._busy[queue] >= limit:
-            raise BackPressure(f"{limit} calls are already in progress", hint="try again later")
+            raise BackPressure(
+                f"the node is busy: {limit} calls are already in progress", hint="try again later"
+            )
         self._busy[queue] += 1
         try:
             yield
@@ -72,7 +78,7 @@ class Calls:
     async def answer(
         self, operation: Operation, args: object, token: Token | None = None
     ) -> tuple[dict[str, Any], int]:
-        """Perform an operation, and return its envelope and HTTP status."""
+        """Perform an operation, and return its JSON response (data or error) and HTTP status."""
         context = Context(self.node, is_running=True, stop=self.stop.set, web=self.web, token=token)
         return await self._answer(context, operation, args)
 
@@ -83,7 +89,11 @@ class Calls:
         send: Callable[[Any], Awaitable[None]],
         token: Token | None = None,
     ) -> tuple[dict[str, Any], int] | None:
-        """Like `answer`, but pass streamed items to *send*; return None if the node stops."""
+        """
+        Perform an operation, passing each item that it streams to *send*.
+
+        Return its final JSON response and HTTP status, or None if the node stops first.
+        """
 
         async def end(scope: trio.CancelScope) -> None:
             await self.stop.wait()
@@ -133,7 +143,7 @@ class Calls:
 
 
 async def _perform_while_valid(context: Context, operation: Operation, args: object) -> Any:
-    """Perform an operation, but end a stream or a waiting read when its token ends."""
+    """Perform an operation; abort a stream or read if its HTTP token expires or is revoked."""
     if context.token is None or not (operation.is_stream or operation.effect == "read"):
         return await perform(context, operation, args)
 
@@ -154,12 +164,12 @@ async def _perform_while_valid(context: Context, operation: Operation, args: obj
 
 
 def with_status(document: dict[str, Any], status: int) -> dict[str, Any]:
-    """Add the status to an error envelope, for transports that have no status line."""
+    """Add the HTTP status code to a JSON error response, for transports without a status line."""
     return {**document, "status": status} if "error" in document else document
 
 
 def operation_of(name: object) -> Operation:
-    """Return the operation of this name. Raises NotFound."""
+    """Look up an API operation by name in the registry. Raises NotFound."""
     operation = OPERATIONS.get(name) if isinstance(name, str) else None
     if operation is None:
         raise NotFound(
@@ -173,13 +183,18 @@ def operation_of(name: object) -> Operation:
 
 
 def too_long_error(bytes_max: int) -> MeshError:
-    """Return the error for arguments that exceed the size limit."""
-    return UsageError(f"the arguments have more than {bytes_max} bytes", hint="send them in parts")
+    """Return the error for an API request whose arguments exceed the size limit."""
+    return UsageError(
+        f"the request's arguments have more than {bytes_max} bytes",
+        hint="split them across several smaller requests",
+    )
 
 
 def timeout_error() -> MeshError:
-    """Return the error for arguments that did not arrive in time."""
-    return UsageError(f"the arguments did not arrive within {BODY_S_MAX:g} s", hint="try again")
+    """Return the error for an API request whose body did not arrive in time."""
+    return UsageError(
+        f"the request's arguments did not arrive within {BODY_S_MAX:g} s", hint="try again"
+    )
 
 
 async def read_json(data: bytes | bytearray) -> Any:
@@ -190,4 +205,6 @@ async def read_json(data: bytes | bytearray) -> Any:
             return await trio.to_thread.run_sync(read, data)
         return read(data)
     except (ValueError, RecursionError):
-        raise UsageError("the arguments are not JSON", hint="send one JSON object") from None
+        raise UsageError(
+            "the request's arguments are not JSON", hint="send one JSON object"
+        ) from None

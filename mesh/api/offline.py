@@ -1,4 +1,4 @@
-"""Operations on the home directory while the node is stopped, without any networking."""
+"""Operations on a stopped node's data directory (home), without any networking."""
 
 from __future__ import annotations
 
@@ -25,10 +25,12 @@ def perform(
     on_warning: Callable[[str], None] | None = None,
 ) -> Any:
     """
-    Open the replica in *home*, perform one operation, and close it. Nothing is sent to peers.
+    Perform one API operation directly on a stopped node's data directory, *home*.
+
+    Nothing is sent to peers.
 
     Raises:
-        MeshError: The operation failed, or the home cannot be opened.
+        MeshError: The operation failed, or the directory cannot be opened.
     """
 
     async def emit(item: Any) -> None:
@@ -39,7 +41,7 @@ def perform(
     async def work() -> Any:
         async with open_node(home, listen=(), mdns=False, is_offline=True) as node:
             context = Context(node, is_running=False, emit=emit, has_listener=on_item is not None)
-            index_of(node)  # Paths are resolved with it.
+            index_of(node)  # Resolving an item's path needs the index.
             operation = OPERATIONS[name]
             if operation.acts:
                 await release_dead_claims(node)

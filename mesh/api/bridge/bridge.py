@@ -35,7 +35,7 @@ from mesh.worknode.compose import shared_key
 from mesh.worknode.task_state import ENDED, FREE
 from mesh.worknode.text import id_bytes, id_text
 
-#: The session that claims tasks in the mesh while they are offered in Claude Flow.
+#: The agent session under which the bridge claims mesh tasks while Claude Flow offers them.
 SESSION: Final = "claude-flow"
 #: The polling interval for Claude Flow's files. An estimate: tasks take minutes.
 POLL_S: Final = 0.5
@@ -51,7 +51,11 @@ _RESERVED: Final = frozenset({"kept", "claimed"})
 
 
 def mesh_state(view: Worknode) -> MeshState:
-    """Return a task's state in the mesh, from the result of `show`."""
+    """
+    Classify a task, as returned by `mesh show`, by who can work on it in the mesh.
+
+    It is ended, reserved for Claude Flow, claimed by a mesh agent, waiting, or ready to claim.
+    """
     claim, status = view.get("claim"), view.status or "pending"
     if status in ENDED or view["archived"]:
         return "ended"
@@ -64,7 +68,7 @@ def mesh_state(view: Worknode) -> MeshState:
 
 @define(eq=False)
 class Bridge:
-    """One run of `mesh bridge`."""
+    """One run of `mesh bridge`, which syncs tasks between the mesh and the Claude Flow tool."""
 
     mesh: Session
     source: Source
@@ -86,13 +90,13 @@ class Bridge:
     _dividers: dict[Path, Divider] = field(factory=dict)
 
     def notify(self, text: str) -> None:
-        """Report a message, unless it was reported before."""
+        """Show a message to the user, unless this bridge run has shown the same one before."""
         if text not in self._reported:
             self._reported.add(text)
             self.say(text)
 
     async def run(self) -> None:
-        """Run until cancelled, waiting whenever either side is unavailable."""
+        """Sync the mesh and Claude Flow until cancelled, retrying while either is unavailable."""
         async with BackgroundTasks() as helpers:
             helpers.group.start_soon(self._listen)
             while True:
@@ -125,7 +129,7 @@ class Bridge:
             self._dirty.update(self._tasks)  # Events may have been missed.
 
     async def step(self) -> None:
-        """Copy changes in both directions, and divide the free tasks between the sides."""
+        """Sync task changes between Claude Flow and the mesh, and rebalance unclaimed tasks."""
         if not self._root:
             await self._load_state()
         version = await to_thread.run_sync(self.source.version)
@@ -139,7 +143,11 @@ class Bridge:
         await self._rebalance()
 
     async def _call_each(self, operation: str, nodes: Iterable[str], **more: Any) -> list[Any]:
-        """Perform an operation on several tasks; those that are refused are checked again later."""
+        """
+        Perform a mesh operation on each task in *nodes*, and return the successful results.
+
+        A task whose write is refused is synchronized again in the next step.
+        """
         node_ids = list(nodes)
         results = await self.mesh.ask(operation, node=node_ids, **more) if node_ids else []
         succeeded = [result for result in results if "error" not in result]
@@ -150,7 +158,7 @@ class Bridge:
     # -- from there -----------------------------------------------------------------------------
 
     async def _load_state(self) -> None:
-        """Load the state that a previous run, or a person, left in the mesh."""
+        """Load which of the shared tasks already exist in the mesh, and which have ended."""
         self._root = (await self._import([], dry_run=True))["root"]
         views: list[Worknode] = []
         with suppress(NotFound):
@@ -160,7 +168,8 @@ class Bridge:
                 for view in views:
                     is_over = view.status in ENDED
                     self._states[view.id] = "ended" if is_over else "kept"
-                    # The status does not tell a task that the bridge keeps from a worker's claim.
+                    # The status alone does not distinguish a task reserved for Claude Flow from one
+                    # that a worker has claimed.
                     if not is_over:
                         self._dirty.add(view.id)
 
@@ -170,9 +179,9 @@ class Bridge:
         return await self.mesh.ask("import_items", dry_run=dry_run, **args)
 
     def _node(self, item: str) -> str:
-        """Return the Worknode id of an imported item."""
+        """Return the mesh id that the Claude Flow record with the id *item* gets on import."""
         root = id_bytes(self._root)
-        assert root is not None, "the node says whole ids"
+        assert root is not None, "the node returns full ids"
         return id_text(worknode_id(root, CLASS_SHARED, shared_key(item)))
 
     async def _import_changes(self) -> None:
@@ -210,7 +219,7 @@ class Bridge:
     # -- from here ------------------------------------------------------------------------------
 
     async def _sync_task(self, view: Worknode) -> None:
-        """Copy one task's state from the mesh to Claude Flow."""
+        """Reconcile one task's state in the mesh (*view*) with its state in Claude Flow."""
         task = self._tasks.get(view.id) or await self._export_new_task(view)
         if task is None:
             return
@@ -230,7 +239,7 @@ class Bridge:
         else:
             self.notify(
                 f"not synchronized: {view.title} is {view.status} in the mesh, but has another "
-                "status in the other tool"
+                "status in Claude Flow"
             )
 
     async def _copy_progress(self, task: Task, view: Worknode, state: MeshState) -> None:
@@ -246,7 +255,11 @@ class Bridge:
                 self.counts["here"] += 1
 
     async def _finish(self, view: Worknode, outcome: Outcome) -> None:
-        """Record Claude Flow's outcome for a task that the import does not cover."""
+        """
+        Finish a task in the mesh with the *outcome* that a Claude Flow agent reported.
+
+        This is for tasks created in the mesh; the others get their outcome by being imported again.
+        """
         if self._states[view.id] == "claimed" and outcome.status == "completed":
             await self.mesh.done(view, result=outcome.text or None)
         else:
@@ -254,7 +267,7 @@ class Bridge:
         self._states[view.id] = "ended"
 
     async def _full_result(self, view: Worknode) -> str:
-        """Return a task's full result, even if it is stored as a document."""
+        """Return a task's result text, reassembling a long one from its separate document."""
         result = view.get("result") or {}
         if result.get("document"):
             fields = (await self.mesh.show(result["document"])).fields
@@ -265,14 +278,19 @@ class Bridge:
         return str(result.get("text") or "")
 
     async def _export_new_task(self, view: Worknode) -> Task | None:
-        """Add a task created in the mesh to Claude Flow; return None if it is not to be shared."""
+        """
+        Add a task that was created in the mesh to Claude Flow's task file, and return it.
+
+        Return None if it has ended, was imported or is outside the shared subtree, or if there is
+        no writable task file.
+        """
         is_own = view.kind == "task" and "source_id" not in view.fields
         if not is_own or mesh_state(view) == "ended" or not await self._is_below(view):
             return None
         store = await to_thread.run_sync(self.source.default_store)
         if store is None:
             self.notify(
-                "not synchronized: the other tool has no task file to which new tasks can be added"
+                "not synchronized: Claude Flow has no task file to which new tasks can be added"
             )
             return None
         fields = view.fields
@@ -295,7 +313,11 @@ class Bridge:
     # -- sharing --------------------------------------------------------------------------------
 
     async def _rebalance(self) -> None:
-        """Offer each side its share of the free tasks, per store, since agents see only one."""
+        """
+        Divide the unclaimed tasks between the mesh and Claude Flow by the configured ratio.
+
+        Each Claude Flow task file is divided separately, because an agent sees only one file.
+        """
         share = await read_share(self.mesh, self._root)
         for store, rows in self._by_store(self._tasks):
             divider = self._dividers.setdefault(store.path, Divider())
@@ -314,7 +336,7 @@ class Bridge:
         await self._offer_to_claude_flow([*in_transit[room:][:MOVED_MAX], *extra])
 
     def _by_store(self, nodes: Iterable[str]) -> Iterator[tuple[Store, dict[str, str]]]:
-        """Group tasks by store, mapping each store's row ids to Worknode ids."""
+        """Group tasks by Claude Flow task file, mapping each file's row ids to mesh ids."""
         groups: dict[int, tuple[Store, dict[str, str]]] = {}
         for node in nodes:
             task = self._tasks[node]
@@ -322,7 +344,7 @@ class Bridge:
         yield from groups.values()
 
     async def _take(self, nodes: Iterable[str]) -> list[str]:
-        """Reserve free Claude Flow tasks for the mesh, and return those that were still free."""
+        """Reserve tasks in Claude Flow for the mesh; return those that no agent took first."""
         taken = []
         for store, rows in self._by_store(nodes):
             for row in await to_thread.run_sync(store.reserve, list(rows)):
@@ -345,7 +367,7 @@ class Bridge:
         self._states.update((result["id"], "free") for result in [*released, *set_free])
 
     async def _withdraw(self, nodes: list[str]) -> list[str]:
-        """Withdraw unclaimed tasks from the mesh's agents, and return those withdrawn."""
+        """Claim tasks for the bridge, so that mesh agents cannot; return the ids that it won."""
         # A person's claim has no lease, so it survives however long this node is offline.
         claimed = [result["id"] for result in await self._call_each("claim", nodes, person=True)]
         if claimed:

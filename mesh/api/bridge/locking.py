@@ -25,7 +25,7 @@ _RETRY_S: Final = 0.01
 @contextmanager
 def locked(path: Path) -> Iterator[None]:
     """
-    Hold `PATH.lock` for the duration of the block.
+    Hold the lock file `PATH.lock`, as Claude Flow's tools do, for the duration of the block.
 
     Raises:
         Unavailable: Another program held the lock for the whole timeout.
@@ -34,7 +34,7 @@ def locked(path: Path) -> Iterator[None]:
     while not _try_acquire(lock):
         if time.monotonic() > until_s:
             raise Unavailable(
-                f"another program has locked {lock}",
+                f"timed out waiting for another program to release the lock file {lock}",
                 hint="no action is needed: `mesh bridge` retries",
             )
         time.sleep(_RETRY_S)

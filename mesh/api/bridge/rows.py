@@ -1,8 +1,9 @@
 """
-Claude Flow's current tasks, converted to how the mesh shows them while the bridge runs.
+Reading of Claude Flow's current tasks, converted for import into the mesh by the bridge.
 
-A task is free on at most one side. One that Claude Flow's agents may take, or have taken, has the
-status `claimed` or `in_progress` in the mesh but no holder, so it is not offered there.
+A task can be claimed in at most one of the two systems. One that Claude Flow's agents may take, or
+have taken, has the status `claimed` or `in_progress` in the mesh but no claim, so mesh agents are
+not offered it.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ MESH_ROW_PREFIX: Final = "mesh-"
 
 @define
 class Task:
-    """A task that exists on both sides."""
+    """A task shared with Claude Flow: the file and row that store it there, and its state."""
 
     store: Store
     row: str
@@ -41,7 +42,7 @@ class Task:
 
 @frozen
 class Snapshot:
-    """A snapshot of the stores: the items to import, and the claimable tasks by item id."""
+    """The current content of Claude Flow's task files: items to import, and claimable tasks."""
 
     items: list[Item]
     tasks: dict[str, Task]
@@ -53,14 +54,14 @@ class Snapshot:
 
 @define
 class Source:
-    """The stores at one path, which are reread whenever they change."""
+    """The Claude Flow data files under one path, which the bridge rereads when they change."""
 
     path: Path
     _stores: dict[Path, Store | None] = field(factory=dict)
     _reasons: dict[Path, str] = field(factory=dict)
 
     def version(self) -> tuple[object, ...]:
-        """Return a value that changes whenever one of the files does."""
+        """Return a value that changes whenever one of Claude Flow's data files changes."""
         versions: list[object] = []
         for file in places.stores(self.path):
             for path in (file, Path(f"{file}-wal")):
@@ -71,10 +72,10 @@ class Source:
 
     def read(self) -> Snapshot:
         """
-        Read all stores. Cost: O(rows).
+        Read all Claude Flow data files under the path into a snapshot. Cost: O(rows).
 
         Raises:
-            MeshError: No store at the path is readable.
+            MeshError: None of the files is readable.
         """
         files = {name: file for file, name in places.names(places.stores(self.path)).items()}
         contents = read_all(self.path)
@@ -110,7 +111,7 @@ class Source:
                 snapshot.tasks[item.id] = Task(store, ident, flow_state)
             elif flow_state in {"free", "theirs"}:
                 snapshot.unsynced.append(
-                    f"{item.id}: left to the other tool's agents, because the bridge cannot stop "
+                    f"{item.id}: left to Claude Flow's agents, because the bridge cannot stop "
                     "them from taking it"
                 )
             _set_mesh_status(item, flow_state, holders)
@@ -119,7 +120,7 @@ class Source:
         return snapshot
 
     def default_store(self) -> Store | None:
-        """Return the store for tasks created in the mesh, or None if no store is claimable."""
+        """Return the Claude Flow task file to add new mesh tasks to; None if there is none."""
         for file in places.stores(self.path):
             if file == self.path or file.name == "hive.db" or file.parent.name == "tasks":
                 store = self._store(file)
@@ -154,7 +155,12 @@ def _outcome(row: dict[str, Any]) -> Outcome:
 
 
 def _set_mesh_status(item: Item, flow_state: FlowState, holders: list[str]) -> None:
-    """Set the item's status for the mesh; a reserved task looks the same as a free one."""
+    """
+    Set an unfinished Claude Flow task's imported status, so that mesh agents cannot claim it.
+
+    It becomes `in_progress` if a Claude Flow agent has it, and otherwise `claimed`, even if it is
+    reserved for the mesh: the bridge makes it available in a separate step.
+    """
     if flow_state == "ended":
         return
     source_status = item.fields["source_status"]
@@ -166,7 +172,7 @@ def _set_mesh_status(item: Item, flow_state: FlowState, holders: list[str]) -> N
 
 
 def digest(item: Item) -> bytes:
-    """Return a hash of the item's visible content, for detecting changes."""
+    """Hash a record to import, without its raw source data, to detect when it changes."""
     fields = {name: content for name, content in item.fields.items() if not name.startswith(LEGACY)}
     value = (item.title, item.parent, fields, item.sets, item.links, item.comments)
     return hashlib.blake2b(
@@ -175,5 +181,5 @@ def digest(item: Item) -> bytes:
 
 
 def changed(items: Iterable[Item], known: dict[str, bytes]) -> list[Item]:
-    """Return the items whose digest differs from the one in *known*."""
+    """Return the items that are new or whose content hash differs from the one in *known*."""
     return [item for item in items if known.get(item.id) != digest(item)]

@@ -1,4 +1,4 @@
-"""Division of the free tasks between the agents of the mesh and those of Claude Flow."""
+"""Division of the unclaimed tasks between the agents of the mesh and those of Claude Flow."""
 
 from __future__ import annotations
 
@@ -11,25 +11,30 @@ from mesh.api.sdk.session import Session
 #: running bridge.
 SHARE: Final = "share"
 SHARE_DEFAULT: Final = 50
-#: The last free task alternates between the sides, for longer each time. Estimates.
+#: The last unclaimed task alternates between the two systems, for longer each time. Estimates.
 TURN_S_MIN: Final = 3.0
 TURN_S_MAX: Final = 300.0
 
 
 async def store_share(mesh: Session, folder: str, share: int) -> None:
-    """Store the percentage of tasks to offer to the mesh; it persists across restarts."""
+    """Save the percentage of unclaimed tasks that mesh agents get; Claude Flow gets the rest."""
     await mesh.update(folder, set={f"new:{SHARE}": share})
 
 
 async def read_share(mesh: Session, folder: str) -> int:
-    """Return the percentage of tasks to offer to the mesh."""
+    """Return the percentage of unclaimed tasks that mesh agents get; Claude Flow gets the rest."""
     share = (await mesh.show(folder)).fields.get(SHARE)
     return share if type(share) is int and 0 <= share <= 100 else SHARE_DEFAULT
 
 
 @define
 class Divider:
-    """Divides one store's free tasks, without knowing on which side agents are waiting."""
+    """
+    Decides how many of one task file's unclaimed tasks go to the mesh and to Claude Flow.
+
+    It does not know which system has idle agents, so a single remaining task alternates between
+    them.
+    """
 
     _ends_s: float = 0.0
     _length_s: float = 0.0
@@ -37,11 +42,11 @@ class Divider:
 
     def mesh_count(self, share: int, total: int, current: int, now_s: float) -> int:
         """
-        Return how many of the *total* free tasks to offer to the mesh.
+        Return how many unclaimed tasks to offer to mesh agents rather than to Claude Flow's.
 
         Args:
             share: The mesh's share, in percent.
-            total: The number of free tasks on both sides.
+            total: The number of unclaimed tasks in both systems.
             current: How many of them are currently offered to the mesh.
             now_s: The current time, by any clock.
         """
@@ -57,7 +62,11 @@ class Divider:
         return current if 0 < current < total and abs(current - wanted) <= total // 8 else wanted
 
     def _is_mesh_turn(self, now_s: float) -> bool:
-        """Whether it is the mesh's turn to be offered the last free task."""
+        """
+        Whether the mesh, rather than Claude Flow, is now offered the last unclaimed task.
+
+        The task alternates between the two, and each turn lasts twice as long, up to a limit.
+        """
         if not self._length_s or now_s > self._ends_s:
             self._length_s = min(max(TURN_S_MIN, 2 * self._length_s), TURN_S_MAX)
             self._ends_s, self._mesh_has_turn = now_s + self._length_s, not self._mesh_has_turn

@@ -36,7 +36,7 @@ class Outcome:
 
 @frozen
 class NewTask:
-    """A task created in the mesh, to be added to a store."""
+    """A task created in the mesh, to be added to a Claude Flow task file."""
 
     id: str
     title: str
@@ -45,24 +45,24 @@ class NewTask:
 
 
 class Store(Protocol):
-    """One file of tasks, identified by their row ids."""
+    """Write access to one Claude Flow task file, whose tasks are identified by row id."""
 
     path: Path
 
     def reserve(self, ids: Sequence[str]) -> set[str]:
-        """Reserve tasks for the mesh, and return those that were still pending."""
+        """Assign pending tasks to the mesh so Claude Flow's agents skip them; return their ids."""
 
     def release(self, ids: Sequence[str]) -> set[str]:
-        """Offer tasks to Claude Flow's agents again; return those that the mesh had reserved."""
+        """Offer tasks reserved for the mesh to Claude Flow's agents again; return their ids."""
 
     def set_progress(self, id_: str, percent: int) -> None:
-        """Record a task's progress in the mesh."""
+        """Write the progress that a mesh agent reported to the task's Claude Flow record."""
 
     def finish(self, id_: str, outcome: Outcome) -> bool:
-        """Record a task's outcome; return False if it is not reserved for the mesh."""
+        """Write a task's outcome to Claude Flow; return False unless the mesh had reserved it."""
 
     def add(self, task: NewTask) -> None:
-        """Add a task, reserved for the mesh, unless it already exists."""
+        """Add a task to the Claude Flow file, assigned to the mesh, unless it already exists."""
 
 
 # -- SQLite -------------------------------------------------------------------------------------
@@ -78,14 +78,14 @@ _HOLDERS: Final = {
 
 @define
 class HiveDatabase:
-    """`hive.db` or a similar database, adapted to whichever columns it has."""
+    """A Claude Flow SQLite task database, such as `hive.db`; its columns vary by version."""
 
     path: Path
     _columns: frozenset[str] = frozenset()
 
     @classmethod
     def open(cls, path: Path) -> HiveDatabase | None:
-        """Open the store at *path*; return None if its tasks have no holder column."""
+        """Open the database at *path*; return None unless it has tasks with an assignee column."""
         store = cls(path)
         with store._writing() as database:
             rows = database.execute("PRAGMA table_info(tasks)").fetchall()
@@ -97,7 +97,7 @@ class HiveDatabase:
 
     @contextmanager
     def _writing(self) -> Iterator[sqlite3.Connection]:
-        """Open a short transaction on a new connection, as the file's other writers do."""
+        """Open a short write transaction on a new connection, as Claude Flow itself does."""
         try:
             # Do not recreate a file that was deleted.
             uri = f"{self.path.absolute().as_uri()}?mode=rw"
@@ -109,10 +109,14 @@ class HiveDatabase:
                 database.execute("COMMIT")
         except sqlite3.OperationalError as error:
             raise Unavailable(
-                f"{self.path}: {error}", hint="no action is needed: `mesh bridge` retries"
+                f"cannot write to the Claude Flow database {self.path}: {error}",
+                hint="no action is needed: `mesh bridge` retries",
             ) from error
         except sqlite3.DatabaseError as error:
-            raise StorageError(f"{self.path}: {error}", hint="check the file") from error
+            raise StorageError(
+                f"cannot use the Claude Flow database {self.path}: {error}",
+                hint="check that the file is an intact SQLite database",
+            ) from error
 
     @property
     def _holder(self) -> str:
@@ -126,12 +130,17 @@ class HiveDatabase:
     def _change(
         self, ids: Sequence[str], *, expected: str, by_mesh: bool, values: Mapping[str, object]
     ) -> set[str]:
-        """Update the columns that exist, for those tasks that are in the expected state."""
+        """
+        Update the tasks whose status is *expected*, and return the ids that were updated.
+
+        With *by_mesh*, they must also be assigned to the mesh. Columns that the table lacks are
+        skipped.
+        """
         existing = {name: value for name, value in values.items() if name in self._columns}
         # Column names come from this module; every value is a bound parameter.
         sets = ", ".join(f"{name} = ?" for name in existing)
         condition = f"id = ? AND status = ?{f' AND {self._holder} = ?' if by_mesh else ''}"
-        statement = f"UPDATE tasks SET {sets} WHERE {condition}"  # noqa: S608 - as said above
+        statement = f"UPDATE tasks SET {sets} WHERE {condition}"  # noqa: S608 - see above
         holder = [self._held_by(HOLDER)] if by_mesh else []
         with self._writing() as database:
             return {
@@ -207,7 +216,7 @@ def _sql_now() -> str:
 
 @define
 class TaskStore:
-    """`.claude-flow/tasks/store.json`, which is rewritten in full under its lock."""
+    """Claude Flow's `.claude-flow/tasks/store.json`, rewritten in full under a lock file."""
 
     path: Path
     _read: Callable[[Path], str] = field(default=lambda path: path.read_text(encoding="utf-8"))
@@ -290,7 +299,7 @@ def _iso_now() -> str:
 
 
 def open_store(path: Path) -> Store | None:
-    """Return the store at *path*, or None if agents do not take tasks from it."""
+    """Open a Claude Flow task file for writing; return None if its agents take no tasks from it."""
     if path.suffix == ".db":
         return HiveDatabase.open(path)
     return TaskStore(path) if path.parts[-2:] == ("tasks", "store.json") else None

@@ -1,8 +1,8 @@
 """
 The node's HTTP application, served on its Unix socket and, with tokens, over TCP.
 
-    POST /v1/op/NAME    takes the arguments as a JSON object, and returns an envelope
-      Accept: application/x-ndjson    streams {"told": …} lines, with the envelope last
+    POST /v1/op/NAME    takes the arguments as a JSON object, and returns `data` or `error`
+      Accept: application/x-ndjson    streams {"told": ITEM} lines, with that response last
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ def _unguarded(app: ASGIApp) -> ASGIApp:
 async def serve_http(
     calls: Calls, listener: socket.socket, guard: Callable[[ASGIApp], ASGIApp] = _unguarded
 ) -> None:
-    """Serve the requests on *listener* that pass the *guard*, until the node stops."""
+    """Serve the HTTP API on *listener*, wrapped in the middleware *guard*, until the node stops."""
     config = Config()
     # The server closes the descriptor that it receives, so pass a duplicate.
     config.bind = [f"fd://{os.dup(listener.fileno())}"]
@@ -95,7 +95,7 @@ class _Http:
         return self._lines(with_request_size(request, operation), args, token_of(request))
 
     def _lines(self, operation: Operation, args: object, token: Token | None) -> Response:
-        """Stream the operation's items, followed by its envelope."""
+        """Stream an operation's items as JSON lines, followed by its final result or error."""
         send, receive = trio.open_memory_channel[bytes](BUFFERED_LINES_MAX)
 
         async def send_item(item: Any) -> None:
@@ -109,7 +109,8 @@ class _Http:
                 except MeshError as error:
                     response = failure(error), status_of(error)
                 if response is not None:
-                    # The status line has already been sent, so the envelope carries the status.
+                    # The status line has already been sent, so the last JSON line carries the
+                    # status.
                     await send.send(dump(with_status(*response)))
 
         return Streamed(receive, run, LINES_TYPE, HEADERS)

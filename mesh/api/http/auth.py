@@ -75,7 +75,9 @@ class Guard:
         host, origin = headers.get("host", "").lower(), headers.get("origin")
         if host not in self.hosts():
             return _error_response(
-                403, f"{host!r:.80} is not this node's host", "use the address from `mesh ui`"
+                403,
+                f"the Host header {host!r:.80} is not this node's host",
+                "use the address from `mesh ui`",
             )
         if origin is not None and origin.lower() != f"http://{host}":
             return _error_response(

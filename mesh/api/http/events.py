@@ -34,7 +34,7 @@ _TYPE: Final = "text/event-stream"
 
 @frozen(eq=False)
 class Events:
-    """The event stream endpoint of one node."""
+    """The HTTP endpoint that streams a node's events as server-sent events."""
 
     calls: Calls
 
@@ -42,7 +42,11 @@ class Events:
         return [Route("/v1/events", with_error_responses(self.follow), methods=["GET"])]
 
     async def follow(self, request: Request) -> Response:
-        """Stream events, filtered by `under` and `type`, from `after` or `Last-Event-ID`."""
+        """
+        Stream events as server-sent events, filtered by subtree (`under`) and `type`.
+
+        The stream resumes after the cursor in the `Last-Event-ID` header or the `after` parameter.
+        """
         query = request.query_params
         args: dict[str, Any] = {"types": query.getlist("type"), "marks": True}
         if under := query.get("under"):
@@ -79,7 +83,7 @@ class Events:
 
 
 def cursor_of(text: str) -> int:
-    """Parse an event cursor. Raises UsageError."""
+    """Parse a cursor, the integer position in the event stream. Raises UsageError."""
     if not text.isdecimal() or len(text) > 18:
         raise UsageError(
             f"{text!r:.60} is not a valid position in the event stream",
@@ -89,7 +93,7 @@ def cursor_of(text: str) -> int:
 
 
 def _encode_event(event: dict[str, Any]) -> bytes:
-    """Encode one event; its JSON contains no line break that could end the field."""
+    """Encode one event as a server-sent event; its JSON has no line break to end the field."""
     if event["type"] == "mark":
         # Without data the browser dispatches no event, but it does store the id.
         return f": still here\nid: {event['cursor']}\n\n".encode()

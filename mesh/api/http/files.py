@@ -1,7 +1,7 @@
 """
 Streaming upload and download of attached files.
 
-    POST /v1/files?node=TASK&name=NAME    the body is the content; answered by an envelope
+    POST /v1/files?node=TASK&name=NAME    the body is the content; the response is JSON
     GET /v1/files/FILE                    supports Range, so that a download can be resumed
 
 Any member chooses a file's content and its media type. So a download never gets a type that a
@@ -53,7 +53,11 @@ _DOWNLOAD_HEADERS: Final = {
 
 @frozen(eq=False)
 class FileRoutes:
-    """Both routes call an operation, which authorizes them."""
+    """
+    The HTTP routes that upload and download task attachments.
+
+    Each calls an API operation, which checks the caller's permissions.
+    """
 
     calls: Calls
 

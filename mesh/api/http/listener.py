@@ -36,7 +36,7 @@ _PROTECTED_PREFIXES: Final = ("/v1/", "/api/", "/mcp")
 
 async def bind_web(node: Node, addresses: Sequence[Address]) -> Sequence[trio.SocketListener]:
     """
-    Listen on *addresses*, or on none if another program already uses one.
+    Bind the HTTP API's TCP *addresses*; if one is in use, log a warning and bind none.
 
     `mesh ui` remembers its port, and a port conflict must not prevent the node from starting.
     """
@@ -50,7 +50,7 @@ async def bind_web(node: Node, addresses: Sequence[Address]) -> Sequence[trio.So
 @define(eq=False)
 class TcpForwarder:
     """
-    Forwards TCP connections to the authenticating server at *upstream*.
+    Forwards TCP connections to the token-checking HTTP server on the Unix socket *upstream*.
 
     Attributes:
         accepting: The nursery of the listeners, which ends as soon as shutdown begins.
@@ -101,7 +101,11 @@ class TcpForwarder:
             )
 
     async def open_ui(self) -> str:
-        """Return the web UI's address. Raises AddressUnusable if no port is available."""
+        """
+        Return the web UI's URL, first opening a loopback port if none is open yet.
+
+        Raises AddressUnusable if no port is available.
+        """
         async with self._opening:
             if not self._addresses:
                 try:

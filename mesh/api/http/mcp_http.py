@@ -1,7 +1,8 @@
 """
 The Model Context Protocol over HTTP: `POST /mcp`, one request and its response.
 
-No revision needs a stream or a session here: tools answer at once, and the token names the caller.
+No protocol revision needs a stream or a session here: tools respond immediately, and the token
+identifies the caller.
 
 Source: modelcontextprotocol.io, "Streamable HTTP", revisions 2025-03-26 to 2026-07-28.
 """
@@ -30,7 +31,7 @@ _BAD_REQUEST: Final = frozenset(
 
 @frozen(eq=False)
 class McpEndpoint:
-    """The MCP endpoint of one node."""
+    """The HTTP endpoint `/mcp`, which serves the Model Context Protocol for one node."""
 
     calls: Calls
 
@@ -76,7 +77,12 @@ def _status(reply: Any, revision: str) -> int:
 
 
 def _header_error(request: Request, message: object) -> dict[str, Any] | None:
-    """Check the headers against the message, because proxies route and authorize by them."""
+    """
+    Return a JSON-RPC error if the MCP headers contradict the message; otherwise None.
+
+    They must agree because proxies route and authorize by the headers. An unsupported protocol
+    version is also an error.
+    """
     revision = request.headers.get("mcp-protocol-version")
     if revision is None:
         return None

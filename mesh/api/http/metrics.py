@@ -32,7 +32,7 @@ _HOSTS: Final = ("localhost", "127.0.0.1", "[::1]")
 
 
 async def serve_metrics(node: Node, address: tuple[str, int]) -> None:
-    """Serve on *address* until cancelled. If it is in use, the node runs without metrics."""
+    """Serve `/metrics` and `/health` until cancelled; if *address* is in use, only log an error."""
 
     async def metrics(_: Request) -> Response:
         stats = await collect_metrics(Context(node, is_running=True))

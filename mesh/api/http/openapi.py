@@ -64,7 +64,7 @@ _ERROR: Final = {
 
 
 def routes() -> list[Route]:
-    """Return the route that serves the document."""
+    """Return the route that serves the OpenAPI document."""
 
     async def show(_: Request) -> Response:
         return Response(dump(document()), media_type=JSON_TYPE)
@@ -101,7 +101,7 @@ def document() -> dict[str, Any]:
                 }
             },
             "schemas": {"Error": _ERROR},
-            "responses": {"Error": _error("Refused; `hint` says what to do.")},
+            "responses": {"Error": _error("The request failed; `hint` gives the next step.")},
         },
     }
 

@@ -18,7 +18,11 @@ READ_BYTES: Final = 64 * 1024
 
 
 async def relay(client: trio.SocketStream, first: bytes, path: Path) -> None:
-    """Relay data in both directions until the server closes the connection."""
+    """
+    Relay between *client* and the Unix socket at *path* until the server closes it.
+
+    *first* is the data already read from the client; it is sent first.
+    """
     async with await trio.open_unix_socket(path) as server, trio.open_nursery() as nursery:
         nursery.start_soon(_copy, client, server, first)
         await _copy(server, client)

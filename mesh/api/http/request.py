@@ -25,21 +25,23 @@ from mesh.operations.version import JSON_TYPE, VERSION, VERSION_HEADER
 HEADERS: Final = {VERSION_HEADER: VERSION}
 #: The `Retry-After` value, in seconds, for a request that had no effect.
 _RETRY_AFTER_S: Final = "1"
-#: Carries one warning, as a JSON string, where the response has no envelope.
+#: Carries one warning, as a JSON string, for responses whose body has no `warnings` key.
 WARNING_HEADER: Final = "Mesh-Warning"
 _WARNINGS: Final = "mesh.warnings"
 Endpoint = Callable[[Request], Awaitable[Response]]
 
 
 def token_of(request: Request) -> Token | None:
-    """Return the caller's token; None on the node's own socket."""
+    """Return the request's bearer token; None on the Unix socket, which needs no token."""
     token: Token | None = request.scope.get(TOKEN)
     return token
 
 
 def authorized_arguments(request: Request, operation: Operation, args: Any) -> Any:
     """
-    Authorize the request, and return *args* with its idempotency key added.
+    Check that the request's token allows *operation*, and return the arguments to use.
+
+    For `create`, an `Idempotency-Key` header is added to *args* as `key`.
 
     Raises:
         Denied: The token cannot use the operation. Dispatch checks this too, but by then a stream
@@ -54,7 +56,11 @@ def authorized_arguments(request: Request, operation: Operation, args: Any) -> A
 
 
 def with_request_size(request: Request, operation: Operation) -> Operation:
-    """Lower the operation's size limit to this request's, to admit a small call as small."""
+    """
+    Return *operation* with its size limit lowered to the request's `Content-Length`.
+
+    A small request then does not count against the strict concurrency limit for large calls.
+    """
     length = request.headers.get("content-length", "0")
     if "transfer-encoding" in request.headers or not (length.isascii() and length.isdecimal()):
         return operation
@@ -62,7 +68,7 @@ def with_request_size(request: Request, operation: Operation) -> Operation:
 
 
 async def body_of(request: Request, bytes_max: int) -> Any:
-    """Parse the JSON body; an empty body is an empty object. Raises UsageError."""
+    """Parse an HTTP request's JSON body; an empty body is an empty object. Raises UsageError."""
     data = bytearray()
     with trio.move_on_after(BODY_S_MAX) as scope:
         async with aclosing(request.stream()) as chunks:
@@ -79,18 +85,20 @@ async def object_of(request: Request, bytes_max: int) -> dict[str, Any]:
     """Parse the JSON body, which must be an object. Raises UsageError."""
     body = await body_of(request, bytes_max)
     if not isinstance(body, dict):
-        raise UsageError("the body is not a JSON object", hint='send one, such as {"title": "x"}')
+        raise UsageError(
+            "the request body is not a JSON object", hint='send one, such as {"title": "x"}'
+        )
     return body
 
 
 def respond(document: Mapping[str, Any], status: int) -> Response:
-    """Return a response that contains an envelope."""
+    """Return an HTTP response with *document* as its JSON body; a 503 gets `Retry-After`."""
     headers = {**HEADERS, "Retry-After": _RETRY_AFTER_S} if status == 503 else HEADERS
     return Response(dump(document), status, media_type=JSON_TYPE, headers=headers)
 
 
 def error_response(error: MeshError) -> Response:
-    """Return a response that contains an error envelope."""
+    """Return the HTTP response for *error*, with its status code and a JSON error body."""
     return respond(failure(error), status_of(error))
 
 
@@ -113,7 +121,11 @@ def with_error_responses(endpoint: Endpoint) -> Endpoint:
 
 
 async def call_operation(calls: Calls, request: Request, name: str, args: dict[str, Any]) -> Any:
-    """Perform one operation for *request*, and return its data. Raises MeshError."""
+    """
+    Perform the API operation *name* as the HTTP request's caller, and return its result.
+
+    Raises MeshError if the operation fails.
+    """
     operation = operation_of(name)
     present = {key: value for key, value in args.items() if value is not None}
     arguments = authorized_arguments(request, operation, present)

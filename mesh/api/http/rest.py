@@ -5,7 +5,8 @@ Resource-style routes, for programs that were written for other trackers.
     GET /api/agents/ID/tasks    POST /api/agents/ID/query
     GET, POST /api/events    GET /api/analytics/progress, /api/analytics/pipeline
 
-Only errors are wrapped in an envelope. Each route is built from operations in the registry.
+Results are plain JSON, without the `data` wrapper of `/v1/`; errors have the same format as there.
+Each route is built from operations in the registry.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ _PARENT: Final = ("parent_id", "parent", "under")
 
 @frozen(eq=False)
 class RestRoutes:
-    """The REST routes of one node."""
+    """The REST routes under `/api/`, for tasks, agents, events and analytics."""
 
     calls: Calls
 
@@ -78,11 +79,18 @@ class RestRoutes:
     # -- tasks ----------------------------------------------------------------------------------
 
     async def tasks(self, request: Request) -> Response:
-        """List tasks by `status`, `under`, `text`, `assigned_to`; page with `past` and `limit`."""
+        """
+        List tasks, filtered by `status`, subtree (`under`), `text` and `assigned_to`.
+
+        To paginate, the client passes `limit`, and the last id that it received as `past`.
+        """
         query = dict(request.query_params)
         assignee, limit = query.pop("assigned_to", None), query.pop("limit", None)
         if limit is not None and not limit.isdecimal():
-            raise UsageError(f"limit is {limit!r:.60}", hint="it must be a whole number")
+            raise UsageError(
+                f"the query parameter `limit` is {limit!r:.60}, which is not a whole number",
+                hint="pass the maximum number of tasks, such as limit=50",
+            )
         args = {"kind": "task", **query, "limit": None if limit is None else int(limit)}
         tasks = await call_operation(self.calls, request, "list", args)
         if assignee is not None:
@@ -106,7 +114,7 @@ class RestRoutes:
         return _json_response(_task(await self._call_on_item(request, "show")))
 
     async def update(self, request: Request) -> Response:
-        """Write only the values that differ, since many clients send back the whole object."""
+        """Update a task, writing only changed values, as many clients send the whole object."""
         task = _task(await self._call_on_item(request, "show"))
         body = await object_of(request, _BODY_BYTES)
         title, under = _pop_first(body, _TITLE), _pop_first(body, _PARENT)
@@ -127,7 +135,7 @@ class RestRoutes:
         return _json_response(_task(await self._call_on_item(request, "done", result=text)))
 
     async def _call_on_item(self, request: Request, operation: str, **more: Any) -> Any:
-        """Perform an operation on the Worknode that the path names."""
+        """Perform an API operation on the item whose id is in the URL path."""
         args = {"node": request.path_params["id"], **more}
         return await call_operation(self.calls, request, operation, args)
 
@@ -143,7 +151,7 @@ class RestRoutes:
         return _json_response([_task(task) for task in mine])
 
     async def query(self, request: Request) -> Response:
-        """List the tasks whose fields have all the values in the body."""
+        """List the tasks whose fields match every name and value in the JSON request body."""
         wanted = await object_of(request, _BODY_BYTES)
         tasks = await call_operation(
             self.calls, request, "list", {"status": wanted.pop("status", None)}
@@ -154,7 +162,12 @@ class RestRoutes:
     # -- events ---------------------------------------------------------------------------------
 
     async def events(self, request: Request) -> Response:
-        """List at most `EVENTS_MAX` events after an event's `cursor` or `hlc`."""
+        """
+        List up to `EVENTS_MAX` events that follow the query parameter `since`.
+
+        `since` is an earlier event's stream position (`cursor`) or hybrid logical clock time
+        (`hlc`).
+        """
         since = cursor_of(request.query_params.get("since") or "0")
         authorized_arguments(request, operation_of("watch"), {})
         context = Context(self.calls.node, is_running=True, token=token_of(request))
@@ -192,7 +205,7 @@ class RestRoutes:
     # -- analytics ------------------------------------------------------------------------------
 
     async def progress(self, request: Request) -> Response:
-        """Report the share of finished tasks, optionally in the subtree `under`."""
+        """Report the percentage of completed tasks, optionally only in the subtree `under`."""
         args = {"under": request.query_params.get("under"), "kind": "task"}
         tasks = await call_operation(self.calls, request, "list", args)
         count = Counter(task["status"] for task in tasks)
@@ -202,7 +215,7 @@ class RestRoutes:
         return _json_response(metrics)
 
     async def pipeline(self, request: Request) -> Response:
-        """List deals by stage, with their total value in each currency."""
+        """Report the sales pipeline: the number and value, per currency, of deals by status."""
         stages: defaultdict[str, dict[str, Any]] = defaultdict(lambda: {"count": 0, "value": {}})
         for deal in await call_operation(self.calls, request, "list", {"kind": "deal"}):
             stage, fields = stages[deal["status"]], deal["fields"]
@@ -214,7 +227,7 @@ class RestRoutes:
 
 
 def _task(view: Mapping[str, Any]) -> dict[str, Any]:
-    """Flatten a Worknode and its fields, adding the key names that other trackers use."""
+    """Flatten an item and its fields into one object, adding key names that other trackers use."""
     return {
         **view["fields"],
         **view,
@@ -233,7 +246,11 @@ def _pop_first(body: dict[str, Any], names: tuple[str, ...]) -> Any:
 
 
 def _fields(body: Mapping[str, Any]) -> list[list[Any]]:
-    """Convert fields to operation arguments, ignoring the extra keys of our own responses."""
+    """
+    Convert a request body to the name-value pairs of the fields to set.
+
+    Read-only keys that a client echoes from our responses, such as `id`, are ignored.
+    """
     own_keys = {
         "id",
         "short",

@@ -10,7 +10,11 @@ from starlette.types import Send
 
 
 class Streamed(StreamingResponse):
-    """A response that streams the output of *run* for as long as the client reads it."""
+    """
+    An HTTP response that streams *parts* while the task *run* produces them.
+
+    The task is cancelled when the client disconnects.
+    """
 
     def __init__(
         self,

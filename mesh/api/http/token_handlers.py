@@ -32,7 +32,7 @@ _LABEL_CHARACTERS: Final = 16
 
 
 class TokenView(TypedDict):
-    """An HTTP token without its secret."""
+    """The description of an HTTP API token, without its secret."""
 
     name: str
     session: str
@@ -43,7 +43,7 @@ class TokenView(TypedDict):
 
 
 class NewToken(TokenView):
-    """A new token with its secret, which is shown only once."""
+    """A newly created HTTP API token with its secret, which is shown only once."""
 
     token: str
 
@@ -59,12 +59,15 @@ async def token_create(context: Context, args: TokenCreateArgs) -> NewToken:
     may = args["may"] or ("work",)
     if invalid := unknown(may, MAY):
         raise UsageError(
-            f"{invalid[0]!r:.60} is not an operation",
+            f"cannot give the token the permission {invalid[0]!r:.60}: it is not an operation",
             hint=f"use {', '.join(MAY)}, or an operation's name such as `create` or `done`",
         )
     ttl_ms = 1_000 * parse_duration(args["ttl"])
     if ttl_ms == 0:
-        raise UsageError("ttl is 0, so the token would expire immediately")
+        raise UsageError(
+            "ttl is 0, so the token would expire immediately",
+            hint="pass a longer lifetime, such as --ttl 1h",
+        )
     now_ms = context.node.now().wall_ms
     name = args["name"] or f"token-{secrets.token_hex(3)}"
     if name.startswith((CODE_PREFIX, PAGE_PREFIX)):
@@ -89,20 +92,20 @@ async def confine_session(
     node: Node, session: str, under: WorknodeId, perms: int, *, exp_ms: int
 ) -> None:
     """
-    Give a session of this node a grant for one subtree and nothing else.
+    Issue a grant that restricts the agent *session* to *perms* in the subtree *under*.
 
     Raises:
-        Conflict: The session has already worked without such a restriction.
-        Denied: This node may not delegate in that subtree.
+        Conflict: The session already has permissions for the whole tree.
+        Denied: This node may not delegate permissions in that subtree.
     """
-    standing, session_key = node.replica.writer.session_grants, session_id(session)
-    if standing.has_full_scope(session_key):
+    session_grants, session_key = node.replica.writer.session_grants, session_id(session)
+    if session_grants.has_full_scope(session_key):
         raise Conflict(
             f"the session {session!r:.80} already has mesh-wide permissions, so its token cannot "
             "be confined to a subtree",
             hint="choose another session name: --as SESSION",
         )
-    own_grant = next(iter(standing.candidates(b"", node.now())), None)
+    own_grant = next(iter(session_grants.candidates(b"", node.now())), None)
     await node.issue_grant(
         node.node_key,
         akind=SESSION,
@@ -125,7 +128,10 @@ async def token_revoke(context: Context, args: TokenRevokeArgs) -> TokenView:
     try:
         await clean_up(context.node)
     except MeshError as error:
-        context.warn(f"its claims and triggers end when the node can write again: {error.message}")
+        context.warn(
+            "the token is revoked, but its claims and triggers end when the node can write again: "
+            f"{error.message}"
+        )
     return _view(token)
 
 
@@ -151,7 +157,11 @@ async def ui(context: Context, _: UiArgs) -> UiResult:
 
 
 def exchange_code(tokens: Tokens, code: Token, now_ms: int) -> str:
-    """Exchange the *code* from `mesh ui` for a browser token. Raises NotFound, BackPressure."""
+    """
+    Exchange a single-use web UI sign-in *code* for a browser token, and return its secret.
+
+    Raises NotFound if the code was already used, or BackPressure if there are too many tokens.
+    """
     tokens.revoke(code.name, now_ms)
     browser_tokens = [token for token in tokens.valid(now_ms) if token.name.startswith(PAGE_PREFIX)]
     for token in browser_tokens[: 1 - BROWSER_TOKENS_MAX]:

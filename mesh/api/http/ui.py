@@ -34,7 +34,7 @@ _TYPES: Final = {
 
 @cache
 def _files() -> dict[str, tuple[bytes, str]]:
-    """Read all files once, so that an upgrade under a running node cannot mix two versions."""
+    """Read the web UI's static files once, so that an upgrade cannot mix two versions of them."""
     return {
         path.relative_to(FILES).as_posix(): (path.read_bytes(), _TYPES[path.suffix])
         for path in FILES.rglob("*")
@@ -63,7 +63,7 @@ class WebUi:
         return Response(file[0], media_type=file[1])
 
     async def enter(self, request: Request) -> Response:
-        """Exchange the single-use code from `mesh ui` for a token."""
+        """Exchange the single-use sign-in code from `mesh ui` for a browser's API token."""
         code = request.scope.get(TOKEN)
         if code is None or code.may != (ENTER,):
             raise Denied(

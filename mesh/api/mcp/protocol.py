@@ -41,7 +41,7 @@ INSTRUCTIONS: Final = (
 
 
 class Tool(NamedTuple):
-    """A tool's description, argument schemas, required arguments, and whether it is read-only."""
+    """An MCP tool's description, argument schemas, required arguments and read-only flag."""
 
     help: str
     arguments: dict[str, dict[str, Any]]
@@ -50,7 +50,7 @@ class Tool(NamedTuple):
 
 
 class Call(NamedTuple):
-    """A tool call and the request that made it."""
+    """An MCP tool call: the JSON-RPC request, the tool's name and its arguments."""
 
     request: Mapping[str, Any]
     tool: str
@@ -155,7 +155,11 @@ TOOLS: Final[dict[str, Tool]] = {
 
 
 def read(message: object) -> Call | dict[str, Any] | None:
-    """Return the response to *message*, the tool call that it requests, or None for neither."""
+    """
+    Interpret an MCP message: return a `Call` for a tool call, or else the response to send.
+
+    Return None for a notification or a response, which need no reply.
+    """
     if not isinstance(message, dict) or not isinstance(method := message.get("method"), str):
         is_response = isinstance(message, dict) and ("result" in message or "error" in message)
         return (
@@ -202,7 +206,7 @@ def _call(message: Mapping[str, Any], params: dict[str, Any]) -> Call | dict[str
 
 def answer(call: Call, text: str, *, is_error: bool = False) -> dict[str, Any]:
     """
-    Build the response to a tool call.
+    Build the JSON-RPC response to an MCP tool call.
 
     It contains only text, because some agents hide the text from the model if there is structured
     content too.
@@ -212,18 +216,22 @@ def answer(call: Call, text: str, *, is_error: bool = False) -> dict[str, Any]:
 
 
 def is_batch(message: object) -> TypeGuard[list[object]]:
-    """Whether *message* is a batch. Transports answer its members one by one, in an array."""
+    """Whether *message* is a JSON-RPC batch: a non-empty array within the size limit."""
     return isinstance(message, list) and 0 < len(message) <= BATCH_MESSAGES_MAX
 
 
 def unsupported(message: object, revision: str) -> dict[str, Any]:
-    """Build the error for an unsupported revision, which lists the supported ones."""
+    """Build the JSON-RPC error for an unsupported MCP version, listing the supported ones."""
     data = {"supported": list(MODERN), "requested": revision}
     return error_reply(message, UNSUPPORTED_REVISION, f"revision {revision} is not supported", data)
 
 
 def revision_of(message: object) -> str | None:
-    """Return the revision that a request names; None for revisions that use `initialize`."""
+    """
+    Return the MCP protocol version in a request's `_meta`, or None if it has none.
+
+    Older versions have none, because they negotiate the version in `initialize`.
+    """
     params = message.get("params") if isinstance(message, Mapping) else None
     meta = params.get("_meta") if isinstance(params, dict) else None
     revision = meta.get(f"{_META}/protocolVersion") if isinstance(meta, dict) else None
@@ -248,7 +256,7 @@ def error_reply(message: object, code: int, text: str, data: object = None) -> d
 
 
 def _tool_definitions() -> list[dict[str, Any]]:
-    """Return the tool definitions, in a stable order."""
+    """Return the tool definitions for MCP's `tools/list`, in a stable order."""
     return [
         {
             "name": name,

@@ -44,7 +44,7 @@ class McpResult(TypedDict):
 
 
 async def mcp(context: Context, args: McpArgs) -> McpResult:
-    """Handle one message. `reply` is None for a notification."""
+    """Handle one MCP JSON-RPC message, and return its `reply`, which is None for a notification."""
     try:
         message = json.loads(args["message"])
     except (ValueError, RecursionError):
@@ -73,7 +73,9 @@ def _check(call: Call) -> None:
     for name in call.arguments:
         if name not in tool.arguments:
             names = ", ".join(tool.arguments) or "none"
-            raise UsageError(f"{call.tool} has no argument {name!r:.60}", hint=f"it takes {names}")
+            raise UsageError(
+                f"the tool {call.tool} has no argument {name!r:.60}", hint=f"it takes {names}"
+            )
     for name in tool.required:
         if name not in call.arguments:
             raise UsageError(
@@ -82,7 +84,7 @@ def _check(call: Call) -> None:
 
 
 class _Client:
-    """Runs operations on behalf of one caller."""
+    """Runs API operations for the MCP tools, with the identity of the calling agent."""
 
     def __init__(self, context: Context, args: McpArgs) -> None:
         self._context = context
@@ -95,7 +97,7 @@ class _Client:
         }
 
     async def do(self, name: str, **params: Any) -> Any:
-        """Run an operation, omitting arguments that are None."""
+        """Run the API operation *name* as the calling agent, omitting arguments that are None."""
         accepted = {argument.name for argument in OPERATIONS[name].arguments} | {"session"}
         common = {key: value for key, value in self._common.items() if key in accepted}
         merged = {**common, **params}
@@ -103,7 +105,7 @@ class _Client:
         return await perform(self._context, OPERATIONS[name], arguments)
 
     async def offered(self, under: str | None, after: str | None, limit: int) -> list[Any]:
-        """Return a page of ready tasks after *after*, building views only for that page."""
+        """Return up to *limit* tasks that are ready to claim, continuing after the task *after*."""
         context = self._context
         await context.node.settled()
         nodes = offered(context, TaskFilter(under=under))
@@ -111,7 +113,8 @@ class _Client:
             last = resolve(context.node.replica, after)
             if last not in nodes:  # Consumes the iterator up to and including `last`.
                 raise UsageError(
-                    f"{after!r:.60} is no longer ready", hint="start again without `after`"
+                    f"cannot continue the list after the task {after!r:.60}: it is no longer ready",
+                    hint="start again without `after`",
                 )
         return [context.view(task_id) for task_id in islice(nodes, limit)]
 
@@ -190,7 +193,7 @@ async def _finish(client: _Client, params: dict[str, Any]) -> str:
             result = await client.do("ask", node=node, text=text)
         case _:
             raise UsageError(
-                f"{outcome!r:.60} is not a valid outcome",
+                f"{outcome!r:.60} is not a valid outcome for the tool `finish`",
                 hint="use done, failed, released, postponed or asked",
             )
     is_delivered = result.get("stage") in {"review", "landing"}
@@ -247,7 +250,7 @@ _TOOL_HANDLERS: Final[dict[str, Callable[[_Client, dict[str, Any]], Awaitable[st
 
 
 def _line(item: dict[str, Any]) -> str:
-    """Format an item on one line."""
+    """Format a task or other item on one line: id, title, status, claimant and priority."""
     priority = "" if item["priority"] is None else f" P{item['priority']}"
     claim = item.get("claim") or {}
     by = (
@@ -260,7 +263,7 @@ def _line(item: dict[str, Any]) -> str:
 
 
 def _details(item: dict[str, Any]) -> str:
-    """Format an item with all its fields."""
+    """Format a task or other item as text, with all its fields."""
     lines = [_line(item), f"path: {item['path']}"]
     if item.get("why") and not (item["claim"] or {}).get("won"):
         lines.append(f"not ready: {item['why']}")
@@ -279,7 +282,7 @@ def _details(item: dict[str, Any]) -> str:
 
 
 def _memory_line(item: dict[str, Any]) -> str:
-    """Format a decision, error or note on one line."""
+    """Format a record of the agents' shared memory (a decision, error or note) on one line."""
     names = ("choice", "rationale", "fix", "root_cause", "body")
     details = (
         f"| {name}: {' '.join(item[name].split())[:500]}" for name in names if item.get(name)

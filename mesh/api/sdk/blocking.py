@@ -24,14 +24,18 @@ _T = TypeVar("_T")
 
 
 class Blocking(BlockingAliases):
-    """The result of `with connect()`: the methods of a `Session`, without `await`."""
+    """The synchronous client from `with connect()`: the methods of `Session`, without `await`."""
 
     def __init__(self, session: Session, portal: BlockingPortal) -> None:
         self.session = session
         self._portal = portal
 
     def call(self, function: Callable[..., Coroutine[Any, Any, _T]], *args: Any, **more: Any) -> _T:
-        """Run *function* on the session's event loop and wait for it; an interrupt cancels it."""
+        """
+        Run an async *function* on the client's event loop thread, and wait for its result.
+
+        An interrupt, such as Ctrl-C, cancels it.
+        """
         future: Future[_T] = self._portal.start_task_soon(partial(function, *args, **more))
         try:
             return future.result()
@@ -43,7 +47,7 @@ class Blocking(BlockingAliases):
         return self.call(self.session.ask, operation, **arguments)
 
     def claim(self, node: Named) -> BlockingTask:
-        """Claim a task. Raises Conflict if it is claimed, or Precondition if it is not ready."""
+        """Claim a task. Raises Conflict if another agent has it, or Precondition if not ready."""
         self.session.state.has_claimed = True
         return BlockingTask(self.ask("claim", node=name_of(node)), self)
 
@@ -54,7 +58,7 @@ class Blocking(BlockingAliases):
         skills: Iterable[str] | None = None,
         until_empty: bool = False,
     ) -> BlockingWork:
-        """Iterate over tasks, claiming each one; see `Session.work`."""
+        """Claim and yield tasks, most urgent first; the synchronous form of `Session.work`."""
         work = self.session.work(under=under, skills=skills, until_empty=until_empty)
         return BlockingWork(self, work)
 
@@ -65,7 +69,7 @@ class Blocking(BlockingAliases):
         types: Iterable[str] = (),
         cursor: int | str | Path | None = None,
     ) -> BlockingEvents:
-        """Iterate over events; see `Session.events`."""
+        """Iterate over events as they happen; the synchronous form of `Session.events`."""
         return BlockingEvents(self, self.session.events(under=under, types=types, cursor=cursor))
 
     def wait_synced(self, timeout_s: float = 30.0) -> None:
@@ -75,7 +79,7 @@ class Blocking(BlockingAliases):
 
 class BlockingTask(ClaimedTask):
     """
-    A `Task` for use in a plain `with` block.
+    A claimed task for a plain `with` block, whose end completes or fails the task.
 
     The block cannot be cancelled from outside. If the claim is lost, `is_lost` is set and
     `progress` raises Conflict.
@@ -88,11 +92,11 @@ class BlockingTask(ClaimedTask):
         self._mesh = mesh
 
     def progress(self, percent: int, note: str | None = None) -> None:
-        """Record the task's progress. Raises Conflict if the claim is lost."""
+        """Record the task's progress. Raises Conflict if this agent no longer has the claim."""
         self._mesh.progress(self, percent, note)
 
     def report(self, percent: int) -> None:
-        """Report progress on a best-effort basis: calls within a second of the last are dropped."""
+        """Report task progress, best effort: calls within a second of the last are dropped."""
         if self.is_report_due(percent):
             self._mesh.call(self.send_report, percent)
 
@@ -134,7 +138,7 @@ class BlockingWork:
 
 
 class BlockingEvents:
-    """An endless iterator of `Event`."""
+    """An endless synchronous iterator over changes to tasks and other items, as `Event`."""
 
     def __init__(self, mesh: Blocking, events: Events) -> None:
         self._mesh = mesh

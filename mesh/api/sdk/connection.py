@@ -32,7 +32,7 @@ _RETRY_S: Final = 0.2
 
 
 class SocketSession(ConnectedSession):
-    """A session over the socket of a running node."""
+    """An SDK client that acts as one agent, over the Unix socket of a running node."""
 
     def __init__(self, home: Home, session: str, group: TaskGroup) -> None:
         self.caller = Caller.of(session)
@@ -63,7 +63,7 @@ class SocketSession(ConnectedSession):
         return SocketEvents(self, {**arguments, "marks": True})
 
     def request(self, operation: str, arguments: dict[str, Any]) -> Request:
-        """Prepare a request on a new connection to the node's current socket."""
+        """Prepare an API request, which will open a new connection to the node's Unix socket."""
         return Request(self._home.find_socket(), operation, arguments)
 
     async def check_available(self) -> None:
@@ -87,7 +87,7 @@ async def _response(request: Request) -> Any:
 
 
 class RetryTimer:
-    """Waits a limited time for a node to restart."""
+    """Paces reconnection attempts while a node restarts, and raises Unavailable on timeout."""
 
     def __init__(self) -> None:
         self._until_s = anyio.current_time() + RECONNECT_S_MAX
@@ -141,7 +141,12 @@ class SocketEvents:
 
 
 class Connection:
-    """The result of `connect`: a `Session` under `async with`, or a `Blocking` under `with`."""
+    """
+    The context manager that `connect` returns.
+
+    It yields an asynchronous client (`Session`) under `async with`, and a synchronous one
+    (`Blocking`) under `with`.
+    """
 
     def __init__(self, open_: Callable[[TaskGroup], ConnectedSession]) -> None:
         self._open = open_
@@ -203,9 +208,9 @@ def connect(to: str = "", /, *, session: str = "", home: Path | str | None = Non
     Args:
         to: `sqlite:PATH` opens a task file, which needs no node. Any other value is used as
             *session*.
-        session: A name that persists across processes. Without one, each connection is a separate
-            agent whose claims end with it.
-        home: The node's home directory; defaults to `MESH_HOME`, then to the user's default home.
+        session: The agent's name, which keeps its identity and claims across processes. Without
+            one, each connection is a separate agent whose claims end with it.
+        home: The node's data directory; defaults to `MESH_HOME`, then to the user's default one.
 
     Raises:
         Precondition: On entry, if the node is not running or the file belongs to another program.
@@ -222,7 +227,8 @@ def connect(to: str = "", /, *, session: str = "", home: Path | str | None = Non
         return Connection(partial(FileSession, Path(path), session))
     if to and session:
         raise UsageError(
-            f"two session names were given: {to!r:.60} and {session!r:.60}", hint="pass only one"
+            f"two session names were given: {to!r:.60} and {session!r:.60}",
+            hint="pass the agent's name to connect() only once, as `session`",
         )
     node_home = Home(default_home() if home is None else Path(home))
     return Connection(partial(SocketSession, node_home, session or to))

@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 
 class Worknode(dict[str, Any]):
     """
-    A snapshot of a Worknode.
+    A snapshot of one item in the shared tree, such as a task, project or document.
 
     It has every key of `mesh show --json`, such as `node["fields"]` and `node["claim"]`.
     """
@@ -22,12 +22,12 @@ class Worknode(dict[str, Any]):
 
     @property
     def id(self) -> str:
-        """The permanent id, which is the same on every machine."""
+        """The item's permanent id, which is the same on every machine."""
         return str(self["id"])
 
     @property
     def short(self) -> str:
-        """The id prefix that is shown to users."""
+        """The abbreviated id: a prefix of the item's id, as shown to users."""
         return str(self["short"])
 
     @property
@@ -51,7 +51,7 @@ class Worknode(dict[str, Any]):
 
     @property
     def fields(self) -> dict[str, Any]:
-        """All fields that are set, including `title` and `status`."""
+        """The item's fields that have a value, including `title` and `status`."""
         fields: dict[str, Any] = self["fields"]
         return fields
 
@@ -62,7 +62,7 @@ Named: TypeAlias = Mapping[str, Any] | str
 
 class Event(dict[str, Any]):
     """
-    An event, with the keys of `mesh watch --json`.
+    A notification of a change to an item, with the keys of `mesh watch --json`.
 
     An event of type `reset` reports that events were missed, and has only a cursor.
     """
@@ -75,12 +75,12 @@ class Event(dict[str, Any]):
 
     @property
     def cursor(self) -> int:
-        """The event's position on this node, from which a stream can be resumed."""
+        """The event's position in this node's event stream, from which a reader can resume."""
         return int(self["cursor"])
 
     @property
     def node(self) -> str:
-        """The id of the Worknode that the event is about."""
+        """The id of the task or other item that the event is about."""
         return str(self.get("node") or "")
 
     @property
@@ -89,27 +89,31 @@ class Event(dict[str, Any]):
 
     @property
     def data(self) -> Any:
-        """The kind, the names of the fields, or the new parent."""
+        """The event's payload, such as a new item's type, changed field names or a new parent."""
         return self.get("data")
 
 
 def name_of(node: Named | None) -> str | None:
-    """Return the argument that identifies *node* to an operation."""
+    """Return the id of the item *node*; a string (id, id prefix or path) or None is unchanged."""
     return node if node is None or isinstance(node, str) else str(node["id"])
 
 
 def joined(skills: Iterable[str] | None) -> str | None:
-    """Return the `skills` argument; an empty list selects only tasks that require no skills."""
+    """
+    Join *skills* with commas, as the task filter `skills` expects; None means no filter.
+
+    An empty list selects only tasks that require no skills.
+    """
     return None if skills is None else ",".join(skills)
 
 
 def pairs(fields: Mapping[str, Any] | None, *, is_each: bool = False) -> list[list[Any]] | None:
     """
-    Convert *fields* to the name-value pairs that operations take.
+    Convert *fields* to the list of name-value pairs that API operations take.
 
     Args:
-        fields: Values by name. A Worknode is replaced by its id, and Python dates are accepted.
-        is_each: Whether a list means several set members rather than one value.
+        fields: Values by name. An item is replaced by its id, and Python dates are accepted.
+        is_each: Whether a list means several members of a set field rather than one value.
     """
     result: list[list[Any]] = []
     for name, value in (fields or {}).items():
@@ -121,7 +125,7 @@ def pairs(fields: Mapping[str, Any] | None, *, is_each: bool = False) -> list[li
 
 
 def as_json(value: Any) -> Any:
-    """Convert a value for JSON; dates and times become strings."""
+    """Make a field value JSON-serializable: an item becomes its id, a date an ISO string."""
     if isinstance(value, Worknode):
         return name_of(value)
     return value.isoformat() if isinstance(value, date) else value
@@ -134,9 +138,9 @@ def assigned(
     Return the *tasks* that an agent has claimed or is assigned to.
 
     Args:
-        tasks: The result of `list`.
-        working: The result of `agents`.
-        who: The agent, as a Worknode, an id or a name.
+        tasks: The tasks to filter, as returned by `list()`.
+        working: The current claims, as returned by `agents()`.
+        who: The agent: its record, its id or its name.
     """
     names = {who} if isinstance(who, str) else {str(who["id"]), str(who["title"])}
     # "ada at laptop" also matches "ada".

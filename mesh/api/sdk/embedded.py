@@ -33,7 +33,7 @@ _Options = ParamSpec("_Options")
 
 
 class Node(plain.Node, Session):
-    """A node that runs in this process, created by `open_node`."""
+    """A mesh node that runs in this process and has the SDK's methods; see `open_node`."""
 
     def __init__(self, parts: Parts, group: TaskGroup) -> None:
         plain.Node.__init__(self, parts)
@@ -45,10 +45,14 @@ class Node(plain.Node, Session):
         spec = OPERATIONS.get(operation)
         if spec is None:
             raise NotFound(
-                f"no operation {operation!r:.60}", hint="docs/reference/cli.md lists them"
+                f"there is no operation named {operation!r:.60}",
+                hint="docs/reference/cli.md lists the operations",
             )
         if spec.is_stream:
-            raise UsageError(f"{operation} is an endless stream", hint="iterate over `events()`")
+            raise UsageError(
+                f"the operation {operation} is an endless stream, so it has no result to return",
+                hint="iterate over `events()` instead",
+            )
         if spec.acts and not self._has_reaped:
             self._has_reaped = True
             await self.settled()
@@ -80,7 +84,7 @@ class Node(plain.Node, Session):
 
 @frozen(eq=False)
 class EmbeddedEvents:
-    """The event stream of an embedded node."""
+    """The event stream of a node that runs in this process."""
 
     stream: EventStream
 

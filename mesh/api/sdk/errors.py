@@ -46,12 +46,12 @@ _BY_STATUS: Final[Mapping[int, type[MeshError]]] = {
 
 
 def log_warning(text: str) -> None:
-    """Report an operation's warning. Unless logging is configured, it goes to standard error."""
+    """Log a warning from an API response; by default, it goes to standard error."""
     logging.getLogger("mesh").warning("%s", text)
 
 
 def error_of(response: Mapping[str, Any]) -> MeshError:
-    """Return the error in *response*, with the node's own `code`, `hint` and `retryable`."""
+    """Convert a JSON error response to an exception with its `code`, `hint` and `retryable`."""
     details = response["error"]
     code = str(details.get("code", "error"))
     kind = _BY_CODE.get(code) or _BY_STATUS.get(int(response.get("status", 500)), MeshError)

@@ -13,7 +13,7 @@ from mesh.core.errors import UsageError
 
 
 class Stream(Protocol):
-    """A source of events: an embedded node or a socket."""
+    """A source of events, read from an in-process node, a node's socket or a SQLite file."""
 
     async def next(self) -> dict[str, Any]:
         """Return the next event. A `MeshError` ends the stream."""
@@ -23,7 +23,7 @@ class Stream(Protocol):
 
 class Events:
     """
-    An endless asynchronous iterator of `Event`.
+    An endless asynchronous iterator over changes to tasks and other items, as `Event`.
 
     With `async with`, the stream closes when the block ends; otherwise some time after the iterator
     is garbage collected.
@@ -68,7 +68,7 @@ class Events:
 
 class Checkpoint:
     """
-    A position in the event stream: a cursor, or a file that stores one.
+    A reader's position (cursor) in the event stream, optionally persisted in a file.
 
     An event's cursor is saved when the next event is requested, so after a crash the event that was
     being handled is delivered again.
@@ -92,7 +92,7 @@ class Checkpoint:
         return None
 
     def save(self) -> None:
-        """Save the cursor if there is a file and the cursor has changed."""
+        """Write the event stream position to its file, if there is one and it has changed."""
         if self._path is None or self.cursor == self._saved:
             return
         new = self._path.with_name(f"{self._path.name}.new")

@@ -17,7 +17,7 @@ _READ_BYTES: Final = 256 * 1024
 
 
 class NotListening(Exception):
-    """No node is listening; nothing was sent."""
+    """No node is listening on the Unix socket, so the request was not sent."""
 
 
 class ConnectionLost(Exception):
@@ -25,7 +25,11 @@ class ConnectionLost(Exception):
 
 
 class Request:
-    """A connection for one operation. Raises NotListening if it cannot be established."""
+    """
+    A connection to the node's Unix socket that carries one JSON Lines request.
+
+    Opening it raises NotListening if the node is not running.
+    """
 
     def __init__(self, path: Path | None, operation: str, arguments: Mapping[str, Any]) -> None:
         self._path = path
@@ -58,14 +62,22 @@ class Request:
             await anyio.aclose_forcefully(self._stream)
 
     async def send(self) -> None:
-        """Send the request. A node that refuses early stops reading, but has still responded."""
+        """
+        Send the request line, ignoring a broken connection.
+
+        A node that rejects a request early stops reading, but its error response can still be read.
+        """
         try:
             await self._stream.send(self._line.encode() + b"\n")
         except (anyio.BrokenResourceError, anyio.ClosedResourceError):
             return
 
     async def read(self) -> dict[str, Any]:
-        """Return the next line: a streamed `told` item or the response. Raises ConnectionLost."""
+        """
+        Read the next JSON line: a streamed item, under the key `told`, or the final response.
+
+        Raises ConnectionLost if the node closes the connection first.
+        """
         parts = [self._buffer]
         while b"\n" not in parts[-1]:
             try:
@@ -73,7 +85,9 @@ class Request:
             except (anyio.EndOfStream, anyio.BrokenResourceError) as error:
                 raise ConnectionLost from error
             except anyio.ClosedResourceError:
-                raise Unavailable("this connection is closed") from None
+                raise Unavailable(
+                    "cannot read the node's response: this connection is closed"
+                ) from None
         last, _, self._buffer = parts[-1].partition(b"\n")
         document: dict[str, Any] = json.loads(b"".join([*parts[:-1], last]))
         return document

@@ -1,4 +1,4 @@
-"""Sessions: one agent's operations, claimed tasks and event streams."""
+"""SDK sessions: the client through which one agent calls operations and claims tasks."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ _numbers: Final = count(1)
 
 @frozen
 class Caller:
-    """The caller's identity: a named session, or an anonymous one that ends with this process."""
+    """The identity of an SDK agent: a persistent name, or one tied to this OS process."""
 
     named: str
     anonymous: str
@@ -49,7 +49,7 @@ class Caller:
 
     @classmethod
     def of(cls, session: str) -> Caller:
-        """Return the caller named *session*, or a new anonymous caller if the name is empty."""
+        """Return the agent identity named *session*, or a new anonymous one if that is empty."""
         info = inspect_process(os.getpid())
         if session or info is None:
             return cls(session, "", "")
@@ -57,7 +57,7 @@ class Caller:
         return cls("", name, info.process.text())
 
     def arguments(self, operation: str, args: dict[str, Any]) -> dict[str, Any]:
-        """Return *args*, with the caller's identity added."""
+        """Return *args* without None values, and with the agent's identity where it is needed."""
         spec = OPERATIONS.get(operation)
         present = {name: value for name, value in args.items() if value is not None}
         if self.named:
@@ -70,18 +70,18 @@ class Caller:
 
 
 class Session(Aliases):
-    """The methods that take more than one operation, independent of the transport."""
+    """The SDK client of one agent: claiming, the work loop and events, over any transport."""
 
     state: SessionState
     caller: Caller
 
     @abstractmethod
     async def perform(self, operation: str, arguments: dict[str, Any]) -> Any:
-        """Perform one operation."""
+        """Send one API operation over this client's transport, and return its result."""
 
     @abstractmethod
     async def follow(self, arguments: dict[str, Any]) -> Stream:
-        """Start the `watch` operation."""
+        """Open an event stream, filtered by the *arguments* of the `watch` operation."""
 
     async def ask(self, operation: str, /, **arguments: Any) -> Any:
         args = self.caller.arguments(operation, arguments)
@@ -110,7 +110,7 @@ class Session(Aliases):
         return Events(stream, checkpoint, self.state.abandoned.append)
 
     async def claim(self, node: Named) -> Task:
-        """Claim a task. Raises Conflict if it is claimed, or Precondition if it is not ready."""
+        """Claim a task. Raises Conflict if another agent has it, or Precondition if not ready."""
         self.state.has_claimed = True
         return Task(await self.ask("claim", node=name_of(node)), self)
 
@@ -149,17 +149,22 @@ class Session(Aliases):
         ]
         problem = f"not in sync with {', '.join(behind)}" if behind else "no peer is connected"
         raise Unavailable(
-            f"{problem} after {timeout_s:g} s", hint="syncing continues in the background"
+            f"timed out waiting for peers to sync: {problem} after {timeout_s:g} s",
+            hint="syncing continues in the background",
         )
 
     def agent(self, session: str = "") -> Agent:
-        """Return another agent on this connection; an unnamed one ends with this program."""
+        """
+        Return a client that acts as another agent, named *session*, over this connection.
+
+        The claims of an unnamed agent are released when this program ends.
+        """
         other = Agent(self, session)
         self.state.others.add(other)
         return other
 
     async def leave(self) -> None:
-        """Release the claims of anonymous agents, because the program is finished."""
+        """Close this client: end its event streams, and release the claims of unnamed agents."""
         for other in list(self.state.others):
             await other.leave()
         self.state.abandoned += self.state.streams
@@ -176,7 +181,7 @@ class Session(Aliases):
 
 
 class Agent(Session):
-    """One of several agents that share a node or a connection."""
+    """A client for an additional agent, which shares another client's node or connection."""
 
     def __init__(self, parent: Session, session: str) -> None:
         self._parent = parent
@@ -217,15 +222,15 @@ class _LazyStream:
 @define(eq=False)
 class SessionState:
     """
-    The in-process state of a session.
+    The in-memory state of one SDK client: its running tasks and its event streams.
 
     Attributes:
         claim_lock: The lock that is held while choosing a task.
-        running: The tasks whose blocks are active, by id.
+        running: The claimed tasks whose `with` blocks are active, by id.
         has_claimed: Whether there may be claims to release.
-        others: The agents created from this session.
+        others: The additional agents created from this client.
         streams: The open event streams.
-        abandoned: Abandoned streams, to be closed at the next opportunity.
+        abandoned: Garbage-collected streams, to be closed at the next opportunity.
     """
 
     session: Session
@@ -242,7 +247,7 @@ class SessionState:
 
     @contextmanager
     def seeking(self) -> Iterator[None]:
-        """Mark the session as looking for work. It follows events only for as long as it is."""
+        """Mark this agent as waiting for a task; its event subscription stays open meanwhile."""
         self._seekers += 1
         try:
             yield
@@ -250,18 +255,18 @@ class SessionState:
             self._seekers -= 1
 
     def listen(self) -> bool:
-        """Follow the events for `next_change`. Return whether the session already did."""
+        """Subscribe to events that may make a task ready; return whether already subscribed."""
         was_listening, self._is_listening = self._is_listening, True
         if not was_listening:
             self.group.start_soon(self._watch_events)
         return was_listening
 
     def next_change(self) -> anyio.Event:
-        """An event that is set by the next change that may make work available."""
+        """Return an `anyio.Event` that is set by the next change that may make a task ready."""
         return self._changed
 
     def begin(self, task: ClaimedTask) -> None:
-        """Watch *task*, and cancel its block if the claim is lost."""
+        """Start monitoring the claim on *task*, to cancel its `with` block if the claim is lost."""
         self.running[task.id] = task
         self.group.start_soon(self._watch_claim, task)
 
@@ -270,7 +275,12 @@ class SessionState:
 
     @contextmanager
     def ending(self, node: str) -> Iterator[None]:
-        """Keep the session's own ending of a task from being treated as a lost claim."""
+        """
+        Mark the task *node* as ended while this agent finishes, fails or releases it.
+
+        This keeps the claim monitor from reporting a lost claim. If the call fails, the mark is
+        removed.
+        """
         task = self.running.get(node)
         if task is not None:
             task.is_ended = True
@@ -282,7 +292,7 @@ class SessionState:
             raise
 
     async def close_abandoned(self) -> None:
-        """Close abandoned event streams."""
+        """Close the event streams whose iterators were garbage collected or left open."""
         while self.abandoned:
             await self.abandoned.pop().aclose()
 
@@ -299,7 +309,11 @@ class SessionState:
             await anyio.sleep(_RETRY_S)
 
     async def _watch_claim(self, task: ClaimedTask) -> None:
-        """Poll while the task's block runs. Following events would cost O(size of the mesh)."""
+        """
+        Check the claim on *task* periodically for as long as its `with` block runs.
+
+        Polling is cheaper than following events, which would cost O(size of the mesh).
+        """
         while True:
             await anyio.sleep(CHECK_S)
             if self.running.get(task.id) is not task or task.is_lost:
@@ -309,7 +323,7 @@ class SessionState:
                 await self._verify_claim(task)
 
     async def _verify_claim(self, task: ClaimedTask) -> None:
-        """Check whether this session still holds *task*."""
+        """Renew this agent's claim on *task*, and mark the claim as lost if that is refused."""
         try:
             await self.session.ask("renew", node=task.id, answer="short")
         except (Conflict, NotFound):
@@ -320,8 +334,8 @@ class SessionState:
 
 
 class ConnectedSession(Session):
-    """A session on the target that was passed to `connect`."""
+    """The base class of the clients that `connect` opens: on a node's socket or a SQLite file."""
 
     @abstractmethod
     async def check_available(self) -> None:
-        """Raise Precondition if the target is unavailable."""
+        """Raise Precondition if the node or SQLite file to connect to cannot be used."""

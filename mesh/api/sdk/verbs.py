@@ -18,7 +18,7 @@ Fields: TypeAlias = Mapping[str, Any]
 
 
 class Verbs:
-    """The operations of a mesh. They raise the errors of `mesh.core.errors`."""
+    """The SDK methods for items, tasks and files. They raise the errors of `mesh.core.errors`."""
 
     @abstractmethod
     async def ask(self, operation: str, /, **arguments: Any) -> Any:
@@ -43,7 +43,12 @@ class Verbs:
         after: Iterable[Named] = (),
         key: str | None = None,
     ) -> Worknode:
-        """Create a Worknode. If the parent has one with the same *key*, return it unchanged."""
+        """
+        Create a task or other item; *kind* is its type, and *after* lists its dependencies.
+
+        *key* makes the call idempotent: if the parent has a child with that key, it is returned
+        unchanged.
+        """
         result = await self.ask(
             "create",
             title=title,
@@ -58,7 +63,7 @@ class Verbs:
         return Worknode(result)
 
     async def show(self, node: Named) -> Worknode:
-        """Return a Worknode; for a task, this includes its claim and dependencies."""
+        """Return an item; for a task, this includes its claim and dependencies."""
         return Worknode(await self.ask("show", node=name_of(node)))
 
     async def list(
@@ -72,7 +77,7 @@ class Verbs:
         past: Named | None = None,
         limit: int | None = None,
     ) -> Worknodes:
-        """List Worknodes in tree order. For the next page, pass the last one as *past*."""
+        """List items in tree order. For the next page, pass the last item received as *past*."""
         result = await self.ask(
             "list",
             under=name_of(under),
@@ -96,11 +101,12 @@ class Verbs:
         expect: Fields | None = None,
     ) -> Worknode:
         """
-        Set fields, and add or remove set members.
+        Update an item: set fields, and add or remove members of set-valued fields.
 
         None unsets a field; in *add* and *remove*, a list means several members. With *local*, the
-        write is coalesced with later ones before it replicates. With *expect*, a field that voters
-        decide is changed only if it has that value; otherwise Conflict is raised.
+        write is buffered and merged with later ones before it replicates. With *expect*, a field
+        that is written by majority vote (Raft) is changed only if it has the expected value;
+        otherwise Conflict is raised.
         """
         result = await self.ask(
             "update",
@@ -114,15 +120,15 @@ class Verbs:
         return Worknode(result)
 
     async def move(self, node: Named, *, under: Named) -> Worknode:
-        """Move a Worknode and its subtree to another parent."""
+        """Move an item and its subtree to another parent."""
         return Worknode(await self.ask("move", node=name_of(node), under=name_of(under)))
 
     async def archive(self, node: Named) -> Worknode:
-        """Archive a Worknode: remove it from the tree but keep its data."""
+        """Archive an item: remove it from the tree but keep its data."""
         return Worknode(await self.ask("archive", node=name_of(node)))
 
     async def history(self, node: Named, *, limit: int | None = None) -> Documents:
-        """Return the most recent writes to a Worknode."""
+        """Return the most recent changes to an item."""
         result: Documents = await self.ask("history", node=name_of(node), limit=limit)
         return result
 
@@ -140,7 +146,7 @@ class Verbs:
         return [Worknode(view) for view in result]
 
     async def progress(self, node: Named, percent: int, note: str | None = None) -> Worknode:
-        """Record a task's progress. Raises Conflict if the claim has ended."""
+        """Record a task's progress. Raises Conflict if this agent's claim on it has ended."""
         return Worknode(await self.ask("progress", node=name_of(node), percent=percent, note=note))
 
     async def done(self, node: Named, *, result: str | None = None) -> Worknode:
@@ -154,15 +160,23 @@ class Verbs:
     async def release(
         self, node: Named, *, later: str | None = None, note: str | None = None
     ) -> Worknode:
-        """Release a claim. The task is offered again at once, or after *later*: `5m`, `2h`."""
+        """Release a claimed task to other agents, at once or after the delay *later*: `5m`."""
         return Worknode(await self.ask("release", node=name_of(node), later=later, note=note))
 
     async def ask_question(self, node: Named, text: str) -> Worknode:
-        """Park a task until a person answers. This releases the claim and uses no attempt."""
+        """
+        Ask a person a question about a task, and suspend the task until it is answered.
+
+        This releases the claim, and does not count against the task's retry limit.
+        """
         return Worknode(await self.ask("ask", node=name_of(node), text=text))
 
     async def answer(self, node: Named, text: str) -> Worknode:
-        """Answer the question on a task and make it ready; `show` has both under `questions`."""
+        """
+        Answer the question that an agent asked about a task, so that the task can resume.
+
+        `show` lists the question and the answer under `questions`.
+        """
         return Worknode(await self.ask("answer", node=name_of(node), text=text))
 
     async def agents(self) -> Documents:
@@ -173,7 +187,12 @@ class Verbs:
     async def backlog(
         self, *, under: Named | None = None, skills: Iterable[str] | None = None
     ) -> dict[str, int]:
-        """Count the open tasks: `ready`, `claimed`, `later`, `waiting` and `stuck`."""
+        """
+        Count the unfinished tasks by state.
+
+        The keys are `ready`, `claimed`, `later` (deferred), `waiting` (for other work or a review)
+        and `stuck` (needs a person).
+        """
         result: dict[str, int] = await self.ask(
             "backlog", under=name_of(under), skills=joined(skills)
         )
@@ -199,19 +218,23 @@ class Verbs:
         return result
 
     async def file_list(self, node: Named, *, role: str | None = None) -> Documents:
-        """List the files of a task, oldest first."""
+        """List the files attached to a task, oldest first."""
         result: Documents = await self.ask("file_list", node=name_of(node), role=role)
         return result
 
     async def file_get(
         self, file: str, to: str | Path, *, force: bool = False, wait: float | None = None
     ) -> Path:
-        """Save the file with this id or hash, fetching it if necessary, and return its path."""
+        """
+        Save an attached file, named by id or content hash, to *to*, and return its path.
+
+        If this node does not have the content, it is fetched from a peer.
+        """
         saved = await self.ask("file_get", file=file, to=_absolute(to), force=force, wait=wait)
         return Path(saved["path"])
 
     async def artifacts(self, node: Named, *, save: str | Path | None = None) -> Documents:
-        """List what a task and its dependencies produced, and optionally save their files."""
+        """List the outputs of a task and its dependencies; *save* is a folder for their files."""
         folder = None if save is None else _absolute(save)
         result: Documents = await self.ask("artifacts", node=name_of(node), save=folder)
         return result
@@ -222,7 +245,7 @@ def _absolute(path: str | Path) -> str:
 
 
 class Aliases(Verbs):
-    """Aliases for programs that were written for other libraries."""
+    """Convenience SDK methods under the names that other task libraries use."""
 
     async def create_agent(
         self,
@@ -232,7 +255,7 @@ class Aliases(Verbs):
         role: str | None = None,
         model: str | None = None,
     ) -> Worknode:
-        """Register the agent of the session *name*; `connect(session=name)` acts as it."""
+        """Register an agent named *name*; a client from `connect(session=name)` acts as it."""
         result = await self.ask(
             "agent_register", session=name, capabilities=[*capabilities], role=role, model=model
         )
@@ -245,7 +268,7 @@ class Aliases(Verbs):
         status: str | None = None,
         under: Named | None = None,
     ) -> Worknodes:
-        """List the tasks with this status that an agent has claimed or is assigned to."""
+        """List tasks by status and subtree, and by the agent that claimed or is assigned them."""
         result = await self.list(kind="task", status=status, under=under)
         if assigned_to is None:
             return result
@@ -254,15 +277,15 @@ class Aliases(Verbs):
     async def create_document(
         self, title: str, content: str = "", *, under: Named | None = None
     ) -> Worknode:
-        """Store a document that other members can find."""
+        """Create a text document in the shared tree, where other agents and people can find it."""
         return await self.create(title, kind="document", under=under, set={"body": content})
 
     async def add_child(self, parent: Named, child: Named) -> Worknode:
-        """Move *child* under *parent*."""
+        """Move the item *child* under the item *parent*."""
         return await self.move(child, under=parent)
 
     async def set_status(self, node: Named, status: str) -> Worknode:
-        """Set a Worknode's status directly, such as `completed`, `blocked` or `pending`."""
+        """Set an item's status directly, such as `completed`, `blocked` or `pending`."""
         return await self.update(node, set={"status": status})
 
     async def emit_event(

@@ -39,7 +39,11 @@ _log: Final = logging.getLogger("mesh")
 
 
 class Snooze(Exception):
-    """Raise this in a task's block to offer the task again after *seconds*, with a *note*."""
+    """
+    Raise this in a task's `with` block to release the task and defer it by *seconds*.
+
+    *note* is left on the task for the next agent.
+    """
 
     def __init__(self, seconds: float = 300, note: str | None = None) -> None:
         super().__init__(f"later, in {seconds:g} s")
@@ -48,7 +52,7 @@ class Snooze(Exception):
 
 
 class ClaimedTask(Worknode):
-    """A claimed task and its outcome."""
+    """A task that this agent has claimed, with the `result` to submit when the work ends."""
 
     __slots__ = ("is_ended", "is_lost", "reported_s", "result", "session")
 
@@ -64,16 +68,20 @@ class ClaimedTask(Worknode):
 
     @property
     def attempt(self) -> int:
-        """The number of this attempt at the task."""
+        """The number of this attempt at the task; each new claim is one attempt."""
         return int(self["claim"]["attempt"])
 
     @property
     def token(self) -> str:
-        """The fencing token. External systems should reject one lower than they have seen."""
+        """The claim's fencing token. External systems should reject one below the highest seen."""
         return str(self["claim"]["token"])
 
     def is_report_due(self, percent: int) -> bool:
-        """Whether `report` sends this value: at most one each `REPORT_S`, and always 100."""
+        """
+        Whether to send this progress value now: at most once a second, except for 100%.
+
+        If so, the time is recorded. Nothing is due once the claim is lost.
+        """
         now_s = time.monotonic()
         if self.is_lost or (percent != 100 and now_s < self.reported_s + REPORT_S):
             return False
@@ -81,7 +89,11 @@ class ClaimedTask(Worknode):
         return True
 
     async def send_report(self, percent: int) -> None:
-        """Send a percentage. A lost claim is noted; an unavailable node is not an error."""
+        """
+        Send the task's progress to the node, on a best-effort basis.
+
+        A conflict marks the claim as lost; an unavailable node is not an error.
+        """
         try:
             await self.session.ask("progress", node=self.id, percent=percent, answer="short")
         except Conflict:
@@ -92,11 +104,16 @@ class ClaimedTask(Worknode):
             _log.debug("progress of task %s was not reported: %s", self.short, error)
 
     def lose(self) -> None:
-        """Mark the claim as lost."""
+        """Record that this agent no longer has the claim on the task."""
         self.is_lost = True
 
     async def settle(self, error: BaseException | None) -> bool:
-        """Report the outcome when the block ends, and return whether *error* was handled."""
+        """
+        Report the task's outcome as its `with` block ends; return whether to suppress *error*.
+
+        Without an error the task is completed. An exception fails or defers it, and a cancellation
+        releases the claim.
+        """
         if self.is_ended:
             return error is None
         if error is None:
@@ -122,7 +139,7 @@ class ClaimedTask(Worknode):
                 await self.session.done(self, result=result)
 
     async def _report_error(self, error: Exception) -> None:
-        """Defer the task after a `Snooze`, or fail it with *error* as the reason."""
+        """Fail the task with *error* as the reason, or defer it if *error* is a `Snooze`."""
         snooze = _find_snooze(error)
         try:
             if snooze is not None:
@@ -164,11 +181,11 @@ class Task(ClaimedTask):
     _scope: anyio.CancelScope
 
     async def progress(self, percent: int, note: str | None = None) -> None:
-        """Record the task's progress. Raises Conflict if the claim is lost."""
+        """Record the task's progress. Raises Conflict if this agent no longer has the claim."""
         await self.session.progress(self, percent, note)
 
     async def report(self, percent: int) -> None:
-        """Report progress on a best-effort basis: calls within a second of the last are dropped."""
+        """Report task progress, best effort: calls within a second of the last are dropped."""
         if self.is_report_due(percent):
             await self.send_report(percent)
 
@@ -200,7 +217,7 @@ class Task(ClaimedTask):
 
 
 def _find_snooze(error: BaseException) -> Snooze | None:
-    """Return the `Snooze` in *error*, which a nursery may have wrapped in an exception group."""
+    """Return the `Snooze` (a request to defer the task) in *error*, even in an exception group."""
     if isinstance(error, BaseExceptionGroup):
         return next(filter(None, map(_find_snooze, error.exceptions)), None)
     return error if isinstance(error, Snooze) else None
@@ -231,7 +248,7 @@ class Work:
         return Task(view, self._session)
 
     async def take(self) -> dict[str, Any] | None:
-        """Wait for the next task and claim it; return None if there will be no more."""
+        """Wait for a ready task and claim it; with `until_empty`, return None if none remain."""
         session = self._session
         with session.state.seeking():
             while True:

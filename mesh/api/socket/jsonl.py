@@ -41,7 +41,11 @@ _OPERATION_PREFIX: Final = re.compile(rb'\s*\{\s*"op"\s*:\s*"(\w{1,64})"')
 
 
 class _FramingError(Exception):
-    """The start of the next request cannot be found, so the connection ends after this error."""
+    """
+    A JSON Lines request is too long or timed out, so the connection must be closed.
+
+    The start of the next request cannot be found after such an error.
+    """
 
     def __init__(self, error: MeshError) -> None:
         self.error = error
@@ -49,7 +53,7 @@ class _FramingError(Exception):
 
 @define(eq=False)
 class JsonLinesConnection:
-    """One connection; *read* holds the bytes already received."""
+    """The server side of one JSON Lines connection; `read` buffers the bytes received so far."""
 
     calls: Calls
     stream: trio.SocketStream
@@ -58,7 +62,7 @@ class JsonLinesConnection:
     is_idle: bool = field(default=True, init=False)
 
     async def serve(self) -> None:
-        """Answer requests in order until the caller disconnects or the node stops."""
+        """Respond to requests in order until the client disconnects or the node stops."""
         while not self.calls.stop.is_set():
             with ExitStack() as slots:
                 try:
@@ -79,7 +83,10 @@ class JsonLinesConnection:
     async def _answer(self, line: bytes, slots: ExitStack) -> None:
         request = await read_json(line)
         if not isinstance(request, dict):
-            raise UsageError("a request is a JSON object", hint='such as {"op": "status"}')
+            raise UsageError(
+                "the request is not a JSON object",
+                hint='send one per line, such as {"op": "status"}',
+            )
         operation = operation_of(request.get("op"))
         if operation.bytes_max <= LARGE_BYTES:
             slots.enter_context(self.calls.slot(operation))
@@ -115,7 +122,11 @@ class JsonLinesConnection:
             await self._send(*response)
 
     async def _read_line(self, slots: ExitStack) -> bytes | None:
-        """Return the next line, or None at end of input. A long line first reserves a slot."""
+        """
+        Read the next request line, or return None at end of input.
+
+        A line over a megabyte is counted, in *slots*, against the limit on concurrent large calls.
+        """
         if not self.read and not await self._receive():
             return None
         scanned, bytes_max = 0, LARGE_BYTES
@@ -147,7 +158,7 @@ class JsonLinesConnection:
         return operation.bytes_max
 
     async def _receive(self) -> bool:
-        """Read more data, and return False at end of input."""
+        """Receive more bytes from the socket into the buffer; return False at end of input."""
         data = await self.stream.receive_some(_READ_BYTES)
         self.read += data
         return bool(data)

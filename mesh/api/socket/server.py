@@ -41,9 +41,10 @@ _BACKLOG: Final = 1_024
 @contextmanager
 def bind_socket(home: Home) -> Iterator[socket.socket]:
     """
-    Bind the home's socket with mode 0600, and remove it when the block ends.
+    Bind the node's Unix socket with mode 0600, and remove it when the block ends.
 
-    The caller must hold the home's lock. Raises StorageError if the socket cannot be created.
+    The caller must hold the lock on the node's data directory, *home*. Raises StorageError if the
+    socket cannot be created.
     """
     with _bound(home.prepare_socket_folder()) as listener:
         yield listener
@@ -78,7 +79,7 @@ async def serve(
     stop: trio.Event,
     web: Sequence[trio.SocketListener] = (),
 ) -> None:
-    """Serve calls, also over TCP at *web*, until *stop* is set, for example by `down`."""
+    """Serve the API on the Unix socket *listener* and the TCP listeners *web* until *stop*."""
     path = Path(listener.getsockname())
     http_path, web_path = path.with_suffix(".http"), path.with_suffix(".web")
     http_path.unlink(missing_ok=True)
@@ -132,7 +133,7 @@ class _SocketServer:
     _open: dict[JsonLinesConnection, trio.CancelScope] = field(factory=dict)
 
     async def open(self, stream: trio.SocketStream) -> None:
-        """Serve one connection with the protocol that its first byte selects."""
+        """Serve one connection: as JSON Lines if it starts with `{`, and otherwise as HTTP."""
         try:
             async with stream:
                 if first := await stream.receive_some(READ_BYTES):

@@ -20,7 +20,7 @@ Batch = tuple[Write, ...]
 
 @define
 class Batcher:
-    """Collects writes into batches within the limits."""
+    """Groups an import's writes into batches that each fit into one signed log entry."""
 
     _writes: list[Write] = field(factory=list, init=False)
     _bytes: int = field(default=0, init=False)
@@ -42,7 +42,7 @@ class Batcher:
         )
 
     def flush(self) -> Iterator[Batch]:
-        """Yield the unfinished batch, if there is one."""
+        """Yield the writes collected so far as a batch, if there are any, and start a new one."""
         if self._writes:
             batch, self._writes, self._bytes = tuple(self._writes), [], 0
             yield batch

@@ -38,7 +38,11 @@ _BINARY_FORMATS: Final = {
 
 @frozen
 class Document:
-    """A document and its first line, or the *reason* why that line could not be read."""
+    """
+    A JSON object read from an import file, with the line on which it starts.
+
+    If it could not be parsed, `reason` explains why and there is no content.
+    """
 
     line: int
     content: Any = None
@@ -48,7 +52,7 @@ class Document:
 
 def read_documents(source: bytes | Iterable[bytes]) -> Iterator[Document]:
     """
-    Read all documents in order. Each element of an array is a document.
+    Yield the JSON objects of an import file in order; an array yields each of its elements.
 
     Args:
         source: The whole file, or chunks of any size, such as a file opened in binary mode.
@@ -70,7 +74,7 @@ def read_documents(source: bytes | Iterable[bytes]) -> Iterator[Document]:
 
 
 def _peek(chunks: Iterator[bytes], size: int) -> tuple[bytes, Iterator[bytes]]:
-    """At least the first *size* bytes, and an iterator over all chunks including them."""
+    """Return at least the first *size* bytes of *chunks*, and an iterator over all the data."""
     head = b""
     while len(head) < size and (chunk := next(chunks, None)) is not None:
         head += chunk
@@ -78,7 +82,7 @@ def _peek(chunks: Iterator[bytes], size: int) -> tuple[bytes, Iterator[bytes]]:
 
 
 def _in_utf8(chunks: Iterator[bytes]) -> Iterator[bytes]:
-    """The same text in UTF-8, if it is marked as, or looks like, another Unicode encoding."""
+    """Yield the text in *chunks* as UTF-8, transcoding it if it is in UTF-16 or UTF-32."""
     head, chunks = _peek(chunks, 4)
     encoding = json.detect_encoding(head)
     if encoding.startswith("utf-8") or head.startswith(tuple(_BINARY_FORMATS)):
@@ -91,7 +95,7 @@ def _in_utf8(chunks: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def _lines(chunks: Iterable[bytes]) -> Iterator[tuple[int, bytes | None]]:
-    """Numbered lines; None for a line that is too long."""
+    """Split *chunks* into (line number, line); the line is None if it exceeds the size limit."""
     number, pending, too_long = 1, b"", False
     for chunk in chunks:
         start = 0
@@ -118,7 +122,7 @@ def _read_line(number: int, data: bytes) -> Iterator[Document]:
 
 
 def _read_multiline(data: bytes) -> Iterator[Document]:
-    """Documents with white space or commas between them, in an array or not."""
+    """Parse JSON objects that may span lines, either in an array or one after another."""
     text, warnings = _text(data)
     offset, line, counted, count = 0, 1, 0, 0
     while True:
@@ -151,7 +155,7 @@ def _read_multiline(data: bytes) -> Iterator[Document]:
 
 
 def _unwrap(line: int, value: Any, warnings: tuple[str, ...]) -> Iterator[Document]:
-    """Unwrap an array, or an object that only wraps an array of issues."""
+    """Yield each issue in a parsed JSON value: an object, an array, or `{"issues": [...]}`."""
     if isinstance(value, dict) and "id" not in value and isinstance(value.get("issues"), list):
         value = value["issues"]
     for item in value if isinstance(value, list) else (value,):
@@ -163,7 +167,7 @@ def _unwrap(line: int, value: Any, warnings: tuple[str, ...]) -> Iterator[Docume
 
 def _text(data: bytes) -> tuple[str, tuple[str, ...]]:
     """
-    Decode *data*, with a warning if it is not valid UTF-8.
+    Decode *data* as UTF-8, and return the text with a warning if any bytes were invalid.
 
     Invalid bytes are read as Windows-1252, so one damaged byte costs one character.
     """
@@ -182,7 +186,7 @@ def _from_windows(escaped: str) -> str:
 
 
 def _without_surrogates(value: Any, text: str) -> Any:
-    """Replace unpaired surrogates, which JSON can express and UTF-8 cannot."""
+    """Replace unpaired UTF-16 surrogates in parsed JSON, because UTF-8 cannot encode them."""
     if not _SURROGATE.search(text):
         return value
     encoded = json.dumps(value, ensure_ascii=False).encode("utf-16-le", "surrogatepass")

@@ -31,7 +31,7 @@ _FOLDER_SUFFIX: Final = " import"
 
 
 async def import_beads(context: Context, args: ImportBeadsArgs) -> ImportResult:
-    """Import a beads export. An interrupted import is completed by running it again."""
+    """Import an export of the beads issue tracker; if interrupted, it can safely be run again."""
     under = _parent(context, args["under"])
     # Parsing megabytes on the event loop would delay heartbeats.
     data = await trio.to_thread.run_sync(_decode, args["content"])
@@ -49,7 +49,7 @@ async def import_beads(context: Context, args: ImportBeadsArgs) -> ImportResult:
 
 
 async def import_items(context: Context, args: ImportItemsArgs) -> ImportResult:
-    """Import packed items, or only report what would change."""
+    """Import the items that a client parsed from a file; with `dry_run`, only report changes."""
     under, source = _parent(context, args["under"]), _source(args["name"])
     data = await trio.to_thread.run_sync(_decode, args["content"])
     issues = await trio.to_thread.run_sync(unpack, data)
@@ -65,9 +65,10 @@ async def import_items(context: Context, args: ImportItemsArgs) -> ImportResult:
 
 async def import_known(context: Context, args: ImportKnownArgs) -> list[str]:
     """
-    Find other source names under which most of these items were imported, best match first.
+    Return the names of earlier imports that contain most of these items, best match first.
 
-    A source is identified by its name, so a renamed file would otherwise be imported twice.
+    An import is identified by its source's name, so a renamed file would otherwise be imported
+    twice.
     """
     issues = unpack(await trio.to_thread.run_sync(_decode, args["content"]))
     replica, under = context.node.replica, _parent(context, args["under"])
@@ -96,13 +97,17 @@ def _source(name: str) -> Source:
 
 
 def _contains(replica: Replica, folder: WorknodeId, issue: Issue) -> bool:
-    """Whether *folder* has this issue. The title must match too: ids may be mere row numbers."""
+    """
+    Whether *issue* was already imported into *folder*, with the same id and title.
+
+    The title must match too, because ids may be mere row numbers.
+    """
     item_id = worknode_id(folder, CLASS_SHARED, shared_key(issue.id))
     return replica.store.exists(item_id) and title_of(replica, item_id) == issue.registers["title"]
 
 
 async def _match(context: Context, issues: list[Issue], folder: WorknodeId) -> list[Issue]:
-    """Give rows without an id the keys under which they were imported before."""
+    """Match rows that have no id to the items of an earlier import, and reuse their keys."""
     await context.node.settled()
     replica = context.node.replica
     if not replica.store.exists(folder) or not any(map(is_keyed_by_title, issues)):
@@ -145,9 +150,10 @@ async def _apply(context: Context, plan: ImportPlan, issues: int) -> None:
 
 async def _submit(context: Context, plan: ImportPlan, batch: Batch) -> None:
     """
-    Submit a batch. If a task's rules refuse it, submit its items separately.
+    Submit a batch of import writes; if it is rejected, submit each item's writes separately.
 
-    A refused item is left as it is, with its old digests, so the next import tries it again.
+    A task's rules, such as a required approval, may reject an update. That item is left unchanged
+    and reported, and the next import tries it again.
     """
     writes = [
         write for write in batch if isinstance(write, Create) or write.node not in plan.refused
@@ -177,4 +183,6 @@ def _decode(content: str) -> bytes:
     try:
         return base64.b64decode(content, validate=True)
     except (binascii.Error, ValueError):
-        raise UsageError("content is not base64") from None
+        raise UsageError(
+            "the argument `content` is not base64", hint="encode the data to import as base64"
+        ) from None

@@ -37,9 +37,9 @@ DEPTH_MAX: Final = 64
 
 def newest(issues: Iterable[Issue]) -> tuple[dict[str, Issue], int]:
     """
-    The newest version of each issue, in file order, and the number of other versions.
+    Return the newest version of each issue, in file order, and the count of older versions.
 
-    Of versions with equal `updated_at`, the last one wins.
+    Of versions with equal `updated_at`, the last one in the file wins.
     """
     latest: dict[str, Issue] = {}
     count = 0
@@ -55,10 +55,11 @@ def newest(issues: Iterable[Issue]) -> tuple[dict[str, Issue], int]:
 @define
 class Hierarchy:
     """
-    Parents and links of a set of issues.
+    The resolved parents and links of the issues to import, without parent cycles.
 
-    `parents` has an entry for each issue that has a parent. `links` holds, per issue and field,
-    the ids of the targets; those of `TEXT_LINKS` are texts.
+    `parents` has an entry for each issue that has a parent. `links` has, per issue and field, the
+    ids of the targets; under `TEXT_LINKS` it has descriptions of the links that could not be
+    resolved.
     """
 
     issues: Mapping[str, Issue]
@@ -119,7 +120,11 @@ class Hierarchy:
         self._link(issue, OTHER_PARENTS, parent)
 
     def _cut_cycles(self) -> None:
-        """Cut each cycle at the edge that is last in the file. Cost: O(issues)."""
+        """
+        Break each cycle of parents at its last issue in the file. Cost: O(issues).
+
+        That issue's parent becomes an ordinary link.
+        """
         position = {source_id: index for index, source_id in enumerate(self.issues)}
         seen: dict[str, str] = {}
         for start in self.issues:
@@ -149,7 +154,7 @@ class Hierarchy:
         self.remarks.append(Remark(issue.line, f"{issue.id}: {reason}"))
 
     def top_down(self) -> list[str]:
-        """All issues, parents before their children, else in the order of the file."""
+        """Return all issue ids sorted by depth, parents first, and otherwise in file order."""
         depth: dict[str, int] = {}
         for start in self.issues:
             lineage = [start]

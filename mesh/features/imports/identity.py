@@ -28,13 +28,13 @@ from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.view import kind_of
 
 _NUMBERED: Final = re.compile(r" \(\d+\)$")
-#: Fields that change as work proceeds, and so say little about which row this is.
+#: Fields that change as work proceeds, and so are of little use for identifying a row.
 _PROGRESS: Final = frozenset({"status", "source_status", "progress", "closed_at", "updated_at"})
 
 
 @frozen
 class Fingerprint:
-    """The title, key and field digests that identify an imported row or its stored item."""
+    """The key, title and field hashes by which a row is matched to an item imported earlier."""
 
     key: str
     kind: str
@@ -45,7 +45,7 @@ class Fingerprint:
     digests: SourceDigests
 
     def content(self, ignored: frozenset[str] = frozenset()) -> Hashable:
-        """The digests of its fields, other than the key and those *ignored*."""
+        """Return the hashes of the row's field values, except its source id and those *ignored*."""
         registers = self.digests.registers.items()
         digests = (pair for pair in registers if pair[0] != "source_id" and pair[0] not in ignored)
         return frozenset(digests), frozenset(self.digests.sets.get(name) for name in _SETS)
@@ -70,19 +70,19 @@ _CHANGED: Final[tuple[_Rule, ...]] = (
 
 
 def is_keyed_by_title(issue: Issue) -> bool:
-    """Whether the source gave this row no id of its own."""
+    """Whether an imported row has no id in its source, so that its key derives from its title."""
     return title_key(str(issue.registers["title"])) in {issue.id, _NUMBERED.sub("", issue.id)}
 
 
 def imported_into(replica: Readable, folder: WorknodeId) -> list[WorknodeId]:
-    """The items that imports created in *folder*, wherever they are now. Cost: O(Worknodes)."""
+    """Return the items that imports created in *folder*, even if moved since. Cost: O(items)."""
     store = replica.store
     created = (item for item, origin in store.births.items() if origin.parent == folder)
     return list(filter(store.exists, created))
 
 
 def stored_fingerprints(replica: Readable, folder: WorknodeId) -> Iterator[Fingerprint]:
-    """The fingerprints of the items that earlier imports created in *folder*."""
+    """Yield the title, key and field hashes of each item imported earlier into *folder*."""
     for item in imported_into(replica, folder):
         reader, digests = read_fields(replica, item), stored_digests(replica, item)
         key = _text(reader.register(NS_PLAIN, "source_id"))
@@ -102,7 +102,11 @@ def _text(value: Value) -> str:
 
 
 def with_stored_keys(issues: Sequence[Issue], stored: Sequence[Fingerprint]) -> list[Issue]:
-    """Replace provisional keys: by the matching item's key, or else by an unused one."""
+    """
+    Give each row that has no id the key of the previously imported item that it matches.
+
+    A row without a match gets an unused key. This keeps a repeated import from creating duplicates.
+    """
     rows = {issue.id: _fingerprint(issue) for issue in issues if is_keyed_by_title(issue)}
     fixed = {issue.id for issue in issues} - rows.keys()
     # By length first, so that "x (2)" comes before "x (10)".
@@ -136,7 +140,7 @@ def _fingerprint(issue: Issue) -> Fingerprint:
 
 
 def _levels(rows: Mapping[str, Fingerprint]) -> list[list[str]]:
-    """Keys by depth, because a row's parent must be matched first. Cycles come last."""
+    """Group row keys by depth, so that parents are matched first. Rows in cycles come last."""
     children = defaultdict(list)
     for key, row in rows.items():
         children[row.digests.parent if row.digests.parent in rows else ""].append(key)
@@ -158,7 +162,7 @@ class _Matcher:
     _indexes: dict[_Rule, dict[Hashable, deque[Fingerprint]]] = field(factory=dict)
 
     def apply(self, rule: _Rule, keys: Sequence[str]) -> None:
-        """Match the unmatched rows among *keys* by *rule*, in order."""
+        """Pair each unmatched row in *keys* with a previously imported item equal under *rule*."""
         for key in keys:
             row = None if key in self.matches else self._with_stored_parent(self.rows[key])
             if row is None or (value := rule(row)) is None:

@@ -1,5 +1,5 @@
 """
-Items: the common form of everything that is imported, other than beads.
+Items: the common format of all imported records, except those from the beads tracker.
 
 Readers produce items in the command's process. They travel to the node as compressed JSON lines and
 become the issues of an import plan there.
@@ -38,11 +38,11 @@ _LINES_PER_CHUNK: Final = 1_000
 @define
 class Item:
     """
-    One record of a source.
+    One record to import, such as a task, in a format that is the same for all sources.
 
-    `fields` are registers by name, with instants in ms. `links` are (type, target id), with the
-    types of `hierarchy.LINK_FIELDS`. A comment has `text`, and optionally `at` in ms, `author` and
-    other keys. Released nodes reject unknown attributes, so add none.
+    `fields` are single-valued fields by name, with times in Unix ms. `links` are (type, target id),
+    with the types of `hierarchy.LINK_FIELDS`. A comment has `text`, and optionally `at` in ms,
+    `author` and other keys. Nodes of released versions reject unknown attributes, so add none.
     """
 
     id: str
@@ -57,7 +57,7 @@ class Item:
     warnings: list[str] = field(factory=list)
 
     def label(self, text: object) -> None:
-        """Add a label, unless it is empty or present."""
+        """Add *text* to the item's labels, unless it is empty or already present."""
         labels = self.sets.setdefault("labels", [])
         label = " ".join(str(text or "").split())
         if label and label not in labels:
@@ -68,23 +68,27 @@ _ATTRIBUTES: Final = tuple(attribute.name for attribute in fields(Item))
 
 
 def title_key(title: str) -> str:
-    """The key of a row that has no id. Stored data depends on it."""
+    """
+    Derive an import key from the title of a row that has no id.
+
+    Do not change the result: repeated imports find the existing items by it.
+    """
     return " ".join(title.split()).casefold()[:200]
 
 
 @define
 class TitleKeys:
-    """Issues unique keys: `title_key`, followed by a number where that is taken."""
+    """Generates unique keys for imported rows from their titles, numbering any duplicates."""
 
     taken: set[str] = field(factory=set)
     _numbers: dict[str, int] = field(factory=dict, init=False)
 
     def next(self, title: str) -> str:
-        """An unused key for a row with this title."""
+        """Return an unused import key derived from *title*, and mark it as used."""
         return self.unique(title_key(title))
 
     def unique(self, base: str) -> str:
-        """*base* if it is unused, else *base* with the next free number."""
+        """Reserve and return the key *base*, or `base (2)` and so on if it is already used."""
         key = base
         while key in self.taken:
             self._numbers[base] = self._numbers.get(base, 1) + 1
@@ -94,7 +98,7 @@ class TitleKeys:
 
 
 def pack(items: Iterable[Item]) -> bytes:
-    """Encode items for the node. An unpaired surrogate becomes `?`."""
+    """Serialize items as compressed JSON lines for the node; unpaired surrogates become `?`."""
     compressor, chunks, lines = zlib.compressobj(1), [], []
     for item in items:
         record = {name: getattr(item, name) for name in _ATTRIBUTES}
@@ -111,7 +115,7 @@ def _encode(lines: list[str]) -> bytes:
 
 def unpack(data: bytes) -> list[Issue]:
     """
-    Decode packed items as issues.
+    Parse items from compressed JSON lines, and convert them to issues for the import.
 
     Raises:
         UsageError: The data is malformed or too large.
@@ -121,17 +125,22 @@ def unpack(data: bytes) -> list[Issue]:
         text = decompressor.decompress(data, ITEMS_BYTES_MAX)
         if decompressor.unconsumed_tail:
             raise UsageError(
-                f"the items exceed {ITEMS_BYTES_MAX} bytes",
+                f"the items to import exceed {ITEMS_BYTES_MAX} bytes",
                 hint="split the file and import the parts separately",
             )
         return [_issue(Item(**json.loads(line))) for line in text.split(b"\n") if line]
     except (zlib.error, ValueError, TypeError, AttributeError, KeyError) as error:
-        raise UsageError(f"content is not valid packed items: {error}") from None
+        raise UsageError(
+            f"the argument `content` is not valid compressed JSON lines of items: {error}",
+            hint="import the file with `mesh import`, which produces this format",
+        ) from None
 
 
 def _issue(item: Item) -> Issue:
     if not item.id or len(item.id.encode()) > ID_BYTES_MAX:
-        raise ValueError(f"an id must have 1 to {ID_BYTES_MAX} bytes: {item.id!r:.40}")
+        raise ValueError(
+            f"the id of an imported item must have 1 to {ID_BYTES_MAX} bytes: {item.id!r:.40}"
+        )
     title, rest = cut(" ".join(item.title.split()), TITLE_BYTES_MAX)
     if rest:
         item.fields["source_title"] = item.title
@@ -170,7 +179,12 @@ def _value_types(kind: str) -> Mapping[str, str]:
 
 
 def _registers(item: Item, name: str, value: Any) -> dict[str, Value]:
-    """The register for one field, or several if its text is too long for one."""
+    """
+    Convert one imported field to the values to store, by field name.
+
+    Text that is too long for one value continues in `name_2` and so on. An empty field gives no
+    values.
+    """
     name = cut(name, NAME_BYTES_MAX - 8)[0]
     if value is None or value == "":
         return {}
@@ -184,7 +198,7 @@ def _registers(item: Item, name: str, value: Any) -> dict[str, Value]:
 
 
 def _structured(document: Any) -> Value:
-    """A number, list or object as one value; None if it does not fit."""
+    """Convert a JSON number, list or object to one field value; None if too large or invalid."""
     try:
         value = from_json(document)
         check_value(value)
@@ -194,7 +208,7 @@ def _structured(document: Any) -> Value:
 
 
 def _comment_parts(comment: Mapping[str, Any]) -> Iterator[Value]:
-    """The log records of one comment: several if it is too long for one."""
+    """Yield an imported comment as a stored record, or as several if it is too long for one."""
     header: dict[str, Value] = {}
     if type(comment.get("at")) is int:
         header["at"] = instant_value(comment["at"])

@@ -55,7 +55,7 @@ from mesh.worknode.schema import Field
 from mesh.worknode.text import instant_value, node_value, parse_decimal, parse_nanoseconds
 from mesh.worknode.view import comment_key
 
-#: Issues between two checkpoints, so that an import does not stall the node.
+#: Issues between two yields to the event loop, so that an import does not stall the node.
 ISSUES_PER_STEP: Final = 50
 #: Rewritten with every newer version of an issue, changed or not. Otherwise an export from between
 #: two equal states, imported on another machine, would win.
@@ -66,7 +66,7 @@ ROOT_KIND: Final = "folder"
 
 @frozen
 class Source:
-    """Where issues come from, with the key and title of their import folder."""
+    """The origin of imported issues, with the key and title of the folder that receives them."""
 
     key: bytes
     title: str
@@ -83,7 +83,12 @@ BEADS: Final = Source(
 
 @define
 class ImportPlan:
-    """The batches of one import, and its report. Apply each batch before taking the next."""
+    """
+    Computes the batches of writes for one import, and fills in the import's report.
+
+    Apply each batch before requesting the next, because later batches depend on the resulting
+    state.
+    """
 
     replica: Readable
     registry: KindRegistry
@@ -104,19 +109,20 @@ class ImportPlan:
     refused: dict[WorknodeId, str] = field(factory=dict, init=False)
 
     def node(self, source_id: str) -> WorknodeId:
-        """The Worknode of an issue, whether or not it exists yet."""
+        """Return the mesh id for the imported issue *source_id*, even before it is created."""
         return worknode_id(self.report.root, CLASS_SHARED, shared_key(source_id))
 
     def batches(self) -> Iterator[Batch]:
-        """The non-empty batches of `steps`."""
+        """Yield the import's batches of writes, omitting the empty ones that mark pauses."""
         return (batch for batch in self.steps() if batch)
 
     def steps(self) -> Iterator[Batch]:
         """
-        All batches: first the issues with their fields and links, then the moves.
+        Yield the import's batches of writes: issues with their fields first, then parent moves.
 
         Moves come second because a parent may follow its children in the file. They go top down, so
-        that an issue can become a child of its former descendant. An empty batch is a checkpoint.
+        that an issue can become a child of its former descendant. An empty batch lets the caller
+        yield to the event loop.
         """
         batcher = Batcher()
         if not self.replica.store.exists(self.report.root):
@@ -135,7 +141,11 @@ class ImportPlan:
         yield from self._finish_report()
 
     def preview(self) -> Iterator[Batch]:
-        """Fill in the report without writing. Yields only checkpoints."""
+        """
+        Do a dry run of the import: fill in the report without writing anything.
+
+        Only empty batches are yielded, to let the caller yield to the event loop.
+        """
         for issue in self.hierarchy.issues.values():
             yield from self._visit()
             self._fields(issue)
@@ -155,7 +165,7 @@ class ImportPlan:
         ]
 
     def _finish_report(self) -> Iterator[Batch]:
-        """Count the issues, and list those of earlier imports that the file no longer has."""
+        """Complete the import report: add counts, and list imported issues the file now lacks."""
         report, issues, project_of = self.report, self.hierarchy.issues, self.source.project_of
         present = {self.node(key): issue for key, issue in issues.items()}
         for item_id, reason in self.refused.items():
@@ -223,7 +233,7 @@ class ImportPlan:
         return writes
 
     def _sets(self, issue: Issue) -> dict[str, Sequence[Value]]:
-        """Labels, assignees and links, by field."""
+        """Return an issue's set-valued fields by name: its labels, assignees and links."""
         sets: dict[str, Sequence[Value]] = dict(issue.sets)
         for name, targets in self.hierarchy.links.get(issue.id, {}).items():
             links = [
@@ -234,7 +244,11 @@ class ImportPlan:
         return sets
 
     def _set(self, issue: Issue, ns: int, name: str, value: Value) -> SetRegister:
-        """Write a field at the source's time, but later than the value that it replaces."""
+        """
+        Build a last-writer-wins field write, timestamped with the issue's update time.
+
+        The timestamp is raised above that of the stored value if necessary, so that the write wins.
+        """
         item_id = self.node(issue.id)
         if issue.updated_ns is None:
             return SetRegister(item_id, ns, name, value)
@@ -260,7 +274,7 @@ class ImportPlan:
         return writes
 
     def _typed_value(self, issue: Issue, name: str) -> Value:
-        """Restore the types that JSON writes as text: references, decimals and instants."""
+        """Return an issue's field value, parsing text if the field is an id, decimal or time."""
         value, schema = issue.registers.get(name), self._schema(issue, name)
         if schema is None or not isinstance(value, str):
             return value
@@ -293,7 +307,11 @@ class ImportPlan:
         return writes
 
     def _comments(self, item_id: WorknodeId, issue: Issue) -> list[Write]:
-        """Append new comments. They are compared without their times, which exports may shift."""
+        """
+        Return the writes that append those of the issue's comments that are not stored yet.
+
+        Comments are compared without their timestamps, which may differ between exports.
+        """
         if not issue.comments:
             return []
         ns = self._namespace(issue, "comments")
@@ -321,7 +339,7 @@ class ImportPlan:
         return self.replica.store.tree.is_ancestor(self.node(source_id), self._target(source_id))
 
     def _move(self, source_id: str) -> list[Write]:
-        """Move an issue if the source has changed its parent since the last import."""
+        """Return the writes that move an issue whose parent in the source changed since import."""
         store, issue = self.replica.store, self.hierarchy.issues[source_id]
         item_id, parent = self.node(source_id), self.hierarchy.parents.get(source_id, "")
         last = register(self.replica, item_id, NS_PLAIN, PARENT_FIELD) or ""
@@ -362,14 +380,14 @@ def plan_import(
     source: Source = BEADS,
 ) -> ImportPlan:
     """
-    Plan the import of *records*.
+    Plan the import of *records*; the caller submits the resulting batches of writes.
 
     Args:
-        replica: Read while the batches are produced.
-        registry: The kinds of this mesh.
+        replica: The local state, which is read while the batches are produced.
+        registry: The item types that this mesh defines.
         records: The issues, in file order.
         under: The parent of the import folder. Another parent makes a separate import.
-        skipped: What the reader left out, for the report.
+        skipped: The lines that the parser left out, for the report.
         source: Where the issues come from.
     """
     issues, superseded = newest(records)

@@ -1,5 +1,5 @@
 """
-Issues, the input of an import plan, and the reader that makes them from a beads export.
+Issues, the input of an import plan, and their parser for exports of the beads tracker.
 
 Nothing in a file stops an import. A value of the wrong type is kept in `source_extra` and reported,
 so only a document without an id is left out.
@@ -66,7 +66,7 @@ _NO_TIME: Final = "0001-01-01T00:00:00"
 
 
 class RemarkView(TypedDict):
-    """A `Remark` as JSON."""
+    """A warning or skip reason about one line of an imported file, as JSON."""
 
     line: int
     reason: str
@@ -74,19 +74,19 @@ class RemarkView(TypedDict):
 
 @frozen
 class Remark:
-    """A message about one line of the file."""
+    """A warning or skip reason about one line of an imported file."""
 
     line: int
     reason: str
 
     def to_json(self) -> RemarkView:
-        """The JSON form."""
+        """Return the line number and the message as a JSON object."""
         return {"line": self.line, "reason": self.reason}
 
 
 @frozen
 class Link:
-    """A link from the issue *owner* to *target*, with the source's name for its type."""
+    """A relation, such as `blocks`, from the issue *owner* to *target*, as the source names it."""
 
     type: str
     target: str
@@ -95,7 +95,7 @@ class Link:
 
 @frozen
 class Issue:
-    """One record of the source, converted to the mesh's values."""
+    """One record to import, usually a task, with its fields converted to the mesh's value types."""
 
     line: int
     id: str
@@ -109,12 +109,12 @@ class Issue:
 
 
 class BadLine(ValueError):
-    """A document is not an issue; the message says why."""
+    """A line of an import file is not a valid issue; the message gives the reason."""
 
 
 def read_lines(source: bytes | Iterable[bytes]) -> tuple[list[Issue], list[Remark]]:
     """
-    Read the issues of a file, and report the lines that are left out.
+    Parse an export of the beads tracker; return its issues and the lines that were skipped.
 
     Args:
         source: The whole file, or chunks of any size, such as a file opened in binary mode.
@@ -137,19 +137,19 @@ def read_lines(source: bytes | Iterable[bytes]) -> tuple[list[Issue], list[Remar
 
 def read_issue(document: Document) -> Issue:
     """
-    Convert one document.
+    Convert one JSON object from an export of the beads tracker to an issue to import.
 
     Raises:
-        BadLine: It is not an issue.
+        BadLine: The line could not be parsed, or the object has no usable id.
     """
     if document.reason:
         raise BadLine(document.reason)
     source = _Source(document.content, list(document.warnings))
     source_id = source.text("id")
     if not source_id:
-        raise BadLine("no id")
+        raise BadLine("not an issue: the JSON object has no id")
     if len(source_id.encode()) > ID_BYTES_MAX:
-        raise BadLine(f"an id longer than {ID_BYTES_MAX} bytes")
+        raise BadLine(f"not a valid issue: it has an id longer than {ID_BYTES_MAX} bytes")
     registers: dict[str, Value] = {
         "title": _title(source, source_id),
         "source_id": source_id,
@@ -183,7 +183,7 @@ def read_issue(document: Document) -> Issue:
 
 @define
 class _Source:
-    """The keys of one document. Those with unexpected values are collected in `invalid`."""
+    """Typed access to one JSON object of an import; `invalid` collects keys with bad values."""
 
     document: Mapping[str, Any]
     warnings: list[str]
@@ -191,7 +191,7 @@ class _Source:
     invalid: dict[str, None] = attribute(factory=dict)
 
     def reject(self, key: str, expected: str) -> None:
-        """Keep the value of *key* unchanged, with a warning."""
+        """Warn that the value of *key* is not of the *expected* type, and record it as invalid."""
         if key not in self.invalid:
             self.warnings.append(
                 f"{key} is not {expected} but {self.document[key]!r:.40}, {self.handling}"
@@ -225,7 +225,7 @@ class _Source:
 
 
 def _nanoseconds(text: str) -> int | None:
-    """Parse an instant. Without a zone it is in UTC, as databases write it."""
+    """Parse a timestamp to Unix nanoseconds, assuming UTC if it has no zone; None if invalid."""
     for zone in ("", "+00:00"):
         try:
             return parse_nanoseconds(text.strip() + zone)
@@ -235,7 +235,7 @@ def _nanoseconds(text: str) -> int | None:
 
 
 def cut(text: str, limit: int) -> tuple[str, str]:
-    """Split *text* after at most *limit* bytes, between characters."""
+    """Split *text* into a head of at most *limit* UTF-8 bytes and the rest, between characters."""
     if len(text) <= limit // 4:
         return text, ""
     head = text.encode()[:limit].decode(errors="ignore")
@@ -251,7 +251,7 @@ def _title(source: _Source, source_id: str) -> str:
 
 
 def split_text(name: str, text: str, warnings: list[str]) -> dict[str, Value]:
-    """The field *name*, continued in `name_2` and so on if *text* is too long for one value."""
+    """Split *text* into field values within the size limit, named *name*, `name_2` and so on."""
     parts: dict[str, Value] = {}
     while text:
         part_name = f"{name}_{len(parts) + 1}" if parts else name
@@ -304,7 +304,7 @@ def _labels(source: _Source) -> tuple[Value, ...]:
 
 
 def _links(source: _Source, source_id: str) -> dict[Link, None]:
-    """All dependencies that the document names, in their order."""
+    """Return the dependency and parent links of an exported issue, in order and deduplicated."""
     links: dict[Link, None] = {}
     for row in source.rows("dependencies"):
         # `bd show --json` lists whole issues instead of links.
@@ -351,7 +351,11 @@ def _comments(source: _Source) -> Iterator[Value]:
 
 
 def _extra(source: _Source) -> Value:
-    """The keys that have no field in the mesh, unchanged."""
+    """
+    Collect an issue's unrecognized or invalid JSON keys for its field `source_extra`.
+
+    Values that are too large to store are left out with a warning.
+    """
     rest: dict[str, Value] = {}
     sizes: dict[str, int] = {}
     for key, value in source.document.items():

@@ -14,7 +14,7 @@ REMARKS_MAX: Final = 1_000
 
 
 class ImportResult(TypedDict):
-    """A `Report` as JSON; the `not_shown` keys count the items cut from each list."""
+    """An import's report as JSON; the `*_not_shown` keys count entries omitted from long lists."""
 
     created: int
     updated: int
@@ -31,7 +31,7 @@ class ImportResult(TypedDict):
 
 @define
 class Report:
-    """The counts and warnings of an import, complete after the plan's last batch."""
+    """The outcome of an import: counts, skipped lines and warnings, complete once it has ended."""
 
     root: WorknodeId
     skipped: list[Remark]
@@ -45,7 +45,7 @@ class Report:
     absent: list[str] = field(factory=list)
 
     def to_json(self) -> ImportResult:
-        """The JSON form, with each list cut to `REMARKS_MAX`."""
+        """Return the import report as JSON, with each list truncated to `REMARKS_MAX` entries."""
         result: ImportResult = {
             "created": self.created,
             "updated": self.updated,

@@ -102,7 +102,7 @@ class _Sample:
         self.link(self.records[-2], "wm-gone", "blocks")
 
     def old_versions(self, count: int) -> list[dict[str, Any]]:
-        """Earlier lines of some issues, which later ones replace."""
+        """Return outdated copies of *count* random sample issues, which an import must ignore."""
         chosen = self.rng.sample(self.records, count)
         return [
             {**record, "status": "open", "updated_at": record["created_at"], "title": "(draft)"}
@@ -112,11 +112,11 @@ class _Sample:
 
 def sample_tracker(*, seed: int = 7, issues: int = 60) -> bytes:
     """
-    Generate an export.
+    Generate a sample export of the beads issue tracker, as JSON lines.
 
     Args:
         seed: The same seed gives the same bytes.
-        issues: The number of issues, at least 10. Old versions add a few more lines.
+        issues: The number of issues, at least 10. Outdated copies of some add a few more lines.
     """
     assert issues >= 10, issues
     # Seeded, so that the demo is reproducible.

@@ -1,12 +1,12 @@
 """
-Source digests: hashes of the values that the last import read, stored with each Worknode.
+Source digests: hashes of the values that the last import read, stored with each item.
 
 A field is written when the source has changed, not when the mesh has, so local edits survive the
 next import. Each member of a set has its own digest: a member that the source dropped is removed,
 and one that was added here stays.
 
-The digests are a multi-value. Concurrent imports leave one each, from which the next import learns
-what only an older export contained.
+The digests are stored in a multi-value register. Concurrent imports leave one value each, from
+which the next import learns what only an older export contained.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ _DIGEST_BYTES: Final = 8
 
 
 def digest(value: Value) -> bytes:
-    """A short hash for detecting changes. It is not a security measure."""
+    """Return a short hash of a field value, to detect changes. It is not a security measure."""
     return hashlib.blake2b(encode(value), digest_size=_DIGEST_BYTES).digest()
 
 
 @frozen
 class SourceDigests:
-    """One version of an issue in its source: its time, and digests by register and set."""
+    """Hashes of an issue's fields as last imported, to detect what its source changes later."""
 
     updated_ms: int | None
     registers: Mapping[str, bytes]
@@ -54,7 +54,7 @@ class SourceDigests:
         sets: Mapping[str, Iterable[Value]],
         parent: str = "",
     ) -> SourceDigests:
-        """Compute the digests of these values."""
+        """Hash an issue's single-valued fields (*registers*) and each member of its *sets*."""
         return cls(
             None if updated_ns is None else updated_ns // 1_000_000,
             {name: digest(value) for name, value in registers.items()},
@@ -64,7 +64,12 @@ class SourceDigests:
 
     @classmethod
     def joined(cls, versions: Sequence[SourceDigests]) -> SourceDigests:
-        """The first version with the set members of all, so that outdated members get removed."""
+        """
+        Merge the field hashes that concurrent imports of one issue stored.
+
+        The result is the first version, with the set members of all versions, so that the next
+        import removes members that the source no longer has.
+        """
         sets: dict[str, frozenset[bytes]] = {}
         for version in versions:
             for name, digests in version.sets.items():
@@ -72,7 +77,7 @@ class SourceDigests:
         return evolve(versions[0], sets=sets)
 
     def to_value(self) -> Value:
-        """The stored form."""
+        """Encode these field hashes as the value that is stored on the imported item."""
         at: Value = None if self.updated_ms is None else (TAG_INSTANT, self.updated_ms)
         sets: dict[str, Value] = {
             name: (TAG_LIST, *sorted(digests)) for name, digests in self.sets.items()
@@ -84,7 +89,7 @@ class SourceDigests:
 
     @classmethod
     def from_value(cls, value: Value) -> SourceDigests | None:
-        """Parse the stored form, which any peer may have written; None if it is not one."""
+        """Decode an item's stored import hashes; None if malformed, as any peer may write them."""
         pairs = _pairs(value)
         if not pairs:
             return None
@@ -109,7 +114,11 @@ class SourceDigests:
 
 
 def stored_digests(replica: Readable, worknode_id: WorknodeId) -> list[SourceDigests]:
-    """The digests that imports left on a Worknode, the newest export first."""
+    """
+    Return the field hashes that imports stored on an item, the newest export first.
+
+    There are several only if the item was imported concurrently.
+    """
     versions = [
         version
         for value in members(replica, worknode_id, NS_PLAIN, DIGESTS_FIELD, MULTI)
@@ -128,7 +137,7 @@ def stored_digests(replica: Readable, worknode_id: WorknodeId) -> list[SourceDig
 
 
 def _pairs(value: Value) -> dict[str, Value]:
-    """A value of pairs as a dictionary; empty for any other value."""
+    """Convert a stored list of name-value pairs to a dictionary; empty for any other value."""
     if not isinstance(value, tuple) or not value or value[0] != TAG_PAIRS:
         return {}
     pairs: dict[str, Value] = {}

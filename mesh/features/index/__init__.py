@@ -1,11 +1,11 @@
 """
-The index: one SQLite row per Worknode, for the queries that span finished tasks.
+The search index: one SQLite row per tree item, for the queries that span finished tasks.
 
 Finished tasks are not kept in memory, and reading one from the store takes half a millisecond.
 Search, listings, reports and metrics therefore read `index.db`, which is derived from the replica
 and can be deleted whenever the node is stopped.
 
-`items` extracts the row of a Worknode, and `tables` stores it. `service` queues the Worknodes that
-change, and indexes them in the background or before a query. `checkpoint` determines what has
-changed while the index was closed. `subtrees` and `text` contain the queries.
+`items` extracts the row of an item, and `tables` stores it. `service` queues the items that change,
+and indexes them in the background or before a query. `checkpoint` determines what has changed while
+the index was closed. `subtrees` and `text` contain the queries.
 """

@@ -1,8 +1,8 @@
 """
 The checkpoint: the position in the log up to which every change is indexed or queued.
 
-After a start, the entries behind it name the Worknodes to index again. If the log before it is not
-the same, as after a restore, or if an entry's validity has changed since, the index is rebuilt.
+After a start, the log entries after it identify the items to index again. If the log before it is
+not the same, as after a restore, or if an entry's validity has changed since, the index is rebuilt.
 """
 
 from __future__ import annotations
@@ -27,23 +27,24 @@ _COMPARED_ENTRIES: Final = 64
 
 
 class Checkpoint(NamedTuple):
-    """What the index was derived from."""
+    """The log position and replica state that the search index reflects, for resuming later."""
 
     basis: bytes
     last: int
     log_digest: bytes
     #: Whether the state came from a peer, and was not verified yet.
     is_unverified: bool
-    #: Entries that may still take effect: they are parked, or wait for an origin.
+    #: Log entries that may still take effect: they are dated in the future, or refer to an item
+    #: whose creation has not arrived.
     waiting: tuple[int, ...]
-    #: Worknodes that were indexed with pending writes, which can be dropped without an entry.
+    #: Items that were indexed with buffered writes, which can be dropped without a log entry.
     overlaid: tuple[WorknodeId, ...]
-    #: The timestamp of each kind definition.
+    #: The timestamp of each custom item type's definition.
     kinds: tuple[tuple[str, int], ...]
 
     @classmethod
     def of(cls, replica: Replica, overlaid: Iterable[WorknodeId]) -> Checkpoint:
-        """Describe the current state of *replica*. Cost: about a nanosecond per entry."""
+        """Return an index checkpoint for *replica*'s current state. Cost: 1 ns per log entry."""
         entry_store, last = replica.entry_store, replica.table.last
         waiting = {n for operations in entry_store.fold.waiting.values() for n, _ in operations}
         return cls(
@@ -58,7 +59,7 @@ class Checkpoint(NamedTuple):
 
     @classmethod
     def decode(cls, data: bytes) -> Checkpoint:
-        """Decode a checkpoint. Raises CodecError or TypeError if it is damaged."""
+        """Decode a stored index checkpoint. Raises CodecError or TypeError if it is damaged."""
         value: Any = decode_trusted(data)
         return cls(*value)
 
@@ -67,7 +68,12 @@ class Checkpoint(NamedTuple):
         return encode_trusted(value)
 
     def fits(self, replica: Replica) -> bool:
-        """Return whether the state of *replica* continues the one at this checkpoint."""
+        """
+        Whether the search index can resume from this checkpoint rather than be rebuilt.
+
+        It can if *replica* has only appended to its log since, and no earlier entry has changed its
+        validity or been redacted.
+        """
         # State from a peer that fails verification is replaced by a replay of the log.
         is_replaced = self.is_unverified and not replica.entry_store.saved_n
         return (
@@ -78,7 +84,11 @@ class Checkpoint(NamedTuple):
         )
 
     def changed(self, replica: Replica, last: int) -> Iterator[Iterable[WorknodeId]]:
-        """Yield the Worknodes that may have changed up to entry *last*, one entry at a time."""
+        """
+        Yield the ids of items to reindex: those changed since this checkpoint.
+
+        The ids come in groups, one for each log entry up to number *last*.
+        """
         yield self.overlaid
         for numbers in (self.waiting, range(self.last + 1, last + 1)):
             for n in numbers:
@@ -86,14 +96,19 @@ class Checkpoint(NamedTuple):
 
 
 def basis_of(replica: Replica) -> bytes:
-    """Return a digest of what all rows depend on. The index is rebuilt when it changes."""
-    # Until the log is complete, concurrent edits are not merged and gates are undecided.
+    """
+    Hash the state that affects every index row, so that a change triggers a rebuild.
+
+    It covers the versions of the replay and validation rules, whether the log is still being
+    downloaded, and the redacted secrets.
+    """
+    # Until the log is complete, concurrent edits are not merged and approvals are undecided.
     versions = bytes((FOLD_VERSION, RULES_VERSION, replica.entry_store.is_behind))
     return blake2b(b"".join((versions, *sorted(redactions(replica)))), digest_size=16).digest()
 
 
 def kinds_of(replica: Replica) -> tuple[tuple[str, int], ...]:
-    """Return the kinds that the mesh defines, each with the timestamp of its definition."""
+    """Return the name and definition timestamp of each custom item type (kind) in the mesh."""
     record = replica.store.worknodes.get(replica.store.root)
     return tuple(
         (name.removeprefix(KIND_PREFIX), cell.hlc)

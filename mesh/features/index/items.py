@@ -1,4 +1,4 @@
-"""Index items: what the index stores about one Worknode. Redacted secrets are left out."""
+"""The data that the search index stores about one tree item. Redacted secrets are left out."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ ANY_NAME: Final = 0
 
 
 class State(IntEnum):
-    """Whether a Worknode is a task, and whether it is finished."""
+    """An indexed item's state: not a task, or an open, unapproved, done or cancelled task."""
 
     OTHER = 0
     OPEN = 1
@@ -69,17 +69,22 @@ FINISHED_STAGES: Final[Mapping[int, Stage]] = {
 
 
 class Actor(NamedTuple):
-    """A session on a node."""
+    """Who performed an action: a node's public key, and an agent session on that node."""
 
     author: NodeKey
     session: bytes
 
 
 class RunFacts(NamedTuple):
-    """One run of a task. `actor` is a position in `Item.actors`, or a key once it is stored."""
+    """
+    The timing, outcome and resource usage of one attempt at a task, as the index stores it.
+
+    `actor` identifies the agent: a position in `Item.actors`, or a key of the table `actor` once
+    stored.
+    """
 
     actor: int
-    #: The time by which the run belongs to a period, and that of its last step.
+    #: The time that assigns the attempt to a reporting period, and the time of its last operation.
     at_ms: int
     last_ms: int
     is_counted: bool
@@ -90,7 +95,7 @@ class RunFacts(NamedTuple):
 
 
 class Completion(NamedTuple):
-    """Who completed a task. If the status was set by hand, `is_claimed` is false."""
+    """Who completed a task, and when. If the status was set by hand, `is_claimed` is false."""
 
     actor: int
     at_ms: int
@@ -101,7 +106,7 @@ class Completion(NamedTuple):
 
 @define
 class Item:
-    """The row of one Worknode, and its texts."""
+    """The search index's data for one task or other tree item: its columns and searchable text."""
 
     parent: WorknodeId | None
     #: The parent, or for an archived Worknode the one that it had before.
@@ -142,7 +147,7 @@ class Item:
     estimate: int | None = None
 
     def actor(self, author: NodeKey, session: bytes) -> int:
-        """Return the position of a session in `actors`, adding it if necessary."""
+        """Return the position of an agent (node key and session) in `actors`, adding it if new."""
         actor = Actor(author, session)
         if actor not in self.actors:
             self.actors.append(actor)
@@ -150,7 +155,7 @@ class Item:
 
 
 class ItemReader:
-    """Reads items from a replica. It is valid only until the next operation is applied."""
+    """Extracts search index rows from a replica; valid only until the replica next changes."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
@@ -159,7 +164,7 @@ class ItemReader:
         self._secrets = secrets_of(replica)
 
     def read(self, node: WorknodeId) -> Item:
-        """Return the item of any Worknode that the store has a record of."""
+        """Extract the search index row of the tree item *node*, which may be archived."""
         store, reader = self._replica.store, read_fields(self._replica, node)
         record, creation = store.worknodes.get(node), store.creation(node)
         name, parent = kind_of(store, node), store.parent(node)
@@ -266,27 +271,32 @@ class ItemReader:
 
 
 def storable(text: str) -> str:
-    """Replace what SQLite cannot compare: NUL, which ends its texts, and lone surrogates."""
+    """Make *text* safe for SQLite: replace NUL, which ends its strings, and lone surrogates."""
     return text.replace("\0", "\U0010ffff").encode(errors="backslashreplace").decode()
 
 
 def spaced(text: str) -> str:
-    """Make each character of an unspaced script a token, so that a word is found as a phrase."""
+    """
+    Normalize *text* for search, putting spaces around each Thai or CJK character.
+
+    These scripts do not separate words, so each character is indexed as a token and a word is
+    searched as a phrase.
+    """
     return _UNSPACED.sub(r" \g<0> ", searchable(text))
 
 
 def tag(field_name: str, value: str) -> str:
-    """Return the substring of `Item.tags` that stands for one member of a set field."""
+    """Encode one label or assignee as the substring that the index's `tags` column contains."""
     return field_name[0] + json.dumps(searchable(value)).replace('\\"', "\\u0022")
 
 
 def name_hash(name: str) -> int:
-    """Hash a title, so that all spellings of its path component have the same value."""
+    """Hash an item's title for path lookup; spellings that match in a path get the same hash."""
     return crc32(safe_name(searchable(name))[:_HASHED_CHARACTERS].encode())
 
 
 def searchable_texts(reader: FieldReader) -> Iterator[str]:
-    """Yield all text that users wrote in a Worknode, except its title."""
+    """Yield all text that users wrote in an item's fields and comments, except its title."""
     for ns, name, type_code in reader.cell_keys():
         if ns not in {NS_PLAIN, NS_COMMENT} or name in _ELSEWHERE or name.startswith("_"):
             continue

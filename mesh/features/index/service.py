@@ -52,7 +52,7 @@ _FIRST_SEQ: Final = -(2**62)
 
 
 class Index:
-    """The index of one node. The file is opened on first use."""
+    """A node's SQLite search index, derived from its replica. The file is opened on first use."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
@@ -81,16 +81,24 @@ class Index:
     # -- reading --------------------------------------------------------------------------------
 
     def rows(self, query: str, *values: object) -> list[Any]:
-        """Run a query. Raises IndexReset if the index is damaged or was discarded meanwhile."""
+        """
+        Run a SQL query on the index, and return all rows.
+
+        Raises IndexReset if the index is damaged or has been discarded.
+        """
         with self._guarded():
             return self._open_tables().database.execute(query, values).fetchall()
 
     def actor(self, key: int) -> Actor:
-        """Return the session that rows refer to by *key*."""
+        """Return the agent (node key and session) that index rows refer to by the integer *key*."""
         return Actor(*self.rows("SELECT author, session FROM actor WHERE key = ?", key)[0])
 
     def facts(self, data: bytes) -> Facts:
-        """Decode the `facts` column of a row. Raises IndexReset if it is damaged."""
+        """
+        Decode an index row's `facts` blob, which has details such as a task's attempts.
+
+        Raises IndexReset if it is damaged.
+        """
         try:
             return Facts.decode(data)
         except sqlite3.DatabaseError as error:
@@ -98,11 +106,11 @@ class Index:
 
     def _open_tables(self) -> Tables:
         if self._tables is None:
-            raise IndexReset("the index is being rebuilt", hint="try again")
+            raise IndexReset("the search index is being rebuilt", hint="try again")
         return self._tables
 
     def is_indexed(self, node: WorknodeId) -> bool:
-        """Return whether *node* has a row, however old."""
+        """Whether the item *node* has a row in the search index, even an outdated one."""
         return bool(self.rows("SELECT 1 FROM item WHERE id = ?", node))
 
     def duplicates(self) -> int:
@@ -110,14 +118,18 @@ class Index:
         return int(self.rows("SELECT count(*) FROM item WHERE is_duplicated")[0][0])
 
     def queue_length(self) -> int:
-        """Count the Worknodes that wait to be indexed."""
+        """Count the items that are waiting to be indexed."""
         return int(self.rows("SELECT count(*) FROM due")[0][0])
 
     def _queue_is_short(self) -> bool:
         return not self.rows("SELECT 1 FROM due LIMIT 1 OFFSET ?", SHORT_QUEUE)
 
     def named(self, parent: WorknodeId, name: str) -> set[WorknodeId] | None:
-        """Implement `Finder.named`."""
+        """
+        Return the children of *parent* whose title may match the path component *name*.
+
+        The caller must check each one. Return None if the index is too far behind to be used.
+        """
         query = "SELECT id FROM item INDEXED BY item_name WHERE name IN (?, ?) AND parent = ?"
         if (candidates := self._unindexed()) is None:
             return None
@@ -125,7 +137,11 @@ class Index:
         return {node for node in candidates if self.node.replica.store.parent(node) == parent}
 
     def labelled(self, label: str) -> Iterator[WorknodeId] | None:
-        """Implement `Finder.labelled`."""
+        """
+        Return the items that may have *label*; the caller must check each one.
+
+        Return None if the index is too far behind to be used.
+        """
 
         def indexed() -> Iterator[WorknodeId]:
             query, last = "SELECT key, id FROM item WHERE key > ? AND instr(tags, ?) LIMIT 64", 0
@@ -136,7 +152,7 @@ class Index:
         return None if (others := self._unindexed()) is None else chain(indexed(), others)
 
     def _unindexed(self) -> set[WorknodeId] | None:
-        """Return the Worknodes whose rows may be outdated; None if there are many."""
+        """Return the items whose index rows may be outdated; None if too many or on an error."""
         try:
             self.open_now()
             if len(self._changed) > SHORT_QUEUE or not self._queue_is_short():
@@ -151,7 +167,11 @@ class Index:
     # -- updating -------------------------------------------------------------------------------
 
     def open_now(self) -> None:
-        """Open the index without yielding. Raises IndexReset."""
+        """
+        Open the search index synchronously, and queue the items that need indexing.
+
+        Raises IndexReset if the index fails and is discarded.
+        """
         with self._guarded():
             self._attach()
             for _ in self._opening or ():
@@ -160,9 +180,10 @@ class Index:
 
     def refresh_now(self, is_needed: Callable[[WorknodeId], bool], after_seq: int | None) -> int:
         """
-        Index what has changed, without yielding. Call `open_now` first.
+        Index changed items synchronously, blocking the event loop. Call `open_now` first.
 
-        Of a long queue, only the needed Worknodes behind *after_seq* are indexed.
+        If the queue is long, only items that satisfy *is_needed* and come after the queue position
+        *after_seq* are indexed.
 
         Returns:
             The *after_seq* for the next call.
@@ -180,13 +201,15 @@ class Index:
         self, slices: TimeSlices, *, history: bool = True, if_short: bool = False, rounds: int
     ) -> bool:
         """
-        Index what has changed, and return with the node settled.
+        Bring the search index up to date, letting other tasks run in between.
+
+        On return, all of the node's writes are committed to disk.
 
         Args:
-            slices: The time slices of the caller.
+            slices: Decides when to yield to the event loop.
             history: Whether to wait for the finished tasks of a long rebuild.
             if_short: Whether to give up, and return False, if the queue is long.
-            rounds: How often to look for changes.
+            rounds: The most passes to make, since items can change during a pass.
         """
         for _ in range(rounds):
             last_seq = await self._enqueue_changes(slices)
@@ -212,7 +235,12 @@ class Index:
             await slices.next()
 
     def _enqueue_volatile(self) -> int:
-        """Queue the changed Worknodes, and those whose rows depend on more than their record."""
+        """
+        Queue the changed items for indexing, and return the last queue position.
+
+        Also queue items whose rows can change without a write of their own: tasks that lack an
+        approval, items with buffered writes, and items whose type was redefined.
+        """
         replica, tables = self.node.replica, self._open_tables()
         replica.store.tree  # noqa: B018 - reading it applies queued moves
         self._changed.update(self._overlaid, replica.pending.nodes())
@@ -244,7 +272,7 @@ class Index:
                         pass
                 await self.node.settled()
                 if self._tables is not tables or self._is_outdated():
-                    raise IndexReset("the index is being rebuilt", hint="try again")
+                    raise IndexReset("the search index is being rebuilt", hint="try again")
                 if not self.frozen.locked():
                     with self._guarded():
                         self._index(self.rows(query, *bounds, _STEP))
@@ -275,7 +303,12 @@ class Index:
                 report_progress(f"building the search index: {left:,} items left")
 
     def _follow_up(self, node: WorknodeId, item: Item, previous: Previous | None) -> None:
-        """Queue the completed tasks that a new gate or a move may have put under a gate."""
+        """
+        Reindex completed tasks that may now lack an approval because *node* changed.
+
+        That can happen when the item gets a new completion check (gate), or moves to where one
+        applies.
+        """
         known = json.loads(previous.gates) if previous and previous.gates else ()
         stamps = [hlc for hlc in item.gates if hlc not in known]
         has_moved = previous is not None and previous.parent != item.parent
@@ -306,7 +339,7 @@ class Index:
         return self._store is not replica.store or self._basis != basis_of(replica)
 
     def _attach(self) -> None:
-        """Open the index unless it is open and belongs to the current store."""
+        """Open the search index, or reopen it if the replica's state was replaced or redacted."""
         if self._tables is not None and not self._is_outdated():
             return
         self._disconnect()
@@ -370,14 +403,18 @@ class Index:
             raise self._failed(error) from error
 
     def _failed(self, error: Exception) -> IndexReset:
-        """Discard the index after an error. Unless it was only damaged, continue in memory."""
+        """
+        Discard the search index after *error*, and return the IndexReset to raise.
+
+        A corrupt file is rebuilt on disk. After any other error, the index is rebuilt in memory.
+        """
         code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT) & 0xFF
         self._discard()
         if isinstance(error, OSError) or code not in _DAMAGE:
             self._home = None
         fields = (("error", str(error)), ("in_memory", self._home is None))
         self.node.log(Log("warning", "index.discarded", fields))
-        return IndexReset(f"the index failed and will be rebuilt: {error}", hint="try again")
+        return IndexReset(f"the search index failed and will be rebuilt: {error}", hint="try again")
 
     def _discard(self) -> None:
         self._disconnect()
@@ -388,24 +425,24 @@ class Index:
             self._home = None
 
     def _disconnect(self) -> None:
-        """Close the file. Uncommitted work is undone, and the checkpoint causes it to be redone."""
+        """Close the index file; uncommitted updates are rolled back, and redone on reopening."""
         tables, self._tables, self._opening = self._tables, None, None
         if tables is not None:
             tables.database.close()
 
     @property
     def exists(self) -> bool:
-        """Whether the index has been created, in this run or an earlier one."""
+        """Whether the search index has been created, in this run of the node or an earlier one."""
         return self._tables is not None or (self.node.home.path / NAME).exists()
 
     def purge(self) -> None:
-        """Delete the file if the redactions have changed since it was written."""
+        """Delete the index file if it is outdated, so that it keeps no newly redacted secret."""
         if self.exists:
             with suppress(IndexReset), self._guarded():
                 self._attach()
 
     def close(self) -> None:
-        """Close the file. Called when the node closes."""
+        """Commit and close the search index. Called when the node shuts down."""
         self.node.replica.store.finder = None
         if self._tables is not None and self._basis != basis_of(self.node.replica):
             self._discard()
@@ -415,21 +452,25 @@ class Index:
 
 
 def _moved_twice(store: Store, node: WorknodeId) -> bool:
-    """Return whether an undone move could leave *node* under the same parent, at another place."""
+    """
+    Whether the item *node* was moved more than once.
+
+    If so, undoing a move could change its position among its siblings without changing its parent.
+    """
     record = store.worknodes.get(node)
     return record is not None and len(record.moves) > 1
 
 
 def index_of(node: Node) -> Index:
-    """Return the index of *node*, without opening or refreshing it."""
+    """Return the search index of *node*, without opening or refreshing it."""
     return node.services.get(Index, lambda: Index(node))
 
 
 async def current_index(node: Node, *, history: bool = True) -> Index:
     """
-    Return the up-to-date index of *node*. Cost: O(changes since it was last used).
+    Bring *node*'s search index up to date, and return it. Cost: O(changes since last use).
 
-    Without *history*, a long rebuild may still lack finished tasks.
+    If *history* is false, the index may still lack finished tasks during a long rebuild.
 
     Raises:
         Unavailable: A rebuild takes too long to wait for. It continues in the background.
@@ -445,7 +486,7 @@ async def current_index(node: Node, *, history: bool = True) -> Index:
 
 
 async def ready_index(node: Node) -> Index | None:
-    """Return the up-to-date index of *node*, or None if that would take over a second."""
+    """Update and return *node*'s search index, or return None if that would take over a second."""
     return index_of(node) if await _refresh(node, if_short=True) else None
 
 

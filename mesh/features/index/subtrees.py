@@ -28,7 +28,7 @@ _LISTED: Final = Struct(f"I{WORKNODE_BYTES}s")
 
 
 class Where(NamedTuple):
-    """A condition on the table `item`. Users' text belongs in `values`, never in `sql`."""
+    """A SQL condition on the index table `item`. User text belongs in `values`, never in `sql`."""
 
     sql: str = "1"
     values: tuple[object, ...] = ()
@@ -48,7 +48,7 @@ UNFINISHED: Final = Where(f"state < {State.DONE}")
 
 
 def inside(store: Store, root: WorknodeId) -> Callable[[WorknodeId | None], bool]:
-    """Return a cached test for whether a parent is *root* or one of its descendants."""
+    """Return a cached predicate for whether an item is *root* or one of its descendants."""
 
     @lru_cache(_PARENTS_CACHED)
     def is_inside(parent: WorknodeId | None) -> bool:
@@ -58,13 +58,13 @@ def inside(store: Store, root: WorknodeId) -> Callable[[WorknodeId | None], bool
 
 
 def of_kind(index: Index, kind: str) -> list[WorknodeId]:
-    """Return all Worknodes of a kind other than a task's, including archived ones."""
+    """Return the ids of all items of the non-task type *kind*, including archived ones."""
     query = f"SELECT id FROM item WHERE state = {State.OTHER} AND kind = ?"
     return [node for (node,) in index.rows(query, kind)]
 
 
 def key_ranges(index: Index) -> Iterator[tuple[int, int]]:
-    """Divide the keys of all rows into pages, for `key BETWEEN ? AND ?`."""
+    """Divide the index's row keys into page-sized ranges, for `key BETWEEN ? AND ?`."""
     last = index.rows("SELECT max(key) FROM item")[0][0] or 0
     return ((first, first + PAGE_ROWS - 1) for first in range(1, last + 1, PAGE_ROWS))
 
@@ -72,7 +72,11 @@ def key_ranges(index: Index) -> Iterator[tuple[int, int]]:
 async def scan(
     index: Index, root: WorknodeId, columns: str, where: Where, take: Callable[..., object]
 ) -> None:
-    """Call *take* with the *columns* of each matching descendant of *root*, in any order."""
+    """
+    Call *take* with the index *columns* of each descendant of *root* that matches *where*.
+
+    The order is unspecified.
+    """
     is_inside, slices = inside(index.node.replica.store, root), TimeSlices(index.node)
     query = (
         f"SELECT parent, {columns} FROM item NOT INDEXED "
@@ -89,7 +93,11 @@ async def scan(
 async def latest_ended(
     index: Index, root: WorknodeId, where: Where, limit: int
 ) -> tuple[int, list[tuple[int, WorknodeId]]]:
-    """Count the matching descendants of *root*; return the last to end, as (time, id)."""
+    """
+    Count the descendants of *root* that match *where*, and find the last ones to finish.
+
+    Return the count, and up to *limit* (end time in ms, id) pairs, the latest first.
+    """
     is_inside, slices = inside(index.node.replica.store, root), TimeSlices(index.node)
     source = f"FROM item NOT INDEXED WHERE key BETWEEN ? AND ? AND ({where.sql})"
     count, pages, latest = 0, [], list[tuple[int, WorknodeId]]()
@@ -120,9 +128,9 @@ async def visit(
     limit: int | None = None,
 ) -> None:
     """
-    Call *take* with the depth and *columns* of each matching descendant, in the order of `walk`.
+    Call *take* with the depth and index *columns* of each matching descendant, depth first.
 
-    The index does not change meanwhile, so a concurrent move cannot hide or duplicate a Worknode.
+    The index does not change meanwhile, so a concurrent move cannot hide or duplicate an item.
     """
     query = (
         f"SELECT place, id, kind != '' AND ({where.sql}), "
@@ -157,7 +165,7 @@ async def visit(
 
 
 class Listing:
-    """A sequence of (depth, id) that takes 20 bytes per Worknode."""
+    """A compact list of tree items as (depth, id) pairs, which takes 20 bytes per item."""
 
     def __init__(self) -> None:
         self._packed = bytearray()
@@ -182,11 +190,11 @@ async def descendants(
     internal_files: bool = True,
 ) -> Listing:
     """
-    Return the descendants of *root* at one instant, in the order of `walk`.
+    Return a consistent snapshot of the descendants of *root*, in depth-first order.
 
-    Those that do not match *hint* may be left out, so the caller must still filter the result, and
-    cannot combine it with a *limit*. While the index is far behind, the store is read instead if
-    that is quick.
+    Those that do not match the SQL condition *hint* may be left out, so the caller must still
+    filter the result, and cannot combine a hint with a *limit*. While the search index is far
+    behind, the replica is read directly if that is quick.
     """
     listing, index = Listing(), await ready_index(node)
     if index is None and _is_large(node.replica.store, root):
@@ -212,7 +220,7 @@ async def descendants(
 
 
 def _is_large(store: Store, root: WorknodeId) -> bool:
-    """Return whether a walk below *root* might read too many finished tasks."""
+    """Whether the subtree at *root* may have too many finished tasks to read without the index."""
     if len(store.worknodes.finished) <= _WALKED_MAX:
         return False
     count, pending = 0, [root]

@@ -79,13 +79,17 @@ _WRITE: Final = f"REPLACE INTO item VALUES ({', '.join('?' * 23)})"
 
 
 def schema() -> list[str]:
-    """Return the statements that create the tables which this SQLite supports."""
+    """Return the SQL that creates the index, without full-text tables that this SQLite lacks."""
     optional = (("trigram", _TRIGRAMS), ("porter", _WORDS))
     return [_TABLES, *(table for tokenizer, table in optional if has_tokenizer(tokenizer))]
 
 
 class Facts(NamedTuple):
-    """The attributes of an `Item` that no query filters by. Actors are keys of their table."""
+    """
+    The details of an indexed item that no query filters by, stored together as one blob.
+
+    Agents are referred to by their key in the table `actor`.
+    """
 
     status: Any
     since_ms: int
@@ -97,7 +101,7 @@ class Facts(NamedTuple):
 
     @classmethod
     def decode(cls, data: bytes) -> Facts:
-        """Decode the `facts` column. Raises sqlite3.DatabaseError if it is damaged."""
+        """Decode an index row's `facts` blob. Raises sqlite3.DatabaseError if it is damaged."""
         try:
             value: Any = decode_trusted(data)
             status, since_ms, runs, completion, duplication, sums = value
@@ -110,11 +114,13 @@ class Facts(NamedTuple):
                 *(json.loads(sums) if sums else (None, None)),
             )
         except (CodecError, TypeError, ValueError) as error:
-            raise sqlite3.DatabaseError(f"a row cannot be decoded: {error}") from error
+            raise sqlite3.DatabaseError(
+                f"a row of the search index cannot be decoded: {error}"
+            ) from error
 
 
 class Spent(NamedTuple):
-    """One run that counts against budgets."""
+    """The model tokens and cost of one attempt at a task, as charged to spending budgets."""
 
     at_ms: int
     number: int
@@ -124,7 +130,7 @@ class Spent(NamedTuple):
 
 
 def spent_by(runs: Iterable[RunFacts]) -> list[Spent]:
-    """Return the rows of the table `spent` for the runs of one task."""
+    """Return the token usage and cost of each attempt at a task that is charged to budgets."""
     counted = ((run.at_ms, run.used) for run in runs if run.is_counted)
     return [
         Spent(
@@ -135,7 +141,7 @@ def spent_by(runs: Iterable[RunFacts]) -> list[Spent]:
 
 
 class Previous(NamedTuple):
-    """Some columns of the row that a write has replaced."""
+    """Selected columns of an item's index row as they were before the item was reindexed."""
 
     key: int
     parent: WorknodeId | None
@@ -145,7 +151,7 @@ class Previous(NamedTuple):
 
 
 class Tables:
-    """The connection to one index, with write access."""
+    """Write access to the search index's SQLite tables and its queue of items to index."""
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self.database = database
@@ -159,7 +165,7 @@ class Tables:
             self.database.execute("BEGIN")
 
     def enqueue(self, nodes: Iterable[WorknodeId]) -> None:
-        """Queue *nodes* for indexing."""
+        """Queue the items with the ids *nodes* for indexing."""
         rows = list(enumerate(nodes, self.last_seq + 1))
         if rows:
             self.begin()
@@ -168,12 +174,17 @@ class Tables:
             self.database.executemany("INSERT OR IGNORE INTO due VALUES (?, ?)", rows)
 
     def enqueue_history(self, rows: Iterable[tuple[int, bytes]]) -> None:
-        """Queue Worknodes at negative positions, which most queries do not wait for."""
+        """
+        Queue (position, id) *rows* for low-priority indexing during a full rebuild.
+
+        Their queue positions are negative, which lets queries that need no finished tasks skip
+        them.
+        """
         self.begin()
         self.database.executemany("INSERT OR IGNORE INTO due VALUES (?, ?)", rows)
 
     def write(self, node: WorknodeId, item: Item) -> Previous | None:
-        """Store the item of *node*, and return what it replaces."""
+        """Store the index row *item* under the id *node*; return the replaced row, if any."""
         execute = self.database.execute
         found = execute(
             "SELECT key, parent, coalesce(scope, parent), gates, facts FROM item WHERE id = ?",

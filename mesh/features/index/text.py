@@ -36,9 +36,10 @@ async def search(
     where: Where = EVERYTHING,
 ) -> Iterator[WorknodeId]:
     """
-    Return the Worknodes that contain *text*, best first, and then those with all of its terms.
+    Return the ids of the items that contain *text*, best match first.
 
-    *is_wanted* receives each match and its parent. Memory: 26 bytes per match.
+    Items that contain all of its words, but not the exact phrase, come last. *is_wanted* filters
+    the matches, given each one's id and parent. Memory: 26 bytes per match.
     """
     phrase = storable(unaccented(text))
     terms = sorted(phrase.split(), key=len, reverse=True)[:WORDS_MAX] or [phrase]
@@ -60,7 +61,7 @@ async def search(
 
 
 def _candidates(index: Index, terms: Sequence[str]) -> Iterator[Where]:
-    """Yield conditions that together select all texts that may contain *terms*."""
+    """Yield SQL conditions, one per page, that select the rows that may contain all *terms*."""
     trigrams = list({term[at : at + 3]: None for term in terms for at in range(len(term) - 2)})
     if not trigrams or not has_tokenizer("trigram"):
         yield from (Where("text.key BETWEEN ? AND ?", keys) for keys in key_ranges(index))

@@ -115,7 +115,7 @@ async def test_externally_claimed_task_cannot_be_claimed_in_the_mesh(tmp_path: P
         setup.write("UPDATE tasks SET status = 'in_progress', agent_id = 'w'")
         await setup.mesh.done(task)
         await setup.step()
-        assert "another status in the other tool" in setup.messages[0]
+        assert "another status in Claude Flow" in setup.messages[0]
         assert (await setup.mesh.show(task)).status == "completed"
 
 
@@ -205,7 +205,7 @@ async def test_tasks_claimed_by_other_means_keep_their_holder(tmp_path: Path) ->
         queue.parent.mkdir(parents=True)
         queue.write_text(json.dumps([{"id": "q1", "description": "Old", "status": "queued"}]))
         await setup.step(100)
-        assert "left to the other tool" in setup.messages[0]
+        assert "left to Claude Flow" in setup.messages[0]
         assert [task.title for task in await setup.mesh.ready()] == ["Task row-0"]
         assert json.loads(queue.read_text())[0]["status"] == "queued"
 

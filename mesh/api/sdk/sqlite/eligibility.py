@@ -1,4 +1,4 @@
-"""Eligibility in a task file: the rules of `mesh.worknode.obstacles`, applied to its tables."""
+"""Which tasks in a SQLite task file can be claimed, by the rules of `mesh.worknode.obstacles`."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ UNION SELECT other FROM links WHERE node = :id AND name = 'blocks'
 
 def _id(text: str) -> WorknodeId:
     parsed = id_bytes(text)
-    assert parsed is not None, "the file stores whole ids"
+    assert parsed is not None, "the file stores full ids"
     return parsed
 
 
@@ -66,7 +66,7 @@ class _Graph:
 
 
 def obstacle(tx: Transaction, task: sqlite3.Row) -> Obstacle | None:
-    """Return why nobody is offered the task now; None if it is ready."""
+    """Return the reason why no agent can claim the task now; None if it is ready."""
     needs = () if task["status"] in ENDED else tx.query(_OPEN_NEEDS, task["id"])
     if needs:
         return Obstacle(
@@ -106,7 +106,7 @@ def _ancestors(tx: Transaction, row: sqlite3.Row) -> Iterator[sqlite3.Row]:
 
 
 def stage(tx: Transaction, row: sqlite3.Row) -> Stage | None:
-    """Return the stage of a task; None for any other Worknode."""
+    """Return a task's lifecycle stage, such as ready or running; None if the row is not a task."""
     if row["urgency"] is None:
         return None
     if row["holder"] is not None:
@@ -115,7 +115,7 @@ def stage(tx: Transaction, row: sqlite3.Row) -> Stage | None:
 
 
 def assigned_to_others(tx: Transaction, task: sqlite3.Row) -> list[str]:
-    """Return the task's assignees, unless the caller is one of them."""
+    """Return the task's assignees, or an empty list if the calling agent is one of them."""
     assignees: list[str] = json.loads(task["fields"]).get("assignees", [])
     names = {sessions.label(tx.session)}
     with suppress(OSError, KeyError):
@@ -124,7 +124,7 @@ def assigned_to_others(tx: Transaction, task: sqlite3.Row) -> list[str]:
 
 
 def is_offered(tx: Transaction, task: sqlite3.Row, *, respect_assignees: bool) -> bool:
-    """Return whether the caller is offered the task."""
+    """Whether the calling agent may claim the task: it is ready, and not reserved for others."""
     if obstacle(tx, task) is not None:
         return False
     if not assigned_to_others(tx, task):
@@ -135,5 +135,5 @@ def is_offered(tx: Transaction, task: sqlite3.Row, *, respect_assignees: bool) -
 
 
 def describe(obstacle: Obstacle) -> str:
-    """Return the obstacle as a phrase, with the ids that it names."""
+    """Format the reason why a task is not ready, with the ids of up to three blocking items."""
     return f"{obstacle.why} {', '.join(map(id_text, obstacle.on[:3]))}".rstrip()

@@ -20,7 +20,7 @@ SOURCE: Final = "SQLite"
 
 def export_for_migration(path: Path, *, is_forced: bool, is_dry: bool) -> list[Item]:
     """
-    Return the file's contents as import items, and close the file to further work.
+    Return a SQLite task file's content for import into a mesh, and mark the file read-only.
 
     Args:
         path: The task file.
@@ -41,7 +41,7 @@ def export_for_migration(path: Path, *, is_forced: bool, is_dry: bool) -> list[I
                 names = ", ".join(sorted({session_label(row["session"]) for row in claims}))
                 raise Precondition(
                     f"cannot migrate: {names:.200} has not finished {len(claims)} of the tasks",
-                    hint="wait for them, or drop the claims with --force",
+                    hint="wait for those agents to finish, or drop the claims with --force",
                 )
             if not is_dry:
                 database.execute("INSERT OR REPLACE INTO notes VALUES ('moved', ?)", (tx.now_ms,))
@@ -62,7 +62,11 @@ def _items(tx: Transaction) -> Iterator[Item]:
 
 
 def _needs(tx: Transaction) -> dict[str, set[str]]:
-    """Return each task's unwaived dependencies, whichever end of the link declared them."""
+    """
+    Map each task's id to the ids of its dependencies, except those that a user has waived.
+
+    A dependency may be stored as `depends_on` on the task, or as `blocks` on the other item.
+    """
     links = {(row["name"], row["node"], row["other"]) for row in tx.query("SELECT * FROM links")}
     needs: dict[str, set[str]] = {}
     for name, node, other in links:
@@ -74,12 +78,16 @@ def _needs(tx: Transaction) -> dict[str, set[str]]:
 
 
 def _imported_status(row: sqlite3.Row) -> str | None:
-    """Return the status to import; a claimed task becomes pending."""
+    """Return the status that a row gets when migrated to a mesh; a claimed task becomes pending."""
     return "pending" if row["holder"] is not None else row["status"]
 
 
 def _results(tx: Transaction, row: sqlite3.Row) -> Iterator[Item]:
-    """Yield a task's results as child documents; the losing ones are marked as superseded."""
+    """
+    Yield the results submitted for a task as child items to import.
+
+    If several attempts submitted one, all but the accepted result get the status `obsolete`.
+    """
     claims = tx.query(
         "SELECT * FROM claims WHERE node = ? AND is_delivered ORDER BY ended", row["id"]
     )

@@ -66,13 +66,13 @@ CREATE VIEW waits (node, other) AS
 
 
 class TaskFile:
-    """A connection to a task file. Any thread may use it; access is serialized."""
+    """A connection to a SQLite file of tasks. Any thread may use it; access is serialized."""
 
     def __init__(
         self, path: Path, *, may_create: bool = True, may_have_moved: bool = False
     ) -> None:
         """
-        Open or create the file.
+        Open the SQLite task file at *path*, creating it if *may_create* is true.
 
         Raises:
             LocalError: The folder does not exist, or the file belongs to another program.
@@ -87,9 +87,10 @@ class TaskFile:
                 path, timeout=BUSY_S_MAX, isolation_level=None, check_same_thread=False
             )
         except sqlite3.Error as error:
-            raise LocalError(f"{path} cannot be opened: {error}", hint="check its folder") from (
-                error
-            )
+            raise LocalError(
+                f"the task file {path} cannot be opened: {error}",
+                hint="check that its folder exists and is writable",
+            ) from (error)
         self.database.row_factory = sqlite3.Row
         try:
             with _translate_errors(path):
@@ -111,14 +112,19 @@ class TaskFile:
         self.database.execute("PRAGMA synchronous = FULL")
 
     def _stored_format(self) -> int | None:
-        """Return the format version, or None if empty. Raises Precondition for a foreign file."""
+        """
+        Return the file's schema version, or None if the database is empty.
+
+        Raises Precondition if it belongs to another program or to a later version of this one.
+        """
         execute = self.database.execute
         application = execute("PRAGMA application_id").fetchone()[0]
         if application == APPLICATION:
             version: int = execute("PRAGMA user_version").fetchone()[0]
             if version > FORMAT:
                 raise Precondition(
-                    f"{self.path} was written by a later version", hint="upgrade worknode-mesh"
+                    f"the task file {self.path} was written by a later version of this program",
+                    hint="upgrade worknode-mesh",
                 )
             return version
         if application or execute("SELECT count(*) FROM sqlite_master").fetchone()[0]:
@@ -140,13 +146,14 @@ class TaskFile:
         with self._lock, _translate_errors(self.path), self._transaction("BEGIN IMMEDIATE"):
             if not self._may_have_moved and self.last_run_ms("moved"):
                 raise Precondition(
-                    f"the tasks of {self.path} have moved into a mesh",
+                    f"the tasks of {self.path} have moved into a mesh (`mesh migrate`), so the "
+                    "file is read-only",
                     hint="use the mesh: call mesh.connect() without a file",
                 )
             yield self.database
 
     def last_run_ms(self, name: str) -> int:
-        """Return when the maintenance step *name* last ran, in ms, or 0 if it never did."""
+        """Return when the maintenance step *name* last ran, in Unix ms, or 0 if it never did."""
         row = self.database.execute("SELECT at FROM notes WHERE name = ?", (name,)).fetchone()
         return 0 if row is None else row[0]
 
@@ -179,10 +186,11 @@ def _translate_errors(path: Path) -> Iterator[None]:
         if "locked" in str(error) or "busy" in str(error):
             raise Unavailable(
                 f"{path} is busy: other processes keep it locked",
-                hint="try again; for this many agents, use a mesh: mesh migrate",
+                hint="try again; with this many agents, move the tasks to a node: mesh migrate",
             ) from error
         raise StorageError(
-            f"{path}: {error}", hint="check the disk and the file's permissions"
+            f"cannot read or write the task file {path}: {error}",
+            hint="check the disk and the file's permissions",
         ) from error
     except sqlite3.DatabaseError as error:
         if "not a database" in str(error):

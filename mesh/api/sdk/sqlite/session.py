@@ -72,7 +72,7 @@ _UNSUPPORTED: Final = {
 
 
 class FileSession(ConnectedSession):
-    """An agent's session on a task file."""
+    """An SDK client that acts as one agent on a SQLite task file, without a running node."""
 
     def __init__(self, path: Path, session: str, group: TaskGroup) -> None:
         self.caller = Caller.of(session)
@@ -82,14 +82,15 @@ class FileSession(ConnectedSession):
         self._reaped_s = -REAP_S
 
     async def check_available(self) -> None:
-        """Open or create the file."""
+        """Open the SQLite task file, creating it if it does not exist."""
         self._file = await to_thread.run_sync(TaskFile, self._path)
 
     async def perform(self, operation: str, arguments: dict[str, Any]) -> Any:
         if operation not in HANDLERS:
             if operation not in OPERATIONS:
                 raise NotFound(
-                    f"no operation {operation!r:.60}", hint="docs/reference/cli.md lists them"
+                    f"there is no operation named {operation!r:.60}",
+                    hint="docs/reference/cli.md lists the operations",
                 )
             raise Precondition(
                 f"a SQLite task file does not support {operation!r}",
@@ -117,7 +118,7 @@ class FileSession(ConnectedSession):
             return HANDLERS[operation](Transaction.of(database, args, self._path.stem), args)
 
     def _release_dead_claims(self, args: dict[str, Any]) -> None:
-        """Release the claims of exited processes, unless that was checked recently."""
+        """Release the task claims of agents whose process has exited, at most once a second."""
         if time.monotonic() - self._reaped_s < REAP_S:
             return
         self._reaped_s = time.monotonic()
@@ -138,7 +139,7 @@ class FileSession(ConnectedSession):
 
 @define(eq=False)
 class FileEvents:
-    """The file's events, from all processes that write it."""
+    """A stream of the events that any process records in a SQLite task file, read by polling."""
 
     _file: TaskFile
     _name: str
@@ -149,7 +150,7 @@ class FileEvents:
 
     @classmethod
     def begin(cls, file: TaskFile, name: str, args: dict[str, Any]) -> FileEvents:
-        """Start after the cursor in *args*, or from now on if there is none."""
+        """Open an event stream after the position `args["cursor"]`, or from now if it is None."""
         with file.reading() as database:
             tx = Transaction.of(database, args, name)
             last = tx.scalar("SELECT coalesce(max(cursor), 0) FROM events")

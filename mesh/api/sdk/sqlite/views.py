@@ -1,4 +1,4 @@
-"""Conversion of a task file's rows to the documents that a node returns."""
+"""Conversion of a SQLite task file's rows to the JSON objects that a node would return."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ SELECT id FROM below
 
 @frozen
 class Transaction:
-    """One transaction and its caller."""
+    """An open transaction on a SQLite task file, with the calling agent and the current time."""
 
     database: sqlite3.Connection
     session: str
@@ -40,7 +40,7 @@ class Transaction:
 
     @classmethod
     def of(cls, database: sqlite3.Connection, args: dict[str, Any], name: str) -> Transaction:
-        """Create the transaction context for a request with the arguments *args*."""
+        """Wrap an open SQLite transaction with the current time and the agent named in *args*."""
         process = args.get("process")
         return cls(database, args["session"] or "", process, round(time.time() * 1000), name)
 
@@ -54,7 +54,7 @@ class Transaction:
         return None if row is None else row[0]
 
     def record_event(self, type_: str, node: str, data: object) -> None:
-        """Record an event."""
+        """Append an event about the item *node* to the `events` table, for subscribers to read."""
         self.database.execute(
             "INSERT INTO events (at, type, node, session, data) VALUES (?, ?, ?, ?, ?)",
             (self.now_ms, type_, node, self.session or None, json.dumps(data)),
@@ -64,11 +64,11 @@ class Transaction:
 
     def find(self, text: str) -> sqlite3.Row:
         """
-        Return the Worknode whose id is or starts with *text*.
+        Return the row of the item whose id is or starts with *text*.
 
         Raises:
-            NotFound: None matches.
-            UsageError: Several match.
+            NotFound: No item matches.
+            UsageError: Several items match.
         """
         prefix = text.strip().lower()
         if (
@@ -84,22 +84,23 @@ class Transaction:
             raise NotFound(f"no item matches {text!r:.200}", hint=_HINT)
         if len(rows) > 1:
             raise UsageError(
-                f"{text!r} is ambiguous: it matches several items", hint="use a longer prefix"
+                f"the id prefix {text!r} is ambiguous: it matches several items",
+                hint="use a longer prefix",
             )
         return rows[0]
 
     def resolve_subtree(self, text: str | None) -> str:
-        """Resolve *text* to the id of a subtree; the root's id is empty."""
+        """Resolve an id or id prefix to an item's id; None, `/` and `.` give the root's, `""`."""
         return ROOT if text is None or text.strip() in {"/", "."} else str(self.find(text)["id"])
 
     def below(self, subtree: str) -> frozenset[str]:
-        """Return the ids of a Worknode's descendants. Cost: O(descendants)."""
+        """Return the ids of all descendants of the item *subtree*. Cost: O(descendants)."""
         return frozenset(row["id"] for row in self.query(_BELOW, subtree))
 
     # -- showing --------------------------------------------------------------------------------
 
     def view(self, node: str) -> dict[str, Any]:
-        """Return a Worknode in the format of `mesh show`."""
+        """Return the item with the id *node* as a JSON object, in the format of `mesh show`."""
         row = self.query("SELECT * FROM worknodes WHERE id = ?", node)[0]
         fields = json.loads(row["fields"])
         if row["status"] is not None:
@@ -130,7 +131,11 @@ class Transaction:
         return "/".join(["", self.name, *reversed(names)])
 
     def task_view(self, node: str) -> dict[str, Any]:
-        """Return a task with its claim and results, as the caller sees them."""
+        """
+        Return a task as a JSON object, with its results and its active claim.
+
+        If it has no active claim, the calling agent's latest one is shown instead.
+        """
         row = self.query("SELECT holder, result FROM worknodes WHERE id = ?", node)[0]
         claims = self.query("SELECT * FROM claims WHERE node = ? ORDER BY attempt", node)
         by_number = {claim["number"]: claim for claim in claims}
@@ -177,5 +182,5 @@ def _author(session: str | None) -> str | None:
 
 
 def session_label(session: str) -> str:
-    """Return the display name of a session."""
+    """Return the display name of an agent, from its session name."""
     return sessions.label(session) or "somebody"

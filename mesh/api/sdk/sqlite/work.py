@@ -39,12 +39,16 @@ ORDER BY w.urgency, w.number
 def _matching(
     tx: Transaction, args: dict[str, Any], statement: str, *values: object
 ) -> Iterator[sqlite3.Row]:
-    """Yield the tasks below `under` that require no skills beyond `skills`."""
+    """
+    Yield the rows of the task query *statement* that pass the filters in *args*.
+
+    A task must be in the subtree `under`, and require no skills beyond those in `skills`.
+    """
     subtree = tx.resolve_subtree(args["under"]) if args["under"] else ROOT
     below = None if subtree == ROOT else tx.below(subtree)
     listed = args["skills"]
     skills = None if listed is None else {skill.strip() for skill in listed.split(",")}
-    # A task file has no gates, and therefore no checks.
+    # A task file has no completion checks (gates), so it has no validation tasks to offer.
     for row in () if args["checks"] else tx.database.execute(statement, values):
         if below is not None and row["id"] not in below:
             continue
@@ -66,7 +70,11 @@ def ready(tx: Transaction, args: dict[str, Any]) -> Any:
 
 
 def backlog(tx: Transaction, args: dict[str, Any]) -> dict[str, int]:
-    """Count the open tasks by state."""
+    """
+    Count the unfinished tasks by state: ready, claimed, deferred, waiting or stuck.
+
+    A task is waiting if it depends on other work, and stuck if it needs a person.
+    """
     counts = dict.fromkeys(("ready", "claimed", "later", "waiting", "stuck"), 0)
     statement = "SELECT * FROM worknodes WHERE urgency IS NOT NULL AND is_open"
     for row in _matching(tx, args, statement):
@@ -80,7 +88,7 @@ def backlog(tx: Transaction, args: dict[str, Any]) -> dict[str, int]:
 
 
 def show(tx: Transaction, args: dict[str, Any]) -> Any:
-    """Return a Worknode; for a task, include its holder and dependencies."""
+    """Return an item as a JSON object; for a task, include its claim and dependencies."""
     row = tx.find(args["node"])
     if row["kind"] not in CLAIMABLE:
         return tx.view(row["id"])
@@ -105,7 +113,7 @@ def show(tx: Transaction, args: dict[str, Any]) -> Any:
 
 
 def _own_claim(tx: Transaction, node: str) -> sqlite3.Row | None:
-    """Return the caller's latest claim on a task."""
+    """Return the calling agent's latest claim on a task, active or not; None if there is none."""
     rows = tx.query(
         "SELECT * FROM claims WHERE node = ? AND session = ? ORDER BY attempt DESC LIMIT 1",
         *(node, tx.session),
@@ -116,7 +124,10 @@ def _own_claim(tx: Transaction, node: str) -> sqlite3.Row | None:
 def _already_claimed_error(tx: Transaction, row: sqlite3.Row) -> Conflict:
     session = tx.scalar("SELECT session FROM claims WHERE number = ?", row["holder"])
     state = f"claimed by {session_label(session)}" if session is not None else row["status"]
-    return Conflict(f"{row['id'][:8]} is {state}", hint="take another task: ready()")
+    return Conflict(
+        f"you do not have the claim: task {row['id'][:8]} is {state}",
+        hint="take another task: ready()",
+    )
 
 
 def _require_claim_not_lost(tx: Transaction, row: sqlite3.Row) -> None:
@@ -129,7 +140,7 @@ def _require_claim_not_lost(tx: Transaction, row: sqlite3.Row) -> None:
 
 
 def _insert_claim(tx: Transaction, node: str) -> Any:
-    """Claim an unclaimed task."""
+    """Record the calling agent's claim on an unclaimed task, and return the task."""
     last = tx.scalar("SELECT max(attempt) FROM claims WHERE node = ?", node) or 0
     cursor = tx.database.execute(
         "INSERT INTO claims (node, session, process, attempt, since, fate)"
@@ -145,10 +156,12 @@ def _insert_claim(tx: Transaction, node: str) -> Any:
 
 
 def claim(tx: Transaction, args: dict[str, Any]) -> Any:
-    """Claim a task exclusively."""
+    """Claim a task for the calling agent, so that no other agent can take it."""
     row = tx.find(args["node"])
     if row["kind"] not in CLAIMABLE:
-        raise Precondition(f"{row['id'][:8]} is a {row['kind']}, and only tasks can be claimed")
+        raise Precondition(
+            f"the item {row['id'][:8]} is a {row['kind']}, and only tasks can be claimed"
+        )
     own = _own_claim(tx, row["id"])
     if own is not None and own["number"] == row["holder"]:
         return tx.task_view(row["id"])
@@ -157,23 +170,27 @@ def claim(tx: Transaction, args: dict[str, Any]) -> Any:
     wait = obstacle(tx, row)
     if wait is not None and wait.is_marked and (names := assigned_to_others(tx, row)):
         raise Conflict(
-            f"{row['id'][:8]} {wait.why}, by {', '.join(names)}",
+            f"cannot claim the task, which is assigned to others: {row['id'][:8]} {wait.why}, "
+            f"by {', '.join(names)}",
             hint="to let another agent take it: release()",
         )
     if wait is not None and not wait.may_claim:
-        raise Precondition(f"{row['id'][:8]} {describe(wait)}", hint="take another task: ready()")
+        raise Precondition(
+            f"the task is not ready to be claimed: {row['id'][:8]} {describe(wait)}",
+            hint="take another task: ready()",
+        )
     return _insert_claim(tx, row["id"])
 
 
 def renew(tx: Transaction, args: dict[str, Any]) -> Any:
-    """Check that the caller's claim is still valid."""
+    """Return the task, or raise Conflict if the calling agent's claim on it has ended."""
     row = tx.find(args["node"])
     _require_claim_not_lost(tx, row)
     return tx.task_view(row["id"])
 
 
 def progress(tx: Transaction, args: dict[str, Any]) -> Any:
-    """Record a percentage and a note. Raises Conflict if the caller has lost the claim."""
+    """Record a task's progress and a note. Raises Conflict if the agent's claim has ended."""
     row = tx.find(args["node"])
     _require_claim_not_lost(tx, row)
     node = WorknodeId(bytes(NONCE_BYTES))
@@ -189,7 +206,7 @@ def _note(node: WorknodeId, args: dict[str, Any]) -> list[Any]:
 
 
 def _end(tx: Transaction, row: sqlite3.Row, fate: str, status: str, *, not_before: int = 0) -> None:
-    """End the task's current claim."""
+    """End the task's current claim with the outcome *fate*, and set the task's *status*."""
     tx.database.execute(
         "UPDATE claims SET fate = ?, ended = ? WHERE number = ?", (fate, tx.now_ms, row["holder"])
     )
@@ -200,16 +217,17 @@ def _end(tx: Transaction, row: sqlite3.Row, fate: str, status: str, *, not_befor
 
 
 def _requeued(row: sqlite3.Row) -> str:
-    """Return the status of a task whose claim ends without a result."""
+    """Return the status that a task reverts to when its claim is released or its attempt fails."""
     return "blocked" if row["status"] == "blocked" else "pending"
 
 
 def release(tx: Transaction, args: dict[str, Any]) -> Any:
-    """Release a claim, so that the task is offered to others."""
-    row, own = tx.find(args["node"]), _own_claim(tx, args["node"])
+    """Release the claim on a task, so that other agents can take it."""
+    row = tx.find(args["node"])
     if row["holder"] is None and row["status"] not in STARTED:
         raise Precondition(
-            f"no agent has claimed {row['id'][:8]}", hint="agents() lists the claims"
+            f"nothing to release: no agent has claimed {row['id'][:8]}",
+            hint="agents() lists the claims",
         )
     own = _own_claim(tx, row["id"])
     is_own = row["holder"] is None or (own is not None and own["number"] == row["holder"])
@@ -231,9 +249,12 @@ def release(tx: Transaction, args: dict[str, Any]) -> Any:
 
 
 def done(tx: Transaction, args: dict[str, Any]) -> Any:
-    """Deliver the caller's work; an unclaimed task is claimed and finished in one step."""
+    """Complete a task with the calling agent's result, claiming it first if it is unclaimed."""
     if args["claim_next"]:
-        raise UsageError("a task file does not support claim_next", hint="use ready(claim=True)")
+        raise UsageError(
+            "a SQLite task file does not support claim_next",
+            hint="claim the next task in a separate call: ready(claim=True)",
+        )
     row = tx.find(args["node"])
     if row["status"] == "blocked":
         raise Precondition(
@@ -260,7 +281,7 @@ def done(tx: Transaction, args: dict[str, Any]) -> Any:
 
 
 def fail(tx: Transaction, args: dict[str, Any]) -> Any:
-    """Record a failed attempt; the task is offered again after a delay."""
+    """Record a failed attempt at a task; it is retried after a delay while retries remain."""
     row = tx.find(args["node"])
     _require_claim_not_lost(tx, row)
     own = _own_claim(tx, row["id"])
@@ -316,7 +337,11 @@ def agents(tx: Transaction, _: dict[str, Any]) -> Any:
 
 
 def release_dead_claims(tx: Transaction) -> None:
-    """Release the claims of exited processes. Cost: one check per process that has a claim."""
+    """
+    Release the task claims of agents whose OS process has exited.
+
+    Cost: one check per process that has a claim.
+    """
     refresh_urgency(tx)
     alive: dict[str, bool] = {}
     tx.database.execute("INSERT OR REPLACE INTO notes VALUES ('looked', ?)", (tx.now_ms,))

@@ -1,4 +1,4 @@
-"""Creating, listing and updating Worknodes in a task file, with the same fields as in a mesh."""
+"""Creating, listing and updating items in a SQLite task file, with the fields of a mesh."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def _parse_context(tx: Transaction) -> ParseContext:
 
 
 def create(tx: Transaction, args: dict[str, Any]) -> Any:
-    """Create a Worknode, or return the parent's existing one with this key."""
+    """Create an item; if its parent has a child with the same idempotency `key`, return that."""
     fields = changes_of(args, session_label(tx.session), is_create=True).initial()
     parent = tx.resolve_subtree(args["under"])
     composed = create_writes(
@@ -87,7 +87,7 @@ def create(tx: Transaction, args: dict[str, Any]) -> Any:
 
 
 def update(tx: Transaction, args: dict[str, Any]) -> Any:
-    """Set fields, and add or remove set members."""
+    """Update an item: set fields, and add or remove members of set-valued fields."""
     row = tx.find(args["node"])
     changes, add, remove = changes_of(args, session_label(tx.session))
     node, fields = id_bytes(row["id"]) or WorknodeId(b""), json.loads(row["fields"])
@@ -107,7 +107,11 @@ def update(tx: Transaction, args: dict[str, Any]) -> Any:
 def apply(
     tx: Transaction, node: str, writes: Iterable[Write], *, emptied: Iterable[str] = ()
 ) -> None:
-    """Apply field writes as a mesh would. The *emptied* sets lose their previous members."""
+    """
+    Apply field *writes* to the item *node* in the SQLite file, and record an update event.
+
+    The set-valued fields named in *emptied* are cleared first.
+    """
     row = tx.query("SELECT * FROM worknodes WHERE id = ?", node)[0]
     fields: dict[str, Any] = json.loads(row["fields"])
     status, names = row["status"], list(emptied)
@@ -115,7 +119,7 @@ def apply(
         fields.pop(name, None)
         tx.database.execute("DELETE FROM links WHERE node = ? AND name = ?", (node, name))
     for write in writes:
-        assert not isinstance(write, Create), "it is made already"
+        assert not isinstance(write, Create), "the item exists already"
         name = getattr(write, "name", "")
         names.append(name)
         if name in _UNSUPPORTED_FIELDS or (name == "expires_after" and row["kind"] == "swarm"):
@@ -152,7 +156,7 @@ def _change(tx: Transaction, fields: dict[str, Any], write: Write) -> None:
 
 
 def _update_links(tx: Transaction, node: str, write: Write) -> None:
-    """Mirror a link in the link tables, and refuse a dependency cycle."""
+    """Copy a write to a dependency field into the `links` table, rejecting a dependency cycle."""
     if not isinstance(write, AddToSet | RemoveFromSet) or write.name not in _LINKS:
         return
     other = id_text(node_of(write.value) or WorknodeId(b""))
@@ -164,13 +168,18 @@ def _update_links(tx: Transaction, node: str, write: Write) -> None:
     dependant, needed = (other, node) if write.name == "blocks" else (node, other)
     if write.name != "waived" and tx.scalar(_PATH_EXISTS, needed, dependant):
         raise Precondition(
-            "the task would wait for itself", hint="remove one of these dependencies first"
+            "this dependency would form a cycle: the task would wait for itself",
+            hint="remove one of these dependencies first",
         )
     tx.database.execute("INSERT OR IGNORE INTO links VALUES (?, ?, ?)", (node, write.name, other))
 
 
 def _set_status(tx: Transaction, row: sqlite3.Row, status: str) -> str:
-    """Handle a manually set status, notifying the task's holder."""
+    """
+    Apply a manual status change, and return *status*.
+
+    Setting a task to an unclaimed or final status ends its claim and resets its failure count.
+    """
     if row["urgency"] is not None and (status in FREE or status in ENDED):
         fate = "freed" if status in FREE else status
         tx.database.execute(
@@ -188,7 +197,7 @@ def _set_status(tx: Transaction, row: sqlite3.Row, status: str) -> str:
 def _store(
     tx: Transaction, row: sqlite3.Row, fields: Mapping[str, Any], status: str | None
 ) -> None:
-    """Store the row, with the columns that are derived from its fields."""
+    """Save an item's fields and status, and recompute derived columns such as its urgency."""
     is_task = row["kind"] in CLAIMABLE
     created_ms = _instant(fields.get("created_at")) or row["created"]
     lifetime_s, wait = fields.get("expires_after"), _instant(fields.get("not_before"))
@@ -217,7 +226,7 @@ def _urgency(tx: Transaction, row: sqlite3.Row, fields: Mapping[str, Any]) -> in
 
 
 def refresh_urgency(tx: Transaction) -> None:
-    """Update the stored order of open tasks, which changes with time, at most once a minute."""
+    """Recompute the time-dependent urgency that orders open tasks, at most once a minute."""
     if tx.now_ms - (tx.scalar("SELECT at FROM notes WHERE name = 'ranked'") or 0) < _RANK_MS:
         return
     tx.database.execute("INSERT OR REPLACE INTO notes VALUES ('ranked', ?)", (tx.now_ms,))
@@ -228,7 +237,7 @@ def refresh_urgency(tx: Transaction) -> None:
 
 
 def is_open(kind: str, status: str | None) -> bool:
-    """Whether dependants of a Worknode with this kind and status must keep waiting."""
+    """Whether an item of this type and status is unfinished, and so blocks its dependants."""
     if kind in CLAIMABLE:
         return status not in {"completed", "cancelled"}
     return bool(status) and status not in SETTLED
@@ -239,7 +248,7 @@ def _instant(text: str | None) -> int | None:
 
 
 def list_(tx: Transaction, args: dict[str, Any]) -> Any:
-    """List Worknodes in creation order."""
+    """List the items that match the filters in *args*, in creation order."""
     kind = args["kind"] and KindRegistry().canonical_name(args["kind"])
     query, past = unaccented(args["text"] or ""), 0
     if args["past"]:

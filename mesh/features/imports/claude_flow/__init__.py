@@ -1,4 +1,4 @@
-"""Import from Claude Flow: finding its stores, reading their rows and mapping them to items."""
+"""Import from the agent orchestrator Claude Flow: finding, reading and converting its data."""
 
 from __future__ import annotations
 

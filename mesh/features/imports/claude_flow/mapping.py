@@ -1,8 +1,8 @@
 """
-Mapping of rows to items: swarms, agents, tasks, results, decisions, notes and comments.
+Conversion of Claude Flow's rows to swarms, agents, tasks, results, decisions and notes.
 
 One file may mix the tables of several versions, so columns have several names. Each item keeps its
-complete row. A row of an unknown type becomes a document in its store's folder.
+complete row. A row of an unknown type becomes a document in a folder named after its data file.
 """
 
 from __future__ import annotations
@@ -47,12 +47,12 @@ _EMPTY_RESULTS: Final = frozenset({"", "null", "{}", "[]", '""'})
 
 
 def first_value(record: dict[str, Any], *names: str) -> Any:
-    """The value of the first of these columns that is not empty."""
+    """Return the first non-empty value among the columns *names* of *record*, or None."""
     return next((record[name] for name in names if record.get(name) not in (None, "")), None)
 
 
 def holders_of(record: dict[str, Any]) -> list[str]:
-    """The agents assigned to a task, whether or not they are alive."""
+    """Return the agents assigned to a Claude Flow task, whether or not they are still running."""
     claimant = fields_of(record.get("claimant"))
     holders = [agent for name in _HOLDERS for agent in _names(record.get(name))]
     return [*holders, *_names(first_value(claimant, "agentId", "userId"))]
@@ -75,7 +75,11 @@ class _Task:
 
 @define
 class Mapping:
-    """Collects rows, and resolves their references in `finish`. Cost: O(rows)."""
+    """
+    Converts Claude Flow's rows to items to import. Cost: O(rows).
+
+    Add all rows first; `finish` then resolves the references between them.
+    """
 
     items: dict[str, Item] = field(factory=dict)
     counts: dict[str, int] = field(factory=lambda: dict.fromkeys(COUNTED, 0))
@@ -90,7 +94,11 @@ class Mapping:
     _unplaced: list[tuple[Item, Row, str]] = field(factory=list)
 
     def add(self, row: Row, table: str, record: dict[str, Any], ident: str, item: Item) -> Item:
-        """Store *item* under its row's key. If that key exists, return the earlier item."""
+        """
+        Register the *item* converted from *row* under a key that identifies the row.
+
+        If the key exists, the earlier item is returned, and keeps this row as additional raw data.
+        """
         store = _store_group(row.store)
         swarm = text(first_value(record, "swarm_id", "swarmId"))
         key = "/".join(part for part in (store, table, swarm, ident or _digest(row)) if part)
@@ -172,7 +180,11 @@ class Mapping:
         item.links = [("discovered-from", target) for target in links]
 
     def amend(self, row: Row, ident: str, swarm: str, record: dict[str, Any]) -> bool:
-        """Update a task from a later row. Returns whether the task exists."""
+        """
+        Update a collected task's status, agents and result from a later Claude Flow row.
+
+        Return False if no task with the id *ident* has been collected.
+        """
         key = self._task(_store_group(row.store), swarm, ident)
         if key is None:
             return False
@@ -203,7 +215,7 @@ class Mapping:
         self._unplaced.append((item, row, text(first_value(record, "swarm_id", "swarmId"))))
 
     def note(self, row: Row, record: dict[str, Any], body: Any, *, swarm: str = "") -> None:
-        """Add a memory entry as a document. Its namespace is part of its key."""
+        """Convert a Claude Flow memory entry to a document, keyed by its namespace and id."""
         key, namespace = (
             text(first_value(record, "key", "title", "id")),
             text(record.get("namespace")),
@@ -219,7 +231,11 @@ class Mapping:
         self._unplaced.append((item, row, swarm))
 
     def comment(self, row: Row, record: dict[str, Any]) -> None:
-        """Add a log entry, message or event as a comment on its task or swarm."""
+        """
+        Convert a Claude Flow log line, message or event to a comment.
+
+        It is attached to its task, or else to its group of agents (swarm).
+        """
         self.counts["comments"] += 1
         message = first_value(
             record, "message", "content", "event_type", "event_name", "value", "key"
@@ -237,7 +253,7 @@ class Mapping:
         self._comments.append((row, text(record.get("task_id")), swarm, comment))
 
     def raw(self, row: Row, *, is_counted: bool = True) -> None:
-        """Add a row of an unknown type as a document that keeps all its columns."""
+        """Convert a Claude Flow row of an unknown type to a document with all its columns."""
         if "swarm_id" in row.columns and row.table == "sessions":
             self._sessions[row.store, text(row.columns.get("id"))] = text(row.columns["swarm_id"])
         ident = text(first_value(row.columns, "id", "key", "sessionId"))
@@ -249,7 +265,7 @@ class Mapping:
     # -- references between rows ----------------------------------------------------------------
 
     def finish(self) -> None:
-        """Resolve parents, dependencies and assignees."""
+        """Resolve the collected items' parents, dependencies and assignees, after the last row."""
         for task in self.tasks.values():
             self._resolve_task(task)
         for item, row, swarm in self._unplaced:
@@ -260,7 +276,12 @@ class Mapping:
             self.items[owner].comments.append(comment)
 
     def _task(self, store: str, swarm: str, ident: str) -> str | None:
-        """Return the key of the task with this id: in the same swarm, else the store's first."""
+        """
+        Return the import key of the task with the id *ident* in a Claude Flow data file.
+
+        Ids can repeat, so a task of the agent group *swarm* is preferred, and then the first in the
+        file.
+        """
         keys = self._task_keys.get((store, ident), [])
         same = (key for key in keys if self.tasks[key].swarm == swarm)
         return next(same, keys[0] if keys else None)
@@ -294,13 +315,17 @@ class Mapping:
             self.items[key] = Item(key, title, "result", parent=item.id, fields=body)
 
     def _store_folder(self, row: Row) -> str:
-        """Return the key of a store's folder, which holds the rows that belong to no swarm."""
+        """
+        Return the key of the folder item for *row*'s data file, creating the item if needed.
+
+        It is the parent of the rows that belong to no Claude Flow agent group (swarm).
+        """
         if row.store not in self.items:
             self.items[row.store] = Item(row.store, row.store, "folder")
         return row.store
 
     def summary(self) -> dict[str, Any]:
-        """Count the imported items by kind, and the tasks by status."""
+        """Count the items converted from Claude Flow by type, and the tasks by status."""
         states: dict[str, int] = {}
         for task in self.tasks.values():
             status = task.item.fields["status"]
@@ -315,7 +340,7 @@ class Mapping:
 
 
 def _store_group(store: str) -> str:
-    """Return one name for stores that hold the same rows, such as `agents/` and `agents.json`."""
+    """Return one name for Claude Flow files with the same rows, as `agents/` and `agents.json`."""
     for name in ("tasks", "agents"):
         head, marker, _ = store.partition(f"/.claude-flow/{name}")
         if marker:
@@ -324,7 +349,11 @@ def _store_group(store: str) -> str:
 
 
 def _project(row: Row) -> str:
-    """Return the project of a row's store. All its stores share their agents and swarms."""
+    """
+    Return the name of the project whose Claude Flow data file contains *row*.
+
+    All files of one project share their agents and agent groups (swarms).
+    """
     for folder in ("/.hive-mind/", "/.swarm/", "/.claude-flow/", "/memory/", "/data/"):
         head, marker, _ = row.store.partition(folder)
         if marker:
@@ -358,7 +387,7 @@ def _times(record: dict[str, Any]) -> dict[str, Any]:
 
 
 def _json_columns(columns: dict[str, Any]) -> dict[str, Any]:
-    """Columns as JSON values, with bytes marked as such."""
+    """Make a row's columns JSON-serializable: a binary value becomes `{"bytes": HEX}`."""
     return {
         name: {"bytes": value.hex()} if isinstance(value, bytes) else value
         for name, value in columns.items()

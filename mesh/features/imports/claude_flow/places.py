@@ -1,4 +1,4 @@
-"""Finding Claude Flow's stores in a project or in a folder of projects."""
+"""Finding Claude Flow's data files (stores) in a project or in a folder of projects."""
 
 from __future__ import annotations
 
@@ -38,14 +38,16 @@ DEPTH_MAX: Final = 5
 
 def stores(path: Path) -> list[Path]:
     """
-    All stores at *path*: itself, or those of the projects in and below it.
+    Return the Claude Flow data files at *path*: that file, or those of the projects below it.
 
     Raises:
-        NotFound: Nothing is there.
-        UsageError: There is no store in it.
+        NotFound: The path does not exist.
+        UsageError: It contains no Claude Flow data.
     """
     if not path.exists():
-        raise NotFound(f"{path} does not exist")
+        raise NotFound(
+            f"{path} does not exist", hint="pass the path of a Claude Flow project or data file"
+        )
     if not path.is_dir():
         if path.name.endswith(("-wal", "-shm")):
             raise UsageError(
@@ -86,7 +88,7 @@ def _of_project(root: Path) -> Iterator[Path]:
 
 
 def project_of(file: Path) -> Path:
-    """The root of a store's project; for a loose file, its folder."""
+    """Return the project directory that owns a Claude Flow data file, or else the file's folder."""
     for pattern in _PATTERNS:
         if file.match(pattern):
             return file.parents[pattern.count("/")]
@@ -95,9 +97,10 @@ def project_of(file: Path) -> Path:
 
 def names(files: list[Path]) -> dict[Path, str]:
     """
-    Stable names for stores, such as `project/.hive-mind/hive.db`, wherever the project is.
+    Name Claude Flow data files independently of where their project is located.
 
-    Projects with the same name are distinguished by their parent folders.
+    A name such as `project/.hive-mind/hive.db` stays the same when the project moves. Projects with
+    the same name are distinguished by their parent folders.
     """
     roots = dict.fromkeys(project_of(file.absolute()) for file in files)
     project_names: dict[Path, str] = {}

@@ -1,4 +1,4 @@
-"""Reading all stores under a path, and classifying rows by table, columns and namespace."""
+"""Reading Claude Flow's data files, and classifying rows by table, columns and namespace."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _ROWS_PER_UPDATE: Final = 5_000
 
 @define
 class StoreContents:
-    """The contents of the stores at a path. `skipped` explains each unreadable store."""
+    """The items read from Claude Flow's data files; `skipped` explains each unreadable file."""
 
     items: list[Item]
     counts: dict[str, Any]
@@ -35,10 +35,10 @@ class StoreContents:
 
 def read_all(path: Path, progress: Callable[[int], None] = lambda _: None) -> StoreContents:
     """
-    Read every store at *path*, calling *progress* with the number of rows so far.
+    Read every Claude Flow data file at *path*, reporting the rows read so far to *progress*.
 
     Raises:
-        UsageError: Nothing there can be read.
+        UsageError: None of the files can be read.
     """
     files = places.stores(path)
     names, mapping, skipped, read = places.names(files), Mapping(), [], []
@@ -59,13 +59,16 @@ def read_all(path: Path, progress: Callable[[int], None] = lambda _: None) -> St
             _add_row(mapping, row)
         read.append(names[file])
     if skipped and not read:
-        raise UsageError("; ".join(skipped), hint="nothing was imported")
+        raise UsageError(
+            f"cannot read any Claude Flow data file: {'; '.join(skipped)}",
+            hint="nothing was imported",
+        )
     mapping.finish()
     return StoreContents(list(mapping.items.values()), mapping.summary(), skipped, read)
 
 
 def _add_row(mapping: Mapping, row: Row) -> None:
-    """Pass a row to the method of *mapping* for its type."""
+    """Convert a Claude Flow row with the method of *mapping* that handles its table."""
     columns, table = row.columns, row.table
     if table == "swarms":
         mapping.swarm(row, columns)
@@ -88,7 +91,7 @@ def _add_row(mapping: Mapping, row: Row) -> None:
 
 
 def _memory_row(mapping: Mapping, row: Row) -> None:
-    """Classify a row of any memory table by its namespace."""
+    """Convert a row of a Claude Flow key-value memory table, choosing its type by namespace."""
     columns = row.columns
     namespace, body = text(columns.get("namespace")), first_value(columns, "content", "value")
     record = fields_of(body)
@@ -115,7 +118,11 @@ def _memory_row(mapping: Mapping, row: Row) -> None:
 
 
 def _hive_memory(mapping: Mapping, row: Row) -> None:
-    """Classify a row of `.hive-mind/memory.db` by its key. Its namespace is the swarm."""
+    """
+    Convert a row of Claude Flow's `.hive-mind/memory.db`, choosing its type by key prefix.
+
+    In this file, the `namespace` column is the id of the agent group (swarm).
+    """
     columns, swarm = row.columns, text(row.columns.get("namespace"))
     head, _, ident = text(columns.get("key")).partition("-")
     record = {"swarm_id": swarm, **fields_of(columns.get("value"))}

@@ -1,5 +1,5 @@
 """
-The rows of a store, which is a SQLite database or a JSON document.
+Reading the rows of a Claude Flow data file (store): a SQLite database or a JSON document.
 
 A database is read from a copy, with its `-wal`. Some agents refuse to write while another process
 has the file open, and reading in place would create files beside it.
@@ -64,7 +64,7 @@ _TABLES: Final = frozenset(
 
 @frozen
 class Row:
-    """One row, unchanged."""
+    """One unmodified row of a Claude Flow data file, with the names of its file and table."""
 
     store: str
     table: str
@@ -73,24 +73,26 @@ class Row:
 
 def rows(path: Path, store: str) -> Iterator[Row]:
     """
-    All rows of the store at *path*, which is called *store*.
+    Return all rows of the Claude Flow data file at *path*, tagged with the file name *store*.
 
     Raises:
-        UsageError: It cannot be read; the message is the reason.
+        UsageError: The file cannot be read; the message gives the reason.
     """
     with path.open("rb") as file:
         head = file.read(16)
     if head.startswith(b"RFE1"):
-        raise UsageError("encrypted (RFE1): decrypt it with Claude Flow first")
+        raise UsageError("the file is encrypted (RFE1): decrypt it with Claude Flow first")
     if head.startswith(b"SQLite format 3"):
         return _of_database(path, store)
     if path.stat().st_size > JSON_BYTES_MAX:
-        raise UsageError(f"neither a SQLite database nor JSON of at most {JSON_BYTES_MAX} bytes")
+        raise UsageError(
+            f"the file is neither a SQLite database nor JSON of at most {JSON_BYTES_MAX} bytes"
+        )
     try:
         document = json.loads(path.read_bytes())
     except (ValueError, RecursionError) as error:
         reason = "empty" if not head else f"neither a SQLite database nor valid JSON: {error}"
-        raise UsageError(reason) from None
+        raise UsageError(f"the file is {reason}") from None
     return iter([Row(store, table, columns) for table, columns in _of_document(document)])
 
 
@@ -110,10 +112,10 @@ def _file_versions(path: Path) -> tuple[tuple[int, int, int] | None, ...]:
 
 def copy_database(path: Path, folder: Path) -> Path:
     """
-    Copy a database that may be in use, with its `-wal`.
+    Copy a SQLite database that may be in use, with its write-ahead log, into *folder*.
 
     Raises:
-        UsageError: It changed during every attempt.
+        UsageError: The database changed during every attempt to copy it.
     """
     copy = folder / "copy.db"
     for _ in range(COPIES_MAX):
@@ -129,7 +131,8 @@ def copy_database(path: Path, folder: Path) -> Path:
             return copy
         time.sleep(_PAUSE_S)
     raise UsageError(
-        "changed during every attempt to read it: try again when its agents are less busy"
+        "the database changed during every attempt to read it: try again when Claude Flow's "
+        "agents are less busy"
     )
 
 
@@ -170,14 +173,18 @@ def _of_tables(database: sqlite3.Connection, store: str) -> Iterator[Row]:
 
 
 def _of_document(document: Any) -> Iterator[tuple[str, dict[str, Any]]]:
-    """The (table, columns) pairs of a document, recognized by its keys."""
+    """
+    Yield the rows of a Claude Flow JSON file as (table name, columns) pairs.
+
+    The type of the file is recognized by its top-level keys.
+    """
     if isinstance(document, list) and all(
         isinstance(row, dict) and "id" in row for row in document
     ):
         yield from (("tasks", row) for row in document)
         return
     if not isinstance(document, dict):
-        raise UsageError("not Claude Flow data: neither an object nor a list of tasks")
+        raise UsageError("not Claude Flow data: the JSON is neither an object nor a list of tasks")
     if "sessionId" in document:
         yield COPY, document
     elif {"id", "description", "status"} <= document.keys():
@@ -192,7 +199,7 @@ def _of_document(document: Any) -> Iterator[tuple[str, dict[str, Any]]]:
         yield from _of_lists(document)
     elif document:
         raise UsageError(
-            f"not Claude Flow data: its keys are {', '.join(map(str, document))[:200]}"
+            f"the file is not Claude Flow data: its keys are {', '.join(map(str, document))[:200]}"
         )
 
 
@@ -201,7 +208,12 @@ def _is_notes(rows: Any) -> bool:
 
 
 def _of_lists(document: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Rows from lists, or from objects keyed by id. All other keys form one more row."""
+    """
+    Yield (table name, columns) for the records in a Claude Flow JSON file's collections.
+
+    A collection, such as `tasks`, is a list or an object keyed by id. All other top-level keys
+    together form one more row.
+    """
     rest = {name: value for name, value in document.items() if name not in _LISTS}
     stealable = rest.pop("stealable", None)
     for name, table in _LISTS.items():
@@ -235,5 +247,5 @@ def _of_state(document: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
 
 
 def is_only_metadata(columns: dict[str, Any]) -> bool:
-    """Whether a document's other keys are only metadata, such as its version."""
+    """Whether the non-record keys of a Claude Flow JSON file are only metadata, like `version`."""
     return columns.keys() <= _METADATA

@@ -1,4 +1,4 @@
-"""Column values in all their spellings: times, statuses, priorities and packed text."""
+"""Parsing of Claude Flow's column values: times, statuses, priorities and base64 text."""
 
 from __future__ import annotations
 
@@ -40,7 +40,11 @@ _DECODE_PASSES_MAX: Final = 3
 
 
 def text(value: Any) -> str:
-    """A value as text: invalid UTF-8 is read as Windows-1252, and structures become JSON."""
+    """
+    Convert a column value to text: lists and objects become JSON, and None becomes empty.
+
+    Bytes that are not valid UTF-8 are read as Windows-1252.
+    """
     match value:
         case None:
             return ""
@@ -57,7 +61,11 @@ def text(value: Any) -> str:
 
 
 def unpacked(value: Any) -> Any:
-    """Decode JSON text, even if packed or encoded twice. Other values are returned unchanged."""
+    """
+    Parse a column that contains JSON text, even if base64-encoded or JSON-encoded twice.
+
+    Other values are returned unchanged.
+    """
     for _ in range(_DECODE_PASSES_MAX):
         value = text(value) if isinstance(value, bytes) else value
         if not isinstance(value, str):
@@ -77,13 +85,13 @@ def unpacked(value: Any) -> Any:
 
 
 def fields_of(value: Any) -> dict[str, Any]:
-    """The JSON object in a value; empty if there is none."""
+    """Parse a column value as a JSON object; return an empty dictionary if it is not one."""
     parsed = unpacked(value)
     return parsed if isinstance(parsed, dict) else {}
 
 
 def texts_of(value: Any) -> list[str]:
-    """The strings of a JSON list; empty for any other value."""
+    """Parse a column value as a JSON list of strings; return an empty list if it is not one."""
     parsed = unpacked(value)
     rows = parsed if isinstance(parsed, list) else []
     return [text(row) for row in rows if isinstance(row, str | int) and text(row)]
@@ -91,9 +99,10 @@ def texts_of(value: Any) -> list[str]:
 
 def instant(value: Any) -> int | None:
     """
-    Parse a time, and return it in ms.
+    Parse a timestamp column to Unix milliseconds; None if it is not a valid time.
 
-    Seconds or milliseconds as number or text, `YYYY-MM-DD HH:MM:SS` in UTC, ISO-8601.
+    It may be Unix seconds or milliseconds as a number or text, `YYYY-MM-DD HH:MM:SS` in UTC, or ISO
+    8601.
     """
     if value is None or isinstance(value, bool):
         return None
@@ -111,7 +120,11 @@ def instant(value: Any) -> int | None:
 
 
 def priority(value: Any) -> int:
-    """Convert a priority, where 10 is the highest, to 0 to 4. The default is medium."""
+    """
+    Convert a Claude Flow priority to the mesh's scale of 0 (highest) to 4 (lowest).
+
+    Claude Flow uses words, or numbers of which 10 is the highest. An unrecognized value gives 2.
+    """
     word = as_choice(text(value))
     if word in _PRIORITIES:
         return _PRIORITIES[word]
@@ -125,5 +138,5 @@ def priority(value: Any) -> int:
 
 
 def state(value: Any) -> str:
-    """A status, spelled like the keys of `STATUSES`."""
+    """Normalize a Claude Flow status to lower case with underscores, such as `in_progress`."""
     return as_choice(text(value)).replace("-", "_")

@@ -20,19 +20,19 @@ _JSON_READERS = {"github": read_github, "trello": read_trello, "task-master": re
 
 def read_list(data: bytes, name: str, format_: str | None = None) -> ParsedList:
     """
-    Read a file of tasks.
+    Parse a file of tasks to import.
 
     Args:
-        data: Its bytes, in any common encoding.
-        name: Its name, which helps to detect the format.
+        data: The file's content, in any common encoding.
+        name: The file's name, which helps to detect the format.
         format_: `csv`, `markdown`, `github`, `trello` or `task-master`; None to detect it.
 
     Raises:
-        UsageError: It is not a list of tasks, or a value is ambiguous.
+        UsageError: The file is not a list of tasks, or a value is ambiguous.
     """
     text = decoded(data)
     if not text.strip():
-        raise UsageError(f"{name} is empty")
+        raise UsageError(f"nothing to import: {name} is empty")
     if format_ is None and is_export(text):
         return read_export(text)
     format_ = format_ or _detect(text, name.lower().rpartition(".")[2])

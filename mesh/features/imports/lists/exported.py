@@ -35,7 +35,7 @@ _OTHER_LINKS: Final = {
 
 
 def is_export(text: str) -> bool:
-    """Whether *text* starts with a line of such an export."""
+    """Whether the first line of *text* is a JSON line of `mesh export` output."""
     try:
         first = json.loads(text.lstrip().partition("\n")[0])
     except (ValueError, RecursionError):
@@ -45,7 +45,7 @@ def is_export(text: str) -> bool:
 
 def read_export(text: str) -> ParsedList:
     """
-    Read an export. Each item keeps its id in the original mesh as its source id.
+    Parse `mesh export` output for import. Each item's original id becomes its source id.
 
     Raises:
         UsageError: A line is truncated or malformed.
@@ -64,7 +64,11 @@ def read_export(text: str) -> ParsedList:
 
 
 def read_views(views: list[_View]) -> ParsedList:
-    """Convert the JSON views of Worknodes, each with the key `line` added."""
+    """
+    Convert the JSON objects of `mesh export` to items to import.
+
+    Each object must also have the key `line`, its line number for error messages.
+    """
     parsed, reasons = ParsedList(), _left_out(views)
     imported = {view["id"] for view in views} - reasons.keys()
     for view in views:
@@ -88,7 +92,11 @@ def _reading_line(number: int) -> Iterator[None]:
 
 
 def _left_out(views: list[_View]) -> dict[str, str]:
-    """The reason for each view that is not imported; empty if nothing is lost."""
+    """
+    Map the id of each exported item that will not be imported to the reason to report.
+
+    The reason is empty if skipping the item loses no data.
+    """
     reasons = {}
     with_work = {view["parent"] for view in views if view["kind"] not in _LOCAL_KINDS}
     without_work = {view["parent"] for view in views} - with_work
@@ -117,7 +125,7 @@ def _item(view: _View, parent: str) -> Item:
 
 
 def item_of(id_: str, title: str, kind: str, parent: str, fields: dict[str, Any]) -> Item:
-    """An item from the `fields` of a Worknode's JSON view, without status and dependencies."""
+    """Build an item to import from exported JSON *fields*, omitting status and dependencies."""
     schema = {field.name: field for field in KindRegistry().get(kind).fields}
     item = Item(id_, title, kind, parent, links=_links(fields, _OTHER_LINKS))
     for name, value in fields.items():
@@ -141,7 +149,7 @@ def _links(fields: dict[str, Any], types: dict[str, str]) -> list[tuple[str, str
 
 
 def _milliseconds(value: Any) -> Any:
-    """An ISO 8601 instant in ms; any other value unchanged."""
+    """Convert an ISO 8601 timestamp to Unix milliseconds; return any other value unchanged."""
     try:
         return parse_nanoseconds(value) // 1_000_000
     except (ValueError, TypeError):

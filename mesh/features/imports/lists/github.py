@@ -19,7 +19,7 @@ _LINKS: Final = {"blockedBy": "blocks", "blocking": "blocker-of"}
 
 
 def is_github(document: object) -> bool:
-    """Whether this is an issue, or a list that has issues."""
+    """Whether a parsed JSON *document* looks like a GitHub issue or a list of them."""
     rows = document if isinstance(document, list) else [document]
     keys = {key for row in rows if isinstance(row, dict) for key in row}
     return "title" in keys and bool(keys & _TYPICAL_KEYS) and not keys & _TASK_MASTER_KEYS
@@ -27,10 +27,12 @@ def is_github(document: object) -> bool:
 
 def read_github(document: object) -> ParsedList:
     """
-    Read issues. They are identified by number, and by repository if the file has several.
+    Convert GitHub issues from JSON to items to import.
+
+    An issue is identified by its number, and also by its repository if the file has several.
 
     Raises:
-        UsageError: No entry is an issue.
+        UsageError: The document contains no issue.
     """
     rows = document if isinstance(document, list) else [document]
     parsed, issues = ParsedList(), []
@@ -65,7 +67,7 @@ def read_github(document: object) -> ParsedList:
 
 
 def _attach(parsed: ParsedList, children: dict[str, str]) -> None:
-    """Put sub-issues under the issue that lists them."""
+    """Set each GitHub sub-issue's parent to the issue that lists it, unless it has one."""
     items = {item.id: item for item in parsed.items}
     for child, parent in children.items():
         if child in items:
@@ -75,7 +77,7 @@ def _attach(parsed: ParsedList, children: dict[str, str]) -> None:
 
 
 def _address(row: dict[str, Any]) -> tuple[str, str]:
-    """The repository and number of an issue; each is empty if unknown."""
+    """Return the repository and number of a GitHub issue; each is empty if unknown."""
     url = _URL.fullmatch(name_of(row, "html_url", "url"))
     if url:
         return url[1], url[2]

@@ -39,7 +39,7 @@ _SPEC_KIT_RANGE: Final = re.compile(r"(T\d+[a-z]?)(?:\s*[\u2013-]\s*(T\d+[a-z]?)
 
 @define
 class _Block:
-    """A heading or bullet. Headings have negative depths, so they enclose every bullet."""
+    """A Markdown heading or bullet. Headings have negative depths, so they enclose every bullet."""
 
     title: str
     line: int
@@ -52,10 +52,10 @@ class _Block:
 
 def read_outline(text: str) -> ParsedList:
     """
-    Read a Markdown list, or the tables of a text that has no list.
+    Parse a Markdown list into tasks; if the text has no list, parse it as a table instead.
 
     Raises:
-        UsageError: It has neither.
+        UsageError: The text contains neither a list nor a table of tasks.
     """
     parsed = ParsedList()
     lines = list(_lines(text, parsed))
@@ -121,7 +121,11 @@ def _link_spec_kit_tasks(items: list[Item]) -> None:
 
 
 def _distribute_text(lines: list[tuple[str, _Block | None, bool]]) -> str:
-    """Add each non-title line to its enclosing item; return the text that belongs to none."""
+    """
+    Add each Markdown line that is not a title to the description of its enclosing item.
+
+    Return the text that is outside all items.
+    """
     loose: list[str] = []
     for line, block, is_start in lines:
         if is_start and block is not None and block.item is not None:
@@ -139,7 +143,7 @@ def _paragraphs(lines: list[str]) -> str:
 
 
 def _lines(text: str, parsed: ParsedList) -> Iterator[tuple[str, _Block | None, bool]]:
-    """Each line, the block that it belongs to, and whether it starts that block."""
+    """Yield each Markdown line, its enclosing heading or bullet, and whether it starts that."""
     current: _Block | None = None
     follows_blank = False
     for number, raw, is_literal in _with_literals(text, parsed):
@@ -169,7 +173,12 @@ def _block(line: str, number: int) -> _Block | None:
 
 
 def _with_literals(text: str, parsed: ParsedList) -> Iterator[tuple[int, str, bool]]:
-    """Numbered lines, and whether each continues front matter, a code block or a comment."""
+    """
+    Yield (number, line, is literal) for each line of Markdown.
+
+    A line is literal if it is inside front matter, a code block or an HTML comment, and so cannot
+    be a task.
+    """
     front_matter = _FRONT_MATTER.match(text)
     front_lines = front_matter[0].count("\n") + 1 if front_matter else 0
     closer, opened_at = "", 0

@@ -10,9 +10,10 @@ from mesh.features.imports.records import Remark
 @define
 class ParsedList:
     """
-    A parsed task list. Every part of the file is in an item or is named in `skipped`.
+    The items parsed from a task list file, with warnings and the parts that were skipped.
 
-    Line 0 in a remark means no particular line.
+    Every part of the file is either in an item or reported in `skipped`. Line number 0 in a message
+    means no particular line.
     """
 
     items: list[Item] = field(factory=list)
@@ -25,7 +26,7 @@ class ParsedList:
     _keys: TitleKeys = field(factory=TitleKeys, init=False)
 
     def add(self, item: Item) -> Item:
-        """Append *item*, and make its id unique. An item without an id is keyed by its title."""
+        """Append a parsed *item* with a unique id, derived from its title if it has none."""
         key = self._keys.unique(item.id or title_key(item.title))
         if item.id and key != item.id:
             item.warnings.append("an earlier row has the same id; imported as a separate item")
@@ -34,5 +35,5 @@ class ParsedList:
         return item
 
     def skip(self, line: int, reason: str, content: str = "") -> None:
-        """Record something that is not imported, with the start of its *content*."""
+        """Report a part of the file as not imported, quoting the start of its *content*."""
         self.skipped.append(Remark(line, f"{reason}: {content!r:.200}" if content else reason))

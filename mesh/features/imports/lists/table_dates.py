@@ -31,7 +31,12 @@ class AmbiguousDate(UsageError):
 
 
 def date_order(cells: Iterable[str]) -> DateOrder:
-    """Which comes first in these dates, judging by those with a number above 12."""
+    """
+    Infer whether the numeric dates in *cells* put the day or the month first.
+
+    Only dates with a number above 12 reveal this. Return an empty string if none does, or if they
+    disagree.
+    """
     orders: set[DateOrder] = {
         "day" if int(match[1]) > 12 else "month"
         for match in filter(None, map(_NUMERIC.fullmatch, cells))
@@ -42,10 +47,12 @@ def date_order(cells: Iterable[str]) -> DateOrder:
 
 def parse_date(cell: str, order: DateOrder) -> int | None:
     """
-    The instant of a cell in ms, in the local zone unless it names one; None if it is not a date.
+    Parse a table cell as a date, and return Unix milliseconds; None if it is not a date.
+
+    The time is in the local zone unless the cell names one.
 
     Raises:
-        AmbiguousDate: *order* is needed and unknown.
+        AmbiguousDate: The day and month could be swapped, and *order* is unknown.
     """
     if script := _JAVASCRIPT.fullmatch(cell):
         with suppress(ValueError):

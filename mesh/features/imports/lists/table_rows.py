@@ -30,7 +30,7 @@ from mesh.worknode.fuzzy_match import as_choice, priority_of
 from mesh.worknode.text import parse_duration
 
 _LINK_TYPES: Final = {"depends_on": "blocks", "blocks": "blocker-of", "related": "related"}
-#: Roles that use every column. Of the others, only the first filled column counts.
+#: Column roles that may occur several times. For the others, only the first filled cell is used.
 _REPEATABLE: Final = frozenset({"labels", "assignees", "comments", *_LINK_TYPES})
 _DATES: Final = frozenset({"due", "created_at", "updated_at", "closed_at", "done", "cancelled"})
 #: Columns that a spreadsheet template fills in even in its unused rows.
@@ -63,7 +63,7 @@ class _Column:
 
 def read_table(text: str) -> ParsedList:
     """
-    Read the rows of a table as tasks.
+    Parse a CSV or Markdown table, and convert its rows to tasks to import.
 
     Raises:
         UsageError: There is no title, a quote is not closed, or a date is ambiguous.
@@ -92,7 +92,10 @@ def read_table(text: str) -> ParsedList:
                     ids.setdefault(alias.casefold(), item.id)
     if untitled and not parsed.items:
         lines = ", ".join(untitled)[:200]
-        raise UsageError(f"no row has a title: lines {lines}", hint="fill in the title column")
+        raise UsageError(
+            f"cannot import the table, because no row has a title: lines {lines}",
+            hint="fill in the title column",
+        )
     _resolve_links(parsed.items, titles | ids)
     parsed.skipped.sort(key=lambda remark: remark.line)
     return parsed
@@ -162,7 +165,7 @@ class _RowReader:
                 self.extra.setdefault(column.heading, []).append(cell)
 
     def is_total(self) -> bool:
-        """Whether the row has a label such as "Total", and otherwise only amounts."""
+        """Whether this is a spreadsheet's summary row: a label such as "Total", and amounts."""
         texts = [cell for cell in self.row.cells if not _AMOUNT.fullmatch(cell[:40])]
         is_numbered = "id" in self.first and self.first["id"] not in texts
         return len(texts) == 1 and not is_numbered and bool(_TOTAL.fullmatch(texts[0][:60]))
@@ -187,7 +190,7 @@ class _RowReader:
         return item
 
     def _resolve_status(self, item: Item) -> None:
-        """Combine the status with the columns that also say whether the task is closed."""
+        """Set a task's status from the row's status, resolution, done and cancelled columns."""
         first, status = self.first, item.fields.get("status")
         reason = first.get("close_reason", "")
         if status_of(first.get("status", "")) is None:
@@ -206,7 +209,7 @@ class _RowReader:
 
 
 def _is_ticked(cell: str) -> bool:
-    """Whether a cell says yes, with a word, a mark or a date."""
+    """Whether a cell in a column such as "Done" means yes: a word, a check mark or a date."""
     return as_choice(cell) in YES or bool(re.search(r"\d{4}|\d[/.-]\w+[/.-]\d\d", cell))
 
 
@@ -215,7 +218,7 @@ def _split(cell: str) -> list[str]:
 
 
 def _set_field(item: Item, column: _Column, cell: str) -> bool:
-    """Store a cell in *item*. Returns False if it is not a valid value for its column."""
+    """Store a table cell in its column's field of *item*; return False if the value is invalid."""
     match role := column.role:
         case "id" | "description" | "type" | "close_reason":
             item.fields["source_id" if role == "id" else role] = cell
@@ -242,7 +245,7 @@ def _set_field(item: Item, column: _Column, cell: str) -> bool:
 
 
 def _comment(item: Item, column: _Column, cell: str) -> dict[str, Any]:
-    """A comment. Jira writes `date;author;text`."""
+    """Convert a table cell to a task comment, splitting Jira's `date;author;text` format."""
     parts = cell.split(";", 2)
     index = _date(item, column, parts[0]) if len(parts) == 3 else None
     return {"text": cell} if index is None else {"at": index, "author": parts[1], "text": parts[2]}
@@ -254,12 +257,14 @@ def _date(item: Item, column: _Column, cell: str) -> int | None:
     except AmbiguousDate as error:
         # Only these dates affect scheduling; the others can stay as text.
         if column.role in {"due", "created_at"}:
-            raise UsageError(f"line {item.line}: {error.message}", hint=error.hint) from None
+            raise UsageError(
+                f"cannot import the date on line {item.line}: {error.message}", hint=error.hint
+            ) from None
         return None
 
 
 def _number(column: _Column, cell: str) -> int | None:
-    """A priority, an estimate in seconds, or progress in percent."""
+    """Parse a cell as its column's priority, estimate in seconds or percentage; None if invalid."""
     try:
         if column.role == "priority":
             priority = priority_of(standard_word(cell))
@@ -275,7 +280,7 @@ def _number(column: _Column, cell: str) -> int | None:
 
 
 def _resolve_links(items: list[Item], ids: Mapping[str, str]) -> None:
-    """Replace the ids and titles that cells name by item ids."""
+    """Resolve the parents and links that table cells give by id or title to the items' keys."""
     for item in items:
         # A title may contain commas, so try the whole cell first.
         links = [

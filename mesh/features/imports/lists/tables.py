@@ -59,7 +59,9 @@ def starts_with_header(text: str) -> bool:
 
 def find_tables(text: str, parsed: ParsedList) -> list[Table]:
     """
-    Find the tables that have a title column. Other lines are recorded in *parsed* as skipped.
+    Find the CSV or Markdown tables in *text* that have a title column.
+
+    All other lines are reported as skipped in *parsed*.
 
     Raises:
         UsageError: There is no such table, or a quote is not closed.
@@ -87,7 +89,7 @@ def find_tables(text: str, parsed: ParsedList) -> list[Table]:
 
 
 def _score(text: str, delimiter: str) -> int:
-    """The number of known columns in the header that *delimiter* gives."""
+    """Score a candidate CSV *delimiter* by how many recognized header columns it yields."""
     rows: list[Row] = []
     with suppress(UsageError):
         rows.extend(islice(_delimited_rows(text, delimiter), ABOVE_MAX + 1))
@@ -105,11 +107,18 @@ def _delimited_rows(text: str, delimiter: str) -> Iterator[Row]:
             line = reader.line_num + 1
     except csv.Error as error:
         hint = "a cell that starts with a quote must end with one"
-        raise UsageError(f"line {line}: {error}", hint=hint) from None
+        raise UsageError(
+            f"cannot parse the table as CSV at line {line}: {error}", hint=hint
+        ) from None
 
 
 def _markdown_blocks(text: str, parsed: ParsedList) -> list[list[Row]]:
-    """The rows of each table. A row above a rule starts a new one if it follows a gap."""
+    """
+    Split Markdown text into tables, and return the rows of each.
+
+    A new table starts at a header row (one above a `|---|` line) that follows a line outside any
+    table.
+    """
     blocks: list[list[Row]] = [[]]
     lines = text.split("\n")
     for number, line in enumerate(lines, 1):

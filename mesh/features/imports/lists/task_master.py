@@ -19,7 +19,9 @@ _DEFAULT_TAG: Final = "master"
 
 def read_task_master(document: object) -> ParsedList:
     """
-    Read tasks with their subtasks. Every tag but `master` becomes a folder.
+    Convert the `tasks.json` of the task-master tool to tasks and subtasks to import.
+
+    Each of its named task lists (tags) becomes a folder, except the default one, `master`.
 
     Raises:
         UsageError: The document has no tasks.
@@ -36,7 +38,7 @@ def read_task_master(document: object) -> ParsedList:
             parsed.skip(0, f"{key!r:.60} is not a list of tasks", text(value))
     if not has_tasks:
         raise UsageError(
-            "no tasks in this JSON",
+            "no tasks in this JSON file",
             hint="use task-master's .taskmaster/tasks/tasks.json, a Trello export, "
             "or the output of `gh issue list --json`",
         )
@@ -115,5 +117,5 @@ def _item(row: dict[str, Any], key: str, number: str) -> Item:
 
 
 def _number(value: object) -> str:
-    """An id as text. Some programs write 3 as 3.0."""
+    """Convert a task-master task id to text, so that 3.0, as some programs write it, gives `3`."""
     return text(int(value) if isinstance(value, float) and value.is_integer() else value).strip()

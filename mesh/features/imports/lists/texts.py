@@ -28,7 +28,7 @@ _FENCED: Final = re.compile(r"\s*```\w*\n(.*)\n```\s*", re.DOTALL)
 
 def decoded(data: bytes) -> str:
     """
-    Decode UTF-8, UTF-16 or Windows-1252, and normalize line endings.
+    Decode a file to import as UTF-8, UTF-16 or Windows-1252, and normalize line endings.
 
     Raises:
         UsageError: The file has a known binary format.

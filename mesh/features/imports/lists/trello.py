@@ -21,16 +21,16 @@ _DERIVED: Final = frozenset(
 
 
 def is_trello(document: object) -> bool:
-    """Whether this is a board."""
+    """Whether a parsed JSON *document* is an export of a Trello board."""
     return isinstance(document, dict) and document.keys() >= {"cards", "lists"}
 
 
 def read_trello(document: object) -> ParsedList:
     """
-    Read a board, in the order in which Trello shows it.
+    Convert a Trello board's JSON export to items to import, in Trello's display order.
 
     Raises:
-        UsageError: It is not a board.
+        UsageError: The document is not a Trello board.
     """
     if not isinstance(document, dict) or not is_trello(document):
         raise UsageError(

@@ -85,7 +85,7 @@ _UNITS: Final = {
 
 
 def role_of(heading: str) -> str:
-    """The role of the column with this heading; empty if it has none."""
+    """Return the task field that a column heading denotes, such as `due`; empty if unknown."""
     if len(heading) > 200:
         return ""
     heading = unicodedata.normalize("NFKC", heading)
@@ -95,26 +95,35 @@ def role_of(heading: str) -> str:
 
 
 def unit_of(heading: str) -> str:
-    """The unit of time that a heading gives in brackets; empty if it gives none."""
+    """Return the time unit in a column heading such as `Estimate (h)`; empty if there is none."""
     remark = _REMARK.search(heading)
     return _UNITS.get(as_choice(remark[1]), "") if remark else ""
 
 
 def standard_word(text: str) -> str:
-    """Translate a status or priority into a word that `fuzzy_match` knows, if there is one."""
+    """
+    Translate a German or tracker-specific status or priority to its standard English word.
+
+    A word without a known translation is returned as it is.
+    """
     text = unicodedata.normalize("NFKC", text).rstrip(".")
     return _SYNONYMS.get(as_choice(text), text)
 
 
 def status_of(text: str) -> str | None:
-    """The status that a source's word means here, ignoring emoji and punctuation."""
+    """
+    Map another tool's status word to a mesh task status; None if it is not recognized.
+
+    Emoji and punctuation are ignored. A task in progress becomes pending, as no agent has claimed
+    it here.
+    """
     word = re.sub(r"[^\w\s-]", "", text)
     status = choice_of(standard_word(word), TASK_STATUSES)
     return "pending" if status in _UNCLAIMED else status
 
 
 def set_status(item: Item, text: str) -> None:
-    """Set the status from a source's word. An unknown word means pending, and becomes a label."""
+    """Set *item*'s status from another tool's word; an unknown one gives pending and a label."""
     if not text:
         return
     status = status_of(text)

@@ -141,7 +141,7 @@ def test_live_project_is_imported_completely_and_unmodified(tmp_path: Path) -> N
             "results": 1, "agents": 1, "comments": 2, "raw": 2,
         }  # fmt: skip
         assert [reason.partition(": ")[2] for reason in contents.skipped] == [
-            "encrypted (RFE1): decrypt it with Claude Flow first"
+            "the file is encrypted (RFE1): decrypt it with Claude Flow first"
         ]
         plan = import_items(node, contents.items)
         task = "lamp/.hive-mind/hive.db/tasks/s1/t1"
