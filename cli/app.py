@@ -50,17 +50,21 @@ class App:
 
     @property
     def has_explicit_home(self) -> bool:
-        """Whether the home was set with `--home`."""
+        """Whether the node's data directory (home) was set with `--home`."""
         return self._home is not None
 
     def set_home(self, path: Path) -> None:
-        """Use *path* instead of the default home."""
+        """Use *path* as the node's data directory (home) instead of the default one."""
         self._home = path
 
     # -- output ---------------------------------------------------------------------------------
 
     def done(self, data: object, text: str = "", *, code: int = 0) -> None:
-        """Print the envelope under --json, otherwise *text*. *code* is the exit code."""
+        """
+        Print a command's result: *data* wrapped in JSON under --json, otherwise *text*.
+
+        *code* is the exit code to use if the process is interrupted afterwards.
+        """
         self.clear_progress()
         interrupts.mark_output_started()
         if self.is_json:
@@ -71,7 +75,7 @@ class App:
         interrupts.set_exit_code(code)
 
     def line(self, data: object, text: str) -> None:
-        """Print one item of a stream, which may be an error."""
+        """Print one result or error of a streaming command: *data* under --json, else *text*."""
         self.clear_progress()
         if not self.is_json:
             _print(printable(text))
@@ -81,24 +85,28 @@ class App:
             _print_json({"schema_version": SCHEMA_VERSION, "data": data})
 
     def raw(self, text: str) -> None:
-        """Print *text* unfiltered. The caller must pass users' text through `printable`."""
+        """
+        Print *text* to standard output as is, without removing control characters.
+
+        The caller must pass users' text through `printable`.
+        """
         _print(text, end="")
 
     def note(self, text: str) -> None:
-        """Print a note to standard error, once."""
+        """Print *text* to standard error, unless this run has already printed the same text."""
         if text not in self.warned:
             self.warned.add(text)
             self.clear_progress()
             _print_stderr(text)
 
     def warning(self, text: str) -> None:
-        """Print an operation's warning to standard error, and add it to the JSON envelope."""
+        """Print an operation's warning to standard error, and add it to the --json output."""
         if text not in self._warnings:
             self._warnings.append(text)
             self.note(printable(f"mesh: warning: {text}"))
 
     def warn(self, error: MeshError) -> None:
-        """Print the error of one item in a command that handles several."""
+        """Print *error* to standard error without ending the command, as for one of many items."""
         self.clear_progress()
         _print_stderr(format_error(self, error)[0])
 
@@ -130,12 +138,12 @@ class App:
         on_item: Callable[[Any], None] | None = None,
     ) -> Any:
         """
-        Run an operation on the node, or directly on the home if the node is not running.
+        Run an operation on the local node, or directly on its database if it is not running.
 
         Args:
             name: The operation's name.
             arguments: JSON values; those that are None are omitted.
-            is_write: Whether to note that it replicates later, if the node is not running.
+            is_write: Whether to tell the user, if the node is stopped, that the write syncs later.
             timeout_s: How long to wait for the response.
             on_item: Receives the operation's progress reports or stream items.
 
@@ -207,7 +215,7 @@ def _envelope(error: MeshError) -> dict[str, Any]:
 
 
 def format_error(app: App, error: MeshError) -> tuple[str, str]:
-    """Return the text for standard error, and under --json the envelope for standard output."""
+    """Format *error* as a line for standard error and, under --json, a JSON document."""
     text = f"mesh: {error.message}"
     if error.hint:
         text += f" — {error.hint}"
@@ -215,7 +223,7 @@ def format_error(app: App, error: MeshError) -> tuple[str, str]:
 
 
 def print_error(app: App, error: MeshError) -> None:
-    """Print *error* as text and, under --json, as an envelope."""
+    """Print *error* to standard error and, under --json, also as JSON to standard output."""
     app.clear_progress()
     err, out = format_error(app, error)
     if out:

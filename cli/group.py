@@ -57,7 +57,7 @@ HANDWRITTEN: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
         "work": ("cli.commands.work:work", "Run a command for each task that is ready."),
         "drain": (
             "cli.commands.work:drain",
-            "Let this machine's workers finish their tasks and exit.",
+            "Let `mesh work` finish its running tasks and exit.",
         ),
     },
     "Queue": {
@@ -72,10 +72,16 @@ HANDWRITTEN: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
             "cli.commands.git:install_hooks",
             "Install git hooks that record commits and failed checks.",
         ),
-        "git-hook": ("cli.commands.git:git_hook", "Run a git hook (called by git)."),
+        "git-hook": (
+            "cli.commands.git:git_hook",
+            "Run the hooks of `install-hooks` (called by git).",
+        ),
     },
     "Git": {
-        "land": ("cli.commands.landing:land", "Merge approved work into a branch and push it."),
+        "land": (
+            "cli.commands.landing:land",
+            "Merge approved tasks into a git branch and push it.",
+        ),
         "diff": ("cli.commands.landing:diff", OPERATIONS["diff"].help),
         "link": ("cli.commands.landing:link", OPERATIONS["link"].help),
     },
@@ -194,7 +200,7 @@ def mesh(_: App) -> None:
 
 def run(app: App, arguments: Sequence[str]) -> int:
     """
-    Run one command and return its exit code.
+    Parse *arguments* with click, run the `mesh` subcommand, and return its exit code.
 
     Raises:
         MeshError: The command failed or its arguments are invalid.

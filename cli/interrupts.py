@@ -42,7 +42,7 @@ _Handler = Callable[[int, FrameType | None], object]
 
 
 class _Result:
-    """How much of the command's result has been printed."""
+    """How much of the command's result has been printed, which decides what Ctrl-C may print."""
 
     #: Output has started, so anything appended to it would be unparseable.
     is_started = False
@@ -51,7 +51,7 @@ class _Result:
 
 
 class _Exit:
-    """A handler that ends the process."""
+    """A SIGINT handler that prints a message and exits the process at once."""
 
     __slots__ = ("_code", "_output")
 
@@ -81,7 +81,7 @@ class _Exit:
 
 def install() -> None:
     """
-    Make an interrupt end the process, unless the parent has set it to be ignored.
+    Make Ctrl-C (SIGINT) exit the process, unless the parent has set it to be ignored.
 
     Until this is called, the rest of this module has no effect and Python's default applies.
     """
@@ -92,7 +92,7 @@ def install() -> None:
 
 @contextmanager
 def exiting(code: int, err: str = "", out: str = "") -> Iterator[None]:
-    """Within this block, an interrupt prints *err* and *out* and exits with *code*."""
+    """In this block, Ctrl-C prints *err* (stderr) and *out* (stdout) and exits with *code*."""
     with _handling(_Exit(code, _lines(err, out))):
         yield
 
@@ -105,18 +105,18 @@ def raising() -> Iterator[None]:
 
 
 def mark_output_started() -> None:
-    """Note that output has started; an interrupt no longer writes to standard output."""
+    """Record that the result is being printed, so that Ctrl-C adds nothing to standard output."""
     _Result.is_started = True
 
 
 def set_exit_code(code: int) -> None:
-    """Fix the exit code; an interrupt now exits with it silently."""
+    """Set the command's final exit code; from now on Ctrl-C exits with it and prints nothing."""
     _Result.code = code
 
 
 @contextmanager
 def deferred() -> Iterator[None]:
-    """Defer interrupts during a step that must not be left half done. Keep it very short."""
+    """Block SIGINT during a step that must not be left half done. Keep the step very short."""
     before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
     try:
         yield
@@ -147,13 +147,17 @@ def _raise(*_: object) -> NoReturn:
 
 
 def _is_ours() -> bool:
-    """Whether one of this module's handlers is installed."""
+    """Whether the current SIGINT handler is one of this module's."""
     handler = signal.getsignal(signal.SIGINT)
     return isinstance(handler, _Exit) or handler is _raise
 
 
 def _lines(err: str, out: str = "") -> tuple[tuple[int, bytes], ...]:
-    """Return what to write where. Skips streams closed at start: their number may be reused."""
+    """
+    Return the (file descriptor, bytes) pairs that print *out* and *err* on an interrupt.
+
+    Streams that were closed at start-up are skipped, because their descriptor may have been reused.
+    """
     streams = ((_OUT, out, sys.__stdout__), (_ERR, err, sys.__stderr__))
     return tuple(
         (descriptor, f"{text}\n".encode(stream.encoding, "replace"))

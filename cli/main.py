@@ -15,7 +15,7 @@ from mesh.core.errors import Denied, LocalError, MeshError, UsageError
 
 
 def main(arguments: Sequence[str] | None = None) -> NoReturn:
-    """Run one command and exit with its code."""
+    """Run one `mesh` command line and exit the process with its exit code."""
     argv = list(sys.argv[1:] if arguments is None else arguments)
     app = App()
     # Honour --json even if the arguments cannot be parsed.

@@ -22,14 +22,18 @@ _COMMANDS: Final = """\
 
 
 def show(app: App) -> int:
-    """Fetch and print the overview."""
+    """Print what plain `mesh` shows: the user's claimed tasks, messages and ready tasks."""
     app.session = app.session or find_session()[0]
     app.done(None, text_of(app.call("prime"), app.call("backlog")))
     return 0
 
 
 def text_of(data: dict[str, Any], backlog: dict[str, int]) -> str:
-    """Render the results of `prime` and `backlog` for a person."""
+    """
+    Render the user's claimed tasks, messages and ready tasks, for `mesh` without arguments.
+
+    *data* and *backlog* are the results of the `prime` and `backlog` operations.
+    """
     lines = [f"{one_line(data['agent'])}, in the mesh {one_line(data['mesh'])}"]
     if not data["running"]:
         lines.append("the node is not running, so nothing is synchronized: mesh up")
@@ -45,7 +49,7 @@ def _rows(found: Iterable[tuple[dict[str, Any], str]]) -> list[str]:
 
 
 def _state(task: dict[str, Any]) -> str:
-    """Describe a claim: its age, progress and latest note."""
+    """Describe a claimed task: how long it has been claimed, its progress and latest note."""
     parts = [f"for {elapsed(seconds_since(task['claim']['since']))}"]
     if task["progress"]:
         parts.append(f"{task['progress']} % done")

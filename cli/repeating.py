@@ -19,7 +19,11 @@ _RESPONSE_TIMEOUT_S = 5.0
 
 
 def repeat(app: App, interval_s: float, fetch: Callable[[], tuple[Any, str]]) -> None:
-    """Show the data and text from *fetch* until interrupted. Errors are shown, not raised."""
+    """
+    Call *fetch* and show its result every *interval_s* seconds, until interrupted.
+
+    Errors are shown, not raised.
+    """
     app.home.open(app.home.path)
     with interrupts.exiting(0):
         while True:
@@ -30,7 +34,9 @@ def repeat(app: App, interval_s: float, fetch: Callable[[], tuple[Any, str]]) ->
 
 def call_running(app: App, operation: str) -> Any:
     """
-    Call the running node. Never opens the home, which would keep a node from starting.
+    Call *operation* on the running node, with no fallback to opening its database.
+
+    That fallback locks the data directory, which would keep a node from starting.
 
     Raises:
         Unavailable: The node is not running or not responding.

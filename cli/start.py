@@ -19,7 +19,7 @@ __all__ = ["main"]
 
 
 def main() -> NoReturn:
-    """Load the command and run it."""
+    """Run the `mesh` program: install the Ctrl-C handler, then import and run the command."""
     interrupts.install()
     if "up" in sys.argv or "join" in sys.argv:
         from cli.daemon.prefork import prelaunch  # noqa: PLC0415 - only for these commands
@@ -39,7 +39,11 @@ def main() -> NoReturn:
 
 
 def _exit_fast(reason: BaseException | None) -> None:
-    """Exit immediately. Interpreter shutdown would take a tenth of a short command's time."""
+    """
+    Exit at once if *reason* is a SystemExit, skipping the slow interpreter shutdown.
+
+    That shutdown would take a tenth of a short command's time.
+    """
     if isinstance(reason, SystemExit) and isinstance(reason.code, int):
         atexit._run_exitfuncs()  # noqa: SLF001 - as Python does at exit
         for stream in (sys.stdout, sys.stderr):

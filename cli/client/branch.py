@@ -11,7 +11,7 @@ _TRUNKS: Final = frozenset({"main", "master", "trunk"})
 
 
 def current_branch() -> str | None:
-    """Return the current folder's branch; None outside a repository and on its trunk."""
+    """Return the git branch checked out here; None outside git or on main, master or trunk."""
     directory = git_directory()
     head = "" if directory is None else first_line(f"{directory}/HEAD")
     name = head.removeprefix(_HEAD)

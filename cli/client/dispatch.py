@@ -1,4 +1,4 @@
-"""Routing of an operation: to the running node, or directly to the home if none is running."""
+"""Routing of an operation: to the running node, or to its data directory if it is stopped."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from mesh.storage.errors import HomeInUse
 if TYPE_CHECKING:
     from cli.app import App
 
-#: How long to wait for a home that is locked but not served. Its node is starting or stopping, or
-#: another command is using it, and each of those ends soon.
+#: How long to wait for a data directory that is locked while no node accepts calls. Its node is
+#: starting or stopping, or another command is using it, and each of those ends soon.
 BUSY_S_MAX: Final = 10.0
 _POLL_S: Final = 0.05
 _REPORTED: Final = frozenset({"result", "reason", "note", "text"})
@@ -31,7 +31,11 @@ def call(
     timeout_s: float | None,
     on_item: Callable[[Any], None] | None,
 ) -> Any:
-    """Send an operation to the node, or run it on the home directly; see `App.call`."""
+    """
+    Send an operation to the local node, or run it on the node's database if it is stopped.
+
+    `App.call` describes the arguments.
+    """
     if is_write and "MESH_TASK_ID" in os.environ:
         arguments = _masked(arguments)
     home = app.home.open(app.home.path)
@@ -58,7 +62,8 @@ def call(
         except HomeInUse as error:
             if time.monotonic() >= deadline_s:
                 raise Unavailable(
-                    error.message, hint="wait for it, or stop that process"
+                    error.message,
+                    hint="wait for the process that has locked the data directory, or stop it",
                 ) from error
             time.sleep(_POLL_S)
             continue
@@ -68,7 +73,7 @@ def call(
 
 
 def _masked(arguments: Mapping[str, Any]) -> dict[str, Any]:
-    """Mask secrets in what a worker's command reports itself, as the worker does with output."""
+    """Hide secrets in the result, reason or note that a command run by `mesh work` submits."""
     from mesh.observe.masking import Masker  # noqa: PLC0415 - only under `mesh work`
 
     masker = Masker(os.environ)

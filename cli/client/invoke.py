@@ -33,15 +33,16 @@ _IN_PROJECT: Final = frozenset({"continue", "create", "prime", "ready"})
 
 def arguments_of(operation: Operation, parsed: Mapping[str, Any]) -> dict[str, Any]:
     """
-    Convert parsed values to the arguments of a call, omitting those that were not given.
+    Convert parsed command-line values to an operation's arguments, omitting absent ones.
 
     Args:
         operation: The operation to call.
-        parsed: Values by argument name, with several for a repeatable one. `NAME_file` holds the
-            text of the file that `--file` named.
+        parsed: Values by argument name, with several for a repeatable one. `NAME_file` is the text
+            of the file that `--file` named.
 
     Raises:
-        UsageError: A pair has no `=`, or a value was given twice.
+        UsageError: A NAME=VALUE argument has no `=`, or a value was passed both as text and with
+            `--file`.
     """
     args = {}
     if operation.name in {"update", "edit"}:
@@ -62,7 +63,8 @@ def arguments_of(operation: Operation, parsed: Mapping[str, Any]) -> dict[str, A
         elif file is not None:
             if value is not None:
                 raise UsageError(
-                    f"{argument.name} is given twice", hint="pass it as text or with --file"
+                    f"{argument.name} was passed both on the command line and with --file",
+                    hint="use only one of the two",
                 )
             value = file
         # 0 is a value.
@@ -72,7 +74,7 @@ def arguments_of(operation: Operation, parsed: Mapping[str, Any]) -> dict[str, A
 
 
 def _with_zone(operation: Operation, args: dict[str, Any]) -> dict[str, Any]:
-    """Default to the shell's time zone: a node started by a service manager may have another."""
+    """Default the `zone` argument to the shell's time zone, which may differ from the node's."""
     if all(argument.name != "zone" for argument in operation.arguments):
         return args
     from mesh.operations.local_time import zone_name  # noqa: PLC0415 - slow to import
@@ -81,7 +83,7 @@ def _with_zone(operation: Operation, args: dict[str, Any]) -> dict[str, Any]:
 
 
 def _with_fields(parsed: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Treat FIELD=VALUE words as `--set`, as in `mesh update TASK status=done`."""
+    """Treat positional FIELD=VALUE arguments as `--set`, as in `mesh update TASK status=done`."""
     words = parsed.get("node") or ()
     fields = [word for word in words[1:] if "=" in word and word.partition("=")[0].isidentifier()]
     nodes = [word for word in words if word not in fields]
@@ -89,7 +91,7 @@ def _with_fields(parsed: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def _pair(argument: Argument, text: str) -> list[str]:
-    """Split NAME=VALUE."""
+    """Split the command-line argument NAME=VALUE into its name and value."""
     name, sign, value = text.partition("=")
     if not sign or not name.strip():
         raise UsageError(
@@ -104,7 +106,11 @@ def execute(
     args: dict[str, Any],
     present: Callable[[Any], tuple[Any, str]] | None = None,
 ) -> int:
-    """Run *operation*, print its result as *present* converts it, and return the exit code."""
+    """
+    Run *operation*, print its result, and return the command's exit code.
+
+    *present*, if set, converts the result to the JSON data and the text to print.
+    """
     if operation.is_stream:
         return _follow(app, operation, args)
     if operation.acts or args.get("mine") or _names_caller(args):
@@ -138,13 +144,13 @@ def execute(
 
 
 def _names_caller(args: Mapping[str, Any]) -> bool:
-    """Whether an assignee is `me`, which needs the caller's session."""
+    """Whether *args* has the assignee `me`, so that the caller's identity must be sent too."""
     assignees = args.get("assignee") or ()
     return not {"me", "@me"}.isdisjoint([assignees] if isinstance(assignees, str) else assignees)
 
 
 def _call(app: App, operation: Operation, args: dict[str, Any]) -> Any:
-    """Call the node, retrying with ids in place of titles that were not found."""
+    """Call the node; if an item was named by its title and not found, retry with its id."""
     while True:
         try:
             return _call_once(app, operation, args)
@@ -176,7 +182,7 @@ def _call_once(app: App, operation: Operation, args: dict[str, Any]) -> Any:
 
 def _resolve_titles(app: App, operation: Operation, nodes: list[str]) -> None:
     """
-    Resolve titles to ids before anything is written.
+    Replace the item titles in *nodes* with the items' ids, before anything is written.
 
     This also keeps a task from being finished without its result, when the result was typed as a
     positional argument and would otherwise be taken for a second task.
@@ -197,7 +203,11 @@ def _resolve_titles(app: App, operation: Operation, nodes: list[str]) -> None:
 
 
 def _identify(app: App, operation: Operation, args: dict[str, Any]) -> None:
-    """Add the caller's identity and location, detecting the session if none was named."""
+    """
+    Add the caller's process, git branch and folder to *args*, if *operation* takes them.
+
+    Without `--session`, this also detects which person or agent is calling.
+    """
     accepted = {argument.name for argument in operation.arguments}
     if not app.session:
         from cli.client.session import find_session  # noqa: PLC0415 - only if needed
@@ -235,7 +245,11 @@ def _follow(app: App, operation: Operation, args: dict[str, Any]) -> int:
 
 
 def _show_each(app: App, operation: Operation, data: list[dict[str, Any]]) -> int:
-    """Print one result per item. Failures also go to standard error; the first sets the code."""
+    """
+    Print the results of a command on several items; return the first failure's exit code.
+
+    Failures are also printed to standard error.
+    """
     from cli.client.socket import NodeError  # noqa: PLC0415 - imported late
 
     errors = [NodeError(item["error"], item["status"]) for item in data if "error" in item]

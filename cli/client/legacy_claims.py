@@ -24,7 +24,12 @@ ENDING_OPERATIONS: Final = frozenset({"done", "fail", "handoff", "release"})
 
 
 def call(app: App, send: Callable[[dict[str, Any]], Any], args: dict[str, Any]) -> Any:
-    """Call *send* as the person, falling back to their old sessions on a conflict."""
+    """
+    Send a request that ends a user's task claim, retrying under their older identities.
+
+    Earlier versions recorded a claim under the shell's process or a plain session name, so ending
+    it under the user name fails with a conflict.
+    """
     # The next task must be claimed by the person, not by an old session.
     retry_args = {name: value for name, value in args.items() if name != "claim_next"}
     try:
@@ -45,7 +50,11 @@ def call(app: App, send: Callable[[dict[str, Any]], Any], args: dict[str, Any]) 
 
 
 def _try_old_sessions(app: App, send: Callable[[dict[str, Any]], Any], args: dict[str, Any]) -> Any:
-    """Return the first successful result under an old session, or None."""
+    """
+    Retry a request under each name by which earlier versions identified the user.
+
+    Returns the first successful result, or None.
+    """
     person = app.session
     try:
         for app.session in (find_session(is_by_process=True)[0], label(person)):

@@ -30,7 +30,12 @@ def call(
     *,
     on_item: Callable[[Any], None] | None,
 ) -> dict[str, Any]:
-    """Return the response in the JSON lines format. Raises OSError or ValueError if cut short."""
+    """
+    Call an operation over HTTP on the Unix socket of a node that runs an older version.
+
+    The response has the same keys as those of the current JSON lines protocol. Raises OSError or
+    ValueError if it is incomplete.
+    """
     connection = _UnixConnection(connected)
     headers = {
         "Content-Type": JSON_TYPE,

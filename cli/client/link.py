@@ -12,7 +12,7 @@ LINK_FILE: Final = "mesh/project"
 
 
 def linked_project() -> str | None:
-    """Return the id that `mesh link` has recorded for the current folder's repository."""
+    """Return the id of the project that `mesh link` has tied to the current git repository."""
     directory = git_directory()
     if directory is None:
         return None
@@ -22,7 +22,7 @@ def linked_project() -> str | None:
 
 
 def explain_stale_link(error: MeshError) -> MeshError:
-    """Return *error*, or a clearer one if what was not found is the linked project."""
+    """Return *error*, or a clearer one if the project set by `mesh link` was not found."""
     project = linked_project() if error.code == NotFound.code else None
     if project is None or project not in error.message:
         return error

@@ -17,7 +17,11 @@ _AGENTS: Final = (
 
 
 def sandbox_error() -> Denied:
-    """Return the error for a forbidden socket, naming the agent if the environment does."""
+    """
+    Return the error for a sandbox that blocks connections to the node's socket.
+
+    It names the coding agent whose sandbox this is, if environment variables reveal it.
+    """
     name, agent = next(
         ((f"the sandbox of {name}", agent) for key, name, agent in _AGENTS if key in os.environ),
         ("a sandbox", "AGENT"),

@@ -78,9 +78,11 @@ _ANCESTORS_MAX: Final = 64
 
 def find_session(home: Path | None = None, *, is_by_process: bool = False) -> tuple[str, str]:
     """
-    Return the caller's session, and the process with which it ends (empty if there is none).
+    Identify the person or agent that runs this command.
 
-    *is_by_process* ignores session ids, and identifies people by their shells.
+    Returns the session name under which the caller acts, and the OS process whose exit ends that
+    session (empty if there is none). *is_by_process* ignores coding agents' session ids, and
+    identifies people by their shell process instead of their user name.
     """
     home = home or default_home()
     found = _find_process()

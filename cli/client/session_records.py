@@ -24,7 +24,11 @@ class _Record(NamedTuple):
 
 
 def remember(home: Path, session: str, process: str, *, is_only_session: bool) -> None:
-    """Record that *process* runs *session*, and no other if *is_only_session*. Raises OSError."""
+    """
+    Record on disk that the OS *process* runs the coding agent session *session*.
+
+    If *is_only_session*, the session can also be looked up by the process. Raises OSError.
+    """
     record = _Record(process, _pid_namespace(), session)
     for key in (session, process) if is_only_session else (session,):
         path = _path(home, key)
@@ -36,7 +40,7 @@ def remember(home: Path, session: str, process: str, *, is_only_session: bool) -
 
 
 def forget_ended(home: Path) -> None:
-    """Delete the records of processes that have ended."""
+    """Delete the stored session records of coding agents whose processes have exited."""
     for path in (home / "hooks" / "sessions").glob("[!.]*"):
         record = _read(path)
         process = None if record is None else read_process(record.process)
@@ -45,13 +49,18 @@ def forget_ended(home: Path) -> None:
 
 
 def session_in(home: Path, process: str) -> str | None:
-    """Return the session that *process* runs, if a hook has recorded it."""
+    """Return the coding agent session that the OS *process* runs, if a hook has recorded it."""
     record = _read(_path(home, process))
     return None if record is None else record.session
 
 
 def process_outside_sandbox(home: Path, session: str) -> str | None:
-    """Return the process of *session* if this command is in another PID namespace than it."""
+    """
+    Return the recorded OS process of a coding agent *session*, for a sandboxed command.
+
+    Returns None unless this command is in another PID namespace than that process, and so cannot
+    see it.
+    """
     record = _read(_path(home, session))
     return None if record is None or record.pid_namespace == _pid_namespace() else record.process
 

@@ -33,7 +33,7 @@ _POLL_S_MAX: Final = (2**31 - 1) / 1_000
 
 
 class NotRunning(Exception):
-    """Nothing listens on the socket; the operation was not sent."""
+    """No node listens on the local Unix socket, so the request was not sent."""
 
 
 class NodeError(MeshError):
@@ -52,7 +52,7 @@ class NodeError(MeshError):
 
 
 class Interrupted(Unknown):
-    """The connection broke after the operation was sent."""
+    """The connection to the node broke after a request was sent, so its outcome is unknown."""
 
     code: ClassVar[str] = "unknown"
 
@@ -171,7 +171,11 @@ def _call_jsonl(
     wait_s: float,
     on_item: Callable[[Any], None] | None,
 ) -> dict[str, Any] | None:
-    """Return the response, or None if the node speaks only HTTP and so has done nothing."""
+    """
+    Send one request to the node as a JSON line, and return its response.
+
+    Returns None if the node is of an older version that speaks only HTTP, and so did nothing.
+    """
     request = {"op": name, "arguments": arguments, "tell": on_item is not None}
     connection = connect(path, wait_s)
     try:

@@ -28,10 +28,12 @@ def with_ids(
     app: App, operation: Operation, args: Mapping[str, Any], error: MeshError
 ) -> dict[str, Any]:
     """
-    Return *args* with an id in place of the title that *error* reports as not found.
+    Return *args* with an item's id in place of the title that *error* reports as not found.
+
+    This happens only at a terminal, and if exactly one item has that title.
 
     Raises:
-        MeshError: *error*, possibly with a suggestion.
+        MeshError: *error* in any other case, possibly with a suggestion.
     """
     from mesh.worknode.fuzzy_match import searchable  # noqa: PLC0415 - only after an error
 
@@ -68,7 +70,7 @@ def _texts(named: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _replace_title(value: Any, text: str, found: dict[str, Any]) -> Any:
-    """Return *value* with *text* replaced by the id of *found*."""
+    """Return the argument *value* with the title *text* replaced by the id of the item *found*."""
     if isinstance(value, list):
         return [_replace_title(item, text, found) for item in value]
     return found["id"] if value.strip() == text else value

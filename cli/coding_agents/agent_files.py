@@ -73,9 +73,10 @@ _OURS: Final = re.compile(r"\bmesh\b.* hook \S+ --for \w+(?: \|\| .+)?$")
 
 class ConfigFile(NamedTuple):
     """
-    One of an agent's configuration files.
+    A coding agent's configuration file, with functions that edit this program's settings.
 
-    *add* and *drop* return its text with and without the mesh's entries; empty text deletes it.
+    *add* and *drop* take the file's text and return it with and without those settings; empty text
+    means that the file is deleted.
     """
 
     path: Path
@@ -84,13 +85,17 @@ class ConfigFile(NamedTuple):
 
 
 def config_files(agent: str, folder: Path, command: str) -> list[ConfigFile]:
-    """Return *agent*'s files in a project's *folder*. *command* is how to run `mesh` there."""
+    """
+    Return the configuration files that `mesh setup` edits for a coding agent in *folder*.
+
+    *command* is the command line with which the agent's hooks run `mesh`.
+    """
     found = _of_agent(agent, folder, command)
     return [_text_block(folder / "AGENTS.md", _LINE), *found]
 
 
 def mcp_config(agent: str, folder: Path, command: str) -> ConfigFile:
-    """Return the file that registers the MCP server with *agent*."""
+    """Return the configuration file that registers this program's MCP server with *agent*."""
     argv = shlex.split(f"{command} mcp")
     entry: dict[str, Any] = {"command": argv[0], "args": argv[1:]}
     match agent:
@@ -114,7 +119,7 @@ def mcp_config(agent: str, folder: Path, command: str) -> ConfigFile:
 
 
 def is_set_up(agent: str, folder: Path) -> bool:
-    """Whether *agent*'s files in a project's *folder* contain any of our entries."""
+    """Whether a coding agent's files in *folder* contain any setting that `mesh setup` adds."""
     parts = _of_agent(agent, folder, "")
     texts = ((part, part.path.read_text(encoding="utf-8")) for part in parts if part.path.exists())
     return any(part.drop(text) != text for part, text in texts)
@@ -145,9 +150,10 @@ def _of_agent(agent: str, folder: Path, command: str) -> list[ConfigFile]:
 
 def _hook_command(agent: str, event: str, command: str) -> str:
     """
-    Return a hook's command line.
+    Return the shell command that a coding agent's hook runs for *event*.
 
-    The settings may be committed and reach people without `mesh`, whose agents must not fail.
+    It succeeds even if `mesh` fails: the settings may be committed and reach people without `mesh`,
+    whose agents must keep working.
     """
     allows = agent == "cursor" and moment_of(event) == USE
     fallback = """echo '{"permission": "allow"}'""" if allows else "true"
@@ -158,7 +164,7 @@ def _hook_command(agent: str, event: str, command: str) -> str:
 
 
 def _owned_file(path: Path, text: str) -> ConfigFile:
-    """Return a configuration file that contains only the mesh's entries."""
+    """Return a `ConfigFile` for a file that `mesh setup` writes and deletes as a whole."""
 
     def refuse_others(before: str) -> None:
         if before and not _MARKER.search(before):
@@ -179,7 +185,11 @@ def _owned_file(path: Path, text: str) -> ConfigFile:
 
 
 def _text_block(path: Path, line: str, *, earlier: str = "") -> ConfigFile:
-    """Return a paragraph in a text file. *earlier* is the prefix that older versions wrote."""
+    """
+    Return a `ConfigFile` that adds or removes the paragraph *line* in a text file.
+
+    *earlier* is the beginning of that paragraph, which is all that older versions wrote.
+    """
 
     def drop(before: str) -> str:
         ours = earlier if earlier and line not in before else line
@@ -203,7 +213,7 @@ def _text_block(path: Path, line: str, *, earlier: str = "") -> ConfigFile:
 
 
 def _server(path: Path, key: str, entry: dict[str, Any]) -> ConfigFile:
-    """Return the `mesh` entry among the servers that a settings file lists under *key*."""
+    """Return a `ConfigFile` that adds or removes our MCP server under *key* in a JSON file."""
 
     def put(settings: dict[str, Any]) -> None:
         settings.setdefault(key, {})["mesh"] = entry
@@ -221,7 +231,12 @@ def _server(path: Path, key: str, entry: dict[str, Any]) -> ConfigFile:
 
 
 def _claude_permissions(path: Path) -> ConfigFile:
-    """Let Claude Code use the tools and `UNSANDBOXED` without a prompt, outside its sandbox."""
+    """
+    Return a `ConfigFile` that lets Claude Code use this program without asking permission.
+
+    It covers our MCP tools and the `UNSANDBOXED` subcommands, which may also run outside the
+    sandbox.
+    """
     commands = [f"mesh {name} *" for name in UNSANDBOXED]
     lists = {
         ("permissions", "allow"): [*(f"Bash({command})" for command in commands), "mcp__mesh"],
@@ -283,7 +298,7 @@ def _entry(agent: str, event: str, call: str) -> dict[str, Any]:
 
 
 def _ours(settings: dict[str, Any]) -> dict[str, list[Any]]:
-    """Return our hooks in *settings*, by event."""
+    """Return the hooks that `mesh setup` added to a coding agent's *settings*, by event."""
     found = {}
     for event, entries in settings.get("hooks", {}).items():
         ours = [entry for entry in entries if any(map(_is_ours, entry.get("hooks", [entry])))]
@@ -316,7 +331,7 @@ def _is_ours(hook: dict[str, Any]) -> bool:
 
 
 def _changed(path: Path, before: str, change: Callable[[dict[str, Any]], None]) -> str:
-    """Return a settings file's text after *change*, preserving the formatting of the rest."""
+    """Apply *change* to the JSON settings in the text *before*, keeping the rest as formatted."""
     try:
         settings = json.loads(before) if before.strip() else {}
         original = json.dumps(settings)

@@ -17,7 +17,11 @@ MISSED_S: Final = 86_400.0
 
 
 def check_hooks(home: Path, events: Mapping[str, Iterable[str]]) -> Iterator[Finding]:
-    """Yield a finding for each configured agent. *events* are the hooks that it should call."""
+    """
+    Yield a `mesh doctor` result for each set-up coding agent: whether it calls its hooks.
+
+    *events* has the names of the hooks that each agent should call.
+    """
     now_s = time.time()
     for agent, names in events.items():
         folders_file = home / "hooks" / agent / FOLDERS_FILE

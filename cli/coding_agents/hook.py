@@ -54,7 +54,7 @@ _NOT_RUNNING: Final = HookResponse(
 
 
 def run(app: App, _: Operation, args: dict[str, Any]) -> int:
-    """Handle one event and print the response. Always returns 0."""
+    """Handle one hook event of a coding agent and print the response. Always returns 0."""
     tool, event = str(args["tool"]), str(args["event"])
     payload = _read_event()
     response = HookResponse()
@@ -77,7 +77,11 @@ def run(app: App, _: Operation, args: dict[str, Any]) -> int:
 
 
 def _record_session(app: App, tool: str, moment: str, payload: Mapping[str, Any]) -> None:
-    """Let the agent's commands and MCP server find its session id and its process."""
+    """
+    Store a coding agent's session id with its OS process, for its later `mesh` commands.
+
+    Those commands and the agent's MCP server often know only one of the two.
+    """
     session_id = payload.get("session_id")
     if app.session or tool not in _RECORDED or not isinstance(session_id, str) or not session_id:
         return
@@ -90,7 +94,11 @@ def _record_session(app: App, tool: str, moment: str, payload: Mapping[str, Any]
 
 
 def _read_event() -> Mapping[str, Any]:
-    """Read the event from standard input. It may be missing, and the pipe may stay open."""
+    """
+    Read a coding agent's JSON hook event from standard input; empty if there is none.
+
+    The agent may leave the pipe open, so reading also ends after a pause.
+    """
     chunks, size = [], 0
     try:
         while not os.isatty(0) and size < EVENT_BYTES_MAX and select([0], [], [], PAUSE_S)[0]:
@@ -138,7 +146,11 @@ def _call_node(app: App, tool: str, event: str, payload: Mapping[str, Any]) -> H
 
 
 def _folder(payload: Mapping[str, Any]) -> str:
-    """Return the agent's working folder. Cursor lists the folders of its window."""
+    """
+    Return the coding agent's working directory from its hook event, or the current one.
+
+    For Cursor, this is the first folder of its window.
+    """
     roots = payload.get("workspace_roots")
     found = payload.get("cwd") or (roots[0] if isinstance(roots, list) and roots else None)
     return found if isinstance(found, str) else os.getcwd()  # noqa: PTH109 - the import costs more
@@ -148,8 +160,8 @@ def _must_not_continue(payload: Mapping[str, Any]) -> bool:
     """
     Whether a coding agent that is about to stop must not be prompted to continue.
 
-    That is so if a hook has just continued it, if it waits for a background task, or if its user
-    stopped it: Cursor would send our text as the user's next message.
+    That is so if a hook has just made it continue, if it waits for a background task, or if its
+    user stopped it: Cursor would send our text as the user's next message.
     """
     is_waiting = (
         payload.get("stop_hook_active")
@@ -160,7 +172,11 @@ def _must_not_continue(payload: Mapping[str, Any]) -> bool:
 
 
 def _session_names(app: App, tool: str, payload: Mapping[str, Any]) -> list[str]:
-    """Return the session names that the agent's commands may use, most likely first."""
+    """
+    Return the session names under which a coding agent may have claimed tasks.
+
+    The most likely one comes first.
+    """
     if app.session:
         return [app.session]
     names = [find_session(app.home.path)[0], find_session(is_by_process=True)[0]]
@@ -172,7 +188,7 @@ def _session_names(app: App, tool: str, payload: Mapping[str, Any]) -> list[str]
 
 
 def _tool_output(payload: Mapping[str, Any]) -> str | None:
-    """Return the error or output of a tool call, in whichever form the agent reports it."""
+    """Return the end of a tool call's error or output from a coding agent's hook event."""
     found = payload.get("error") or payload.get("tool_response") or payload.get("tool_output")
     if isinstance(found, dict):
         found = "\n".join(str(part) for part in found.values() if isinstance(part, str))

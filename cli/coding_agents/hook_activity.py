@@ -22,7 +22,7 @@ _SKIP_S: Final = 30.0
 
 
 def record_call(home: Path, agent: str, event: str) -> None:
-    """Note that a hook was called. Raises OSError."""
+    """Record the time at which a coding agent called its hook for *event*. Raises OSError."""
     if not moment_of(event):
         return
     marker = home / "hooks" / agent / event
@@ -34,19 +34,23 @@ def record_call(home: Path, agent: str, event: str) -> None:
 
 
 def has_timed_out(home: Path) -> bool:
-    """Whether a hook recently timed out waiting for the node."""
+    """Whether a coding agent's hook recently timed out waiting for the local node."""
     with suppress(FileNotFoundError):
         return 0 <= time.time() - (home / "hooks" / _TIMEOUT_FILE).stat().st_mtime < _SKIP_S
     return False
 
 
 def record_timeout(home: Path) -> None:
-    """Record a timeout. Raises OSError."""
+    """
+    Record that a hook timed out waiting for the node, so that hooks skip it for a while.
+
+    Raises OSError.
+    """
     (home / "hooks" / _TIMEOUT_FILE).touch()
 
 
 def record_setup(home: Path, agent: str, folder: Path, *, is_set_up: bool) -> None:
-    """Record that *agent* is set up in the folder *folder*, or no longer is."""
+    """Record that `mesh setup` has configured a coding agent in *folder*, or was undone there."""
     path = home / "hooks" / agent / FOLDERS_FILE
     before = path.read_text().splitlines() if path.exists() else []
     folders = [line for line in before if line != str(folder)] + [str(folder)] * is_set_up

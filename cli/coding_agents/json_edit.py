@@ -17,7 +17,7 @@ _DECODER: Final = json.JSONDecoder()
 
 
 class _Member(NamedTuple):
-    """A member of an object or list: its name, preceding text, value and source text."""
+    """An element of a JSON object or array: its key, preceding text, value and source text."""
 
     name: str | None
     before: str
@@ -26,7 +26,7 @@ class _Member(NamedTuple):
 
 
 def rewritten(text: str, new: Any) -> str:
-    """Return the JSON document *text*, changed to have the value *new*."""
+    """Return the JSON document *text* edited to have the value *new*, keeping its formatting."""
     start = _skip(text, 0)
     old, end = _DECODER.raw_decode(text, start)
     indent = _INDENT.search(text)
@@ -35,7 +35,11 @@ def rewritten(text: str, new: Any) -> str:
 
 
 def _value(text: str, old: Any, new: Any, unit: str, line: str) -> str:
-    """Rewrite *text* from the value *old* to *new*. *line* is a newline and the current indent."""
+    """
+    Rewrite the JSON *text* of the value *old* so that it encodes *new*, keeping its layout.
+
+    *unit* is one level of indentation; *line* is a newline and the current indentation.
+    """
     if _same(old, new):
         return text
     if not (old and new) or type(old) is not type(new) or not isinstance(old, dict | list):
@@ -76,7 +80,7 @@ def _of_list(members: list[_Member], new: list[Any], unit: str, line: str) -> It
 
 
 def _members(text: str) -> Iterator[_Member]:
-    """Yield the members of the object or list *text*, then a sentinel with the trailing space."""
+    """Yield the elements of a JSON object or array, then a sentinel with the trailing space."""
     offset = 1
     while True:
         start = _skip(text, offset)

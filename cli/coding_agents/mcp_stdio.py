@@ -26,7 +26,7 @@ _NOT_RUNNING: Final = "the mesh node is not running on this machine; `mesh up` i
 
 
 def run(app: App, _: Operation, __: dict[str, Any]) -> int:
-    """Answer messages in order until standard input ends."""
+    """Relay MCP messages from standard input to the node and print its replies, until EOF."""
     initial, process = find_session(app.home.path)
 
     def answer(message: str) -> dict[str, Any] | None:
@@ -65,7 +65,11 @@ def _folder() -> str | None:
 
 
 def _codex_session(message: str) -> str | None:
-    """Return the session that Codex names in each call; its servers get no id otherwise."""
+    """
+    Return the session name for the Codex session id in an MCP request, if it has one.
+
+    Codex passes that id to its MCP servers in no other way.
+    """
     try:
         meta = json.loads(message)["params"]["_meta"]
         session_id = meta["sessionId"] if "x-codex-turn-metadata" in meta else None
@@ -75,7 +79,7 @@ def _codex_session(message: str) -> str | None:
 
 
 def _call_node(app: App, args: dict[str, Any]) -> dict[str, Any] | None:
-    """Return the response to a message, or None for a notification."""
+    """Forward an MCP message to the node; return the response, or None for a notification."""
     arguments = {name: value for name, value in args.items() if value is not None}
     try:
         socket_path = app.home.open(app.home.path).find_socket()
@@ -94,7 +98,12 @@ def _call_node(app: App, args: dict[str, Any]) -> dict[str, Any] | None:
 
 
 def _without_node(message: str, reason: str) -> dict[str, Any] | None:
-    """Answer without a node, because an agent never retries a server that fails at the start."""
+    """
+    Respond to an MCP message while the node is unreachable; tool calls fail with *reason*.
+
+    The handshake must still succeed, because an agent never retries a server that fails at the
+    start.
+    """
     from mesh.api.mcp.protocol import Call, answer, read  # noqa: PLC0415 - rarely needed
 
     try:

@@ -54,7 +54,12 @@ def run_confirmed(
     then: Callable[[], None] | None = None,
     timeout_s: float | None = None,
 ) -> int:
-    """Preview an operation, and run it after confirmation or with --yes. Then call *then*."""
+    """
+    Show what *operation* would do, and run it once the user confirms or has passed --yes.
+
+    *plan* renders the preview and *done* the result. *then* is called after the operation, before
+    its result is printed.
+    """
     if args.get("dry_run"):
         data = app.call(operation.name, args)
         app.done(data, plan(data))
@@ -95,7 +100,7 @@ def leave(app: App, operation: Operation, args: dict[str, Any]) -> int:
             app.call("down")
         if not spawn.wait_until_stopped(app.home):
             raise Unknown(
-                "the node has not stopped, so its key was not deleted",
+                "the node did not stop in time, so its private key and data were not deleted",
                 hint="run `mesh down`, then: mesh leave --force",
             )
         for folder in (blobs.FOLDER, attempt_logs.FOLDER):

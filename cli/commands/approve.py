@@ -26,7 +26,9 @@ _SLACK_S: Final = 30.0
 
 def ticket_from_nearby(app: App, name: str) -> str:
     """
-    Obtain a ticket from a member on this network, after both users have confirmed the code.
+    Obtain an invitation ticket from a node on the local network, by pairing with it.
+
+    The users of both machines must confirm that their screens show the same code.
 
     Raises:
         Unavailable: No mesh was found.
@@ -58,7 +60,7 @@ def _discover(app: App, network: Network) -> list[Nearby]:
 
 
 def _choose(app: App, found: list[Nearby]) -> Nearby:
-    """Ask the user which mesh to join."""
+    """Ask the user which of the meshes found on the local network to join."""
     for number, mesh in enumerate(found, 1):
         members = "1 member" if mesh.members == 1 else f"{mesh.members} members"
         app.note(f"  {number}  {one_line(mesh.name)}  ({members} here)")
@@ -67,7 +69,10 @@ def _choose(app: App, found: list[Nearby]) -> Nearby:
         return found[0]
     if found[1:] and text.isdigit() and 0 < int(text) <= len(found):
         return found[int(text) - 1]
-    raise LocalError("no mesh was joined", hint="choose a mesh, or use a ticket: mesh join TICKET")
+    raise LocalError(
+        "no mesh was joined, because none of those listed was chosen",
+        hint="run `mesh join` again, or use an invitation ticket: mesh join TICKET",
+    )
 
 
 async def _request_ticket(app: App, network: Network, mesh: Nearby, name: str) -> str:
@@ -104,8 +109,8 @@ def approve(app: App, operation: Operation, args: dict[str, Any]) -> int:
         app.note(f"{name} at {data['address']} wants to join. The code is  {data['code']}")
         if _prompt("does the other screen show the same? [y/N] ").lower() not in {"y", "yes"}:
             raise LocalError(
-                "the machine was not admitted",
-                hint="if the codes differ, use a ticket instead: mesh invite",
+                "the machine was not admitted to the mesh, because the code was not confirmed",
+                hint="if the codes differ, use an invitation ticket instead: mesh invite",
             )
     app.progress("waiting for confirmation on the other machine")
     arguments = {**args, "who": data["name"], "code": data["code"]}

@@ -37,15 +37,15 @@ def backup(app: App, operation: Operation, args: dict[str, Any]) -> int:
     "--passphrase-file",
     type=click.Path(path_type=Path),
     metavar="PATH",
-    help="The file with the passphrase, for an encrypted backup.",
+    help="Read the passphrase of an encrypted backup from this file.",
 )
 def restore(app: App, file: Path, passphrase_file: Path | None) -> None:
     """
-    Restore the backup FILE into --home, which must not contain a node yet.
+    Restore the backup FILE into the data directory --home, which must not contain a node.
 
-    The restored home replaces the original, which must never run again. Writes made since the
+    The restored node replaces the original, which must never run again. Writes made since the
     backup come back from the other members, and the node is read-only until each of them has
-    reported what it has. For a second node alongside the original, use `mesh join`.
+    reported which of its writes it has. For a second node alongside the original, use `mesh join`.
     """
     from mesh.node.clock import wall_ms  # noqa: PLC0415 - the node, only when needed
     from mesh.node.restore import restore_home  # noqa: PLC0415 - as above

@@ -20,7 +20,7 @@ from mesh.core.errors import Conflict
 @click.group("bridge", short_help="Share tasks with the agents of another tool.")
 @global_options
 def bridge() -> None:
-    """Share tasks with agents of another tool while both are in use."""
+    """Share a task list with the agents of another tool, such as Claude Flow, while both run."""
 
 
 @command("claude-flow")
@@ -28,21 +28,23 @@ def bridge() -> None:
 @click.option(
     "--under",
     metavar="ITEM",
-    help="The item to put the other tool's tasks under. Default: the root.",
+    help="Put Claude Flow's tasks under this parent item. Default: the root of the tree.",
 )
 @click.option(
     "--share",
     type=click.IntRange(0, 100),
     metavar="PERCENT",
-    help="The share of unclaimed tasks offered to the mesh's agents. Stored in the mesh.",
+    help="Offer this percentage of unclaimed tasks to the mesh's agents, and the rest to "
+    "Claude Flow's. The value is remembered.",
 )
 @click.option("--once", is_flag=True, help="Synchronize once and exit.")
 def claude_flow(app: App, path: Path, **options: Any) -> None:
     """
-    Synchronize the Claude Flow project at PATH with the mesh, until interrupted.
+    Synchronize the tasks of the Claude Flow project at PATH with the mesh, until interrupted.
 
-    Each task is offered on one side only, and done by one agent. You can stop and restart the
-    bridge at any time; meanwhile both sides continue with the tasks that they have.
+    Each task is offered either to Claude Flow's agents or to the mesh's, so only one agent does it.
+    You can stop and restart the bridge at any time; meanwhile both sides continue with the tasks
+    that they have.
     """
     import trio  # noqa: PLC0415 - `--help` needs none
 
@@ -85,7 +87,11 @@ def claude_flow(app: App, path: Path, **options: Any) -> None:
 
 @contextmanager
 def _exclusive(app: App, path: Path) -> Iterator[None]:
-    """Lock the project, because two bridges would undo each other's changes."""
+    """
+    Lock the Claude Flow project at *path*, so that only one `mesh bridge` synchronizes it.
+
+    Two would undo each other's changes.
+    """
     name = hashlib.blake2b(str(path.resolve()).encode(), digest_size=8).hexdigest()
     lock_path = app.home.open(app.home.path).path / f"bridge-{name}.lock"
     with lock_path.open("w") as file:
@@ -93,7 +99,7 @@ def _exclusive(app: App, path: Path) -> Iterator[None]:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise Conflict(
-                f"a bridge to {path} is already running",
+                f"another `mesh bridge` for {path} is already running",
                 hint="keep using the running `mesh bridge`, or stop it first",
             ) from None
         yield

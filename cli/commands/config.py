@@ -17,13 +17,22 @@ from mesh.core.errors import LocalError
 @click.group("config", short_help="Show or change the node's settings.")
 @global_options
 def config() -> None:
-    """Show or change `config.toml` in the home. Most changes apply from the next start."""
+    """
+    Show or change the node's settings, stored in `config.toml` in its data directory.
+
+    Most changes take effect when the node is next started.
+    """
 
 
 @command("get")
 @click.argument("name", required=False)
 def get(app: App, name: str | None) -> None:
-    """Show a setting, or all settings with their sources: environment, file or profile."""
+    """
+    Show the setting NAME, or all settings and where each value comes from.
+
+    The sources are the environment, `config.toml`, the preset that `profile` selects, and the
+    defaults.
+    """
     home = app.home.open(app.home.path).path
     if name is not None:
         settings.setting_of(name)
@@ -89,7 +98,7 @@ def _about_profile(values: dict[str, Any]) -> Iterator[str]:
 
 @command("check")
 def check(app: App) -> int:
-    """Check that a node could start with these settings; if not, list why and exit with 1."""
+    """Check that the node could start with its settings; if not, list why and exit with 1."""
     found = settings.check(app.home.open(app.home.path).path)
     data = [{"problem": error.message, "remedy": error.hint} for error in found]
     lines = [f"BAD  {error.message}\n     → {error.hint}" for error in found]

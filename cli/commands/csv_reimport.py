@@ -50,7 +50,7 @@ Rows = list[tuple[int, Row]]
 
 @define
 class _Report:
-    """The keys that every import reports."""
+    """The counts and warnings of a CSV import, with the same keys as any other import's report."""
 
     dry_run: bool
     #: The root of the tree, as this import has no folder.
@@ -68,7 +68,7 @@ class _Report:
 
 
 def exported_rows(data: bytes) -> Rows:
-    """The rows of an exported table; none for any other file."""
+    """Parse a file from `mesh export --format csv` into rows; return none for any other file."""
     text = decoded(data)
     csv.field_size_limit(max(len(text), csv.field_size_limit()))
     for delimiter in ",;\t":
@@ -90,7 +90,11 @@ def _added_cells(row: Row) -> Row:
 
 
 def apply_edits(app: App, rows: Rows, options: dict[str, Any]) -> dict[str, Any] | None:
-    """Write what was edited, and return the report; None if the table is from another mesh."""
+    """
+    Apply the cells that were edited in an exported CSV file, and return the import report.
+
+    Returns None if none of the rows is an item of this mesh, as for another mesh's export.
+    """
     parts: list[bytes] = []
     app.call(
         "export",
@@ -111,12 +115,14 @@ def apply_edits(app: App, rows: Rows, options: dict[str, Any]) -> dict[str, Any]
             if row["id"] in current:
                 _update(app, report, line, row, current[row["id"]])
             elif row["id"]:
-                raise UsageError(f"{row['id'][:8]} is not in this mesh, or is archived")
+                raise UsageError(f"the item {row['id'][:8]} is not in this mesh, or is archived")
             elif row.get("title"):
                 path = row["path"].rpartition("/")[0] if row["path"] in tasks else row["path"]
                 _create(app, report, row, path or options["under"], keys.next(row["title"]))
             else:
-                raise UsageError("the row has no id and no title")
+                raise UsageError(
+                    "the row has no id and no title", hint="give it a title to create a task"
+                )
         except MeshError as error:
             reason = "; ".join(filter(None, (error.message, error.hint)))
             report.skipped.append({"line": line, "reason": reason})
@@ -124,7 +130,7 @@ def apply_edits(app: App, rows: Rows, options: dict[str, Any]) -> dict[str, Any]
 
 
 def read_foreign(rows: Rows) -> ParsedList:
-    """Read a table that another mesh exported."""
+    """Convert the rows of a CSV file exported from a different mesh to items for import."""
     ids = {row["path"]: row["id"] for _, row in reversed(rows) if row["id"]}
     views, untitled, keys = [], [], TitleKeys()
     for line, raw in rows:
@@ -162,7 +168,11 @@ def read_foreign(rows: Rows) -> ParsedList:
 
 
 def refuse_own(app: App, items: list[Item]) -> None:
-    """Raise Conflict if these exported items came from this mesh, where they would be copies."""
+    """
+    Raise Conflict if the items to import were exported from this same mesh.
+
+    Importing them would create duplicates.
+    """
     with suppress(NotFound):
         if items and app.call("show", {"node": items[0].id}):
             raise Conflict(
@@ -200,7 +210,7 @@ def _update(app: App, report: _Report, line: int, row: Row, current: Row) -> Non
 
 
 def _normalized(name: str, cell: str) -> str:
-    """A cell as the export would write it, so that another spelling is not an edit."""
+    """Return a CSV cell as the export would write it, so that a respelling is not an edit."""
     with suppress(UsageError):
         if name == "due" and cell:
             return iso(parse_instant(cell, wall_ms(), LocalZone()))
@@ -216,7 +226,7 @@ def _members(cell: str) -> list[str]:
 
 
 def _create(app: App, report: _Report, row: Row, under: str | None, key: str) -> None:
-    """Create the task of a row without an id. *key* keeps a second import from repeating it."""
+    """Create a task for a CSV row that has no id. *key* makes a repeated import idempotent."""
     filled = [name for name in _EDITABLE if row.get(name) and name != "title"]
     arguments = {
         "title": _GUARD.sub("", row["title"]),
@@ -239,7 +249,7 @@ def _fields(row: Row, names: list[str]) -> Iterator[list[Any]]:
 
 
 def _changed_since_export(app: App, row: Row) -> set[str]:
-    """The fields that were written in the mesh after the row was exported."""
+    """Return the names of the fields of a CSV row's item that changed after it was exported."""
     if not _TIMESTAMP.fullmatch(row["updated"]):
         raise UsageError(
             f"the column `updated` has {row['updated']!r:.40}, which is not the exported value",

@@ -1,4 +1,4 @@
-"""`mesh doctor`: diagnose this node's problems and repair its home."""
+"""`mesh doctor`: diagnose this node's problems and repair its data directory (home)."""
 
 from __future__ import annotations
 
@@ -50,20 +50,24 @@ _OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 @click.option(
     "--accept-absent",
     is_flag=True,
-    help="With --repair: resume writing once one member has answered, if the others never return.",
+    help="Let a repaired node (--repair) write again once one peer has reported which of its "
+    "writes it has, instead of all peers. Use this if the others are permanently gone.",
 )
 @click.option(
     "--alone",
     is_flag=True,
-    help="With --repair: resume writing without any member, on the last node of a mesh.",
+    help="Let a repaired node (--repair) write again without checking with any peer. Use this "
+    "on the last remaining node of a mesh.",
 )
 @click.option(
     "--ticket",
     metavar="TICKET",
-    help="With --repair: give the home a new key, admitted by this ticket, and rewrite the old "
-    "key's invalid writes. - reads standard input.",
+    help="Rejoin with a new node key, using this ticket from `mesh invite` (- reads standard "
+    "input), and repeat the old key's writes that became invalid. Needs --repair.",
 )
-@click.option("--ticket-file", type=click.File("r"), help="Read that ticket from this file.")
+@click.option(
+    "--ticket-file", type=click.File("r"), help="Read the value of --ticket from this file."
+)
 @click.pass_context
 def doctor(
     context: click.Context,
@@ -75,7 +79,7 @@ def doctor(
     ticket: str | None,
     ticket_file: Any,
 ) -> None:
-    """Diagnose problems and print a remedy for each. Exits with 1 if there are any."""
+    """Diagnose this node's problems and print a remedy for each. Exits with 1 if there are any."""
     home = app.home.open(app.home.path)
     tickets = {"--ticket": ticket, "--ticket-file": ticket_file}
     named = {"--accept-absent": accept_absent, "--alone": alone, **tickets}
@@ -83,7 +87,8 @@ def doctor(
         raise UsageError(f"{option} requires --repair", hint="use it with `mesh doctor --repair`")
     if alone and any(tickets.values()):
         raise UsageError(
-            "--alone cannot be used with a ticket, which shows that a member remains",
+            "--alone is for the last node of a mesh, so it cannot be used with a ticket, which "
+            "comes from another member",
             hint="omit --alone",
         )
     if ticket == _STDIN or ticket_file is not None:
@@ -198,7 +203,11 @@ def _home(home: Home) -> Iterator[Finding]:
 
 
 def _roll_back_bootstrap(home: Home) -> None:
-    """Roll back the journal of a killed join, which a read-only connection cannot do."""
+    """
+    Roll back the SQLite journal that an interrupted `mesh join` has left, if there is one.
+
+    The read-only connection of the integrity check cannot do that.
+    """
     if Path(f"{home.database_path}-journal").exists():
         from mesh.storage import SqliteStore  # noqa: PLC0415 - only when needed
 

@@ -14,7 +14,11 @@ if TYPE_CHECKING:
 
 
 def run(app: App, operation: Operation, args: dict[str, Any]) -> int:
-    """Open an editor only for one item, without other changes, at a terminal."""
+    """
+    Run `mesh edit`: update an item's fields, or open its description in the user's editor.
+
+    The editor opens only at a terminal, for a single item, and if no other change was requested.
+    """
     is_bare = set(args) == {"node"} and isinstance(args["node"], str)
     if not (is_bare and sys.stdin.isatty() and sys.stdout.isatty()):
         return execute(app, operation, args)

@@ -1,4 +1,4 @@
-"""`mesh encryption`: encrypt the home at rest with a passphrase."""
+"""`mesh encryption`: encrypt the node's data directory at rest with a passphrase."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def on(app: App, passphrase_file: Any) -> None:
 @command("unlock")
 @click.option("--passphrase-file", **_FILE)
 def unlock(app: App, passphrase_file: Any) -> None:
-    """Unlock the data directory until it is locked again or the machine shuts down."""
+    """Unlock the node's encrypted data directory until it is locked or the machine shuts down."""
     encryption.require_encrypted(app.home)
     encryption.unlock(app.home, _passphrase(passphrase_file))
     _report(app, "✓ ")
@@ -77,7 +77,7 @@ def lock(app: App) -> None:
 @click.option("--passphrase-file", **_FILE)
 @click.option("--new-passphrase-file", **_FILE)
 def passphrase(app: App, passphrase_file: Any, new_passphrase_file: Any) -> None:
-    """Change the passphrase. The node may keep running."""
+    """Change the passphrase of the node's encrypted data directory. The node may keep running."""
     encryption.require_encrypted(app.home)
     old = _passphrase(passphrase_file)
     new = _passphrase(new_passphrase_file, is_new=True, option="--new-passphrase-file")
@@ -102,7 +102,11 @@ def _report(app: App, done: str, *more: str) -> None:
 
 
 def _passphrase(file: Any, *, is_new: bool = False, option: str = "--passphrase-file") -> bytes:
-    """Read a passphrase, normalized so that typing it and any editor give the same bytes."""
+    """
+    Read a passphrase from *file* or a prompt, stripped and normalized to Unicode NFC.
+
+    Typing it and saving it with any editor thus give the same bytes.
+    """
     what, text = "new passphrase" if is_new else "passphrase", ""
     if file is not None:
         text = read_text(file, characters_max=_CHARACTERS_MAX)

@@ -1,8 +1,8 @@
 """
-`mesh gate check`: run the gates in this folder, or in a copy of the delivered commit.
+`mesh gate check`: run a task's required checks (gates) here, or on its submitted commit.
 
-The copy is a temporary git worktree, so that exactly the committed files are checked, whatever else
-the folder contains.
+That commit is checked out in a temporary git worktree, so that exactly the committed files are
+checked, whatever else the folder contains.
 """
 
 from __future__ import annotations
@@ -36,7 +36,11 @@ _COMMIT: Final = re.compile(r"[0-9a-f]{40,64}")
 
 
 def run(app: App, _: Operation, args: dict[str, Any]) -> int:
-    """Run the gates and print the findings. A validator also records them."""
+    """
+    Run the checks (gates) that a task must pass, print the failures, and return an exit code.
+
+    If the task is a request to verify another agent's work, the verdict is also recorded.
+    """
     try:
         return _check(app, args)
     except Unavailable as error:
@@ -75,7 +79,7 @@ def _check(app: App, args: dict[str, Any]) -> int:
 
 
 def _fetch(app: App, task: str, commit: str) -> None:
-    """Get a commit that a worker with `--land` has published, unless it is already here."""
+    """Fetch the commit that `mesh work --land` published for *task*, unless this clone has it."""
     try:
         repository = Repository.open(Path.cwd())
         if not repository.has(commit):
@@ -86,7 +90,11 @@ def _fetch(app: App, task: str, commit: str) -> None:
 
 @contextmanager
 def _copy(commit: str | None) -> Iterator[Path]:
-    """Yield a temporary worktree of *commit*, or else the repository's root or this folder."""
+    """
+    Yield the directory to run checks in: a temporary git worktree of *commit*, if it is set.
+
+    Otherwise it is the root of the current repository, or outside git the current directory.
+    """
     if commit is None:
         top = Path.cwd()
         with suppress(Precondition):  # Gates also work outside git.

@@ -40,7 +40,7 @@ _NAMED: Final = re.compile(r"\bmesh:\s*((?:[a-z2-7]{4,26}\b[ ,]*)+)", re.IGNOREC
 
 
 @command("install-hooks", context_settings={"ignore_unknown_options": True})
-@click.option("--remove", is_flag=True, help="Remove the hooks.")
+@click.option("--remove", is_flag=True, help="Remove the git hooks that this command installed.")
 @click.argument("check", nargs=-1, type=click.UNPROCESSED, metavar="[-- COMMAND…]")
 def install_hooks(app: App, *, remove: bool, check: tuple[str, ...]) -> int:
     """
@@ -48,8 +48,8 @@ def install_hooks(app: App, *, remove: bool, check: tuple[str, ...]) -> int:
 
     Before each commit, the existing pre-commit hook and COMMAND are run. If COMMAND (or without one
     the existing hook) fails, the commit is refused and a task records the output and the files; the
-    task completes when the check passes. A commit that changes files outside the plan (`mesh plan`)
-    is refused too. A commit whose message contains `mesh: ID` is recorded on that task.
+    task completes when the check passes. A commit that changes files which `mesh plan` does not
+    allow is refused too. A commit whose message contains `mesh: ID` is recorded on that task.
 
     Existing hooks, hook managers and a global hooks folder are left as they are and keep running.
     """
@@ -66,7 +66,7 @@ def install_hooks(app: App, *, remove: bool, check: tuple[str, ...]) -> int:
 @click.argument("event", type=click.Choice(hooks.EVENTS))
 @click.argument("check", nargs=-1, type=click.UNPROCESSED, metavar="[-- COMMAND…]")
 def git_hook(app: App, *, event: str, check: tuple[str, ...]) -> int:
-    """Run a git hook; called by the scripts that `install-hooks` writes."""
+    """Handle a git pre-commit or post-commit event, for the hooks of `mesh install-hooks`."""
     if event == "post-commit":
         _best_effort(app, lambda: _link(app))
         return 0
@@ -78,7 +78,11 @@ def git_hook(app: App, *, event: str, check: tuple[str, ...]) -> int:
 
 
 def _is_planned(app: App) -> bool:
-    """Whether the plan allows the staged files; true if the mesh is unavailable."""
+    """
+    Whether the rules set with `mesh plan` allow changes to the files staged in git.
+
+    Also true if the rules cannot be checked, so that an unavailable node never blocks a commit.
+    """
     listed = git("diff", "--cached", "--name-only", "--no-renames", "-z")
     paths = [path for path in listed.split("\0") if path]
     if not app.session:
@@ -97,7 +101,7 @@ def _is_planned(app: App) -> bool:
 
 
 def _best_effort(app: App, action: Callable[[], None]) -> None:
-    """Report an error without failing the commit."""
+    """Call *action*, printing any error instead of raising it, so that the git commit proceeds."""
     try:
         action()
     except (MeshError, OSError) as error:
@@ -105,7 +109,7 @@ def _best_effort(app: App, action: Callable[[], None]) -> None:
 
 
 def _run(check: tuple[str, ...]) -> tuple[int, str]:
-    """Run the check and show its output; return its exit code and its last lines."""
+    """Run the pre-commit check command, echoing its output; return its exit code and last lines."""
     last: deque[str] = deque(maxlen=LINES_MAX)
     try:
         with subprocess.Popen(  # noqa: S603 - the user's own check
@@ -130,7 +134,7 @@ def _run(check: tuple[str, ...]) -> tuple[int, str]:
 
 
 def _record_check(app: App, check: tuple[str, ...], code: int, output: str) -> None:
-    """Keep one task for a failing check, and complete it when the check passes."""
+    """Create or update a task for a failing pre-commit check; complete it once the check passes."""
     task_file = Path.cwd() / git("rev-parse", "--git-path", _TASK)
     task_id = task_file.read_text().strip() if task_file.exists() else ""
     task = _open_task(app, task_id) if task_id else None
@@ -155,7 +159,7 @@ def _record_check(app: App, check: tuple[str, ...], code: int, output: str) -> N
 
 
 def _open_task(app: App, node: str) -> dict[str, Any] | None:
-    """Return the task if it is still open."""
+    """Return the task with the id *node*; None if it is finished, archived or cannot be read."""
     try:
         found: dict[str, Any] = app.call("show", {"node": node})
     except MeshError:
@@ -165,7 +169,7 @@ def _open_task(app: App, node: str) -> dict[str, Any] | None:
 
 
 def _link(app: App) -> None:
-    """Record the last commit on the tasks that its message names."""
+    """Record the latest git commit on each task that its message names with `mesh: ID`."""
     commit, subject, message = git("log", "-1", "--format=%H%x00%s%x00%B").split("\0", 2)
     for named in _NAMED.findall(message):
         for node in re.split(r"[ ,]+", named.strip(" ,").lower()):

@@ -12,7 +12,7 @@ from mesh.operations.spec import Operation
 
 @handwritten("health")
 def health(app: App, operation: Operation, args: dict[str, Any]) -> int:
-    """Run the checks; exit with 1 if a critical one fails."""
+    """Run the node's health checks and print the results; exit with 1 if a critical one fails."""
     checks = app.call(operation.name, args)
     code = int(any(check["critical"] and not check["ok"] for check in checks))
     app.done(checks, shown(checks), code=code)

@@ -29,13 +29,17 @@ _FIRST_LINE_CHARACTERS: Final = 1024 * 1024
 _SAMPLE_SIZE: Final = 200
 
 _under = click.option(
-    "--under", metavar="ITEM", help="The item to import under. Default: the root."
+    "--under", metavar="ITEM", help="Import under this parent item. Default: the tree's root."
 )
 _dry_run = click.option("--dry-run", is_flag=True, help="Report what would change; write nothing.")
 
 
 class _Sources(click.Group):
-    """One command per source. A file in place of a command is imported by its format."""
+    """
+    The `mesh import` command group, with one subcommand for each kind of source.
+
+    A file name in place of a subcommand selects one by the file's format.
+    """
 
     def resolve_command(
         self, context: click.Context, args: list[str]
@@ -59,7 +63,11 @@ def _is_beads(path: Path) -> bool:
 
 
 class _BeadsFile(click.File):
-    """A file, or the export in a repository or its `.beads` folder."""
+    """
+    A click type that opens an export of the beads issue tracker.
+
+    The argument is the file itself, or the repository or `.beads` folder that contains it.
+    """
 
     def convert(self, value: Any, param: Any, ctx: Any) -> Any:
         if isinstance(value, str) and Path(value).is_dir():
@@ -85,7 +93,7 @@ def import_() -> None:
 @click.argument("file", type=_BeadsFile("rb"))
 @_under
 def beads(app: App, file: IO[bytes], under: str | None) -> None:
-    """Import a beads export from FILE, a repository, or - for standard input."""
+    """Import issues of the beads tracker from its export FILE, a repository, or - (stdin)."""
     arguments = {"content": base64.b64encode(_read(file)).decode(), "under": under}
     report = app.call(
         "import_beads", arguments, is_write=True, timeout_s=IMPORT_S_MAX, on_item=_progress(app)
@@ -99,10 +107,13 @@ def beads(app: App, file: IO[bytes], under: str | None) -> None:
     "--format",
     "form",
     type=click.Choice(["csv", "markdown", "task-master", "github", "trello"]),
-    help="Default: detected from the file.",
+    help="Read the file in this format. Default: detect it.",
 )
 @click.option(
-    "--name", metavar="NAME", help="Identifies the list in later imports. Default: the file's name."
+    "--name",
+    metavar="NAME",
+    help="Name the list, so that importing it again updates the same tasks. Default: the file's "
+    "name.",
 )
 @_under
 @_dry_run
@@ -135,7 +146,11 @@ def list_(app: App, file: IO[bytes], form: str | None, name: str | None, **optio
 
 
 def _list_name(app: App, parsed: ParsedList, path: Path, under: str | None) -> str:
-    """The file's folder and name, or its previous name if it was renamed."""
+    """
+    Return the name that identifies an imported task list across repeated imports.
+
+    It is the file's folder and name, or the name used by an earlier import if the file was renamed.
+    """
     from mesh.features.imports.items import Item, pack  # noqa: PLC0415 - slow to import
 
     if not path.is_file():
@@ -160,7 +175,7 @@ def _list_name(app: App, parsed: ParsedList, path: Path, under: str | None) -> s
 @_under
 @_dry_run
 def claude_flow(app: App, path: Path, **options: Any) -> None:
-    """Import Claude Flow's stores from PATH: a project, a folder of projects, or one file."""
+    """Import Claude Flow's data from PATH: a project, a folder of projects, or one file."""
     from mesh.features.imports.claude_flow import read_all  # noqa: PLC0415 - slow to import
 
     stores = read_all(path, lambda count: app.progress(f"reading {count} rows"))
@@ -175,7 +190,11 @@ def claude_flow(app: App, path: Path, **options: Any) -> None:
 @click.option("--force", is_flag=True, help="Also move claimed tasks, releasing their claims.")
 @_dry_run
 def migrate(app: App, file: Path, *, force: bool, **options: Any) -> None:
-    """Move the tasks of FILE, created by `mesh.connect("sqlite:FILE")`, into this mesh."""
+    """
+    Move the tasks of a standalone SQLite task file into this mesh.
+
+    FILE was created with the Python SDK, by `mesh.connect("sqlite:FILE")`.
+    """
     from mesh.api.sdk.sqlite.migrate import SOURCE, export_for_migration  # noqa: PLC0415 - slow to import
 
     # Fail before the file is retired if there is no mesh.
@@ -190,7 +209,7 @@ def _read(file: IO[bytes]) -> bytes:
     data = file.read(IMPORT_BYTES_MAX + 1)
     if len(data) > IMPORT_BYTES_MAX:
         raise UsageError(
-            f"the file has more than {IMPORT_BYTES_MAX} bytes",
+            f"the file to import has more than {IMPORT_BYTES_MAX} bytes",
             hint="split the file and import the parts separately",
         )
     return data
@@ -221,7 +240,11 @@ def _send(app: App, items: list[Item], name: str, options: dict[str, Any]) -> di
 
 
 def _add_remarks(report: dict[str, Any], key: str, remarks: Iterable[object]) -> None:
-    """Put a reader's remarks before the node's, within the same limit."""
+    """
+    Prepend the file parser's *remarks* to the warnings or skipped lines of an import report.
+
+    The combined list is cut to `REMARKS_MAX`, and the rest are counted.
+    """
     from mesh.features.imports.report import REMARKS_MAX  # noqa: PLC0415 - slow to import
 
     combined = [*remarks, *report[key]]

@@ -19,17 +19,15 @@ def host_name() -> str:
 
 
 @command("init")
-@click.option(
-    "--name", metavar="NAME", help="The name of the mesh and of this node. Default: the host name."
-)
-@click.option("--node-name", metavar="NAME", help="A different name for this node.")
+@click.option("--name", metavar="NAME", help="Name the mesh and this node. Default: the host name.")
+@click.option("--node-name", metavar="NAME", help="Name this node differently from the mesh.")
 @region_option
 def init(app: App, name: str | None, node_name: str | None, region: str | None) -> None:
     """
     Create a mesh with this machine as its first member and administrator.
 
-    This creates the node's key and database in --home; `mesh up` then starts the node. Example:
-    `mesh init --name acme`.
+    A mesh is a group of machines that share one tree of tasks. This creates the node's key and
+    database in --home; `mesh up` then starts the node. Example: `mesh init --name acme`.
     """
     from mesh.node.setup import init_mesh  # noqa: PLC0415 - slow to import
 

@@ -50,7 +50,7 @@ def _not_in_sync(peers: list[dict[str, Any]], timeout_s: float) -> Unavailable:
     if not peers:
         return Unavailable(
             f"no peer is connected after {timeout_s:g} s; local writes have not been replicated",
-            hint="`mesh peers` shows why",
+            hint="run `mesh peers` to see why each connection failed",
         )
     late = ", ".join(peer_name(peer) for peer in peers if not peer["in_sync"])
     return Unavailable(

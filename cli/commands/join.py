@@ -72,8 +72,10 @@ _TICKET_END: Final = re.compile(rf'"|\n\s*{TICKET_NOTE}')
 
 @command("join")
 @click.argument("ticket", required=False)
-@click.option("--ticket-file", type=click.File("r"), help="Read the ticket from this file.")
-@click.option("--name", metavar="NAME", help="This node's name. Default: the host name.")
+@click.option(
+    "--ticket-file", type=click.File("r"), help="Read the invitation ticket from this file."
+)
+@click.option("--name", metavar="NAME", help="Name this node. Default: the host name.")
 @running_options
 @click.option(
     "--timeout",
@@ -81,7 +83,7 @@ _TICKET_END: Final = re.compile(rf'"|\n\s*{TICKET_NOTE}')
     default=TIMEOUT_S_DEFAULT,
     show_default=True,
     metavar="S",
-    help="Seconds to wait for the first full copy of the mesh's data.",
+    help="Wait this many seconds for the first full copy of the mesh's data.",
 )
 def join(
     app: App,
@@ -100,7 +102,7 @@ def join(
     timeout: float,
 ) -> None:
     """
-    Join an existing mesh with a TICKET and copy its data.
+    Join an existing mesh with a TICKET from `mesh invite`, and copy the mesh's data.
 
     To keep the ticket out of your shell history, pass it on standard input (TICKET is -), in a
     file, or in MESH_TICKET. If there are several, an unused one is chosen. Without a ticket, this
@@ -133,7 +135,7 @@ def join(
 
 def _split_tickets(text: str) -> list[str]:
     """
-    Return the tickets in *text*, which is the text or JSON output of `mesh invite`.
+    Return the invitation tickets in *text*, the text or JSON output of `mesh invite`.
 
     They are shuffled, so that machines that share a file rarely try the same one at once.
     """
@@ -168,7 +170,7 @@ def _join(
 
 
 def _join_in_foreground(app: App, options: Options, timeout_s: float) -> None:
-    """Run the node in this process, while a thread waits for the copy."""
+    """Run the joining node in this process, while a thread waits for its first full sync."""
     waiter = _CopyWaiter(app, timeout_s)
     waiter.start()
     run_in_foreground(_QuietApp(app), options)
@@ -177,7 +179,7 @@ def _join_in_foreground(app: App, options: Options, timeout_s: float) -> None:
     with waiter.reporting:
         if waiter.code is None:
             raise LocalError(
-                "stopped before the first copy of the mesh's data was complete",
+                "the node stopped before the first copy of the mesh's data was complete",
                 hint="to continue: mesh up",
             )
     if waiter.code:
@@ -185,7 +187,7 @@ def _join_in_foreground(app: App, options: Options, timeout_s: float) -> None:
 
 
 def _join_in_background(app: App, options: Options, timeout_s: float) -> None:
-    """Run the node in its own process, which outlives this command."""
+    """Start the joining node as a background process, and wait for its first full sync."""
     from cli.daemon import spawn  # noqa: PLC0415 - beside its use
 
     interrupted = LocalError(
@@ -221,7 +223,7 @@ def _ticket(app: App, ticket: str | None, ticket_file: Any, name: str) -> str:
 
 
 def _piped() -> str:
-    """Return the ticket from `mesh invite | mesh join`, which needs no `-` argument."""
+    """Return the invitation ticket piped to standard input, as in `mesh invite | mesh join`."""
     with suppress(OSError, ValueError):  # There may be no standard input.
         mode = os.fstat(sys.stdin.fileno()).st_mode
         is_redirected = stat.S_ISFIFO(mode) or stat.S_ISREG(mode)
@@ -232,15 +234,15 @@ def _piped() -> str:
 
 def wait_for_copy(app: App, timeout_s: float, *, began_s: float | None = None) -> dict[str, Any]:
     """
-    Wait until this node is in sync with a member.
+    Wait until a newly joined node has copied the mesh's data and is in sync with a peer.
 
     Args:
         app: The command's state.
         timeout_s: The time limit. The status is checked at least once.
-        began_s: The monotonic time from which the limit counts. Default: now.
+        began_s: The monotonic time from which the limit is measured. Default: now.
 
     Raises:
-        Denied: The members reject the ticket.
+        Denied: The members reject the invitation ticket.
         Unavailable: The copy did not finish in time; the node keeps trying.
     """
     began_s = time.monotonic() if began_s is None else began_s
@@ -309,7 +311,7 @@ def _existing_files(path: Path) -> frozenset[str]:
 
 
 def delete_node_files(home: Home, existing: frozenset[str] = frozenset()) -> None:
-    """Delete the files that a node created in *home*, except those in *existing*."""
+    """Delete the files that a node created in its data directory, except those in *existing*."""
     path = home.path
     if created := [name for name in _NODE_FILES if name in _existing_files(path) - existing]:
         try:
@@ -329,7 +331,7 @@ def delete_node_files(home: Home, existing: frozenset[str] = frozenset()) -> Non
 
 
 class _QuietApp(App):
-    """Suppresses the node's "up" message: the result of `join` is the copy."""
+    """An `App` that prints no result, to hide the node's start-up message during `mesh join`."""
 
     def __init__(self, app: App) -> None:
         super().__init__()
@@ -340,7 +342,9 @@ class _QuietApp(App):
 
 class _CopyWaiter(threading.Thread):
     """
-    Waits for the first full copy of the mesh while the node runs in the main thread.
+    A thread that waits for a joining node's first full sync, and prints the outcome.
+
+    The node runs in the main thread meanwhile.
 
     Attributes:
         refusal: Why the members refused this node, which is then asked to stop.

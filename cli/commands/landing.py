@@ -44,7 +44,7 @@ POLL_S: Final = 1.0
     default=None,
     help="Keep running (the default with --via mesh), or exit when nothing more can be merged.",
 )
-@click.option("--under", metavar="ITEM", help="Merge only the work of tasks below this item.")
+@click.option("--under", metavar="ITEM", help="Merge only the commits of tasks in this subtree.")
 @click.option(
     "--instead-of",
     metavar="BRANCH",
@@ -53,7 +53,7 @@ POLL_S: Final = 1.0
 @click.option(
     "--take-over",
     is_flag=True,
-    help="With --via mesh: replace the machine that merged into this branch, if it is gone.",
+    help="Take over merging into BRANCH from a machine that is permanently gone. Needs --via mesh.",
 )
 def land(
     app: App,
@@ -65,10 +65,10 @@ def land(
     **options: Any,
 ) -> int:
     """
-    Merge approved work into BRANCH, check it and push it.
+    Merge the commits of approved tasks into BRANCH, check the result and push it.
 
-    Each task in the stage `landing` becomes one merge commit, made in a private worktree and pushed
-    without force. A conflict or a failed check returns the task to an agent.
+    Each task that waits to be merged (stage `landing`) becomes one merge commit, made in a private
+    worktree and pushed without force. A conflict or a failed check returns the task to an agent.
 
     With --via mesh there is no git server: this machine becomes the only writer of BRANCH, and
     commits travel as files that every member can read. The local BRANCH follows by fast-forward,
@@ -114,7 +114,7 @@ def _assume_role(
 
 def _land(connection: Connection, lander: Lander, holder: RoleHolder | None, *, watch: bool) -> int:
     """
-    Merge queued tasks until stopped; return how many still wait.
+    Merge the commits of approved tasks until stopped; return how many tasks still wait.
 
     Without *watch*, also return once nothing more can be merged.
     """
@@ -140,11 +140,11 @@ def _land(connection: Connection, lander: Lander, holder: RoleHolder | None, *, 
 @click.argument("task")
 def diff(app: App, *, task: str) -> int:
     """
-    Show the change that was made for TASK.
+    Show the code change that was made for TASK, as a git patch.
 
     The patch comes from the current repository if it has the commits, and otherwise from the copy
-    that a worker with --land has attached to the task. The patch goes to standard output, and the
-    result of the landing check to standard error.
+    that `mesh work --land` has attached to the task. The patch goes to standard output, and the
+    result of the pre-merge check (--check) to standard error.
     """
     data = app.call("diff", {"node": task})
     with suppress(LocalError):

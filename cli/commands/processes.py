@@ -26,7 +26,7 @@ _PASSED_PREFIXES: Final = ("LC_", "XDG_")
 
 @handwritten("spawn")
 def spawn(app: App, operation: Operation, args: dict[str, Any]) -> int:
-    """Resolve the program on the caller's PATH, and pass on the caller's folder and variables."""
+    """Have the node start a program, with the caller's PATH, directory and basic environment."""
     program, *arguments = args["command"]
     args["command"] = [str(Path(find_program(program)).absolute()), *arguments]
     args["folder"] = str(Path.cwd())
@@ -51,7 +51,7 @@ def _variable(name: str) -> str:
 
 @handwritten("logs")
 def logs(app: App, operation: Operation, args: dict[str, Any]) -> int:
-    """Print the output so far and, with --follow, new output."""
+    """Print the captured output of a task or process; with --follow, keep printing new output."""
     is_followed = args.pop("follow", False)
     found = app.call(operation.name, args)
     if not is_followed:

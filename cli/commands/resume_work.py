@@ -22,7 +22,11 @@ _HEADINGS: Final = {"open": "Uncommitted files", "today": "Files in today's comm
 
 
 def run(app: App, operation: Operation, args: dict[str, Any]) -> int:
-    """Run `prime`, and add what git knows about the current folder."""
+    """
+    Run `mesh continue`: print the caller's task overview and the files recently changed here.
+
+    The overview is that of `mesh prime`; the files come from git.
+    """
 
     def present(briefing: Briefing) -> tuple[dict[str, Any], str]:
         files, summary = _files(), _summary(briefing)
@@ -38,7 +42,7 @@ def run(app: App, operation: Operation, args: dict[str, Any]) -> int:
 
 
 def _files() -> dict[str, list[str]]:
-    """Return the changed files; none outside a repository."""
+    """Return the files with uncommitted changes and those in today's commits; none outside git."""
     files: dict[str, list[str]] = {"open": [], "today": []}
     with suppress(MeshError):
         git = Git(Path.cwd(), {"GIT_OPTIONAL_LOCKS": "0"})

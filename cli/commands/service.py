@@ -19,7 +19,7 @@ from mesh.storage.home import Home
 
 #: How long a node may take to load its log before the service counts as started.
 MANAGER_S_MAX: Final = 600.0
-_NO_MANAGER_HINT: Final = "or run `mesh up --foreground` from this machine's service manager"
+_NO_MANAGER_HINT: Final = "instead, configure your service manager to run `mesh up --foreground`"
 _LINGER_FOLDER: Final = Path("/var/lib/systemd/linger")
 
 
@@ -37,7 +37,9 @@ def service() -> None:
 
 @command("install")
 @_system_option
-@click.option("--print", "is_printed", is_flag=True, help="Only print the service file.")
+@click.option(
+    "--print", "is_printed", is_flag=True, help="Print the service file without installing it."
+)
 def install(app: App, *, system: bool, is_printed: bool) -> None:
     """
     Install and start a system service that runs this node.
@@ -57,8 +59,10 @@ def install(app: App, *, system: bool, is_printed: bool) -> None:
         unit.path.parent.mkdir(parents=True, exist_ok=True)
         unit.path.write_text(unit.text, encoding="utf-8")
     except OSError as error:
-        hint = "run it as root" if system else f"check that {unit.path.parent} is writable"
-        raise LocalError(f"{unit.path}: {error.strerror}", hint=hint) from error
+        hint = "run as root" if system else f"check that {unit.path.parent} is writable"
+        raise LocalError(
+            f"cannot write the service file {unit.path}: {error.strerror}", hint=hint
+        ) from error
     try:
         for argv in unit.install:
             _run(argv)
@@ -73,7 +77,7 @@ def install(app: App, *, system: bool, is_printed: bool) -> None:
 @command("status")
 @_system_option
 def status(app: App, *, system: bool) -> int:
-    """Show whether the service is installed and running. Exits with 1 if it is not running."""
+    """Show whether the node's service is installed and running. Exits with 1 if not running."""
     unit = service_of(_home(app).path, is_system=system)
     is_installed = unit.path.exists()
     result = _execute(unit.status) if is_installed else None
@@ -86,7 +90,7 @@ def status(app: App, *, system: bool) -> int:
 @command("remove")
 @_system_option
 def remove(app: App, *, system: bool) -> None:
-    """Stop and uninstall the service. The node's data is kept."""
+    """Stop and uninstall the node's systemd or launchd service. The node's data is kept."""
     unit = service_of(_home(app).path, is_system=system)
     if not unit.path.exists():
         raise NotFound(
@@ -98,7 +102,10 @@ def remove(app: App, *, system: bool) -> None:
     try:
         unit.path.unlink()
     except OSError as error:
-        raise LocalError(f"{unit.path}: {error.strerror}", hint="run it as root") from error
+        raise LocalError(
+            f"cannot delete the service file {unit.path}: {error.strerror}",
+            hint="run this command as root",
+        ) from error
     for argv in unit.forget:
         _execute(argv)
     app.done(_data(unit) | {"active": False}, f"✓ removed {unit.name}; the home is kept")
@@ -131,7 +138,7 @@ def _execute(argv: Sequence[str]) -> subprocess.CompletedProcess[str]:
     except subprocess.TimeoutExpired as error:
         raise Unavailable(
             f"`{' '.join(argv)}` did not finish within {MANAGER_S_MAX:g} s",
-            hint="see `mesh status`",
+            hint="check with `mesh status` whether the node is running",
         ) from error
 
 

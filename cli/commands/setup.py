@@ -26,16 +26,21 @@ _NEXT = {
 
 @command("setup")
 @click.argument("agent", type=click.Choice(TOOLS), metavar="|".join(TOOLS))
-@click.option("--check", is_flag=True, help="Only check the setup. Exits with 1 if incomplete.")
+@click.option(
+    "--check",
+    is_flag=True,
+    help="Check the agent's settings without changing them; exit with 1 if they are incomplete.",
+)
 @click.option("--mcp", is_flag=True, help="Also register the MCP server, `mesh mcp`.")
-@click.option("--remove", is_flag=True, help="Remove what this command added.")
+@click.option("--remove", is_flag=True, help="Remove the settings that this command added.")
 def setup(app: App, *, agent: str, check: bool, mcp: bool, remove: bool) -> int:
     """
-    Connect a coding agent to the mesh, in the project of this folder.
+    Connect a coding agent to the mesh, by adding hooks to its settings in this project.
 
-    Its hooks give it the text of `mesh prime` at the start, report lost claims and known fixes, and
-    remind it of the tasks that it claimed. Claude Code and Codex may also run the everyday
-    subcommands outside their sandboxes, but none that start programs. Other settings are kept.
+    The hooks give the agent an overview of its tasks (`mesh prime`) at the start, tell it when it
+    has lost a task or an error has a known fix, and remind it of the tasks that it claimed. Claude
+    Code and Codex may also run the everyday subcommands outside their sandboxes, but none that
+    start programs. Other settings are kept.
     """
     if check and remove:
         raise UsageError("--check and --remove cannot be combined", hint="omit one of them")
@@ -74,7 +79,7 @@ def setup(app: App, *, agent: str, check: bool, mcp: bool, remove: bool) -> int:
 
 
 def _changes(configs: list[ConfigFile], *, remove: bool) -> list[tuple[ConfigFile, str]]:
-    """Return the files that need to change, with their new contents. Writes nothing."""
+    """Return the configuration files that need to change, with their new text. Writes nothing."""
     found = {part.path: _read(part.path) for part in configs}
     before = dict(found)
     for part in configs:
@@ -85,7 +90,7 @@ def _changes(configs: list[ConfigFile], *, remove: bool) -> list[tuple[ConfigFil
 
 
 def _project(start: Path) -> Path:
-    """Return the root of the git work tree, or else the folder itself."""
+    """Return the root of the git work tree that contains *start*, or else *start* itself."""
     return next((folder for folder in (start, *start.parents) if (folder / ".git").exists()), start)
 
 
@@ -102,7 +107,7 @@ def _read(path: Path) -> str:
 
 
 def _write(part: ConfigFile, text: str) -> None:
-    """Replace the file with *text* atomically, or delete it if *text* is empty."""
+    """Replace a configuration file with *text* atomically, or delete it if *text* is empty."""
     # Follow a symbolic link, so that the link itself is kept.
     path = part.path.resolve()
     if not text:

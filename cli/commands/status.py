@@ -20,7 +20,7 @@ _INTERVAL = click.option(
     default=2.0,
     show_default=True,
     metavar="S",
-    help="Seconds between refreshes with --watch.",
+    help="Refresh every S seconds, with --watch.",
 )
 
 
@@ -43,7 +43,7 @@ def status(app: App, *, watch: bool, interval: float) -> None:
 @_WATCH
 @_INTERVAL
 def agents(app: App, *, watch: bool, interval: float) -> None:
-    """Show what each agent is working on, and the size of the backlog."""
+    """Show what each agent is working on, and how many tasks remain."""
     if watch:
         repeat(
             app,

@@ -29,7 +29,7 @@ def ui(app: App, operation: Operation, args: dict[str, Any]) -> int:
 
 
 def _save_address(app: App, address: str) -> None:
-    """Save the address, so that an open page keeps working after the node restarts."""
+    """Save the web UI's address in the settings, so that open tabs survive a node restart."""
     try:
         saved = settings.load(app.home.path)
     except UsageError:

@@ -21,22 +21,27 @@ from mesh.core.limits import BEAT_MS, BEAT_MS_MIN
 region_option: Final = click.option(
     "--region",
     type=RegionType(),
-    help="This node's region, such as us-east. Its agents are offered that region's tasks first.",
+    help="Set this node's location label, such as us-east. Its agents are offered the tasks with "
+    "that label first.",
 )
 
 
 def running_options(function: Any) -> Any:
-    """Add the options that `up` and `join` share."""
+    """Add the click options that `mesh up` and `mesh join` share, such as --listen and --peer."""
     for option in (
         click.option("--foreground", is_flag=True, help="Run in this terminal until interrupted."),
         click.option(
             "--beat",
             type=SecondsType(BEAT_MS_MIN / 1000),
             metavar="S",
-            help=f"The heartbeat interval, in seconds. Default: {BEAT_MS / 1000:g}.",
+            help=f"Send a heartbeat to peers every S seconds. Default: {BEAT_MS / 1000:g}.",
         ),
         region_option,
-        click.option("--reset", is_flag=True, help="Discard the saved values of these options."),
+        click.option(
+            "--reset",
+            is_flag=True,
+            help="Discard the options, such as --listen and --peer, saved by earlier starts.",
+        ),
         click.option(
             "--mdns/--no-mdns",
             default=None,
@@ -46,7 +51,7 @@ def running_options(function: Any) -> Any:
             "--advertise",
             multiple=True,
             metavar="HOST:PORT",
-            help="The address that peers should dial (behind NAT); `none` advertises nothing.",
+            help="Tell peers to connect to this address, as behind NAT; `none` advertises nothing.",
         ),
         click.option(
             "--peer",
@@ -54,14 +59,14 @@ def running_options(function: Any) -> Any:
             type=ADDRESS,
             multiple=True,
             metavar="HOST:PORT",
-            help="The address of a member. Repeatable.",
+            help="Connect to the node at this address. Repeatable.",
         ),
         click.option(
             "--listen",
             type=LISTEN,
             multiple=True,
             metavar="HOST:PORT",
-            help=f"The address to listen on; port 0 picks a free one. Default: {LISTEN_DEFAULT}, "
+            help=f"Listen for peers here; port 0 picks a free one. Default: {LISTEN_DEFAULT}, "
             "on every interface.",
         ),
     ):
@@ -123,7 +128,8 @@ def options_of(
     "--record",
     type=click.Path(path_type=Path),
     metavar="DIR",
-    help="Record the node's inputs in DIR for replay. Keep it as private as the home.",
+    help="Record the node's inputs in DIR, to replay them when debugging. Keep DIR as private as "
+    "the node's data directory.",
 )
 def up(
     app: App,
@@ -178,7 +184,7 @@ def up(
 
 
 def run_in_foreground(app: App, options: Any) -> None:
-    """Run the node in this process until it is interrupted."""
+    """Run the node in this process until it is interrupted or stopped."""
     from cli.daemon import main as daemon  # noqa: PLC0415 - beside their use
     from cli.daemon import spawn  # noqa: PLC0415 - beside their use
 
@@ -204,7 +210,7 @@ def down(app: App) -> None:
     data: dict[str, Any] = {"was_running": False}
 
     def request_stop(_: float = 0.0) -> bool:
-        """Ask the node to stop, and return whether it answered. A starting node cannot yet."""
+        """Ask the node to stop, and return whether it responded; a starting node cannot yet."""
         nonlocal data
         socket_path = home.find_socket()
         if socket_path is not None:
@@ -228,7 +234,7 @@ def down(app: App) -> None:
         raise Unknown(
             f"the node (process {pid}) has not stopped"
             if data["was_running"]
-            else f"process {pid} has locked the home and is not responding",
+            else f"process {pid} has locked the data directory and is not responding",
             hint=f"wait, or stop it: kill {pid}; acknowledged writes are safe",
         )
     app.done(data, "✓ the node is stopped")

@@ -12,7 +12,7 @@ from mesh.operations.spec import Operation
 
 @handwritten("upgrade")
 def upgrade(app: App, operation: Operation, args: dict[str, Any]) -> int:
-    """Check the members' versions; exit with 1 if any are incompatible."""
+    """Print the software version of each node in the mesh; exit with 1 if any is incompatible."""
     found = app.call(operation.name, args)
     code = int(any(member["problems"] for member in found["members"]))
     app.done(found, shown(found), code=code)

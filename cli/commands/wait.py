@@ -35,6 +35,6 @@ def wait(app: App, operation: Operation, args: dict[str, Any]) -> int:
                 return 0
             if time.monotonic() >= deadline_s - _TOLERANCE_S:
                 raise Unavailable(
-                    f"{short(data)} is still {or_dash(data['status'])} after {limit}",
+                    f"timed out: {short(data)} is still {or_dash(data['status'])} after {limit}",
                     hint="wait longer with --timeout, or see why: mesh show",
                 )

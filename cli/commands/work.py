@@ -50,7 +50,7 @@ _REPEAT_S: Final = 1.0
 @click.option(
     "--skills", metavar="S,…", help="Take only tasks that need no skills other than these."
 )
-@click.option("--under", metavar="ITEM", help="Take only tasks below this item.")
+@click.option("--under", metavar="ITEM", help="Take only tasks in this subtree.")
 @click.option(
     "--checks",
     is_flag=True,
@@ -71,7 +71,7 @@ _REPEAT_S: Final = 1.0
 @git_options
 @agent_options
 @click.option(
-    "--until-empty", is_flag=True, help="Exit when nothing is ready, claimed or deferred."
+    "--until-empty", is_flag=True, help="Exit when no task is ready, claimed or deferred."
 )
 @click.argument("words", nargs=-1, metavar="[-- COMMAND…]", type=click.UNPROCESSED)
 def work(
@@ -89,11 +89,12 @@ def work(
     """
     Claim tasks one after another, and run COMMAND or a coding agent for each.
 
-    COMMAND gets the task as JSON on standard input, and MESH_TASK_ID, _SHORT, _TITLE, _PRIORITY,
-    _ATTEMPT, _TOKEN and _BRANCH; with --role also MESH_ROLE and MESH_MODEL. Its standard output
-    becomes the result, and a line that starts with a percentage (`40% reading`) is progress. Exit
-    code 0 completes the task, 75 defers it for 5 minutes, and any other fails the attempt. Ctrl-C
-    ends the commands and releases their tasks; `mesh drain` lets them finish.
+    COMMAND gets the task as JSON on standard input, and the environment variables MESH_TASK_ID,
+    _SHORT, _TITLE, _PRIORITY, _ATTEMPT, _TOKEN and _BRANCH; with --role also MESH_ROLE and
+    MESH_MODEL. Its standard output becomes the result, and a line that starts with a percentage
+    (`40% reading`) reports progress. Exit code 0 completes the task, 75 defers it for 5 minutes,
+    and any other fails the attempt. Ctrl-C ends the commands and releases their tasks; `mesh drain`
+    lets them finish.
 
     With --land, a task is done only when its commits are merged, checked and pushed. Its patch and
     check output are attached to it, where every member can read them.
@@ -135,7 +136,7 @@ def work(
 
 
 def connect(app: App, name: str = "worker") -> Connection:
-    """Connect to a node that is running, though perhaps busy."""
+    """Return a worker's connection to the local node, which must be running but may be busy."""
     process, lock = identity(os.getpid()), threading.Lock()
 
     def printer(show: Callable[[str], None]) -> Callable[[str], None]:
@@ -170,7 +171,12 @@ def connect(app: App, name: str = "worker") -> Connection:
 def _accepted(
     connection: Connection, task_filter: dict[str, Any], *, needs_git: bool
 ) -> dict[str, Any]:
-    """Report a mistake in an option before any work; return the filter that the node accepts."""
+    """
+    Validate a worker's task filter with the node before any work starts, and return it.
+
+    The `repository` key is cleared for an older node, which rejects it; if *needs_git*, such a node
+    raises Precondition instead.
+    """
     try:
         connection.call("backlog", task_filter)
     except MeshError as error:
@@ -180,7 +186,7 @@ def _accepted(
         connection.call("backlog", task_filter)
         if needs_git:
             raise Precondition(
-                "the running node is older than this command",
+                "the running node is older than this command, and does not support git worktrees",
                 hint="restart it: mesh down, then mesh up",
             ) from error
     return task_filter
@@ -238,10 +244,10 @@ def stop_signals(stopping: threading.Event) -> Iterator[list[int]]:
 
 
 @command("drain")
-@click.option("--wait", is_flag=True, help="Return when the workers have exited.")
+@click.option("--wait", is_flag=True, help="Wait until the workers have exited.")
 def drain(app: App, *, wait: bool) -> int:
     """
-    Let this machine's workers finish their running tasks and exit.
+    Let this machine's `mesh work` processes finish their running tasks and exit.
 
     Workers that are started later are not affected. The node need not be running.
     """

@@ -1,8 +1,9 @@
 """
 The node's process, which `mesh up` and `mesh join` start (see `cli.daemon.prefork`).
 
-The parent sends it the home's lock, which it keeps, and the options as one JSON line over a socket.
-It replies with the outcome of the start, so that the parent can report an error with a remedy.
+Over a socket, the parent sends it the lock on the data directory, which it keeps, and the options
+as one JSON line. It replies with the outcome of the start, so that the parent can report an error
+with a remedy.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ HOME_CHECK_S: Final = 10.0
 
 
 class Options(NamedTuple):
-    """The node's options; see `mesh up --help`."""
+    """The settings with which the node's process starts; see `mesh up --help`."""
 
     home: str
     listen: tuple[tuple[str, int], ...] = ()
@@ -237,10 +238,10 @@ async def _serve_metrics(node: Any, address: tuple[str, int]) -> None:
 
 async def watch_home(lock: Path, task_status: Any) -> None:
     """
-    Run forever, raising once the home of *lock* is deleted, moved or replaced.
+    Watch the node's *lock* file; raise once its data directory is deleted, moved or replaced.
 
-    No command can reach such a node. It would keep its port, and keep using a key that may be
-    running again from a backup.
+    No command can reach such a node. It would keep its port, and keep signing with a key that may
+    be in use again from a backup.
     """
     import trio  # noqa: PLC0415 - as above
 
@@ -292,7 +293,11 @@ def _first(group: BaseExceptionGroup[BaseException]) -> BaseException:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the background process. The first argument is its socket's descriptor."""
+    """
+    Run the node's background process, and return its exit code.
+
+    The first argument is the file descriptor of a socket to the command that started it.
+    """
     gc.disable()  # See `run`.
     from mesh.storage.home import Home, HomeLock  # noqa: PLC0415 - only in this process
 

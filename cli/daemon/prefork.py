@@ -27,7 +27,7 @@ _TREE_MARKERS: Final = ("MESH_PROCESS", "MESH_WORKER")
 
 
 class Launched(NamedTuple):
-    """The node's process, and this end of the socket to it."""
+    """The node's newly started process, and the parent's end of the socket pair to it."""
 
     process: subprocess.Popen[bytes]
     channel: socket.socket
@@ -37,7 +37,11 @@ _PRELAUNCHED: Final[list[Launched]] = []
 
 
 def launch(home: str) -> Launched:
-    """Return the prelaunched process, or start one. *home* is passed only so that `ps` shows it."""
+    """
+    Return the node process that `prelaunch` started early, or else start one now.
+
+    *home*, the data directory, is passed to it only so that `ps` shows it.
+    """
     if _PRELAUNCHED:
         return _PRELAUNCHED.pop()
     ours, theirs = socket.socketpair()
@@ -57,9 +61,9 @@ def launch(home: str) -> Launched:
 
 def prelaunch(argv: Sequence[str]) -> None:
     """
-    Start the node's process early if *argv* looks like `up` or `join` in the background.
+    Start the node's process early if *argv* looks like a background `mesh up` or `mesh join`.
 
-    A wrong guess only costs time.
+    Its imports then overlap with this command's. A wrong guess only costs time.
     """
     home, command, remaining = os.environ.get("MESH_HOME", ""), "", iter(argv)
     for word in remaining:

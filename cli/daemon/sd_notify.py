@@ -18,7 +18,7 @@ _PINGS: Final = 2
 
 
 class Supervisor(NamedTuple):
-    """The service manager's socket; the address is empty if there is none."""
+    """The systemd notification socket (sd_notify); the address is empty if there is none."""
 
     address: str = ""
     #: The watchdog ping interval, or 0 for none.
@@ -26,14 +26,14 @@ class Supervisor(NamedTuple):
 
     @classmethod
     def take(cls) -> Self:
-        """Read and unset the manager's variables, so that children cannot notify it."""
+        """Read and unset systemd's notification variables, so that children cannot use them."""
         address = os.environ.pop("NOTIFY_SOCKET", "")
         usec, pid = os.environ.pop("WATCHDOG_USEC", ""), os.environ.pop("WATCHDOG_PID", "")
         is_for_us = usec.isdecimal() and pid in {"", str(os.getpid())}
         return cls(address, int(usec) / 1e6 / _PINGS if is_for_us and address else 0.0)
 
     def notify(self, *lines: str) -> None:
-        """Send *lines*, ignoring errors: the node runs even if the manager is not listening."""
+        """Send NAME=VALUE *lines* to systemd, ignoring errors, which must not stop the node."""
         if not self.address:
             return
         # A leading @ marks an abstract socket name.

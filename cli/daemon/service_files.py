@@ -28,7 +28,7 @@ _PROGRAM: Final = "import worknode_mesh; worknode_mesh.main()"
 
 @frozen
 class Service:
-    """The service definition for one home."""
+    """A systemd or launchd service for one node: its file, and the commands that manage it."""
 
     name: str
     path: Path
@@ -44,12 +44,12 @@ class Service:
     running_pattern: str = ""
 
     def is_running(self, exit_code: int, output: str) -> bool:
-        """Interpret the result of the `status` command."""
+        """Whether the exit code and output of the status command show that the service runs."""
         return exit_code == 0 and re.search(self.running_pattern, output) is not None
 
 
 def service_of(home: Path, *, is_system: bool, platform: str = sys.platform) -> Service:
-    """Return the user or system service for the node in *home*."""
+    """Return the systemd or launchd service definition for the node whose data is in *home*."""
     # A machine may run many nodes, so derive the name from the home's path.
     name = f"worknode-mesh-{blake2b(os.fsencode(home), digest_size=4).hexdigest()}"
     command = (*_mesh(), "--home", str(home), "up", "--foreground")
@@ -76,10 +76,10 @@ def _systemd(name: str, home: Path, command: Sequence[str], *, is_system: bool) 
     network = "After=network-online.target\nWants=network-online.target\n" if is_system else ""
     user = f"User={_owner(home)}\n" if is_system else ""
     text = f"""\
-# Written by `mesh service install`; `mesh service remove` takes it away.
+# Written by `mesh service install`; `mesh service remove` deletes it.
 [Unit]
 Description=worknode-mesh in {str(home).replace("%", "%%")}
-{network}# It is tried for ever: a full disk or a missing one may be there again tomorrow.
+{network}# Retry forever: a full or unmounted disk may become usable again.
 StartLimitIntervalSec=0
 
 [Service]
@@ -88,7 +88,7 @@ Type=notify
 Restart=on-failure
 RestartSec={RESTART_S}
 WatchdogSec={WATCHDOG_S}
-# A large log takes its time to load.
+# A large database can take long to load.
 TimeoutStartSec=infinity
 NoNewPrivileges=yes
 
@@ -107,7 +107,7 @@ WantedBy={"multi-user" if is_system else "default"}.target
 
 
 def _quoted(word: str) -> str:
-    """Quote a word for systemd.syntax(7) and systemd.service(5)."""
+    """Quote one argument of a systemd `ExecStart` line, as systemd.syntax(7) requires."""
     for plain, escaped in (("\\", "\\\\"), ('"', '\\"'), ("%", "%%"), ("$", "$$"), ("\n", "\\n")):
         word = word.replace(plain, escaped)
     return f'"{word}"'

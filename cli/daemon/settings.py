@@ -1,9 +1,9 @@
 """
-The settings of a home, in `config.toml`. Users edit it, and `mesh up` saves its options there.
+A node's settings, in `config.toml`. Users edit it, and `mesh up` saves its options there.
 
 The file contains only explicit choices. Saving them matters: a node started on loopback would
 otherwise listen on every interface after a reboot. In order of precedence: flags, the environment
-(which is not saved), the file, the profile, and the defaults.
+(which is not saved), the file, the profile (a named preset), and the defaults.
 """
 
 from __future__ import annotations
@@ -36,7 +36,11 @@ _HEADER: Final = "This node's settings. `mesh config get` lists them all."
 
 
 class Setting(NamedTuple):
-    """One setting. `read` converts a value from the file or the environment, or raises."""
+    """
+    The definition of one node setting: its parser, default and help text.
+
+    `read` converts a value from `config.toml` or the environment, and raises if it is invalid.
+    """
 
     read: Callable[[Any], Any]
     default: Any
@@ -51,7 +55,7 @@ class Setting(NamedTuple):
 def _addresses(kind: AddressType) -> Callable[[Any], tuple[Address, ...]]:
     def read(value: Any) -> tuple[Address, ...]:
         if not isinstance(value, list | tuple):
-            raise TypeError('expected a list, such as ["127.0.0.1:7340"]')
+            raise TypeError('expected a list of addresses, such as ["127.0.0.1:7340"]')
         # Pairs come from earlier versions, and from the command that starts the node.
         pairs = [tuple(address) if isinstance(address, list) else address for address in value]
         return tuple(kind.convert(address, None, None) for address in pairs)
@@ -69,9 +73,9 @@ def _folder(value: Any) -> str:
 
 
 def _programs(value: Any) -> tuple[str, ...]:
-    """Return absolute paths, because a bare name would depend on the caller's PATH."""
+    """Parse the `programs` setting into absolute paths; a bare name would depend on the PATH."""
     if not isinstance(value, list | tuple):
-        raise TypeError('expected a list, such as ["/usr/bin/claude"]')
+        raise TypeError('expected a list of programs, such as ["/usr/bin/claude"]')
     found = []
     for program in value:
         path = Path(shutil.which(str(program)) or str(program))
@@ -82,7 +86,7 @@ def _programs(value: Any) -> tuple[str, ...]:
 
 
 def _loopback_address(value: Any) -> Address:
-    """Require a loopback address, because the endpoint has no authentication."""
+    """Parse the metrics endpoint's address, which must be loopback as it has no authentication."""
     host, port = ADDRESS.convert(tuple(value) if isinstance(value, list) else value, None, None)
     try:
         is_loopback = host == "localhost" or ipaddress.ip_address(host).is_loopback
@@ -97,10 +101,13 @@ def _channels(value: Any) -> tuple[str, ...]:
     from mesh.features.monitoring.channels import is_channel  # noqa: PLC0415 - only if alerts are set
 
     if not isinstance(value, list | tuple):
-        raise TypeError('expected a list, such as ["console"]')
+        raise TypeError('expected a list of alert channels, such as ["console"]')
     for channel in value:
         if not is_channel(str(channel)):
-            raise ValueError(f"{str(channel)!r:.80} is not an alert channel")
+            raise ValueError(
+                f"{str(channel)!r:.80} is not an alert channel; use console, file:/PATH, an "
+                "https:// URL or mailto:ADDRESS"
+            )
     return tuple(map(str, value))
 
 
@@ -122,7 +129,9 @@ SETTINGS: Final[Mapping[str, Setting]] = {
     "listen": Setting(
         _addresses(LISTEN), [LISTEN_DEFAULT], "Addresses to listen on.", is_list=True
     ),
-    "peers": Setting(_addresses(ADDRESS), [], "Addresses of members.", is_list=True),
+    "peers": Setting(
+        _addresses(ADDRESS), [], "Addresses of other nodes to connect to.", is_list=True
+    ),
     "advertise": Setting(
         _addresses(ADDRESS),
         None,
@@ -136,7 +145,9 @@ SETTINGS: Final[Mapping[str, Setting]] = {
         "The heartbeat interval, in seconds.",
     ),
     "region": Setting(
-        lambda value: RegionType().convert(value, None, None), "", "This node's region."
+        lambda value: RegionType().convert(value, None, None),
+        "",
+        "This node's location label, such as us-east.",
     ),
     "http": Setting(
         _addresses(LOOPBACK), [], "Addresses of the web UI and HTTP API.", is_list=True
@@ -202,10 +213,10 @@ SETTINGS: Final[Mapping[str, Setting]] = {
 
 def load(home: Path) -> dict[str, Any]:
     """
-    Return the file's settings, converted for the node.
+    Return the parsed settings from `config.toml` in the data directory *home*.
 
     Raises:
-        UsageError: A name or value is invalid; the message says which.
+        UsageError: A name or value is invalid; the message names it.
     """
     path, found = _read(home)
     for problem in problems(path, found):
@@ -234,25 +245,33 @@ def _read(home: Path) -> tuple[Path, dict[str, Any]]:
 
 
 def _text(path: Path) -> str:
-    """Read the file, including the encodings of Windows editors."""
+    """Read a settings file as text, accepting the encodings that Windows editors write."""
     with path.open(encoding="utf-8") as file:
         return read_text(file, characters_max=_CHARACTERS_MAX)
 
 
 def profile_defaults(values: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the defaults of the profile that *values* selects."""
+    """Return the defaults of the preset (development or production) that `profile` selects."""
     found = PROFILES.get(values.get("profile", ""), {})
     return {name: SETTINGS[name].read(value) for name, value in found.items()}
 
 
 def effective_settings(saved: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the effective settings, given the file's values *saved*. Raises UsageError."""
+    """
+    Merge the *saved* settings with environment overrides and the selected preset's defaults.
+
+    Raises UsageError if an environment variable is invalid.
+    """
     values = {**saved, **environment()}
     return profile_defaults(values) | values
 
 
 def missing_requirements(effective: Mapping[str, Any]) -> list[UsageError]:
-    """Return what the profile needs but has no default for. The node starts regardless."""
+    """
+    Return an error if the production profile is selected but no backup folder is set.
+
+    The node starts regardless.
+    """
     if effective.get("profile") != PRODUCTION or effective.get("backup_folder"):
         return []
     hint = "name a folder on another disk: mesh config set backup_folder DIR"
@@ -266,7 +285,7 @@ def _invalid(
 
 
 def problems(path: Path, found: Mapping[str, Any]) -> Iterator[UsageError]:
-    """Yield an error for each invalid name or value in a file."""
+    """Yield an error for each invalid name or value in the settings *found* in the file *path*."""
     for name, value in found.items():
         try:
             setting_of(name).read(value)
@@ -277,7 +296,7 @@ def problems(path: Path, found: Mapping[str, Any]) -> Iterator[UsageError]:
 
 
 def check(home: Path) -> list[UsageError]:
-    """Return all problems with the file and the environment."""
+    """Return all errors in the node's settings, from `config.toml` and the environment."""
     try:
         path, values = _read(home)
         found = list(problems(path, values))
@@ -320,7 +339,11 @@ def setting_of(name: str) -> Setting:
 
 
 def parse(name: str, texts: Sequence[str]) -> Any:
-    """Parse a value from the command line or the environment. Raises UsageError."""
+    """
+    Parse a value of the setting *name* from the command line or the environment.
+
+    Raises UsageError if it is invalid.
+    """
     setting = setting_of(name)
     if not setting.is_list and len(texts) != 1:
         raise UsageError(
@@ -332,7 +355,9 @@ def parse(name: str, texts: Sequence[str]) -> Any:
             return setting.read([] if list(texts) == [_EMPTY_LIST] else list(texts))
         return setting.read(texts[0])
     except (click.ClickException, ValueError, TypeError) as error:
-        raise UsageError(f"{name}: {_message(error)}", hint=setting.help) from error
+        raise UsageError(
+            f"invalid value for {name}: {_message(error)}", hint=setting.help
+        ) from error
 
 
 def _message(error: Exception) -> str:
@@ -358,7 +383,7 @@ def environment() -> dict[str, Any]:
 
 
 def to_file_format(value: Any) -> Any:
-    """Return a value in the file's format, with addresses as text."""
+    """Return a setting's value as `config.toml` stores it, with addresses as HOST:PORT strings."""
     if not isinstance(value, tuple | list):
         return value
     if len(value) == 2 and isinstance(value[1], int):
@@ -372,7 +397,7 @@ def _address(host: str, port: int) -> str:
 
 
 def without_up_options(home: Path) -> dict[str, Any]:
-    """Return the saved settings that are not options of `up`; empty if the file is unreadable."""
+    """Return the saved settings other than `mesh up` options; empty if the file is unreadable."""
     with suppress(UsageError):
         return {
             name: value for name, value in load(home).items() if not SETTINGS[name].is_up_option
@@ -381,21 +406,21 @@ def without_up_options(home: Path) -> dict[str, Any]:
 
 
 def is_saved(home: Path, values: Mapping[str, Any]) -> bool:
-    """Whether the file contains exactly *values*."""
+    """Whether the node's `config.toml` already contains exactly the settings *values*."""
     with suppress(UsageError, OSError):
         return load(home) == values and ((home / FILE).exists() or not values)
     return False
 
 
 def save(home: Path, values: Mapping[str, Any]) -> None:
-    """Save *values* for later starts, ignoring disk errors, which must not stop the node."""
+    """Write the settings *values* to `config.toml`, ignoring disk errors so the node still runs."""
     with suppress(OSError):
         write(home, values)
 
 
 def write(home: Path, values: Mapping[str, Any]) -> None:
     """
-    Make the file contain exactly *values*, preserving comments and order.
+    Make `config.toml` contain exactly the settings *values*, preserving comments and order.
 
     Raises:
         OSError: The write failed; the file is unchanged.

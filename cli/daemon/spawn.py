@@ -32,7 +32,7 @@ _POLL_S: Final = 0.02
 
 def lock_home(home: Home) -> HomeLock:
     """
-    Lock *home* for a node, waiting for any command that holds it briefly.
+    Lock the data directory *home* for a node, waiting for any command that holds it briefly.
 
     Raises:
         HomeInUse: A node is running there, or the lock was not released in time.
@@ -104,7 +104,11 @@ def _describe_exit(process: subprocess.Popen[bytes]) -> str:
 
 
 def _read_line(descriptor: int) -> bytes | None:
-    """Return the last available line, waiting for one; None on timeout, empty at end of file."""
+    """
+    Wait for a line on *descriptor* and return the last one available.
+
+    Returns None on a timeout, and empty bytes at end of file.
+    """
     data, deadline_s = b"", time.monotonic() + START_S_MAX
     while not data.endswith(b"\n"):
         ready, _, _ = select.select([descriptor], [], [], max(0.0, deadline_s - time.monotonic()))
@@ -124,7 +128,7 @@ def wait_until_stopped(
     home: Home, timeout_s: float = STOP_S_MAX, on_poll: Callable[[float], object] = lambda _: None
 ) -> bool:
     """
-    Wait until the home's lock is free; return False if it is still held after *timeout_s*.
+    Wait until the node has released its data directory's lock; False after *timeout_s*.
 
     *on_poll* is called at each poll with the elapsed seconds. A true result ends the wait with
     False.

@@ -53,7 +53,7 @@ def main() -> int:
 
 
 def _serve_ui(machines: list[Machine]) -> None:
-    """Print a new sign-in link, because each works once, and wait for Ctrl-C."""
+    """Print a new single-use sign-in link for the demo's web UI, and wait for Ctrl-C."""
     survivor = next(machine for machine in machines if machine.pid is not None)
     # Closing the terminal must stop the nodes too.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):

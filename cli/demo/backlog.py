@@ -23,7 +23,11 @@ _KILL_AFTER: Final = 0.3
 
 
 def run(machines: list[Machine], data: Path | None, folder: Path) -> None:
-    """Share the tasks of the tracker export *data*, or of a generated one."""
+    """
+    Run the demo without git: import tasks, work on them on three nodes, and kill one node.
+
+    *data* is an issue tracker's export; without it, a sample is generated.
+    """
     anna, ben, cleo = machines
     heading("2. A backlog is imported on one node and replicates to all three.")
     for issues in _exports(data, folder):
@@ -68,7 +72,7 @@ def _open_tasks(machine: Machine) -> list[str]:
 
 
 def _watch(machine: Machine, victim: Machine, todo: list[str]) -> float:
-    """Print progress until the backlog is done, killing *victim* midway; return that time."""
+    """Print progress until the tasks are done, killing *victim* midway; return when it died."""
     killed_s, deadline_s = 0.0, time.monotonic() + STEP_TIMEOUT_S + len(todo)
     for remaining in _backlogs(machine, deadline_s):
         done = len(todo) - sum(remaining.values())
@@ -83,7 +87,7 @@ def _watch(machine: Machine, victim: Machine, todo: list[str]) -> float:
 
 
 def _backlogs(machine: Machine, deadline_s: float) -> Iterator[dict[str, int]]:
-    """Yield the counts of remaining tasks whenever they change, until none can progress."""
+    """Yield the counts of remaining tasks on each change, until none is left to work on."""
     before: dict[str, int] = {}
     while True:
         remaining: dict[str, int] = machine.call("backlog")
@@ -118,6 +122,6 @@ def _check(machine: Machine, todo: list[str], killed_s: float) -> None:
         remaining = [task for task in shown if task["status"] != "completed"]
         for task in remaining[:5]:
             print(f"     left: {task['short']}  {task['title'][:40]}  {task['why']}")
-        raise DemoFailed(f"{len(remaining)} tasks are left")
+        raise DemoFailed(f"{len(remaining)} tasks were not completed")
     if not killed_s:
         raise DemoFailed("the backlog was finished before the demo could kill a machine")

@@ -32,7 +32,7 @@ _LIMIT_S: Final = 4 * STEP_TIMEOUT_S
 
 @define
 class _Output:
-    """Shows what the workers and the lander print."""
+    """Echoes the new lines in the log files of the demo's `mesh work` and `mesh land` commands."""
 
     logs: dict[str, Path] = field(factory=dict)
     _shown: dict[str, int] = field(factory=dict)
@@ -62,7 +62,7 @@ def run(machines: list[Machine], folder: Path) -> None:
     )
     output, options = _Output(), ("main", "--via", "mesh", "--check", _CHECK)
     output.logs["lander"] = anna.start("land", *options, folder=clones[anna])
-    wait(lambda: "epoch" in output.logs["lander"].read_text(), "the lander did not start")
+    wait(lambda: "epoch" in output.logs["lander"].read_text(), "`mesh land` did not start")
     for machine in machines:
         # The lander's machine leaves the task alone during which a machine is killed.
         skills = ("--skills", "core") if machine is anna else ()
@@ -115,7 +115,7 @@ def _make_clones(machines: list[Machine], folder: Path) -> dict[Machine, Path]:
 
 
 def _create_tasks(machine: Machine) -> dict[str, str]:
-    """Create the plan; return the short id of each title."""
+    """Create the demo's tasks with their dependencies; return their short ids by title."""
     tasks: dict[str, str] = {}
     for title, prerequisites in _PLAN.items():
         after = [tasks[other] for other in prerequisites]
@@ -132,7 +132,9 @@ def _show_result(clone: Path) -> None:
     print(textwrap.indent(git("log", "--graph", "--format=%h %s (%an)", "main"), "     "))
     merges = git("rev-list", "--count", "--first-parent", "--merges", "main")
     if int(merges) != len(_PLAN):
-        raise DemoFailed(f"{len(_PLAN)} tasks were landed as {merges} merges")
+        raise DemoFailed(
+            f"expected one merge commit for each of {len(_PLAN)} tasks, found {merges}"
+        )
     heading("6. The program and its tests:")
     for shown, command in (
         ("python calc.py 2 3 + 4 '*'", [sys.executable, "-B", "calc.py", "2", "3", "+", "4", "*"]),
@@ -141,4 +143,4 @@ def _show_result(clone: Path) -> None:
         done = subprocess.run(command, cwd=clone, capture_output=True, text=True, check=False)  # noqa: S603
         print(f"  $ {shown}\n{textwrap.indent((done.stdout + done.stderr).rstrip(), '     ')}")
         if done.returncode:
-            raise DemoFailed(f"{shown} exited with {done.returncode}")
+            raise DemoFailed(f"the command `{shown}` failed with exit code {done.returncode}")

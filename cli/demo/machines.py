@@ -24,11 +24,11 @@ _LOOPBACK: Final = ("--listen", "127.0.0.1:0", "--no-mdns", "--beat", "1")
 
 
 class DemoFailed(Exception):
-    """The demo did not show what it announced."""
+    """A step of the demo failed or timed out."""
 
 
 class Machine:
-    """One node with its own home and process, and the commands that run beside it."""
+    """A demo node with its own data directory and process, and the commands started for it."""
 
     def __init__(self, name: str, folder: Path) -> None:
         self.name = name
@@ -42,7 +42,7 @@ class Machine:
         return [sys.executable, "-m", "cli", "--home", str(self.home), *arguments]
 
     def mesh(self, *arguments: str) -> Any:
-        """Run a command and return its data."""
+        """Run a `mesh` command with --json for this demo node, and return its result."""
         run = subprocess.run(  # noqa: S603 - our own interpreter, a fixed list
             [*self._command(*arguments), "--json"],
             capture_output=True,
@@ -55,17 +55,19 @@ class Machine:
         try:
             return json.loads(run.stdout)["data"]
         except (ValueError, KeyError):
-            raise DemoFailed(f"{self.name}: mesh {arguments[0]}: {run.stderr.strip()}") from None
+            raise DemoFailed(
+                f"`mesh {arguments[0]}` failed on {self.name}: {run.stderr.strip()}"
+            ) from None
 
     def call(self, operation: str, **arguments: Any) -> Any:
-        """Perform an operation over the node's socket."""
+        """Call *operation* on this demo node over its Unix socket, and return the result."""
         path = Home(self.home).find_socket()
         if path is None:
-            raise DemoFailed(f"{self.name} is not running")
+            raise DemoFailed(f"the demo node {self.name} is not running")
         return client.call(path, operation, arguments, warn=print)
 
     def start(self, *arguments: str, folder: Path | None = None) -> Path:
-        """Start a command in the background; return the file that receives its output."""
+        """Start a `mesh` command in the background; return the file that receives its output."""
         log = self.home.with_name(f"{self.name}-{arguments[0]}.log")
         paths = [str(Path(__file__).parents[2]), *filter(None, [os.environ.get("PYTHONPATH")])]
         with log.open("wb") as output:
@@ -81,7 +83,7 @@ class Machine:
         return log
 
     def kill(self) -> None:
-        """Kill the node and its commands with SIGKILL."""
+        """Kill this demo node and its background commands with SIGKILL."""
         for process in self._running:
             process.kill()
             process.wait()
@@ -91,7 +93,7 @@ class Machine:
         self._running, self.pid = [], None
 
     def end(self) -> None:
-        """Stop the commands and the node, killing what does not stop."""
+        """Stop this demo node and its background commands, killing any that do not stop."""
         for process in self._running:
             process.send_signal(signal.SIGINT)
             with suppress(subprocess.TimeoutExpired):

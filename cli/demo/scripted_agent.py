@@ -96,7 +96,7 @@ def main() -> None:
 
 
 def _add_operator(title: str, signals: Path) -> None:
-    """Append a line while another agent appends one to the same file."""
+    """Append a line to `operators.py` and wait for another agent to do so, forcing a conflict."""
     sign, function, rival = _RIVALS[title]
     with Path("operators.py").open("a") as file:
         file.write(f'OPERATORS["{sign}"] = operator.{function}\n')
@@ -106,7 +106,7 @@ def _add_operator(title: str, signals: Path) -> None:
 
 
 def _write_command(signals: Path) -> None:
-    """Write half of the file and hang. Finish it only if that half is found in a later attempt."""
+    """Write half of the demo's `calc.py` and hang until killed; on the retry, write the rest."""
     path = Path(_FILES[COMMAND][0])
     if not (signals / HALFWAY).exists():
         path.write_text(_FILES[COMMAND][1])

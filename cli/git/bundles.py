@@ -46,11 +46,11 @@ class BundleRemote:
 
     @property
     def mirror(self) -> str:
-        """The reference that follows the target in this clone."""
+        """The remote-tracking ref that mirrors the target branch in this clone."""
         return f"refs/remotes/{VIA_MESH}/{self.branch}"
 
     def call(self, client: Client, operation: str, **arguments: Any) -> Any:
-        """Call an operation about which machine merges into this repository's target branch."""
+        """Call a node *operation*, passing it this repository's id and the target branch."""
         return client.call(
             operation, {"repository": self._identity, "branch": self.branch, **arguments}
         )
@@ -97,7 +97,11 @@ class BundleRemote:
         return True
 
     def assume_role(self, client: Client, *, take_over: bool) -> RoleView:
-        """Become the one machine that merges into the branch, from the last tip available here."""
+        """
+        Make this node the only one that merges into the target branch; return that record.
+
+        A node that is new to the role continues from the latest tip that this clone can obtain.
+        """
         role: RoleView = self.call(client, "lander_assume", take_over=take_over)
         if role["is_mine"]:
             return role
@@ -116,7 +120,11 @@ class BundleRemote:
         return self.role(client)
 
     def _fetch_chain(self, client: Client, segments: Sequence[Segment], reference: str) -> None:
-        """Fetch the bundles after the last commit that is here; *reference* follows them."""
+        """
+        Import the git bundles *segments* in order, from the first whose tip this clone lacks.
+
+        The ref *reference* is advanced to the tip of each.
+        """
         missing = len(segments)
         while missing and not self.repository.has(segments[missing - 1]["commit"]):
             missing -= 1
@@ -168,7 +176,11 @@ class BundleRemote:
                 client.call("file_delete", {"file": replaced})
 
     def clean_up(self, task: str, tip: str) -> None:
-        """Keep the task's bundle until it expires: a new lander may have to merge it again."""
+        """
+        Do nothing: a merged task's git bundle is kept until it expires.
+
+        A machine that takes over the target branch may have to merge it again.
+        """
 
     def _bundles(self, client: Client, task: str) -> list[Any]:
         files = client.call("file_list", {"node": task, "role": _ROLE})
@@ -186,7 +198,7 @@ class BundleRemote:
         pin: bool = False,
         meta: Mapping[str, str] | None = None,
     ) -> str:
-        """Attach the commits after *base* up to *commit* to *node*; return the file's id."""
+        """Attach a git bundle of *base*..*commit* to the item *node*; return the file's id."""
         git, reference = self.repository.git, _reference(commit)
         with tempfile.TemporaryDirectory(dir=self.repository.state) as folder:
             path = Path(folder) / f"{commit[:12]}.bundle"
@@ -211,7 +223,11 @@ class BundleRemote:
             return str(attached[0]["id"])
 
     def _unbundle(self, client: Client, file: str | None, commit: str) -> bool:
-        """Import a bundle; return whether it yielded *commit*. Raises Unavailable."""
+        """
+        Download the git bundle *file* and import it; return whether it contained *commit*.
+
+        Raises Unavailable if the download fails.
+        """
         if file is None or not is_commit_id(commit):
             return False
         with tempfile.TemporaryDirectory(dir=self.repository.state) as folder:
@@ -219,7 +235,9 @@ class BundleRemote:
             try:
                 client.call_once("file_get", {"file": file, "to": path}, timeout_s=TRANSFER_S_MAX)
             except MeshError as error:
-                raise Unavailable(f"cannot get commit {commit[:12]}: {error.message}") from error
+                raise Unavailable(
+                    f"cannot download the git bundle of commit {commit[:12]}: {error.message}"
+                ) from error
             # No reference is written: the name inside a bundle is whatever its author chose.
             options = ("--quiet", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules")
             fetched = self.repository.git.succeeds("fetch", *options, path, _reference(commit))

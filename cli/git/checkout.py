@@ -32,8 +32,8 @@ class GitCheckout:
     The git worktree in which one attempt at a task runs; implements `Checkout`.
 
     Attributes:
-        base: The commit against which the change is measured.
-        briefing: What the agent should know about the folder.
+        base: The commit against which the task's change is diffed.
+        briefing: Notes on the worktree's state, for the agent's prompt.
         conflicts: The files that had conflicts when the attempt started.
         resources: Holds the task's lock until the attempt has finished.
     """
@@ -67,7 +67,7 @@ class GitCheckout:
         }
 
     def checkpoint(self) -> None:
-        """Publish the files as they are, so that another machine can take over."""
+        """Publish a snapshot commit of the worktree, so that another machine can take over."""
         with self._mutex:
             if self.remote is None or self._is_finished:
                 return
@@ -134,7 +134,7 @@ class GitCheckout:
         )
 
     def _publish(self, remote: Remote, commit: str) -> None:
-        """Publish the branch now, or mark it for `GitWorkspace` to publish later."""
+        """Send the task's *commit* to *remote*; if that fails, mark it to be sent later."""
         repository = self.branch.repository
         pending = f"{UNPUBLISHED}/{remote.via}/{self.branch.name}"
         try:
@@ -144,7 +144,11 @@ class GitCheckout:
             self._report("not published yet", error)
 
     def _record(self, commit: str, notes: str) -> dict[str, Any]:
-        """Return the arguments of `change_record`, and remember that this clone made *commit*."""
+        """
+        Return the arguments of the operation that records *commit* on the task.
+
+        A local git ref also notes that this clone made the commit.
+        """
         self.branch.repository.set_reference(f"{WORKED}/{self._task[:ID_CHARACTERS]}", commit)
         change = {"repository": self.identity, "base": self.base, "commit": commit}
         return {"node": self._task, **change, "notes": notes[:_NOTES_CHARACTERS_MAX] or None}

@@ -19,7 +19,11 @@ PATCH_OPTIONS: Final = ("diff-tree", "-r", "--patch", "--find-renames", "--no-ex
 
 
 def is_shared(repository: Repository) -> bool:
-    """Whether the user allows it; `git config mesh.shareDiffs false` does not."""
+    """
+    Whether patches and check output may be attached to tasks, where all members see them.
+
+    `git config mesh.shareDiffs false` forbids it.
+    """
     return repository.git.run("config", "--type=bool", "mesh.shareDiffs").output.strip() != "false"
 
 

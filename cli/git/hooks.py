@@ -47,11 +47,13 @@ _FORWARDED: Final = (
 
 def install(repository: Repository, mesh: str, check: Sequence[str]) -> Path:
     """
-    Install the hooks, replacing an earlier installation; return their folder.
+    Install our pre-commit and post-commit git hooks, and return their directory.
+
+    An earlier installation is replaced.
 
     Args:
         repository: The only repository that is affected.
-        mesh: The shell words that run this program.
+        mesh: The shell command that runs this program.
         check: The command to run before a commit; empty for the existing hook.
 
     Raises:
@@ -83,7 +85,7 @@ def install(repository: Repository, mesh: str, check: Sequence[str]) -> Path:
 
 
 def remove(repository: Repository) -> Path:
-    """Remove the hooks and restore what was there before; return the hooks folder."""
+    """Remove our git hooks and restore the previous ones; return the hooks directory."""
     git, overlay = repository.git, repository.common / "mesh" / "hooks"
     if _is_redirected(repository):
         if local := repository.setting(_PREVIOUS)[-1]:
@@ -108,7 +110,11 @@ def _is_redirected(repository: Repository) -> bool:
 
 
 def _previous_folder(repository: Repository) -> str:
-    """Return the hooks folder that applies without ours. It may be relative to the checkout."""
+    """
+    Return the git hooks directory that was in effect before our hooks were installed.
+
+    It may be relative to the checkout.
+    """
     values = repository.setting("core.hooksPath")
     if _is_redirected(repository):
         values = [*values[:-1], *filter(None, repository.setting(_PREVIOUS))]
@@ -133,7 +139,7 @@ def _free_slot(folder: Path, event: str) -> Path | None:
 
 
 def _script(event: str, mesh: str, check: Sequence[str], previous: str | None) -> str:
-    """Return a hook that also works where this program is not installed."""
+    """Return the shell script of the git hook *event*; it also works if `mesh` is not installed."""
     if_installed = f"if command -v {mesh.partition(' --home ')[0]} >/dev/null 2>&1; then"
     forward = f'if [ -x {previous} ]; then {previous} "$@" || exit; fi\n' if previous else ""
     if event == "post-commit":
@@ -150,5 +156,5 @@ def _script(event: str, mesh: str, check: Sequence[str], previous: str | None) -
 
 def _write(hook: Path, script: str) -> None:
     hook.parent.mkdir(parents=True, exist_ok=True)
-    hook.write_text(f"#!/bin/sh\n# {_MARK}; --remove takes it out\n{script}")
+    hook.write_text(f"#!/bin/sh\n# {_MARK}; --remove deletes it\n{script}")
     hook.chmod(0o755)

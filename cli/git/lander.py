@@ -38,11 +38,11 @@ class _Obstacle:
 @define
 class Lander:
     """
-    Merges finished tasks' commits (deliveries) into one target branch.
+    Merges the commits of finished tasks into one target branch, checks and pushes them.
 
     Attributes:
-        selection: Arguments of `landing_queue` that select this lander's deliveries.
-        counts: Deliveries by outcome: landed, unchanged or returned.
+        selection: Arguments of the `landing_queue` operation that select the tasks to merge.
+        counts: Tasks by outcome: landed (merged), unchanged, or returned for rework.
     """
 
     remote: Remote
@@ -57,7 +57,7 @@ class Lander:
 
     @property
     def obstacles(self) -> dict[str, MeshError]:
-        """The errors that keep waiting tasks from being merged here, by task id."""
+        """The errors that keep queued tasks from being merged by this process, by task id."""
         return {task: obstacle.error for task, obstacle in self._obstacles.items()}
 
     def queue(self, client: Client) -> list[QueuedDelivery]:
@@ -69,7 +69,11 @@ class Lander:
         return queue
 
     def land_all(self, client: Client) -> list[QueuedDelivery]:
-        """Try to merge each queued task once, unless another process is; return those left."""
+        """
+        Try once to merge each task in the merge queue; return the tasks that remain.
+
+        Does nothing while another process is merging in this clone.
+        """
         queue, tried = self.queue(client), set[str]()
         if self._next(queue, tried) is None:
             return queue
@@ -154,7 +158,11 @@ class Lander:
             raise
 
     def _merge_and_push(self, client: Client, delivery: QueuedDelivery, tip: str) -> bool:
-        """Merge and push a task's commit, or reject it; false if another push came first."""
+        """
+        Merge a task's commit onto *tip*, check it and push it, or send the task back.
+
+        Returns False if someone else pushed first, so that the merge must be repeated.
+        """
         task, commit = delivery["id"], delivery["commit"]
         if commit is None:
             self._reject(client, delivery, "it was submitted without a commit")
@@ -180,7 +188,11 @@ class Lander:
     def _accept(
         self, client: Client, delivery: QueuedDelivery, tip: str, merged: str | None
     ) -> None:
-        """Complete the task. The clean-up comes first, so that it is repeated after a crash."""
+        """
+        Record that a task is merged as of commit *tip*, which completes the task.
+
+        Its published branches are deleted first, so that this is repeated after a crash.
+        """
         branch = self.remote.branch
         self.remote.clean_up(delivery["id"], tip)
         arguments = {"node": delivery["id"], "branch": branch, "commit": tip, "merged": merged}

@@ -42,7 +42,7 @@ _ORIGINALS: Final = "mesh-originals"
 
 
 def copy_in(worktree: Worktree) -> None:
-    """Copy the settings that the user's checkout has and the worktree lacks."""
+    """Copy uncommitted coding agent settings from the user's checkout into a task's worktree."""
     top, directory = worktree.repository.top, worktree.git_directory()
     assert directory is not None
     names = [
@@ -71,7 +71,11 @@ def copy_in(worktree: Worktree) -> None:
 
 
 def environment(worktree: Worktree) -> dict[str, str]:
-    """Return the variables that make git ignore the copies, also in the agent's own commands."""
+    """
+    Return environment variables that make git ignore the settings copied into *worktree*.
+
+    They also apply to the agent's own git commands.
+    """
     directory = worktree.git_directory()
     if directory is None or not (directory / _IGNORE).exists():
         return {}
@@ -83,7 +87,11 @@ def environment(worktree: Worktree) -> dict[str, str]:
 
 
 def take_out(worktree: Worktree) -> list[Path]:
-    """Remove the copies. Those that were edited are moved beside the worktree and returned."""
+    """
+    Remove the coding agent settings that `copy_in` copied into *worktree*.
+
+    Copies that were edited are moved next to the worktree, and their new paths are returned.
+    """
     directory = worktree.git_directory()
     if directory is None or not (directory / _MANIFEST).exists():
         return []
@@ -109,7 +117,7 @@ def take_out(worktree: Worktree) -> list[Path]:
 
 
 def _is_inside(folder: Path, name: str) -> bool:
-    """Whether *name* is a plain path below *folder*; a branch could make it a symbolic link."""
+    """Whether *name* is a relative path inside *folder* that passes through no symbolic link."""
     return not Path(name).is_absolute() and (folder / name).resolve() == folder / name
 
 

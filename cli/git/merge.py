@@ -23,7 +23,7 @@ _QUOTED_CHARACTERS_MAX: Final = 3_000
 
 @frozen
 class Merged:
-    """A merge commit that has passed the check, if there is one."""
+    """The result of a successful merge: its commit, and the passed check if one is configured."""
 
     commit: str
     check: Finished | None
@@ -31,24 +31,32 @@ class Merged:
 
 @frozen
 class Unchanged:
-    """The delivered commit adds nothing to the target."""
+    """The result of merging a task's commit that adds nothing to the target branch."""
 
 
 @frozen
 class Rejected:
-    """A change that an agent must revise."""
+    """The result of a merge that conflicted or failed its check, so the task needs rework."""
 
     reason: str
     check: Finished | None = None
 
 
 def merge_message(title: str, key: str) -> str:
-    """Return the message of the commit that lands a task; `find_landing` finds it by *key*."""
+    """
+    Return the merge commit message for a task, with *key* in a `Mesh-Task` trailer.
+
+    `find_landing` searches for that trailer.
+    """
     return f"Merge: {one_line(title)}\n\n{_TRAILER}: {key}\n"
 
 
 def find_landing(repository: Repository, tip: str, key: str) -> tuple[str, str] | None:
-    """Return the merge that landed *key* in the history of *tip*, and its second parent."""
+    """
+    Find the merge commit with the trailer `Mesh-Task: KEY` in the history of *tip*.
+
+    Returns it and its second parent (the task's commit), or None if the task is not merged.
+    """
     assert re.fullmatch(r"[a-z0-9/]+", key), "the node builds keys from an id and a number"
     # Not only first parents: after a `git pull`, earlier landings are behind a second parent.
     search = ("--merges", "--max-count=1", "--parents", "-E", f"--grep=^{_TRAILER}: {key}$")
@@ -59,7 +67,9 @@ def find_landing(repository: Repository, tip: str, key: str) -> tuple[str, str] 
 @frozen
 class Merger:
     """
-    Prepares merge commits. The caller holds the clone's landing lock.
+    Creates and checks merge commits in a private worktree, without pushing them.
+
+    The caller holds the lock that allows one merge at a time in this clone.
 
     Attributes:
         check: A shell command that must succeed on each merge commit.
@@ -73,7 +83,11 @@ class Merger:
     setup: str | None = None
 
     def merge(self, tip: str, commit: str, message: str) -> Merged | Unchanged | Rejected:
-        """Merge *commit* onto *tip* and check it. Raises Precondition if this machine cannot."""
+        """
+        Merge *commit* onto *tip*, and run the check command on the result.
+
+        Raises Precondition if the check cannot run on this machine.
+        """
         repository = self.worktree.repository
         common = repository.git.run("merge-base", tip, commit).output.strip()
         if not common:
@@ -102,7 +116,11 @@ class Merger:
         )
 
     def _refuse_broken_machine(self, tip: str, failed: Finished) -> None:
-        """Do not blame a task for a missing program or a set-up that fails without it too."""
+        """
+        Raise Precondition if the *failed* command fails the same way on *tip* alone.
+
+        The cause is then this machine, such as a missing program, and not the task's commit.
+        """
         self._reset(tip)
         baseline = self._run_check()
         if baseline is not None and (baseline.command, baseline.code) == (
@@ -129,7 +147,7 @@ class Merger:
         return self.shell.run(self.check, self.worktree.folder)
 
     def _reset(self, tip: str) -> None:
-        """Check out exactly *tip*: ignored files of an earlier check must not affect the next."""
+        """Check out *tip* and delete all other files, so that no earlier check affects the next."""
         git = self.worktree.git
         if not (
             self.worktree.is_usable()

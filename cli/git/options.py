@@ -28,7 +28,7 @@ _INTERPRETER: Final = re.compile(r"(ba|z)?sh|python[\d.]*|node|ruby|perl")
 
 
 def git_options(command: Callable[..., Any]) -> Any:
-    """Add the options of `GitOptions`, except the branch."""
+    """Add the click options --setup, --via, --check and --check-timeout to *command*."""
     for option in (
         click.option(
             "--setup",
@@ -47,7 +47,7 @@ def git_options(command: Callable[..., Any]) -> Any:
             default=TIMEOUT_S,
             show_default=True,
             metavar="SECONDS",
-            help="Time limit for the --check and --setup commands.",
+            help="Stop the --check and --setup commands after this long.",
         ),
         click.option(
             "--check",
@@ -61,7 +61,11 @@ def git_options(command: Callable[..., Any]) -> Any:
 
 @frozen(kw_only=True)
 class GitOptions:
-    """The parsed options. *branch* is the target, or None if nothing is to be landed."""
+    """
+    The parsed git options of `mesh work` and `mesh land`.
+
+    *branch* is the branch to merge finished work into, or None to merge nothing.
+    """
 
     worktree: bool = False
     branch: str | None = None
@@ -84,7 +88,7 @@ class GitOptions:
         return self.worktree or self.branch is not None
 
     def anchored(self, command: tuple[str, ...]) -> tuple[str, ...]:
-        """Give the command's script an absolute path if a worktree would not have it."""
+        """Return *command* with its script's path made absolute if a new worktree would lack it."""
         if not self.uses_worktrees or not command:
             return command
         at = 1 if len(command) > 1 and _INTERPRETER.fullmatch(command[0]) else 0
@@ -103,7 +107,12 @@ class GitOptions:
         return self.setup or next(reversed(repository.setting("mesh.setup")), None)
 
     def lander(self, repository: Repository, shell: Shell, **selection: str | None) -> Lander:
-        """Build a lander; *selection* are further arguments of `landing_queue`."""
+        """
+        Build the `Lander` that merges finished tasks into the target branch.
+
+        *selection* has further arguments for the `landing_queue` operation, which lists those
+        tasks.
+        """
         branch, via = self.branch, self.via or DEFAULT_REMOTE
         if branch is None or not repository.is_branch_name(branch):
             raise UsageError(

@@ -37,7 +37,7 @@ class GitError(Precondition):
 
 
 def is_commit_id(text: object) -> bool:
-    """Whether *text* is a full object id, and so can be neither an option nor an expression."""
+    """Whether *text* is a full git object id, which git cannot take for an option or expression."""
     return isinstance(text, str) and _COMMIT_ID.fullmatch(text) is not None
 
 
@@ -51,7 +51,7 @@ class Result:
 
     @property
     def reason(self) -> str:
-        """The error output in one line, without git's hints."""
+        """Git's error output as one line, without its hints."""
         lines = [line.strip() for line in self.errors.splitlines() if not line.startswith("hint:")]
         return " ".join(filter(None, lines))[:_ERROR_CHARACTERS_MAX] or f"exit code {self.code}"
 
@@ -64,7 +64,11 @@ class Git:
     environment: Mapping[str, str] = field(factory=dict)
 
     def __call__(self, *arguments: str, stdin: str = "") -> str:
-        """Return the output without its final newline. Raises GitError."""
+        """
+        Run git with *arguments*; return its output without the final newline, or raise.
+
+        Raises GitError if git exits with an error.
+        """
         result = self.run(*arguments, stdin=stdin)
         if result.code:
             name = next(word for word in arguments if word != "-c" and "=" not in word)
@@ -75,18 +79,26 @@ class Git:
         return self.run(*arguments).code == 0
 
     def paths(self, command: str, *arguments: str) -> list[str]:
-        """Return the file names that *command* lists."""
+        """Run the git subcommand *command* with `-z`, and return the file names that it lists."""
         return [path for path in self(command, "-z", *arguments).split("\0") if path]
 
     def inside(self, worktree: Path) -> Git:
-        """Git in a linked worktree. If that is damaged, commands fail and never reach a parent."""
+        """
+        Return a runner for git commands in the linked *worktree*.
+
+        If the worktree is damaged, they fail instead of acting on the enclosing repository.
+        """
         return Git(worktree, {**self.environment, "GIT_CEILING_DIRECTORIES": str(worktree.parent)})
 
     def using(self, **variables: str) -> Git:
         return evolve(self, environment={**self.environment, **variables})
 
     def run(self, *arguments: str, stdin: str = "", timeout_s: float | None = None) -> Result:
-        """Return the result, whatever the exit code. Raises Unavailable after *timeout_s*."""
+        """
+        Run git with *arguments*, and return its exit code and output even if it failed.
+
+        Raises Unavailable after *timeout_s*.
+        """
         inherited = {name: value for name, value in os.environ.items() if name not in REDIRECTING}
         # Git finishes its step if the worker is killed: killing it too would leave lock files.
         inherited.pop(WORKER_MARKER, None)
@@ -116,5 +128,5 @@ class Git:
 
 
 def displayed(text: str) -> str:
-    """Make output of git valid Unicode; file names can contain any bytes."""
+    """Replace undecodable bytes in git's output, since file names can contain any bytes."""
     return os.fsencode(text).decode(errors="replace")

@@ -13,34 +13,43 @@ DEFAULT_REMOTE: Final = "origin"
 
 class Remote(Protocol):
     """
-    A target branch, and the place where the commits of tasks are exchanged.
+    The interface for exchanging git commits between machines, by git server or by bundles.
 
-    Methods that communicate raise `Unavailable` if that is impossible now, and `Denied` if the
-    other side refuses.
+    It covers the tasks' commits and the target branch into which they are merged. Methods that
+    communicate raise `Unavailable` if that is impossible now, and `Denied` if the other side
+    refuses.
     """
 
     @property
     def branch(self) -> str:
-        """The target branch."""
+        """The name of the target branch, into which finished tasks are merged."""
 
     @property
     def via(self) -> str:
-        """`VIA_MESH`, or the name of a git remote."""
+        """How commits travel: the name of a git remote, or `mesh` for replicated git bundles."""
 
     def fetch(self, client: Client) -> str:
-        """Bring the target up to date in this clone, and return its tip."""
+        """Fetch the target branch into this clone, and return its tip commit."""
 
     def known_tip(self) -> str:
-        """Return the tip as of the last fetch, or the commit at which a new target will start."""
+        """
+        Return the target branch's tip as of the last fetch, without using the network.
+
+        If the branch does not exist yet, this is the commit at which it will start.
+        """
 
     def obtain(self, client: Client, task: str, commit: str) -> bool:
-        """Get a commit that was published for *task*; return whether it is here. Fetch first."""
+        """
+        Download a *commit* published for *task*; return whether this clone now has it.
+
+        Call `fetch` first.
+        """
 
     def publish(self, client: Client, task: str, branch: str, commit: str) -> None:
-        """Share *commit*, which is the tip of the task's *branch* or a snapshot of it."""
+        """Upload *commit* for other machines: the tip of the task's *branch*, or a snapshot."""
 
     def push(self, client: Client, commit: str, *, onto: str) -> bool:
-        """Advance the target from *onto* to its child *commit*; false if the target has moved."""
+        """Advance the target branch from *onto* to *commit*; False if it is no longer at *onto*."""
 
     def clean_up(self, task: str, tip: str) -> None:
-        """Delete what was published for a task that has landed, if possible."""
+        """Delete, if possible, the published commits of a task that is merged as of *tip*."""

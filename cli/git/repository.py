@@ -25,16 +25,16 @@ _IDENTITY: Final = {
 
 
 class Busy(Unavailable):
-    """Another process or job holds a lock in this clone."""
+    """Another process or thread holds a lock on this git clone."""
 
 
 @frozen
 class Repository:
     """
-    The clone in which a command was started.
+    The git clone in which a command was started.
 
     Attributes:
-        top: The user's checkout.
+        top: The root of the user's checkout.
         common: The git directory that all of its worktrees share.
     """
 
@@ -61,13 +61,13 @@ class Repository:
 
     @property
     def state(self) -> Path:
-        """The folder for this program's own files in the clone."""
+        """The directory for this program's own files in the clone, normally `.git/mesh`."""
         folder = self.common / "mesh"
         folder.mkdir(exist_ok=True)
         return folder
 
     def head(self) -> str:
-        """Return the commit of the user's checkout. Raises Precondition if it has none."""
+        """Return the HEAD commit of the user's checkout. Raises Precondition if it has none."""
         commit = self.resolve("HEAD")
         if commit is None:
             raise Precondition(
@@ -77,18 +77,22 @@ class Repository:
         return commit
 
     def identity(self) -> str | None:
-        """Return the first commit, which all clones share; None if a shallow clone lacks it."""
+        """Return the root commit, which identifies the repository; None in a shallow clone."""
         head = self.head()
         if (self.common / "shallow").exists():
             return None
         return self.git("rev-list", "--first-parent", "--max-parents=0", head)
 
     def full_identity(self) -> str:
-        """Return the first commit. Raises Precondition in a shallow clone."""
+        """
+        Return the root commit, which identifies the repository.
+
+        Raises Precondition in a shallow clone.
+        """
         identity = self.identity()
         if identity is None:
             raise Precondition(
-                f"{self.top} is a shallow clone, and this needs its full history",
+                f"{self.top} is a shallow clone, and this command needs its full history",
                 hint="fetch the history: git fetch --unshallow",
             )
         return identity
@@ -100,14 +104,14 @@ class Repository:
     # -- commits and references ------------------------------------------------------------------
 
     def resolve(self, name: str) -> str | None:
-        """Return the commit that a full reference name or an object id names, if it is here."""
+        """Return the commit for a full ref name or object id; None if this clone lacks it."""
         found = self.git.run(
             "rev-parse", "-q", "--verify", "--end-of-options", f"{name}^{{commit}}"
         )
         return None if found.code else found.output.split()[-1]
 
     def has(self, commit: object) -> bool:
-        """Whether *commit*, which may be any value from a task, is the id of a local commit."""
+        """Whether *commit*, an untrusted value, is the full id of a commit in this clone."""
         return is_commit_id(commit) and self.resolve(str(commit)) == commit
 
     def contains(self, tip: str, commit: str) -> bool:
@@ -125,7 +129,7 @@ class Repository:
         )
 
     def references(self, *patterns: str, merged_into: str | None = None) -> dict[str, str]:
-        """Return the commit of each reference that matches one of *patterns*."""
+        """Return the commit id of each git ref that matches one of *patterns*, by ref name."""
         merged = () if merged_into is None else (f"--merged={merged_into}",)
         listed = self.git("for-each-ref", "--format=%(refname) %(objectname)", *merged, *patterns)
         return dict(line.split(" ") for line in listed.split("\n") if line)
@@ -171,7 +175,7 @@ class Repository:
         )
 
     def worktree_folder(self, name: str) -> Path:
-        """Return the path for a worktree, and make sure that the user's checkout ignores it."""
+        """Return the path of the worktree *name*, after making git ignore `.worktrees`."""
         exclude, line = self.common / "info" / "exclude", f"/{WORKTREES}/".encode()
         known = exclude.read_bytes() if exclude.exists() else b""
         if line not in known.splitlines():
@@ -183,14 +187,20 @@ class Repository:
 
     @contextmanager
     def lock(self, name: str, *, wait: bool = True) -> Iterator[None]:
-        """Exclude other threads and processes in this clone. Raises Busy if *wait* is false."""
+        """
+        Hold the file lock *name*, which excludes other threads and processes in this clone.
+
+        Raises Busy if the lock is taken and *wait* is false.
+        """
         path = self.state / f"{name}.flock"
         while True:
             with path.open("w") as file:
                 try:
                     fcntl.flock(file, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
                 except BlockingIOError:
-                    raise Busy(f"another worker in {self.top} is using {name}") from None
+                    raise Busy(
+                        f"another worker in the repository {self.top} holds the lock {name}"
+                    ) from None
                 # Each holder deletes the file, or one would remain for every task.
                 if os.fstat(file.fileno()).st_nlink:
                     try:

@@ -12,7 +12,12 @@ from mesh.core.errors import Conflict
 
 @define
 class RoleHolder:
-    """Keeps the local branch in step with the target, and requeues a predecessor's late merges."""
+    """
+    Housekeeping for the one machine that merges into the target branch with `--via mesh`.
+
+    It keeps the local branch in sync with the shared one, and requeues tasks that the previous
+    machine merged after it was replaced.
+    """
 
     remote: BundleRemote
     _audited: int | None = None
@@ -20,7 +25,9 @@ class RoleHolder:
 
     def maintain(self, client: Client) -> None:
         """
-        Update the local branch between passes over the merge queue.
+        Sync the local git branch with the shared one, and requeue merges lost in a takeover.
+
+        This is called between passes over the merge queue.
 
         Raises:
             Conflict: Another machine has taken over the target branch.
@@ -45,7 +52,7 @@ class RoleHolder:
             self._audited = role["superseded_writes"]
 
     def _audit(self, client: Client) -> None:
-        """Requeue tasks that the previous lander merged into a history that is not ours."""
+        """Requeue tasks that the previous merging machine merged but the target branch lacks."""
         landings = self.remote.call(client, "lander_audit")
         if not landings:
             return
@@ -56,7 +63,7 @@ class RoleHolder:
                 client.echo(f"reopened {landing['short']}  it was landed after the handover")
 
     def _follow(self, client: Client, local: str | None, tip: str) -> None:
-        """Fast-forward the local branch to the target, or the target to a person's own commits."""
+        """Fast-forward the local branch to the shared *tip*, or publish it if it is ahead."""
         repository, branch = self.remote.repository, self.remote.branch
         if local == tip:
             return

@@ -25,7 +25,7 @@ _CONTENDED: Final = ("cannot lock ref", "failed to update ref", "failed to lock"
 
 @define
 class ServerRemote:
-    """A `Remote` on a configured git remote."""
+    """Exchanges commits by fetching from and pushing to a configured git remote."""
 
     repository: Repository
     via: str

@@ -24,13 +24,13 @@ TIMEOUT_S: Final = 1_800
 
 
 def mask(text: str) -> str:
-    """Hide the secrets of this process's environment, and well-known key formats."""
+    """Return *text* with secrets hidden: those in the environment, and well-known key formats."""
     return Masker(os.environ).mask(text)
 
 
 @frozen
 class Finished:
-    """A command that has ended, with its masked output. *code* is None after a timeout."""
+    """The exit code and output, secrets hidden, of a shell command; *code* is None on timeout."""
 
     command: str
     code: int | None
@@ -47,14 +47,14 @@ class Finished:
 
 @frozen
 class Shell:
-    """Runs commands so that nothing they start outlives them, or this process."""
+    """Runs shell commands, and kills their child processes when they or this process end."""
 
     timeout_s: float = TIMEOUT_S
     stopping: threading.Event = field(factory=threading.Event)
     _watchdog: Watchdog = field(factory=Watchdog)
 
     def run(self, command: str, folder: Path) -> Finished:
-        """Run *command* with `sh -c`. Raises Unavailable if `stopping` is set meanwhile."""
+        """Run *command* with `sh -c` in *folder*. Raises Unavailable if the worker is stopped."""
         marker, output = f"shell-{os.getpid()}-{threading.get_ident()}", Tail(OUTPUT_BYTES_MAX)
         environment = {name: value for name, value in os.environ.items() if name not in REDIRECTING}
         self._watchdog.guard(marker)
@@ -74,7 +74,7 @@ class Shell:
             code = process.terminate()
             self._watchdog.guard(marker)
         if self.stopping.is_set():
-            raise Unavailable(f"`{mask(command)}` was interrupted")
+            raise Unavailable(f"the command `{mask(command)}` was interrupted by a shutdown")
         return Finished(command, code if has_exited else None, mask(output.text()))
 
     def close(self) -> None:

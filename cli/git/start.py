@@ -20,12 +20,12 @@ if TYPE_CHECKING:
 @frozen
 class Start:
     """
-    The plan for opening a task's worktree.
+    How to set up a task's git worktree: its branch, start commit and commits to merge in.
 
     Attributes:
-        merges: The target and the prerequisites' commits, each with a description.
-        base: The commit against which the task's change is measured; None for the merged start.
-        is_continued: Whether *commit* holds the work of an earlier attempt.
+        merges: The target branch's tip and the dependencies' commits, each with a description.
+        base: The commit against which the task's change is diffed; None for HEAD after *merges*.
+        is_continued: Whether *commit* contains the work of an earlier attempt.
     """
 
     branch: TaskBranch
@@ -38,7 +38,11 @@ class Start:
 def plan_start(
     worktree: Worktree, remote: Remote | None, assignment: Assignment, beginning: StartingPoint
 ) -> Start:
-    """Fetch what the task needs. Raises Unavailable if a prerequisite's commit is missing."""
+    """
+    Fetch the commits that a task builds on, and choose its git branch and start commit.
+
+    Raises Unavailable if the commit of one of its dependencies is missing.
+    """
     repository, client, task = worktree.repository, assignment.client, assignment.task
     merges: dict[str, str] = {}
     is_current = False
@@ -81,7 +85,12 @@ def plan_start(
 def _branch_name(
     worktree: Worktree, remote: Remote | None, assignment: Assignment, named: str | None
 ) -> str:
-    """Use the branch named on the task, unless it is checked out or would be published."""
+    """
+    Choose the git branch for an attempt: the one named on the task, or a generated name.
+
+    The task's is not used if it is checked out elsewhere, or if it is a user's branch that would be
+    published.
+    """
     task = assignment.task
     own = branch_of(task["id"], task["title"])
     is_own = named is not None and named.startswith(prefix_of(task["id"]))
@@ -99,7 +108,7 @@ def _earlier_work(
     beginning: StartingPoint,
     named: str | None,
 ) -> str | None:
-    """Return the most advanced commit of earlier attempts that this clone can obtain."""
+    """Return the newest commit from earlier attempts at the task that this clone can obtain."""
     repository, task = branch.repository, assignment.task["id"]
     candidates = [branch.tip()]
     if named is not None:

@@ -26,12 +26,12 @@ _GITLINK: Final = "160000"
 
 
 def prefix_of(task_id: str) -> str:
-    """Return the start of the names of all branches that belong to a task."""
+    """Return the common prefix of the names of a task's git branches, such as `mesh/4ozx4c3n`."""
     return f"mesh/{task_id[:ID_CHARACTERS]}"
 
 
 def branch_of(task_id: str, title: str) -> str:
-    """Return a name such as `mesh/4ozx4c3n-draw-the-logo`."""
+    """Return the name of a task's git branch, such as `mesh/4ozx4c3n-draw-the-logo`."""
     words = "".join(c if c.isascii() and c.isalnum() else " " for c in title.lower()).split()
     slug = "-".join(words)[:_SLUG_CHARACTERS].strip("-")
     return f"{prefix_of(task_id)}-{slug}".rstrip("-")
@@ -50,10 +50,10 @@ def name_files(paths: Sequence[str]) -> str:
 @define
 class TaskBranch:
     """
-    The branch of one task in this clone. The caller holds the task's lock.
+    The git branch and worktree of one task in this clone. The caller holds the task's lock.
 
     Attributes:
-        notes: What was done besides the agent's own commits, for the result.
+        notes: Messages for the task's result on what was done besides the agent's own commits.
         stranded: A branch with work of this attempt that could not be merged into the task's.
     """
 
@@ -72,7 +72,7 @@ class TaskBranch:
         return self.repository.resolve(f"refs/heads/{self.name}")
 
     def recover(self) -> None:
-        """Save whatever an earlier attempt left in the folder, and clear the way for a new one."""
+        """Commit or set aside whatever an earlier attempt left in the task's git worktree."""
         worktree = self.worktree
         if (directory := worktree.git_directory()) is not None and worktree.is_usable():
             (directory / "index.lock").unlink(missing_ok=True)
@@ -89,7 +89,7 @@ class TaskBranch:
             worktree.remove()
 
     def open(self, start: str) -> None:
-        """Check out the branch at *start*. Commits that this would drop are saved."""
+        """Check out the task's branch at commit *start*, saving any commits that this drops."""
         tip = self.tip()
         if tip is not None and not self.repository.contains(start, tip):
             self._save(tip)
@@ -100,7 +100,7 @@ class TaskBranch:
 
     def merge(self, commits: Mapping[str, str]) -> list[str]:
         """
-        Merge *commits*, given with a description of each; return the files with conflicts.
+        Merge *commits* (descriptions by id) into the task's branch; return conflicting files.
 
         The last merge stays in progress if it conflicts. Earlier ones are committed with their
         conflict markers, because git can only have one merge in progress.
@@ -119,11 +119,15 @@ class TaskBranch:
         return conflicts
 
     def snapshot(self) -> str:
-        """Return a commit with the current files, without disturbing the running command."""
+        """Return a commit of the worktree's current files, leaving HEAD and the index unchanged."""
         return self._snapshot(f"Checkpoint: {one_line(self.title)}")[0]
 
     def commit(self) -> str:
-        """Put everything in the worktree on the branch, wherever HEAD is; return the new tip."""
+        """
+        Commit all work in the worktree to the task's branch, and return the branch's new tip.
+
+        Work on a detached HEAD or another branch is merged in.
+        """
         tip = self.tip()
         if not self.worktree.is_usable() and tip is not None:
             self.notes.append(
@@ -154,7 +158,7 @@ class TaskBranch:
         return self.worktree.head()
 
     def close(self) -> None:
-        """Remove the worktree, unless it holds something that the branch does not."""
+        """Remove the task's worktree, unless it contains work that is not on the task's branch."""
         worktree = self.worktree
         if worktree.is_usable() and (unsaved := self._unsaved()):
             self.notes.append(
@@ -165,7 +169,11 @@ class TaskBranch:
             worktree.remove()
 
     def _unsaved(self) -> list[str]:
-        """Return the submodules and nested repositories that have changed."""
+        """
+        Return the paths in the worktree whose changes the task's branch cannot contain.
+
+        These are modified submodules and nested repositories.
+        """
         git = self.worktree.git
         status = git.paths("status", "--porcelain", "-unormal", "--ignore-submodules=none")
         raw = git.paths("diff-tree", "-r", self._opened_at or "HEAD", "HEAD")
@@ -174,7 +182,11 @@ class TaskBranch:
         return sorted({*(entry[3:] for entry in status), *moved})
 
     def _snapshot(self, message: str) -> tuple[str, list[str]]:
-        """Return HEAD, or a child of it if there are uncommitted changes, and the changed files."""
+        """
+        Return a commit of the worktree's files, and the files in which it differs from HEAD.
+
+        The commit is HEAD itself if nothing has changed. No branch is moved.
+        """
         git = self.repository.git.using(**local_files.environment(self.worktree))
         worktree = evolve(self.worktree, repository=evolve(self.repository, git=git))
         head, tree = worktree.head(), worktree.write_tree()
@@ -190,7 +202,11 @@ class TaskBranch:
         return self.worktree.git.run("symbolic-ref", "HEAD").output == f"refs/heads/{self.name}\n"
 
     def _switch(self, commit: str, branch: str | None = None) -> None:
-        """Check out *commit* on the branch, ending any merge. The files must have been saved."""
+        """
+        Reset the task's branch (or *branch*) to *commit* and check it out, ending any merge.
+
+        Uncommitted changes are discarded, so they must have been saved.
+        """
         arguments = ("checkout", "--quiet", "--force", "-B", branch or self.name, commit, "--")
         with self.repository.lock("worktrees"):
             self.worktree.git(*MECHANICAL, *arguments)

@@ -16,7 +16,11 @@ def open_remote(repository: Repository, via: str, branch: str) -> Remote:
 
 
 def fetch_delivery(repository: Repository, client: Client, task: str, commit: str) -> bool:
-    """Get a delivered commit the way its worker has published it; return whether it is here."""
+    """
+    Fetch the commit submitted for *task*; return whether this clone now has it.
+
+    It comes from the git remote or the bundle to which the task's worker published it.
+    """
     change = client.call("diff", {"node": task})
     if not repository.is_branch_name(change["target"]):
         return False

@@ -38,9 +38,9 @@ class GitWorkspace:
     Gives each attempt at a task its own git worktree; implements `Workspace`.
 
     Attributes:
-        identity: The repository's first commit, if known.
+        identity: The repository's root commit, if known.
         setup: A shell command that prepares each new worktree.
-        lander: Present with `--land`. Without it, nothing leaves the machine.
+        lander: Merges finished tasks, with `--land`. Without it, no commit leaves the machine.
     """
 
     repository: Repository
@@ -77,7 +77,11 @@ class GitWorkspace:
         return checkout
 
     def _wait(self, task: str, error: Unavailable) -> Report:
-        """Leave the task to workers that can start it, without using an attempt."""
+        """
+        Return a report that releases *task* to other workers, as this one cannot start it.
+
+        The task uses up no retry, and this worker skips it for a growing interval.
+        """
         if task not in self._skipped:
             self._stall_deadline_s = time.monotonic() + STALL_S
         pause_s = self._skipped[task] = min(SKIP_S_MAX, 2 * self._skipped.get(task, SKIP_S / 2))
@@ -118,7 +122,12 @@ class GitWorkspace:
         )
 
     def _set_up(self, branch: TaskBranch, *, may_fail: bool) -> None:
-        """Prepare the worktree. With conflicts that *may_fail*, and the agent must still run."""
+        """
+        Prepare a task's worktree: copy agent settings, update submodules and run --setup.
+
+        *may_fail* ignores failures, which merge conflicts can cause; the agent must still run to
+        resolve them.
+        """
         worktree = branch.worktree
         local_files.copy_in(worktree)
         try:
@@ -152,7 +161,7 @@ class GitWorkspace:
         return bool(may_progress) and now_s < self._stall_deadline_s
 
     def _publish_pending(self, client: Client, remote: Remote) -> None:
-        """Publish what was finished while offline."""
+        """Send to *remote* the task commits that could not be sent earlier, as when offline."""
         folder = f"{UNPUBLISHED}/{remote.via}/"
         for reference, commit in self.repository.references(folder).items():
             branch = reference.removeprefix(folder)
@@ -188,7 +197,7 @@ class GitWorkspace:
 
 
 def _briefing(start: Start, conflicts: list[str]) -> str:
-    """Tell the agent about the state of its folder."""
+    """Return prompt text that tells the agent about earlier work and conflicts in its worktree."""
     lines = []
     if start.is_continued:
         lines.append("This folder contains the work of an earlier attempt. Continue it.")

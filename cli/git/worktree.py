@@ -21,7 +21,7 @@ _PATHS_MAX: Final = 500
 
 @frozen
 class Worktree:
-    """A folder below `.worktrees`, which need not exist. The caller holds a lock for it."""
+    """A linked git worktree below `.worktrees`, which may not exist yet. Callers must lock it."""
 
     repository: Repository
     folder: Path
@@ -35,7 +35,7 @@ class Worktree:
         return self.repository.git.inside(self.folder)
 
     def git_directory(self) -> Path | None:
-        """Return the worktree's own git directory, or None if the folder is not our worktree."""
+        """Return the worktree's own git directory; None if it is not a worktree of this clone."""
         try:
             pointer = (self.folder / ".git").read_text().removeprefix("gitdir: ").rstrip("\n")
         except (OSError, UnicodeDecodeError):
@@ -45,7 +45,7 @@ class Worktree:
         return directory if is_ours and (directory / "HEAD").exists() else None
 
     def is_usable(self) -> bool:
-        """Whether it is a complete worktree; git writes the index after checking out all files."""
+        """Whether the worktree is fully checked out, which git shows by writing the index last."""
         directory = self.git_directory()
         return directory is not None and (directory / "index").exists()
 
@@ -58,7 +58,7 @@ class Worktree:
             self.repository.git(*MECHANICAL, *arguments)
 
     def remove(self) -> None:
-        """Delete the folder with everything in it, and unregister it."""
+        """Delete the worktree's directory with everything in it, and unregister it from git."""
         # A half-deleted worktree would look like one in which the agent has deleted files.
         trash = self.folder.with_name(f"{self.folder.name}.removed")
         shutil.rmtree(trash, ignore_errors=True)
@@ -77,7 +77,7 @@ class Worktree:
         return self.git("rev-parse", "--verify", "HEAD")
 
     def merge(self, commit: str, message: str, *options: str) -> list[str]:
-        """Merge *commit*; return the conflicting files, with which the merge stays in progress."""
+        """Merge *commit*; return the conflicting files. If any, the merge stays in progress."""
         result = self.git.run(
             *MECHANICAL,
             "merge",
@@ -97,7 +97,7 @@ class Worktree:
         return conflicts
 
     def write_tree(self) -> str:
-        """Return the tree of all files that are not ignored. The index stays as it is."""
+        """Write the worktree's unignored files as a git tree and return its id; keep the index."""
         directory = self.git_directory()
         if directory is None:
             raise GitError(f"{self.folder} is no longer a git worktree")
@@ -132,7 +132,7 @@ class Worktree:
 
 
 def unresolved_files(repository: Repository, base: str, commit: str) -> list[str]:
-    """Return the files changed since *base* that contain conflict markers of our merges."""
+    """Return the files changed from *base* to *commit* that still contain our conflict markers."""
     git, found = repository.git, []
     changed = git.paths("diff-tree", "-r", "--name-only", f"-G{_MARKER}", base, commit)
     for at in range(0, len(changed), _PATHS_MAX):

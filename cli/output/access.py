@@ -13,7 +13,7 @@ _ACTION_CHARACTERS: Final = 48
 
 
 def roles(found: list[dict[str, Any]]) -> str:
-    """Render a table, or two lines per role if the table would be truncated."""
+    """Render the roles and their permissions as a table, or on two lines each if too wide."""
     rows = [
         (spec["name"], or_dash(spec["model"]), spec["help"], ", ".join(spec["allows"]))
         for spec in found
@@ -45,7 +45,7 @@ def grant(data: dict[str, Any]) -> str:
 
 
 def plan(data: dict[str, Any]) -> str:
-    """Render the preview of a revocation."""
+    """Render the preview of `mesh revoke`: who loses access, and which writes become invalid."""
     lines = [f"{one_line(data['name'])}: its future writes will be rejected"]
     if data.get("on"):
         title = one_line(data["on"]["title"])
@@ -93,7 +93,7 @@ def adopt(data: dict[str, Any]) -> str:
 
 
 def takeover(data: dict[str, Any]) -> str:
-    """Render the preview of taking over a mesh with the recovery code."""
+    """Render the preview of `mesh recover`, which gives a node control of the whole mesh."""
     names = ", ".join(peer_name({**member, "address": ""}) for member in data["out"])
     lines = [
         f"{one_line(data['name'])} takes over {one_line(data['mesh'])} with every permission",
@@ -121,7 +121,7 @@ def revoke(data: dict[str, Any]) -> str:
 
 
 def audit(data: dict[str, Any]) -> str:
-    """Render the entries, followed by each chain of grants that they refer to."""
+    """Render the audit log as a table of writes, then the chain of grants that authorized each."""
     labels = {leaf: f"[{at}]" for at, leaf in enumerate(data["chains"], 1)}
     rows = [
         (

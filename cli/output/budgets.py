@@ -31,7 +31,7 @@ def usage_record(data: dict[str, Any]) -> str:
 
 
 def budget_line(budget: Mapping[str, Any]) -> str:
-    """Return a line such as `85 % used: $8.50 of $10.00 in the last 1d (warning)`."""
+    """Format a budget's use, such as `85 % used: $8.50 of $10.00 in the last 1d (warning)`."""
     used, limits = budget["used"], budget["limits"]
     parts = [
         f"{used[unit]:,} of {limits[unit]:,} {unit}"
@@ -47,7 +47,7 @@ def budget_line(budget: Mapping[str, Any]) -> str:
 
 
 def usage_line(usage: Mapping[str, Any]) -> str:
-    """Return a line such as `3 runs, 4m 10s, 52,000 tokens, $0.31`."""
+    """Format agents' resource usage, such as `3 runs, 4m 10s, 52,000 tokens, $0.31`."""
     runs = f"{usage['runs']:,} run{'' if usage['runs'] == 1 else 's'}"
     unpriced = "" if usage["cost_usd"] is None else _unpriced(usage["unpriced_runs"])
     return f"{runs}, {_amounts(usage)}{unpriced}"
@@ -71,7 +71,11 @@ def _unpriced(runs: int) -> str:
 
 
 def history_lines(item: Mapping[str, Any]) -> list[str]:
-    """Return the lines of `show` on questions, attempts and cost; older nodes send none of it."""
+    """
+    Return the lines of `mesh show` on a task's open questions, attempts, cost and budgets.
+
+    Older nodes send none of this data.
+    """
     lines = []
     unanswered = [question for question in item.get("questions", ()) if not question["answer"]]
     lines += [f"  question  {one_line(question['text'])}" for question in unanswered]

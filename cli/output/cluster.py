@@ -46,7 +46,7 @@ def leave(data: dict[str, Any]) -> str:
 
 
 def upgrade(data: dict[str, Any]) -> str:
-    """Render each member's version and incompatibilities."""
+    """Render each node's software version and its incompatibilities with this node."""
     rows = [
         (
             one_line(member["name"]) or member["node_id"][:8],
@@ -71,7 +71,7 @@ def sync(data: dict[str, Any]) -> str:
 
 
 def join_progress(data: dict[str, Any], seconds: float) -> str:
-    """Render the progress line of `join`."""
+    """Render the progress line of `mesh join`: peers connected, log entries received and time."""
     connected = sum(1 for peer in data["peers"] if peer["state"] == "connected")
     state = f"{connected} connected" if connected else "looking for a member"
     count = data.get("entries")

@@ -38,7 +38,7 @@ _NAMED_MAX: Final = 3
 
 
 class Finding(NamedTuple):
-    """The outcome of one check: whether it passed, what was observed, and the remedy."""
+    """The result of one `mesh doctor` check: whether it passed, what was seen, and the remedy."""
 
     check: str
     ok: bool
@@ -47,7 +47,7 @@ class Finding(NamedTuple):
 
 
 def check_node(status: dict[str, Any]) -> Iterator[Finding]:
-    """Yield the findings about this node and its data."""
+    """Yield diagnostic results on this node's log, disk, membership and keys, from its status."""
     blocked = status.get("blocked") or ""
     remedy = "stop every other copy of this home, mesh down, then mesh doctor --repair and mesh up"
     if blocked.startswith(RECOVERING):
@@ -105,7 +105,7 @@ def check_node(status: dict[str, Any]) -> Iterator[Finding]:
 
 
 def _check_pending(status: dict[str, Any]) -> Iterator[Finding]:
-    """Yield the findings about data that has not arrived or cannot be applied yet."""
+    """Yield diagnostic results on log entries that are not downloaded yet or are dated ahead."""
     if (source := status.get("lent_by")) and status["running"]:
         known = (peer for peer in status["peers"] or () if peer["node_id"] == source)
         peer = next(known, {"node_id": source, "name": "", "state": "unknown"})
@@ -126,14 +126,22 @@ def _check_pending(status: dict[str, Any]) -> Iterator[Finding]:
 
 
 def _retired(status: dict[str, Any]) -> set[str]:
-    """Return other nodes' forked keys that are disconnected, and so presumably replaced."""
+    """
+    Return the ids of other nodes whose log has forked and that are not connected.
+
+    Such a node has presumably been given a new key, and so a new id.
+    """
     connected = {peer["node_id"] for peer in status["peers"] or () if peer["state"] == "connected"}
     forked = {fork["node_id"] for fork in status.get("forks") or ()}
     return forked - connected - {status["node_id"]}
 
 
 def _check_keys(status: dict[str, Any]) -> Iterator[Finding]:
-    """Yield the findings about problems that need a new key, or that remain after rekeying."""
+    """
+    Yield diagnostic results on problems tied to this node's signing key.
+
+    These are timestamps far in the future, and writes of a replaced key that are not yet rewritten.
+    """
     ahead_ms = (status["clock"] or {}).get("ahead_ms", 0)
     if ahead_ms > SKEW_MS_MAX and not status.get("revoked"):
         found = f"this log's timestamps are {ahead_ms // 1000} s in the future: peers defer it"
@@ -165,7 +173,7 @@ def count(number: int, singular: str, plural: str) -> str:
 
 
 def check_network(status: dict[str, Any]) -> Iterator[Finding]:
-    """Yield the findings about peers and connections."""
+    """Yield diagnostic results on clock skew, peer connections and addresses."""
     found = clock(status)
     if found is not None:
         yield found
@@ -190,7 +198,11 @@ _IF_AWAY: Final = (
 
 
 def missing_peers(status: dict[str, Any]) -> list[dict[str, Any]]:
-    """Return the missing peers, except retired keys and those that this blocked node dropped."""
+    """
+    Return the known peers that should be connected but are not.
+
+    Omitted are peers with a replaced key, and those disconnected by a problem of this node itself.
+    """
     blocked, retired = status.get("blocked") or None, _retired(status)
     is_revoked = bool(status.get("revoked"))
     return [
@@ -205,7 +217,7 @@ def missing_peers(status: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 def absence_reason(peer: dict[str, Any]) -> str:
-    """Return the reason to append to a peer's name, quoted if the words are the peer's own."""
+    """Return why a peer is disconnected, as a suffix for its name; quoted if the peer sent it."""
     reason = peer.get("last_error") or ""
     if reason.startswith(CLOSED_BY_PEER):
         return f' says: "{reason.removeprefix(CLOSED_BY_PEER)}"'
@@ -213,12 +225,12 @@ def absence_reason(peer: dict[str, Any]) -> str:
 
 
 def is_refused(peer: dict[str, Any]) -> bool:
-    """Whether the peer is reachable but one side refuses the other. Being offline is normal."""
+    """Whether a peer is disconnected because one side refused the other, not because it is off."""
     return bool(peer.get("refused"))
 
 
 def check_addresses(status: dict[str, Any]) -> Iterator[Finding]:
-    """Yield the findings about unreachable addresses and mDNS."""
+    """Yield diagnostic results on unreachable peer addresses and failed mDNS discovery."""
     # Addresses from a ticket or mDNS matter only until the first member is reached, because members
     # advertise their own. A stranger found by mDNS is not a problem.
     is_connected = any(peer["state"] == "connected" for peer in status["peers"])
@@ -251,13 +263,13 @@ FREE_BYTES_MIN: Final = 64 * 1024 * 1024
 
 
 def space(home: object, free_bytes: int) -> Finding:
-    """Check that the home's disk has free space."""
+    """Check that the disk of the node's data directory has enough free space."""
     found = f"{free_bytes // 2**20} MiB are free on the disk of {home}"
     return Finding("space", free_bytes >= FREE_BYTES_MIN, found, "free space, or writes will fail")
 
 
 def clock(status: dict[str, Any]) -> Finding | None:
-    """Compare this clock with those of the connected peers; None without measurements."""
+    """Check this machine's clock against those of connected peers; None without measurements."""
     peers = [peer for peer in status["peers"] or () if peer.get("skew_ms") is not None]
     skew = (status["clock"] or {}).get("skew_ms")
     if skew is None or not peers:

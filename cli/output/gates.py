@@ -19,7 +19,7 @@ _REQUIREMENTS: Final = {
 
 
 def gate_add(data: dict[str, Any]) -> str:
-    """Render a gate's name and requirements."""
+    """Render the name and requirements of a gate, a check that tasks must pass to complete."""
     requirements = [
         text.format(one_line(data[key])) for key, text in _REQUIREMENTS.items() if data.get(key)
     ]

@@ -9,7 +9,7 @@ from cli.output.render import one_line, or_dash, table
 
 
 def stats(data: dict[str, Any]) -> str:
-    """Render a one-screen summary, or the lines of the requested format."""
+    """Render the node's metrics as a one-screen summary, or as is if they are preformatted."""
     if "lines" in data:
         return str(data["lines"]).rstrip("\n")
     node, mesh, store, disk = (data[part] for part in ("node", "mesh", "storage", "disk"))
@@ -58,7 +58,7 @@ def _span(seconds: float) -> str:
 
 
 def health(data: list[dict[str, Any]]) -> str:
-    """Render each check, with a remedy for each problem."""
+    """Render the result of each health check, with a remedy for each problem."""
     lines = []
     for check in data:
         lines.append(f"{'ok ' if check['ok'] else 'BAD'}  {check['check']}")

@@ -9,7 +9,7 @@ from cli.output.render import one_line
 
 
 def imported(report: dict[str, Any]) -> str:
-    """The counts, followed by everything that was not imported as written."""
+    """Render an import's report: the counts, then what was skipped or caused a warning."""
     counts = [f"{report[key]} {key}" for key in ("created", "updated", "unchanged")]
     counts.append(f"{len(report['skipped']) + report.get('skipped_not_shown', 0)} skipped")
     if report["superseded"]:

@@ -11,7 +11,7 @@ def diff(data: Mapping[str, Any]) -> str:
 
 
 def diff_summary(data: Mapping[str, Any]) -> str:
-    """Describe the commit, its check and its landing in one line."""
+    """Describe in one line a task's commit, whether its check passed, and if it was merged."""
     parts = [f"{data['short']}: commit {data['commit'][:12]}"]
     landed, check = data["landed"], data["check"]
     if not data["patch"]:

@@ -1,4 +1,4 @@
-"""Text output for membranes."""
+"""Text output for membranes, the filters on events that leave a subtree."""
 
 from __future__ import annotations
 
@@ -8,7 +8,12 @@ from cli.output.render import one_line
 
 
 def membrane_set(data: dict[str, Any]) -> str:
-    """Render the events that pass, how they are changed, and those accepted from `emit`."""
+    """
+    Render a subtree's event filter (membrane).
+
+    It lists the event types that may leave the subtree, renamed types, dropped fields, and the
+    custom events that `mesh emit` may send.
+    """
     where = f" where {data['where']}" if data["where"] else ""
     lines = [f"{data['of']}  version {data['version']}: {', '.join(data['pass'])}{where}"]
     lines += [f"  {name} is renamed to {new}" for name, new in data["rename"].items()]

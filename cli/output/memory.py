@@ -34,12 +34,12 @@ error_find = recall
 
 
 def error_add(data: dict[str, Any]) -> str:
-    """Render the confirmation, and the fixes of similar errors."""
+    """Render the confirmation that an error was recorded, and the known fixes of similar errors."""
     return "\n".join([done("recorded", data), *known_fixes(data["known"])])
 
 
 def known_fixes(found: list[dict[str, Any]]) -> list[str]:
-    """Render the known fixes of an error. Older nodes do not send any."""
+    """Render one line for each fix that was recorded for a similar error."""
     return [f"  solved before: {one_line(error['fix'])}  ({short(error)})" for error in found]
 
 

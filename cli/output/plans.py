@@ -1,4 +1,4 @@
-"""Text output for plans."""
+"""Text output for plans, the rules on which files tasks may change."""
 
 from __future__ import annotations
 
@@ -8,7 +8,11 @@ from cli.output.render import one_line, short
 
 
 def plan_add(data: dict[str, Any]) -> str:
-    """Render the phases, marking the current one, then the rules for agents."""
+    """
+    Render a plan: the files that tasks may change in each phase, and each agent's limits.
+
+    An arrow marks the current phase.
+    """
     lines = [f"{short(data)}  {one_line(data['title'])}  of {one_line(data['of'])}"]
     if data["phase"] is None:
         lines[0] += "  (ended)"

@@ -42,7 +42,7 @@ def ps(data: list[dict[str, Any]]) -> str:
 
 
 def _state(process: dict[str, Any]) -> str:
-    """Render a process's status, with its failed health check or the reason it ended."""
+    """Render a supervised process's status, with its failed health check or why it ended."""
     status = str(process["status"])
     if process["healthy"] is False:
         return f"{status}, not responding"

@@ -16,7 +16,7 @@ _TASKS_SHOWN: Final = 20
 
 
 def report(data: dict[str, Any]) -> str:
-    """Render a bar for each stage, the totals by author, and the finished and failed tasks."""
+    """Render `mesh report`: a bar chart of task states, who finished how many, and failures."""
     percent = "" if data["percent"] is None else f", {data['percent']} % done"
     tasks = f"{data['tasks']} task{'' if data['tasks'] == 1 else 's'}"
     lines = [

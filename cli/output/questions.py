@@ -16,7 +16,7 @@ def answer(data: dict[str, Any]) -> str:
 
 
 def questions(data: list[dict[str, Any]]) -> str:
-    """Each question in full, below its task."""
+    """Render each question that awaits a person's answer in full, below its task's title."""
     lines = []
     for question in data:
         task, age = question["task"], elapsed(seconds_since(question["at"]))

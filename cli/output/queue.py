@@ -25,7 +25,7 @@ def wait(data: dict[str, Any]) -> str:
 
 
 def dep_add(data: dict[str, Any]) -> str:
-    """Render the task with what it now waits for."""
+    """Render a task whose dependencies were changed, and what now blocks it, if anything."""
     return f"{done('changed', data)}  {data['why'] or 'can be started'}"
 
 
@@ -33,7 +33,7 @@ dep_remove = dep_waive = dep_add
 
 
 def dep_tree(data: list[dict[str, Any]]) -> str:
-    """Render the dependencies indented by depth, marking those that are done."""
+    """Render a task's dependencies as an indented tree, marking those that are done."""
     lines = []
     for item in data:
         mark = " " if item["is_open"] else "✓"
@@ -47,7 +47,7 @@ def dep_tree(data: list[dict[str, Any]]) -> str:
 
 
 def artifacts(data: list[dict[str, Any]]) -> str:
-    """Render each artifact's text below the task that produced it."""
+    """Render the results and files that tasks produced, each below its task's title."""
     lines = []
     for item in data:
         of, branch = item["task"], f", branch {item['branch']}" if item["branch"] else ""

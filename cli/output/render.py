@@ -26,7 +26,7 @@ def cell_width(text: str) -> int:
 
 
 def pad(text: str, width: int) -> str:
-    """*text* with trailing spaces, up to *width* terminal cells."""
+    """Return *text* padded with trailing spaces to *width* terminal cells."""
     return text + " " * (width - cell_width(text))
 
 
@@ -109,7 +109,7 @@ def elapsed(seconds: float) -> str:
 
 
 def span(seconds: int) -> str:
-    """Format a duration as it is typed: `1h 30m`."""
+    """Format a duration in the syntax that options accept, such as `1h 30m`."""
     parts = []
     for unit, size in _SPAN_UNITS:
         count, seconds = divmod(seconds, size)
@@ -126,10 +126,10 @@ def seconds_since(at: str) -> float:
 
 
 def short(worknode: dict[str, Any]) -> str:
-    """Return an item's short id."""
+    """Return the abbreviated id by which a task or other item is shown."""
     return str(worknode.get("short") or worknode["id"][:8])
 
 
 def done(verb: str, worknode: dict[str, Any]) -> str:
-    """Format the confirmation of a durable write."""
+    """Format the confirmation of a change to an item: `✓ VERB ID  TITLE`."""
     return f"✓ {verb} {short(worknode)}  {one_line(worknode['title'])}"

@@ -57,7 +57,7 @@ _WAITING: Final = (
 
 
 def status(data: dict[str, Any]) -> str:
-    """Render the status on one screen, leaving a line for the prompt."""
+    """Render `mesh status` to fit one screen, leaving a line for the shell prompt."""
     columns, lines = shutil.get_terminal_size(_SIZE)
     columns, lines = max(columns, _COLUMNS_MIN), max(lines, _LINES_MIN) - 1
     head = list(_summary(data, columns))
@@ -121,7 +121,7 @@ def _summary(data: dict[str, Any], columns: int) -> Iterator[str]:
 
 
 def _revocation_hint(revoked: list[dict[str, Any]]) -> str:
-    """Return the hint for revoked nodes."""
+    """Return advice on restoring the writes of revoked nodes, and on readmitting them."""
     adoptable = [node for node in revoked if not node.get("was_founder")]
     needs_id = len(adoptable) == 1 < len(revoked)
     who = adoptable[0]["node_id"][:8] if needs_id else "NAME"
@@ -137,7 +137,7 @@ def _disk(disk: dict[str, Any]) -> str:
 
 
 def _join_requests(requests: list[dict[str, Any]]) -> str:
-    """Render pending join requests and the command that approves one."""
+    """Render other machines' pending requests to join, and the command that approves one."""
     first, *more = requests
     name = one_line(first["name"])
     others = f", and {len(more)} more" if more else ""
@@ -148,7 +148,7 @@ def _join_requests(requests: list[dict[str, Any]]) -> str:
 
 
 def _revocation(revocation: dict[str, Any]) -> str:
-    """Render who was revoked, by whom, when and why."""
+    """Render which node's access was revoked, by whom, when and why."""
     who = peer_name({**revocation, "address": ""})
     by = peer_name({"node_id": revocation["by"], "name": revocation["by_name"], "address": ""})
     why = f": {one_line(revocation['reason'])}" if revocation["reason"] else ""
@@ -203,7 +203,7 @@ def _wrap(label: str, text: str, columns: int, lines: int) -> list[str]:
 
 
 def _fit(blocks: list[list[str]], room: int) -> list[str]:
-    """Return the leading *blocks* that fit in *room* lines, and a count of the rest."""
+    """Return the first *blocks* of lines that fit in *room* lines, then a count of the rest."""
     shown: list[str] = []
     for number, block in enumerate(blocks):
         is_last = number == len(blocks) - 1
@@ -214,7 +214,7 @@ def _fit(blocks: list[list[str]], room: int) -> list[str]:
 
 
 def _peers(found: list[dict[str, Any]], room: int) -> list[str]:
-    """Render a table of at most *room* lines, peers with problems first."""
+    """Render the table of peers in at most *room* lines, those with problems first."""
     rank = {"connected": 1, "spare": 2}
     ordered = sorted(found, key=lambda peer: (rank.get(peer["state"], 0), bool(peer["in_sync"])))
     lines = peers([_short(peer) for peer in ordered]).split("\n")

@@ -11,7 +11,7 @@ from cli.output.worknodes import list_
 
 
 def ready(data: list[dict[str, Any]] | dict[str, Any] | None) -> str:
-    """Render the claimed task, or a table of tasks."""
+    """Render `mesh ready`: the tasks that can start, or with --claim the one that was claimed."""
     if data is None:
         return "nothing is ready"
     if isinstance(data, dict):
@@ -50,7 +50,11 @@ def progress(data: dict[str, Any]) -> str:
 
 
 def done(data: dict[str, Any]) -> str:
-    """Render the outcome, any earlier result, and the next task."""
+    """
+    Render `mesh done`: whether the task is complete or still awaits review or merging.
+
+    Also shown are another agent that finished it first, and the next task if one was claimed.
+    """
     is_duplicate = data["alternates"] and (data["claim"] or {}).get("told") != "completed"
     lines = [confirmation("completed", data)]
     if "checked_by" in data:
@@ -72,7 +76,7 @@ def done(data: dict[str, Any]) -> str:
 
 
 def fail(data: dict[str, Any]) -> str:
-    """Render the failure, and any known fixes for it."""
+    """Render the confirmation that a task failed, and any recorded fixes of similar errors."""
     line = f"{confirmation('failed', data)}  [{one_line(data['status'])}]"
     return "\n".join([line, *known_fixes(data.get("known", []))])
 

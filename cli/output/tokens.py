@@ -9,7 +9,7 @@ from mesh.core.sessions import label
 
 
 def token_create(token: dict[str, Any]) -> str:
-    """Render the bare token, so that it can be piped."""
+    """Render a new HTTP API token with no other text, so that it can be piped."""
     return str(token["token"])
 
 

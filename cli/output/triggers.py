@@ -8,7 +8,7 @@ from cli.output.render import one_line, or_dash, short, span, table
 
 
 def trigger_add(data: dict[str, Any] | list[dict[str, Any]]) -> str:
-    """Render the trigger with its next firing, which reveals a wrong time zone."""
+    """Render an automation rule (trigger) with its next run time, to reveal a wrong time zone."""
     if isinstance(data, list):
         return "\n".join(map(trigger_add, data))
     existed = "already exists, " if data.get("existed") else ""

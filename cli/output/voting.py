@@ -9,7 +9,7 @@ from cli.output.render import one_line, table
 
 
 def voters_list(data: dict[str, Any]) -> str:
-    """Render each voter, and whether a majority is reachable."""
+    """Render the nodes that vote in consensus, and whether a majority of them is reachable."""
     if not data["voters"]:
         return "\n".join(["no voters are configured: mesh voters add NODE", *_stuck(data)])
     rows = [
@@ -67,7 +67,11 @@ def _stuck(data: dict[str, Any]) -> list[str]:
 
 
 def voters_recover(data: dict[str, Any]) -> str:
-    """Render what a recovery did, and its warning."""
+    """
+    Render how `mesh voters recover` freed a task that was blocked by lost nodes.
+
+    The task was released or replaced by a copy, and the warning about that is included.
+    """
     task, successor = data["task"], data["successor"]
     if successor is None:
         lines = [f"✓ released {task['short']}  {one_line(task['title'])}"]
@@ -80,7 +84,7 @@ def voters_recover(data: dict[str, Any]) -> str:
 
 
 def levels_list(found: list[dict[str, Any]]) -> str:
-    """Render each field's level, and whether its voters are reachable."""
+    """Render each field's consistency level, and whether the nodes that decide it are reachable."""
     if not found:
         return "all fields have the default level: mesh levels set FIELD LEVEL"
     rows = [(item["field"], item["level"], _deciders(item)) for item in found]
@@ -90,7 +94,7 @@ def levels_list(found: list[dict[str, Any]]) -> str:
 
 
 def _new_voters_hint(level: dict[str, Any]) -> str:
-    """Return the hint for moving a field to the current voters."""
+    """Return the command that makes the current set of voting nodes decide a field's writes."""
     command = f"mesh levels set {one_line(level['field'])} {level['level']}"
     return f"the voters have changed; to use the new ones: {command}"
 

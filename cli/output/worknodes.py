@@ -52,7 +52,7 @@ def archive(data: dict[str, Any]) -> str:
 
 
 def show(item: dict[str, Any]) -> str:
-    """Render one item in full."""
+    """Render a task or other item with all its fields, for `mesh show`."""
     created, updated = item["created"], item["updated"]
     lines = [
         one_line(item["title"] or "(no title)"),
@@ -119,7 +119,11 @@ def _result(name: str, result: dict[str, Any], first_line: str | None = None) ->
 
 
 def _readable(name: str, value: Any) -> Any:
-    """Format a duration as it is typed, a time in the local zone, or an object as key: value."""
+    """
+    Format a field's value for display: a duration as `1h 30m`, a time in the local zone.
+
+    An object becomes a list of `key: value`.
+    """
     if name in DURATION_FIELDS and isinstance(value, int):
         return span(value)
     if name in _TIME_FIELDS and isinstance(value, str):
@@ -169,7 +173,7 @@ _AUXILIARY: Final = frozenset({"agent", "alert", "artefact", "message", "result"
 
 
 def brief(found: dict[str, Any]) -> str:
-    """The rows of a `--brief` listing, and a count of the rest."""
+    """Render a `--brief` item listing: one short row per item, and how many were omitted."""
     lines = [
         (item["short"], or_dash(item["priority"]), item["stage"], one_line(item["title"]))
         for item in found["items"]
@@ -179,7 +183,12 @@ def brief(found: dict[str, Any]) -> str:
 
 
 def list_(found: list[dict[str, Any]] | dict[str, Any]) -> str:
-    """Render a table. Auxiliary items are only counted, unless there is nothing else."""
+    """
+    Render a list of items as a table.
+
+    Bookkeeping items such as messages, alerts and results are only counted, unless the list has
+    nothing else.
+    """
     if isinstance(found, dict):
         return brief(found)
     if found and not found[0].keys() >= _ROW_FIELDS:
@@ -193,7 +202,7 @@ def list_(found: list[dict[str, Any]] | dict[str, Any]) -> str:
 
 
 def rows(found: list[dict[str, Any]]) -> str:
-    """Render a row per item, dropping the parent column if the terminal is too narrow."""
+    """Render items as table rows, dropping the parent column if the terminal is too narrow."""
     header = ("ID", "P", "STATUS", "KIND", "TITLE", "UNDER")
     lines = [
         (
@@ -212,7 +221,7 @@ def rows(found: list[dict[str, Any]]) -> str:
 
 
 def _columns(found: list[dict[str, Any]]) -> str:
-    """Render only the requested fields."""
+    """Render items as a table with one column for each field that the user requested."""
     names = [name for name in found[0] if name not in {"id", "short"}]
     rows = [(short(item), *(_cell(name, item[name]) for name in names)) for item in found]
     return table(rows, ("ID", *(name.upper() for name in names)))
@@ -227,7 +236,7 @@ def _cell(name: str, value: Any) -> str:
 
 
 def search(found: list[dict[str, Any]] | dict[str, Any]) -> str:
-    """Render every match, including the auxiliary items that `list` only counts."""
+    """Render search results, including the messages, alerts and results that listings omit."""
     if isinstance(found, dict):
         return brief(found)
     return _columns(found) if found and not found[0].keys() >= _ROW_FIELDS else rows(found)
@@ -243,7 +252,11 @@ def tree(found: list[dict[str, Any]]) -> str:
 
 
 def history(rows: list[dict[str, Any]]) -> str:
-    """Render a row per write, grouped by time and author if the terminal is narrow."""
+    """
+    Render an item's change history, one row per write.
+
+    On a narrow terminal, the rows are grouped by time and author.
+    """
     header = ("AT", "BY", "DID", "FIELD", "VALUE", "")
     shown = [
         (
@@ -273,7 +286,11 @@ def _is_internal(field: str) -> bool:
 
 
 def _written(value: Any, result: str | None) -> str:
-    """Format a written value on one line: a comment's text, or an attempt's result."""
+    """
+    Format the value of one write in an item's history as a single line.
+
+    A comment is shown as its text, and the *result* of a finished task is appended.
+    """
     if result:
         value = f"{value}: {result}"
     if isinstance(value, dict) and "text" in value:
@@ -282,7 +299,7 @@ def _written(value: Any, result: str | None) -> str:
 
 
 def watch(event: dict[str, Any]) -> str:
-    """Render one event: its time, item, change and author."""
+    """Render one event of `mesh watch` as a line: its time, item, change and author."""
     if event["type"] == "reset":
         return "… events were missed; read the state again"
     verb = one_line(event["type"]).removeprefix("node.")
@@ -300,7 +317,7 @@ def watch(event: dict[str, Any]) -> str:
 
 
 def author(member: str, session: str | None) -> str:
-    """Format an author: the session's name, if it has one, and its node."""
+    """Format the author of a write as `AGENT at NODE`, or `NODE` if no agent name is known."""
     return f"{one_line(session)} at {one_line(member)}" if session else one_line(member)
 
 

@@ -15,7 +15,11 @@ Address = tuple[str, int]
 
 
 class AddressType(click.ParamType[Address]):
-    """HOST:PORT, with brackets around an IPv6 host. :PORT or PORT alone uses *anywhere*."""
+    """
+    A click type for HOST:PORT, with an IPv6 host in brackets.
+
+    :PORT or PORT alone uses *default_host*.
+    """
 
     name = "HOST:PORT"
 
@@ -50,7 +54,7 @@ LISTEN: Final = AddressType("::")
 
 
 class LoopbackType(AddressType):
-    """A loopback HOST:PORT."""
+    """A click type for a HOST:PORT whose host must be a loopback address."""
 
     def convert(
         self, value: object, param: click.Parameter | None, ctx: click.Context | None
@@ -80,7 +84,7 @@ LOOPBACK: Final = LoopbackType("127.0.0.1")
 
 
 class HttpType(click.ParamType[tuple[Address, ...]]):
-    """A loopback HOST:PORT, or `none`."""
+    """The click type of `--http`: a loopback HOST:PORT, or `none` to disable HTTP."""
 
     name = "HOST:PORT"
 

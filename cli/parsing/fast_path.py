@@ -43,11 +43,15 @@ _PLAIN: Final = frozenset({"status"})
 
 
 class _NeedsClick(Exception):
-    """The command line needs click."""
+    """The fast parser cannot handle this command line, so the click library must parse it."""
 
 
 def parse(app: App, argv: Sequence[str]) -> tuple[Operation, dict[str, Any]] | None:
-    """Return the operation and arguments that *argv* request, or None if click must parse them."""
+    """
+    Parse a simple command line without importing click; return the operation and arguments.
+
+    Returns None if click is needed, as for help, errors and files.
+    """
     if "_MESH_COMPLETE" in os.environ:
         return None
     try:
@@ -116,7 +120,7 @@ def _by_option(arguments: Sequence[Argument]) -> dict[str, Argument]:
 
 
 def _store_option(argument: Argument, source: str | Iterator[str], parsed: dict[str, Any]) -> None:
-    """Store an option's value: the text after its `=`, or the next word."""
+    """Store an option's value in *parsed*: the text after its `=`, or the next argument."""
     if argument.type == "flag":
         parsed[argument.name] = True
         return
@@ -132,7 +136,7 @@ def _store_option(argument: Argument, source: str | Iterator[str], parsed: dict[
 def _assign_positionals(
     operation: Operation, positionals: list[str], parsed: dict[str, Any]
 ) -> None:
-    """Assign the positional words to the positional arguments."""
+    """Store the command line's *positionals* in *parsed*, under the operation's argument names."""
     for argument in operation.arguments:
         if argument.place and positionals:
             if argument.takes_all:

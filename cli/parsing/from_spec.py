@@ -18,7 +18,7 @@ Run = Callable[[App, Operation, dict[str, Any]], int]
 
 
 class _Option(click.Option):
-    """An option whose help lists its spellings in the spec's order, with the main one first."""
+    """A click option whose help lists its names in declared order, instead of shortest first."""
 
     def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
         record = super().get_help_record(ctx)
@@ -27,7 +27,7 @@ class _Option(click.Option):
 
 
 def command_of(operation: Operation, run: Run = execute) -> click.Command:
-    """Build the command for *operation*. *run* executes it; by default it just calls the node."""
+    """Build the click command for *operation*; *run* executes it, by default on the node."""
 
     def call(app: App, **parsed: Any) -> int:
         for argument in operation.arguments:
@@ -49,7 +49,11 @@ def command_of(operation: Operation, run: Run = execute) -> click.Command:
 
 
 def group_of(word: str, run_of: Callable[[Operation], Run]) -> click.Group:
-    """Build the command group *word*. *run_of* returns the function that executes each command."""
+    """
+    Build the click group named *word*, such as `mesh file`, with its subcommands.
+
+    *run_of* returns the function that executes each one.
+    """
     operations = [
         operation
         for operation in OPERATIONS.values()
@@ -64,7 +68,11 @@ def group_of(word: str, run_of: Callable[[Operation], Run]) -> click.Group:
 
 
 def handwritten(name: str) -> Callable[[Run], click.Command]:
-    """Return a decorator that gives a hand-written function the options and help of *name*."""
+    """
+    Return a decorator that makes a function the click command of the operation *name*.
+
+    The options and help come from the operation's specification.
+    """
     return lambda run: command_of(OPERATIONS[name], run)
 
 

@@ -32,7 +32,7 @@ def _on_session(context: click.Context, _: click.Parameter, value: str | None) -
 
 
 def global_options(command: Callable[..., Any]) -> Any:
-    """Add the global options to *command*."""
+    """Add the global options --home, --json and --session to the click *command*."""
     for option in (
         click.option(
             "--session",
@@ -57,7 +57,7 @@ def global_options(command: Callable[..., Any]) -> Any:
             metavar="DIR",
             expose_value=False,
             callback=_on_home,
-            help="The node's data directory (MESH_HOME).",
+            help="Use DIR as the node's data directory (MESH_HOME).",
         ),
     ):
         command = option(command)
@@ -65,7 +65,11 @@ def global_options(command: Callable[..., Any]) -> Any:
 
 
 def command(name: str, **settings: Any) -> Callable[[_Function], click.Command]:
-    """Declare a command with the global options. Its function receives the `App` first."""
+    """
+    Declare a click command that accepts --home, --json and --session.
+
+    Its function receives the `App`, which has those options' values, as its first argument.
+    """
 
     def wrap(function: _Function) -> click.Command:
         make: Callable[..., click.Command] = click.command(name, **settings)

@@ -16,7 +16,7 @@ _CHARACTER_BYTES_MAX: Final = 4
 
 
 class SecondsType(click.ParamType[float]):
-    """A finite number of seconds, or of another *unit*, that is *least* or more."""
+    """A click type for a finite number of seconds, or of another *unit*, at least *minimum*."""
 
     name = "S"
 
@@ -37,7 +37,7 @@ class SecondsType(click.ParamType[float]):
 
 
 class PercentType(click.IntRange):
-    """A whole number, with or without `%`."""
+    """A click type for a percentage: a whole number, with or without `%`."""
 
     def convert(self, value: int, param: click.Parameter | None, ctx: click.Context | None) -> int:
         number = str(value).strip().removesuffix("%").rstrip()
@@ -45,7 +45,7 @@ class PercentType(click.IntRange):
 
 
 class RegionType(click.ParamType[str]):
-    """A region name, normalized."""
+    """A click type that validates and normalizes a location label (region), such as us-east."""
 
     name = "NAME"
 

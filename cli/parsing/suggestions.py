@@ -75,7 +75,7 @@ def no_command(name: str, known: Sequence[str]) -> UsageError:
 
 
 def to_usage_error(error: click.ClickException) -> UsageError:
-    """Convert a click error to ours, with a suggestion if there is one."""
+    """Convert a click exception to a `UsageError`, with a suggested correction if there is one."""
     context = getattr(error, "ctx", None)
     message = error.format_message().rstrip(".")
     problem, _, suggestion = message.partition(" Did you mean")
@@ -95,7 +95,7 @@ def to_usage_error(error: click.ClickException) -> UsageError:
 
 
 def _alternative(option: str, command: click.Command) -> str:
-    """Return how to pass *command* the field that *option* names; empty if there is none."""
+    """Suggest how to set the task field that the unknown *option* resembles; empty if none."""
     from mesh.worknode.fuzzy_match import nearest  # noqa: PLC0415 - as above
     from mesh.worknode.kinds import BUILT_IN_KINDS  # noqa: PLC0415 - only after an error
 

@@ -1,11 +1,11 @@
 """
-The attempt state machine: what one run of a command amounts to. It does no I/O.
+The attempt state machine, which decides the outcome of one run of a command. It does no I/O.
 
     running ──(stop, lost claim, abort, stall)──► terminating ──► exited
        └──────────────────(the command exits)───────────────────────┘
 
 The first reason to terminate the command decides the outcome. The exit code of a terminated command
-means nothing, because many programs answer SIGTERM by exiting with 0. Only a command that has
+means nothing, because many programs respond to SIGTERM by exiting with 0. Only a command that has
 concluded the attempt itself, for example with `mesh done`, overrides that reason.
 """
 
@@ -34,36 +34,36 @@ _SELF_REPORTED: Final = {
 
 @frozen
 class Stop:
-    """The worker is shutting down."""
+    """Event: the worker is shutting down, so the task's command must be terminated."""
 
 
 @frozen
 class ClaimChanged:
-    """The node has reported the claim's state."""
+    """Event: the node has reported whether this worker still holds its claim on the task."""
 
     state: ClaimState
 
 
 @frozen
 class Aborted:
-    """The driver or the workspace has ended the attempt."""
+    """Event: an error or an `Abort` has ended the attempt at the task early, with *report*."""
 
     report: Report
 
 
 @frozen
 class Output:
-    """The command has printed something."""
+    """Event: the task's command has printed something, which resets its stall timeout."""
 
 
 @frozen
 class Tick:
-    """Time has passed."""
+    """Event: time has passed, so the timeouts of the task's command must be checked."""
 
 
 @frozen
 class Exited:
-    """The command has exited; *report* is the driver's interpretation."""
+    """Event: the task's command has exited; *report* is the outcome derived from its output."""
 
     report: Report
     by_signal: bool = False
@@ -74,7 +74,11 @@ Event = Stop | ClaimChanged | Aborted | Output | Tick | Exited
 
 @define
 class Attempt:
-    """The state machine of one run of a command for a task. Times are monotonic seconds."""
+    """
+    The state machine that decides when to terminate a task's command, and with what outcome.
+
+    Times are monotonic seconds.
+    """
 
     last_output_s: float
     stall_s: float | None = None
@@ -91,7 +95,11 @@ class Attempt:
 
     @property
     def was_cut_short(self) -> bool:
-        """Whether the command failed at an arbitrary point, so that its effects are unknown."""
+        """
+        Whether the task's command was killed or ran out of quota midway, and so failed.
+
+        Its side effects are then unknown.
+        """
         report = self.report()
         if self._exit is None or self.claim is not ClaimState.HELD or report.fault is Fault.LOGIN:
             return False
@@ -117,7 +125,11 @@ class Attempt:
                 assert_never(event)
 
     def report(self) -> Report:
-        """Return the conclusion. The command must have exited, or never have started."""
+        """
+        Return the final outcome of this attempt at the task.
+
+        The command must have exited, or never have started.
+        """
         report = self._termination or self._exit
         assert report is not None, "the attempt is still running"
         if self._termination is not None and self._exit is not None:
@@ -154,9 +166,10 @@ class Attempt:
 
 def final_call(task: str, report: Report, *, folder: str, has_run: bool) -> Call | None:
     """
-    Return the operation that ends a held claim with this report.
+    Return the node operation, such as `done` or `fail`, that reports a task's outcome.
 
-    *folder* is where `done` looks for the commit. *has_run* tells whether the command was started.
+    Returns None if the claim on the task was lost. *folder* is where `done` looks for the commit.
+    *has_run* is whether the task's command was started.
     """
     match report.outcome:
         case Outcome.DONE:

@@ -33,7 +33,11 @@ _SIGNATURE_CHARACTERS: Final = 300
 
 
 def signature(reason: str) -> str:
-    """Reduce a failure to what different tasks have in common: its label and its last line."""
+    """
+    Return a fingerprint of a failure's *reason*, to recognize the same error in other tasks.
+
+    It is the text before the first colon and the last line, in which numbers and ids are masked.
+    """
     label, _, output = reason.strip().partition(": ")
     last_line = output.rpartition("\n")[2][-_SIGNATURE_CHARACTERS:]
     return f"{label[:_SIGNATURE_CHARACTERS]}: {_VARIABLE.sub('#', last_line)}"
@@ -42,10 +46,12 @@ def signature(reason: str) -> str:
 @define
 class Breaker:
     """
-    The breaker of one worker, shared by its jobs. Times are Unix seconds.
+    A circuit breaker that pauses a worker when failures seem to be its own fault.
+
+    The worker's job threads share it. Times are Unix seconds.
 
     Attributes:
-        cause: The report that opened it; None while it is closed.
+        cause: The failure report that opened it; None while it is closed.
         suspects: The tasks of the current streak of failures. Probes prefer other tasks.
     """
 
@@ -58,7 +64,11 @@ class Breaker:
     _prober: str | None = None
 
     def admits(self, job: str, now_s: float) -> bool:
-        """Whether *job* may start a task. While the breaker is open, this makes it the prober."""
+        """
+        Whether the circuit breaker lets the worker thread *job* start a task.
+
+        While it is open, only the first job to ask after the pause may, as a probe.
+        """
         if self.cause is None:
             return True
         if now_s >= self.resume_at_s and self._prober is None:
@@ -67,9 +77,10 @@ class Breaker:
 
     def record(self, job: str, task: str, report: Report, *, releases: int, now_s: float) -> Report:
         """
-        Record an attempt. Return its report, as WORKER_FAILED if the worker is the suspect.
+        Update the circuit breaker with a task's outcome, and return the report to submit.
 
-        *releases* is the number of times that the task has been released before.
+        The outcome becomes WORKER_FAILED if the worker, not the task, seems at fault. *releases* is
+        the number of times that the task has been released before.
         """
         is_probe = self._prober == job
         if is_probe:
@@ -98,7 +109,7 @@ class Breaker:
 
     def _has_known_fault(self) -> bool:
         """
-        Whether a quota or login error opened the breaker.
+        Whether the circuit breaker was opened by a coding agent's quota or login error.
 
         Attempts that began before that error do not show whether it has ended.
         """

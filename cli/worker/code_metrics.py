@@ -1,8 +1,9 @@
 """
-Code measurements for gates. Each finding is a sentence that names its function or file.
+Code measurements for gates, the checks that a task must pass before it is completed.
 
-Functions are found by `lizard`, which parses about thirty languages. Coverage is read from an lcov
-report, which the tools of most languages can write.
+Each failure is a sentence that names its function or file. Functions are found by `lizard`, which
+parses about thirty languages. Coverage is read from an lcov report, which the tools of most
+languages can write.
 """
 
 from __future__ import annotations
@@ -42,7 +43,11 @@ class Function:
 
 
 def functions_of(top: Path, files: Iterable[str]) -> list[Function]:
-    """Return the functions in the source *files*. Raises Precondition without lizard."""
+    """
+    Return the functions in the source *files*, with their line ranges and complexity.
+
+    Raises Precondition if the `lizard` package is not installed.
+    """
     try:
         import lizard  # noqa: PLC0415 - an extra, and only for gates
     except ImportError:
@@ -71,7 +76,11 @@ def functions_of(top: Path, files: Iterable[str]) -> list[Function]:
 
 
 def findings(top: Path, gates: Sequence[Mapping[str, Any]], files: list[str]) -> Iterator[str]:
-    """Yield the ways in which *files* below *top* fail *gates*, prefixed by the gate's name."""
+    """
+    Run the quality checks *gates* on *files* below *top*; yield a message for each failure.
+
+    Each message starts with the name of its check.
+    """
     # Run all commands first: one may write the report that another gate reads.
     for gate in gates:
         if gate.get("run"):
@@ -81,7 +90,7 @@ def findings(top: Path, gates: Sequence[Mapping[str, Any]], files: list[str]) ->
 
 
 def is_measured(gate: Mapping[str, Any]) -> bool:
-    """Whether a gate needs the source code to be measured."""
+    """Whether a quality check (gate) limits coverage, complexity, length or missing docs."""
     return not {"coverage", "complexity", "lines", "documented"}.isdisjoint(gate)
 
 

@@ -24,17 +24,21 @@ _NOTICE_S: Final = 5.0
 
 
 class NodeDown(Unavailable):
-    """Nothing listens on the node's socket."""
+    """The local node is not running: nothing listens on its Unix socket."""
 
 
 def is_transient(error: MeshError) -> bool:
-    """Whether the node is down, busy or out of disk, as opposed to refusing the call."""
+    """Whether *error* means that the node is down, busy or out of disk, so a retry may succeed."""
     return error.retryable or error.code == StorageError.code
 
 
 @frozen
 class Connection:
-    """A worker job's connection to its node, with retries; implements `protocols.Client`."""
+    """
+    A worker's connection to the local node, which retries while the node is down or busy.
+
+    It implements `protocols.Client`.
+    """
 
     home: Home
     process: Process
@@ -48,7 +52,11 @@ class Connection:
         return self.retry(lambda: self.call_once(operation, arguments), until=self.stopping.is_set)
 
     def retry(self, action: Callable[[], Any], *, until: Callable[[], bool]) -> Any:
-        """Repeat *action* while it fails transiently. Raises its error once *until* is true."""
+        """
+        Retry *action* with backoff while the node is down or busy, and return its result.
+
+        Once *until* returns true, the last error is raised instead.
+        """
         pause_s, notice_at_s = _RETRY_S_MIN, time.monotonic() + _NOTICE_S
         while True:
             try:
@@ -64,7 +72,7 @@ class Connection:
     def call_once(
         self, operation: str, arguments: Mapping[str, Any], *, timeout_s: float | None = None
     ) -> Any:
-        """Perform an operation without retrying. Raises MeshError."""
+        """Call *operation* on the node without retrying. Raises MeshError if it fails."""
         try:
             return self._send(operation, arguments, timeout_s)
         except MeshError as error:
@@ -74,7 +82,7 @@ class Connection:
             return substitute(self.call_once, arguments)
 
     def complete(self, operation: str, arguments: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the arguments as they are sent: without None, and with the caller's identity."""
+        """Return an operation's *arguments* without None values and with the caller's identity."""
         sent = {name: value for name, value in arguments.items() if value is not None}
         spec = OPERATIONS.get(operation)
         if spec is not None and any(argument.name == "process" for argument in spec.arguments):

@@ -1,4 +1,4 @@
-"""Reporting an attempt's outcome to the node, through the spool."""
+"""Reporting a task's outcome to the node, saving it to disk (the spool) until that succeeds."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from mesh.storage import spool
 
 @define(eq=False)
 class Delivery:
-    """Sends an attempt's outcome to the node, retrying until it answers or the worker stops."""
+    """Sends a task's outcome to the node, retrying until the node responds or the worker stops."""
 
     connection: Connection
     assignment: Assignment
@@ -31,7 +31,11 @@ class Delivery:
     _records_sent: int = 0
 
     def run(self) -> bool:
-        """Return whether the node has the report. If not, it stays in the on-disk spool."""
+        """
+        Send the task's outcome to the node, and return whether it arrived.
+
+        If not, it stays saved on disk, and the node submits it later.
+        """
         try:
             self.connection.retry(self._try, until=self._may_give_up)
         except MeshError:
@@ -42,7 +46,11 @@ class Delivery:
         return True
 
     def _may_give_up(self) -> bool:
-        """Whether to stop retrying: only at shutdown, and never with an unsaved result."""
+        """
+        Whether to stop trying to send a task's outcome to the node.
+
+        That is so only at shutdown, and never for a successful result that is not saved on disk.
+        """
         if not self.connection.stopping.is_set():
             return False
         if self._file is None and self.report.outcome is Outcome.DONE:
@@ -87,7 +95,11 @@ class Delivery:
             self.report = evolve(self.report, outcome=outcome, text=refusal.message)
 
     def _conclude(self, final: Call) -> MeshError | None:
-        """Send the final call, unless an earlier try has arrived or the claim has ended."""
+        """
+        Send the call that ends the task's claim, such as `done`; return any rejection.
+
+        Nothing is sent if an earlier try has arrived or the claim has already ended.
+        """
         state = self._state()
         if state.accepts(final.operation):
             if state is ClaimState.BLOCKED:
@@ -115,7 +127,11 @@ class Delivery:
             return ClaimState.HELD
 
     def _send(self, call: Call) -> MeshError | None:
-        """Return the node's refusal, if any. Raises transient errors."""
+        """
+        Send *call* to the node; return the error if the node rejects it, otherwise None.
+
+        Transient errors are raised instead, so that the caller retries.
+        """
         try:
             self.connection.call_once(call.operation, call.arguments)
         except MeshError as error:

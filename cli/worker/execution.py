@@ -63,7 +63,11 @@ _PROGRESS: Final = re.compile(
 
 @frozen
 class Toolkit:
-    """What all attempts of one worker share. *environment* is added for every command."""
+    """
+    The objects that a worker uses for every task: how to run it, where, and the watchdog.
+
+    *environment* has extra variables for every command.
+    """
 
     driver: Driver
     workspace: Workspace
@@ -73,7 +77,11 @@ class Toolkit:
 
 @define(eq=False)
 class Execution:
-    """Runs one attempt at a task, from preparing its folder to a report with secrets masked."""
+    """
+    Runs one attempt at a task: prepares its directory, supervises its command, and reports.
+
+    Secrets in the report are masked.
+    """
 
     toolkit: Toolkit
     connection: Connection
@@ -89,7 +97,7 @@ class Execution:
     _progress_sent: dict[str, Any] | None = None
 
     def run(self) -> Report:
-        """Run the attempt. Nothing that a task, a driver or a workspace does makes this raise."""
+        """Run the task's command and return its outcome; any exception becomes a failure report."""
         checkout = None
         threading.Thread(target=self._poll_claim, daemon=True).start()
         try:
@@ -249,7 +257,11 @@ class Execution:
                 progress_at_s = time.monotonic() + PROGRESS_S
 
     def _check_claim(self, *, finished: bool) -> None:
-        """Check that this job still holds its task; do nothing while the node is unreachable."""
+        """
+        Ask the node whether this worker still holds its claim on the task; queue the reply.
+
+        Does nothing while the node is unreachable.
+        """
         task, attempt = self.assignment.task["id"], self.assignment.attempt
         arguments = {"node": task, "attempt": attempt, "finished": finished}
         with suppress(MeshError):

@@ -24,7 +24,7 @@ _FIRST_WORD: Final = re.compile(r"\S{0,1024}\s")
 
 @define
 class Tail:
-    """The end of a stream of text, in bounded memory."""
+    """A buffer that keeps only the last *bytes_max* bytes of a stream of text."""
 
     bytes_max: int
     _data: bytearray = field(factory=bytearray)
@@ -42,14 +42,22 @@ class Tail:
 
 
 def _without_first_word(text: str) -> str:
-    """Drop the word at a cut: the remainder of a secret would no longer be recognised."""
+    """
+    Drop the first word of text whose beginning was cut off.
+
+    It might be the rest of a secret, which masking would no longer recognize.
+    """
     word = _FIRST_WORD.match(text)
     return text[word.end() :] if word else text
 
 
 @define
 class PlainRun:
-    """Keeps the end of the output, and reads the outcome from the exit code."""
+    """
+    One run of an ordinary command for a task, whose exit code decides the task's outcome.
+
+    The end of its output is kept as the result or the reason for the failure.
+    """
 
     command: Command
     _stdout: Tail = field(factory=lambda: Tail(OUTPUT_BYTES_MAX))
@@ -71,7 +79,7 @@ class PlainRun:
 
 
 def brief_of(assignment: Assignment) -> Mapping[str, Any]:
-    """Return the task's history, parents and prerequisites; nothing from a node of 0.1.0."""
+    """Fetch a task's history, parents and dependencies; empty if the node is version 0.1.0."""
     try:
         brief: Mapping[str, Any] = assignment.client.call("brief", {"node": assignment.task["id"]})
     except MeshError as error:
@@ -83,7 +91,7 @@ def brief_of(assignment: Assignment) -> Mapping[str, Any]:
 
 @frozen
 class PlainDriver:
-    """Runs the same command line for every task."""
+    """Runs the same command line for every task, with the task as JSON on standard input."""
 
     argv: tuple[str, ...]
     task_filter: Mapping[str, Any] = field(factory=dict)

@@ -26,10 +26,11 @@ _FINAL_READS_MAX: Final = 64
 
 class SupervisedProcess:
     """
-    A running command in a session of its own.
+    A subprocess in its own POSIX session, whose whole process tree can be terminated.
 
-    *marker* must be unique among running commands: `terminate` ends every process that has it.
-    *on_output* receives decoded text in the thread that calls `wait` or `terminate`.
+    *marker* is put in its environment and must be unique among running commands: `terminate` ends
+    every process that has it. *on_output* receives decoded text in the thread that calls `wait` or
+    `terminate`.
 
     Raises:
         OSError: The command could not be started.
@@ -76,7 +77,7 @@ class SupervisedProcess:
         return self._process.poll() is not None
 
     def terminate(self) -> int:
-        """End whatever is left of the tree, read the remaining output, and return the exit code."""
+        """End the command and its descendants, read the last output, and return the exit code."""
         self._tree.terminate(wait=self._read_for)
         for _ in range(_FINAL_READS_MAX):
             if not self._read(0):

@@ -46,8 +46,8 @@ def git(*arguments: str) -> str:
         (GIT, *arguments), capture_output=True, text=True, errors="replace", check=False
     )
     if done.returncode:
-        errors = done.stderr.strip().splitlines() or ["it failed"]
+        errors = done.stderr.strip().splitlines() or ["no error message"]
         raise Precondition(
-            f"git {arguments[0]}: {errors[-1]}", hint="run this command in a git repository"
+            f"git {arguments[0]} failed: {errors[-1]}", hint="run this command in a git repository"
         )
     return done.stdout.strip()

@@ -48,7 +48,11 @@ class Outcome(Enum):
 
 
 class Fault(Enum):
-    """A recognised cause of `Outcome.WORKER_FAILED`. It ends `--until-empty` with exit code 7."""
+    """
+    A coding agent problem that is not the task's fault: an exhausted quota or a failed login.
+
+    It makes `mesh work --until-empty` exit with code 7.
+    """
 
     QUOTA = auto()
     LOGIN = auto()
@@ -56,7 +60,7 @@ class Fault(Enum):
 
 @frozen
 class Call:
-    """An operation with its JSON arguments."""
+    """A request to send to the node: an operation's name and its JSON arguments."""
 
     operation: str
     arguments: Mapping[str, Any]
@@ -65,17 +69,17 @@ class Call:
 @frozen
 class Report:
     """
-    The conclusion of an attempt.
+    The outcome of one attempt at a task, with everything to send to the node about it.
 
     Attributes:
         text: The result if the task is done, otherwise the reason. The worker masks secrets in it.
-        reset_at_s: When a quota resets, in Unix seconds, if known.
-        skip_s: How long this worker alone passes over the task. With DEFERRED and a
-            `retry_after_s` of 0, other workers are offered it at once.
+        reset_at_s: When the coding agent's quota resets, in Unix seconds, if known.
+        skip_s: How long this worker alone skips the task. With DEFERRED and a `retry_after_s` of 0,
+            other workers are offered it at once.
         done_arguments: Further arguments for the `done` operation.
-        records: Operations to perform first, whatever the outcome, such as recording the usage and
-            the agent's session id. They are spooled with the result and may be sent twice, so they
-            must be idempotent. One that the node refuses is reported and dropped.
+        records: Operations to perform first, whatever the outcome, such as recording token usage.
+            They are saved to disk with the result and may be sent twice, so they must be
+            idempotent. One that the node refuses is reported and dropped.
     """
 
     outcome: Outcome
@@ -89,7 +93,7 @@ class Report:
 
 
 class Abort(Exception):
-    """Ends an attempt with *report*. If the command is running, it is terminated."""
+    """Raised to end an attempt at a task early with *report*, terminating any running command."""
 
     def __init__(self, report: Report) -> None:
         super().__init__(report.text)
@@ -97,15 +101,15 @@ class Abort(Exception):
 
 
 class Client(Protocol):
-    """One job's connection to the node and to the user."""
+    """The interface by which a worker thread calls the local node and prints to the user."""
 
     @property
     def session(self) -> str:
-        """The session that holds the job's claims."""
+        """The agent name (session) under which this worker thread claims tasks."""
 
     def call(self, operation: str, arguments: Mapping[str, Any]) -> Any:
         """
-        Perform an operation as this session, waiting for a node that is down or busy.
+        Call *operation* on the node as this worker, waiting while the node is down or busy.
 
         Arguments that are None are left out.
 
@@ -116,15 +120,15 @@ class Client(Protocol):
     def call_once(
         self, operation: str, arguments: Mapping[str, Any], *, timeout_s: float | None = None
     ) -> Any:
-        """Perform an operation without retrying, for those that may stay unavailable for long."""
+        """Call *operation* on the node without retrying, for calls that may keep failing."""
 
     def echo(self, line: str) -> None:
-        """Print a line of the worker's output."""
+        """Print a line to the standard output of `mesh work`."""
 
 
 @frozen
 class Assignment:
-    """A claimed task, as `mesh ready --claim` returns it."""
+    """A task that a worker has claimed, with its attempt number and a connection to the node."""
 
     task: WorkView
     attempt: int
@@ -134,7 +138,7 @@ class Assignment:
 @frozen
 class Command:
     """
-    A program to run.
+    The program that a worker runs for a task, with its input and environment.
 
     Attributes:
         environment: Overrides for the worker's own variables, to which it adds `MESH_HOME`,
@@ -149,48 +153,49 @@ class Command:
 
 
 class Run(Protocol):
-    """A driver's state for one attempt."""
+    """One run of a command for a task: it consumes the output and decides the task's outcome."""
 
     @property
     def command(self) -> Command: ...
 
     def feed(self, stream: Stream, text: str) -> None:
         """
-        Consume decoded, unmasked output in chunks of any size. Memory use must be bounded.
+        Consume a chunk of the command's output, of any size and with secrets not yet masked.
 
-        While the command is silent, empty chunks arrive, so that a run can act on a timeout.
+        Memory use must be bounded. While the command prints nothing, empty chunks arrive, so that
+        an implementation can act on a timeout.
         """
 
     def finish(self, exit_code: int) -> Report:
         """
-        Interpret the run. A negative *exit_code* is a signal number.
+        Return the task's outcome, based on the command's output and *exit_code*.
 
-        This is also called for a command that the worker terminated. The worker then replaces the
-        outcome and keeps the records.
+        A negative code is a signal number. This is also called for a command that the worker
+        terminated; the worker then replaces the outcome and keeps only `Report.records`.
         """
 
 
 class Checkout(Protocol):
-    """A workspace's state for one attempt."""
+    """The working directory of one attempt at a task, with methods that save the work in it."""
 
     @property
     def folder(self) -> Path:
-        """The command's working directory."""
+        """The working directory of the task's command."""
 
     @property
     def environment(self) -> Mapping[str, str]:
-        """Variables for the command, such as `MESH_TASK_BRANCH`."""
+        """Extra environment variables for the task's command, such as `MESH_TASK_BRANCH`."""
 
     @property
     def briefing(self) -> str:
-        """What an agent should know about the folder, such as conflicts; may be empty."""
+        """Prompt text on the working directory's state, such as merge conflicts; may be empty."""
 
     def checkpoint(self) -> None:
-        """Save work in progress. Called periodically, in a thread of its own."""
+        """Save the task's work in progress. Called periodically, in a thread of its own."""
 
     def finish(self, report: Report) -> Report:
         """
-        Save the work and clean up; return *report*, amended if necessary.
+        Save the task's work and clean up its directory; return *report*, amended if needed.
 
         The outcome is also DONE if the command has called `mesh done` itself. The worker then sends
         `done` only if it still holds the claim.
@@ -198,27 +203,28 @@ class Checkout(Protocol):
 
 
 class Driver(Protocol):
-    """Turns tasks into commands."""
+    """The interface that decides which command a worker runs for a task."""
 
     @property
     def task_filter(self) -> Mapping[str, Any]:
-        """Further arguments by which `ready` and `backlog` select tasks."""
+        """Extra filter arguments that restrict which tasks the worker claims with this driver."""
 
     def start(self, assignment: Assignment, checkout: Checkout) -> Run: ...
 
 
 class Workspace(Protocol):
-    """Provides a folder for each attempt."""
+    """The interface that provides a working directory for each attempt at a task."""
 
     @property
     def task_filter(self) -> Mapping[str, Any]:
-        """Further arguments by which `ready` and `backlog` select tasks."""
+        """Extra filter arguments that restrict which tasks the worker claims, as by repository."""
 
     def prepare(self, assignment: Assignment) -> Checkout: ...
 
     def between_tasks(self, client: Client) -> bool:
         """
-        Do other work, such as landing; return whether `--until-empty` should wait for more of it.
+        Do background work, such as merging finished tasks; return whether more is expected.
 
-        Called after each attempt and every few seconds while a job is idle, by one job at a time.
+        If so, `mesh work --until-empty` keeps waiting. Called after each attempt and every few
+        seconds while the worker is idle, by one thread at a time.
         """

@@ -58,11 +58,11 @@ _REMEDIES: Final = {
 @define(eq=False)
 class Worker:
     """
-    One `mesh work` process.
+    One `mesh work` process, whose job threads each claim tasks and run a command for them.
 
     Attributes:
         connection: For calls that belong to no job. Its `stopping` event stops the worker.
-        task_filter: The arguments by which `ready` and `backlog` select tasks.
+        task_filter: The filter arguments that select which tasks to claim.
         failure: The error that has ended the worker, if any.
         counts: The number of attempts by outcome.
     """
@@ -90,7 +90,11 @@ class Worker:
         return [evolve(self.connection, session=name) for name in names]
 
     def run(self, jobs: int) -> None:
-        """Work until stopped, drained or, with `until_empty`, out of tasks."""
+        """
+        Claim and run tasks in *jobs* threads, until a signal or `mesh drain` stops them.
+
+        With `until_empty`, also return when no tasks are left.
+        """
         registration = Registration(self.connection.home.path, self.connection.process)
         # Whatever the workspace starts, such as git or a check, ends with the worker too.
         os.environ[WORKER_MARKER] = self.connection.session
@@ -148,7 +152,7 @@ class Worker:
         self._closing.set()
 
     def _shut_down(self, threads: list[threading.Thread]) -> None:
-        """Wait for the running attempts. Idle jobs are abandoned if the node does not answer."""
+        """Wait for the running tasks to end; abandon idle threads if the node does not respond."""
         deadline_s = time.monotonic() + _RECALL_S_MAX
         for thread in threads:
             while thread.is_alive() and (self._busy or time.monotonic() < deadline_s):
@@ -193,7 +197,11 @@ class Worker:
                 self._closing.wait(_IDLE_S)
 
     def _next_claim(self, job: Connection) -> Mapping[str, Any]:
-        """Wait for the breaker and then for a task. Returns a result of `worker_claim`."""
+        """
+        Wait until the circuit breaker allows a task, then ask the node to claim the next one.
+
+        Returns the result of the `worker_claim` operation, whose `task` may be None.
+        """
         now_s = time.monotonic()
         with self._lock:
             is_admitted = self.breaker.admits(job.session, time.time())
@@ -286,7 +294,11 @@ class Worker:
         return not (backlog["ready"] or backlog["claimed"] or backlog["later"])
 
     def _is_finished(self, job: Connection) -> bool:
-        """Whether `--until-empty` is over. Landing may complete a task and so free others."""
+        """
+        Whether `mesh work --until-empty` may exit: no tasks remain and no merge is pending.
+
+        A merge may complete a task and so unblock others.
+        """
         if self._other_work():
             self._closing.wait(_IDLE_S)
             return False

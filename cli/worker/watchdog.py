@@ -19,7 +19,11 @@ from mesh.observe.process_tree import WORKER_MARKER, ProcessTree
 
 
 class Watchdog:
-    """The worker's side. The process is started on first use, and again if it was killed."""
+    """
+    A handle to the watchdog process, which kills a worker's commands if the worker dies.
+
+    That process is started on first use, and again if it was killed.
+    """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -27,7 +31,12 @@ class Watchdog:
         self._leaders: dict[str, Process | None] = {}
 
     def guard(self, session: str, leader: Process | None = None) -> None:
-        """Cover the processes that are marked with *session*, and the session of *leader*."""
+        """
+        Register processes for the watchdog to kill if the worker dies.
+
+        They are those whose environment has the marker *session*, and the POSIX session of
+        *leader*.
+        """
         with self._lock:
             self._leaders[session] = leader
             changed = [session]
@@ -40,7 +49,7 @@ class Watchdog:
                     self._process.stdin.write(f"{name} {process and process.text()}\n".encode())
 
     def close(self) -> None:
-        """Kill whatever is left, and wait for that."""
+        """End the watchdog process, which first kills any remaining commands, and wait for it."""
         with self._lock:
             if self._process is not None:
                 self._process.communicate()
@@ -63,7 +72,7 @@ def _start() -> subprocess.Popen[bytes]:
 
 
 def main() -> None:
-    """Run the watchdog process."""
+    """Read process trees to guard from standard input, and kill them when that pipe closes."""
     trees = {}
     for line in sys.stdin:
         session, _, leader = line.strip().partition(" ")

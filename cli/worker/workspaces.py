@@ -13,7 +13,11 @@ from cli.worker.protocols import Assignment, Client, Report
 
 @frozen
 class SharedFolder:
-    """Runs every task in the same folder. It is both the workspace and each attempt's checkout."""
+    """
+    The default workspace, which runs every task in the same directory and saves nothing.
+
+    It implements both `Workspace` and `Checkout`.
+    """
 
     folder: Path
     environment: Mapping[str, str] = field(factory=dict)

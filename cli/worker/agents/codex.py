@@ -60,7 +60,11 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
 
 
 def reset_time(message: str, now: datetime) -> float | None:
-    """Return the end of the minute that a usage limit's message names, in Unix seconds."""
+    """
+    Return the Unix time at which Codex's usage limit resets, parsed from its error *message*.
+
+    The message names only a minute, so the end of that minute is returned.
+    """
     match = _RESET.search(message)
     if match is None:
         return None

@@ -1,4 +1,4 @@
-"""The driver for coding agents: it starts one with a prompt and decides what its run amounts to."""
+"""The driver for coding agents: it starts one with a prompt and decides the task's outcome."""
 
 from __future__ import annotations
 
@@ -53,7 +53,11 @@ _CODE_BLOCK: Final = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
 
 @frozen
 class AgentDriver:
-    """Runs one kind of agent; *arguments* are appended to the profile's command line."""
+    """
+    Builds the command and prompt that run a coding agent, such as Codex, on a task.
+
+    *arguments* are appended to the agent's standard command line, which *profile* defines.
+    """
 
     profile: Profile
     launch: Launch
@@ -63,7 +67,7 @@ class AgentDriver:
     task_filter: Mapping[str, Any] = field(factory=dict)
 
     def argv(self, folder: Path) -> tuple[str, ...]:
-        """Return the command line for a run in *folder*."""
+        """Return the command line that starts the coding agent in *folder*."""
         launch = evolve(self.launch, git_folders=_git_folders(folder))
         return (*self.profile.argv(launch), *self.arguments)
 
@@ -108,7 +112,11 @@ class _Lines:
 
 @define
 class AgentRun:
-    """One run of an agent. *attempt* has the arguments that name it to `usage_record`."""
+    """
+    Parses the output of one run of a coding agent, and derives the task's outcome from it.
+
+    *attempt* has the task id and attempt number under which its token usage is recorded.
+    """
 
     command: Command
     profile: Profile
@@ -199,7 +207,11 @@ def _event(line: str) -> dict[str, Any] | None:
 
 
 def _verdict(name: str, transcript: Transcript) -> Report:
-    """Decide by the last verdict in the answer. Without one, only a refusal fails the attempt."""
+    """
+    Derive a task's outcome from the last DONE, FAILED or QUESTION line of the agent's reply.
+
+    Without such a line the task is done, unless the agent was denied the use of a tool.
+    """
     answer = transcript.answer.strip()
     # Quoted test output has lines that start with "FAILED:" too.
     prose = _CODE_BLOCK.sub(lambda block: " " * len(block[0]), answer)

@@ -31,19 +31,24 @@ _OPTIONS: Final = (
     click.option(
         "--agent",
         type=click.Choice(list(PROFILES)),
-        help="Run this coding agent. What follows -- is passed to it.",
+        help="Run this coding agent for each task. Arguments after -- are passed to it.",
     ),
-    click.option("--model", metavar="NAME", help="The agent's model. Default: that of --role."),
+    click.option(
+        "--model",
+        metavar="NAME",
+        help="Have the coding agent use this model. Default: that of --role.",
+    ),
     click.option(
         "--prompt",
         type=click.Path(path_type=Path),
         metavar="FILE",
-        help=f"The agent's prompt template. Default: {TEMPLATE_PATH}, if it exists.",
+        help=f"Build the agent's prompt from this template. Default: {TEMPLATE_PATH}, if any.",
     ),
     click.option(
         "--stall",
         metavar="TIME",
-        help="Fail an attempt after this long without output; 0s for never. For agents: 30m.",
+        help="Fail a task's attempt after this long without output; 0s for never. Default: 30m "
+        "with --agent, otherwise never.",
     ),
     click.option(
         "--dry-run",
@@ -54,7 +59,7 @@ _OPTIONS: Final = (
 
 
 def agent_options(command: _Command) -> _Command:
-    """Add the options of `AgentOptions` to a command."""
+    """Add the click options for coding agents, such as --agent and --model, to *command*."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
@@ -72,7 +77,7 @@ class AgentOptions:
 
     @classmethod
     def take(cls, options: dict[str, Any]) -> AgentOptions:
-        """Remove these options from a command's keyword arguments."""
+        """Remove the coding agent options from click's keyword arguments, and return them."""
         return cls(**{name: options.pop(name) for name in fields_dict(cls)})
 
     @property
@@ -82,7 +87,11 @@ class AgentOptions:
         return parse_duration(self.stall) or None
 
     def check(self, app: App, arguments: Sequence[str]) -> None:
-        """Refuse what cannot run, and warn of an agent that is run as a plain command."""
+        """
+        Raise an error if the options of `mesh work` conflict or its program is not installed.
+
+        Also warn if a known coding agent is run as a plain command, without --agent.
+        """
         if self.agent is not None:
             if arguments and Path(arguments[0]).name in PROFILES:
                 raise UsageError(
@@ -93,7 +102,9 @@ class AgentOptions:
                 find_program(self.agent)
             return
         if not arguments:
-            raise UsageError("no command was given", hint="add --agent NAME, or -- COMMAND")
+            raise UsageError(
+                "no command was given to run for each task", hint="add --agent NAME, or -- COMMAND"
+            )
         if self.model or self.prompt or self.dry_run:
             raise UsageError(
                 "--model, --prompt and --dry-run need --agent",
@@ -108,7 +119,7 @@ class AgentOptions:
             )
 
     def driver(self, app: App, arguments: Sequence[str], role_model: str | None) -> AgentDriver:
-        """Return the driver for the chosen agent, which passes *arguments* on to it."""
+        """Return the `AgentDriver` that runs the chosen coding agent with extra *arguments*."""
         assert self.agent is not None
         launch = Launch(self.model or role_model, (*shlex.split(mesh_command(app)), "mcp"))
         template = load_template(self.prompt, Path.cwd())
@@ -119,7 +130,11 @@ class AgentOptions:
 
 
 def show_dry_run(app: App, driver: AgentDriver, task_filter: Mapping[str, Any]) -> None:
-    """Print the command line, its permissions and the next task's prompt. Nothing is claimed."""
+    """
+    Print the coding agent's command line, permissions and next prompt, without running it.
+
+    No task is claimed.
+    """
     profile, argv, prompt = driver.profile, driver.argv(Path.cwd()), None
     wanted = {name: value for name, value in task_filter.items() if value is not None}
     wanted |= driver.task_filter

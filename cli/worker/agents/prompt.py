@@ -43,7 +43,7 @@ You may instead run `mesh done {id} --result TEXT`, `mesh fail {id} --reason TEX
 
 
 def load_template(named: Path | None, folder: Path) -> Template:
-    """Return the *named* template, else that of the repository around *folder*, else ours."""
+    """Load the prompt template: the file *named*, else the repository's, else the built-in one."""
     top = next(
         (ancestor for ancestor in (folder, *folder.parents) if (ancestor / ".git").exists()), folder
     )
@@ -66,7 +66,12 @@ def load_template(named: Path | None, folder: Path) -> Template:
 def render(
     template: Template, task: Mapping[str, Any], brief: Mapping[str, Any], workspace: str = ""
 ) -> str:
-    """Return the prompt for a full view of a *task*, its *brief* and its *workspace* notes."""
+    """
+    Fill in the prompt template for a coding agent that is to work on *task*.
+
+    *brief* has the task's parents, dependencies, earlier attempts and questions; *workspace* has
+    notes on the state of its working directory.
+    """
     fields = task["fields"]
     heading = f"# Task {task['short']}: {task['title']}"
     details = (fields.get(name) for name in ("description", "design", "notes"))
@@ -115,7 +120,7 @@ def _latest(items: Iterable[str]) -> list[str]:
 
 
 def _item(label: str, text: object) -> str:
-    """Return a list item. The text is indented, so that it cannot pass for another section."""
+    """Format a Markdown list item, indented so that *text* cannot pass for another section."""
     body = str(text or "").strip()
     if len(body) > ITEM_CHARACTERS_MAX:
         body = body[:ITEM_CHARACTERS_MAX] + "…"

@@ -32,14 +32,14 @@ _STATUS: Final = re.compile(r"\b(?:status|code|error)\W{0,4}([45]\d\d)\b", re.IG
 
 @frozen
 class AgentError:
-    """An error that the agent itself reported, with the provider's HTTP status if known."""
+    """An error that a coding agent reported, with the model provider's HTTP status if known."""
 
     message: str
     status: int | None = None
 
     @property
     def fault(self) -> Fault | None:
-        """Whether it is a login or a quota error. Some agents and providers give only prose."""
+        """Classify the error as a login or quota problem by its status or text; else None."""
         status = self._status
         if status == 401:
             return Fault.LOGIN
@@ -49,7 +49,7 @@ class AgentError:
 
     @property
     def is_outage(self) -> bool:
-        """Whether the provider is down or unreachable."""
+        """Whether this error shows that the model provider is down or unreachable."""
         return (self._status or 0) >= 500 or _OUTAGE.search(self.message) is not None
 
     @property
@@ -101,18 +101,18 @@ class Transcript:
         self.output_tokens = (self.output_tokens or 0) + output
 
     def reset_tokens(self) -> None:
-        """Drop the running counts, before the agent's own totals are added."""
+        """Clear the token counts summed so far, before the agent's final totals replace them."""
         self.input_tokens = self.cached_tokens = self.output_tokens = None
 
 
 @frozen
 class Launch:
     """
-    The settings from which an agent's profile builds its command line.
+    The settings from which a coding agent's command line is built.
 
     Attributes:
-        mcp_server: The command that serves the mesh's tools.
-        git_folders: Git's own folders for the checkout, which a commit writes to.
+        mcp_server: The command that starts this program's MCP server.
+        git_folders: The checkout's git directories, which the agent must write to commit.
     """
 
     model: str | None
@@ -127,12 +127,14 @@ def _ignore(_transcript: Transcript, _line: str) -> None:
 @frozen
 class Profile:
     """
-    How to run one coding agent. The prompt goes to its standard input.
+    How to start one kind of coding agent and parse its output.
+
+    The prompt goes to its standard input.
 
     Attributes:
         permissions: What the command line allows, in a sentence for `--dry-run`.
-        read_event: Takes in one JSON object from standard output, of any shape.
-        read_log: Takes in one line of standard error.
+        read_event: Parses one JSON object from standard output, of any shape.
+        read_log: Parses one line of standard error.
     """
 
     name: str
@@ -143,12 +145,12 @@ class Profile:
 
 
 def number(document: object, *path: str) -> float | None:
-    """Return the non-negative number at *path* in nested objects, or None."""
+    """Return the non-negative number at the key *path* in nested JSON objects, or None."""
     for key in path:
         document = document.get(key) if isinstance(document, dict) else None
     return document if isinstance(document, int | float) and 0 <= document < 10**12 else None
 
 
 def count(document: object, *path: str) -> int:
-    """Return the count at *path* in nested objects, or 0."""
+    """Return the non-negative integer at the key *path* in nested JSON objects, or 0."""
     return int(number(document, *path) or 0)
