@@ -75,12 +75,12 @@ class Calls:
         finally:
             self._busy[queue] -= 1
 
-    async def answer(
+    async def call(
         self, operation: Operation, args: object, token: Token | None = None
     ) -> tuple[dict[str, Any], int]:
         """Perform an operation, and return its JSON response (data or error) and HTTP status."""
         context = Context(self.node, is_running=True, stop=self.stop.set, web=self.web, token=token)
-        return await self._answer(context, operation, args)
+        return await self._perform(context, operation, args)
 
     async def stream(
         self,
@@ -112,11 +112,11 @@ class Calls:
         response = None
         async with trio.open_nursery() as nursery:
             nursery.start_soon(end, nursery.cancel_scope)
-            response = await self._answer(context, operation, args)
+            response = await self._perform(context, operation, args)
             nursery.cancel_scope.cancel()
         return response
 
-    async def _answer(
+    async def _perform(
         self, context: Context, operation: Operation, args: object
     ) -> tuple[dict[str, Any], int]:
         started_s, has_failed = trio.current_time(), True

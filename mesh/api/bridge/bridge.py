@@ -4,8 +4,6 @@ The bridge loop, which keeps the tasks of Claude Flow and the mesh in sync.
 A task is free on at most one side, and moves in two steps: it is withdrawn from one side, then
 offered on the other. In between nobody can claim it, so killing the bridge never leaves a task
 available twice. The bridge stores no state; each run continues from what both sides show.
-
-In this package, "here" and "ours" mean the mesh, and "there" and "theirs" mean Claude Flow.
 """
 
 from __future__ import annotations
@@ -46,8 +44,10 @@ _PRIORITIES: Final = ("critical", "high", "medium", "low", "low")
 
 #: A task's state in the mesh: reserved for Claude Flow by its status or by the bridge's claim; or
 #: else ready, waiting, claimed by an agent, or ended.
-MeshState = Literal["kept", "claimed", "free", "waits", "held", "ended"]
-_RESERVED: Final = frozenset({"kept", "claimed"})
+MeshState = Literal[
+    "reserved_by_status", "reserved_by_claim", "free", "waiting", "claimed", "ended"
+]
+_RESERVED: Final = frozenset({"reserved_by_status", "reserved_by_claim"})
 
 
 def mesh_state(view: Worknode) -> MeshState:
@@ -60,10 +60,10 @@ def mesh_state(view: Worknode) -> MeshState:
     if status in ENDED or view["archived"]:
         return "ended"
     if claim is not None and claim["lease"] != "over":
-        return "claimed" if claim["session"] == SESSION else "held"
+        return "reserved_by_claim" if claim["session"] == SESSION else "claimed"
     if status not in FREE:
-        return "kept"
-    return "waits" if view.get("why") else "free"
+        return "reserved_by_status"
+    return "waiting" if view.get("why") else "free"
 
 
 @define(eq=False)
@@ -75,7 +75,8 @@ class Bridge:
     under: str | None
     say: Callable[[str], None]
     share: int | None
-    #: The number of tasks that this run has seen finish on each side.
+    #: The number of tasks that this run has seen finish in the mesh (`here`) and in Claude Flow
+    #: (`there`).
     counts: dict[str, int]
     _root: str = ""
     _version: tuple[object, ...] = ()
@@ -155,7 +156,7 @@ class Bridge:
             self._dirty.update(set(node_ids).difference(result["id"] for result in succeeded))
         return succeeded
 
-    # -- from there -----------------------------------------------------------------------------
+    # -- from Claude Flow -----------------------------------------------------------------------
 
     async def _load_state(self) -> None:
         """Load which of the shared tasks already exist in the mesh, and which have ended."""
@@ -167,7 +168,7 @@ class Bridge:
             ):
                 for view in views:
                     is_over = view.status in ENDED
-                    self._states[view.id] = "ended" if is_over else "kept"
+                    self._states[view.id] = "ended" if is_over else "reserved_by_status"
                     # The status alone does not distinguish a task reserved for Claude Flow from one
                     # that a worker has claimed.
                     if not is_over:
@@ -190,7 +191,7 @@ class Bridge:
             self.notify(f"not synchronized: {reason}")
         tasks = {self._node(item): task for item, task in snapshot.tasks.items()}
         # Do not reopen a task finished in the mesh because a Claude Flow agent took it anyway.
-        already_done = {node for node, task in tasks.items() if task.there == "theirs"}
+        already_done = {node for node, task in tasks.items() if task.flow_state == "taken"}
         already_done = {node for node in already_done if self._states.get(node) == "ended"}
         items = [
             item
@@ -206,17 +207,17 @@ class Bridge:
                 self.share = None  # From now on the mesh's field is authoritative.
         for node, task in {**tasks, **snapshot.created_in_mesh}.items():
             before = self._tasks.get(node)
-            has_changed = before is None or before.there != task.there
+            has_changed = before is None or before.flow_state != task.flow_state
             if before is not None and has_changed:
-                self.counts["there"] += task.there == "ended"
+                self.counts["there"] += task.flow_state == "ended"
             # The import already shows a reserved task correctly.
-            state = self._states.setdefault(node, "kept")
+            state = self._states.setdefault(node, "reserved_by_status")
             is_shown = state in _RESERVED and task.outcome is None
-            if has_changed and not is_shown and not task.there == state == "ended":
+            if has_changed and not is_shown and not task.flow_state == state == "ended":
                 self._dirty.add(node)
             self._tasks[node] = task
 
-    # -- from here ------------------------------------------------------------------------------
+    # -- from the mesh --------------------------------------------------------------------------
 
     async def _sync_task(self, view: Worknode) -> None:
         """Reconcile one task's state in the mesh (*view*) with its state in Claude Flow."""
@@ -226,16 +227,16 @@ class Bridge:
         state = self._states[view.id] = mesh_state(view)
         if state in _RESERVED and task.outcome is not None:
             await self._finish(view, task.outcome)
-        if state in _RESERVED or task.there == state == "ended":
+        if state in _RESERVED or task.flow_state == state == "ended":
             return
-        if task.there == "free" and not await self._take([view.id]):
+        if task.flow_state == "free" and not await self._reserve_for_mesh([view.id]):
             # The task was freed in the mesh, but a Claude Flow agent took it first.
             self._version = ()
-        elif task.there == "ours":
+        elif task.flow_state == "reserved_for_mesh":
             await self._copy_progress(task, view, state)
-        elif state in {"free", "waits"} and task.there == "theirs":
+        elif state in {"free", "waiting"} and task.flow_state == "taken":
             await self.mesh.update(view, set={"status": "in_progress"})
-            self._states[view.id] = "kept"
+            self._states[view.id] = "reserved_by_status"
         else:
             self.notify(
                 f"not synchronized: {view.title} is {view.status} in the mesh, but has another "
@@ -243,7 +244,7 @@ class Bridge:
             )
 
     async def _copy_progress(self, task: Task, view: Worknode, state: MeshState) -> None:
-        if state == "held":
+        if state == "claimed":
             percent = view.fields.get("progress")
             if percent is not None:
                 await to_thread.run_sync(task.store.set_progress, task.row, percent)
@@ -251,7 +252,7 @@ class Bridge:
             status = view.status if view.status in ENDED else "cancelled"
             outcome = Outcome(status or "", await self._full_result(view))
             if await to_thread.run_sync(task.store.finish, task.row, outcome):
-                task.there = "ended"
+                task.flow_state = "ended"
                 self.counts["here"] += 1
 
     async def _finish(self, view: Worknode, outcome: Outcome) -> None:
@@ -260,7 +261,7 @@ class Bridge:
 
         This is for tasks created in the mesh; the others get their outcome by being imported again.
         """
-        if self._states[view.id] == "claimed" and outcome.status == "completed":
+        if self._states[view.id] == "reserved_by_claim" and outcome.status == "completed":
             await self.mesh.done(view, result=outcome.text or None)
         else:
             await self.mesh.update(view, set={"status": outcome.status})
@@ -301,7 +302,7 @@ class Bridge:
             _PRIORITIES[fields.get("priority", 2)],
         )
         await to_thread.run_sync(store.add, new)
-        task = self._tasks[view.id] = Task(store, new.id, "ours")
+        task = self._tasks[view.id] = Task(store, new.id, "reserved_for_mesh")
         return task
 
     async def _is_below(self, view: Worknode) -> bool:
@@ -324,15 +325,19 @@ class Bridge:
             await self._divide(list(rows.values()), share, divider)
 
     async def _divide(self, nodes: list[str], share: int, divider: Divider) -> None:
-        rows = [(node, self._tasks[node].there, self._states.get(node)) for node in nodes]
+        rows = [(node, self._tasks[node].flow_state, self._states.get(node)) for node in nodes]
         free_in_flow = [node for node, side, state in rows if side == "free" and state in _RESERVED]
-        ours = [node for node, side, state in rows if side == "ours" and state == "free"]
-        in_transit = [node for node, side, state in rows if side == "ours" and state in _RESERVED]
-        total = len(free_in_flow) + len(ours) + len(in_transit)
-        wanted = divider.mesh_count(share, total, len(ours), time.monotonic())
-        room = max(0, wanted - len(ours))
+        free_in_mesh = [
+            node for node, side, state in rows if side == "reserved_for_mesh" and state == "free"
+        ]
+        in_transit = [
+            node for node, side, state in rows if side == "reserved_for_mesh" and state in _RESERVED
+        ]
+        total = len(free_in_flow) + len(free_in_mesh) + len(in_transit)
+        wanted = divider.mesh_count(share, total, len(free_in_mesh), time.monotonic())
+        room = max(0, wanted - len(free_in_mesh))
         await self._offer_to_mesh([*in_transit, *free_in_flow][:room][:MOVED_MAX])
-        extra = await self._withdraw(ours[wanted:][:MOVED_MAX])
+        extra = await self._withdraw(free_in_mesh[wanted:][:MOVED_MAX])
         await self._offer_to_claude_flow([*in_transit[room:][:MOVED_MAX], *extra])
 
     def _by_store(self, nodes: Iterable[str]) -> Iterator[tuple[Store, dict[str, str]]]:
@@ -343,24 +348,24 @@ class Bridge:
             groups.setdefault(id(task.store), (task.store, {}))[1][task.row] = node
         yield from groups.values()
 
-    async def _take(self, nodes: Iterable[str]) -> list[str]:
+    async def _reserve_for_mesh(self, nodes: Iterable[str]) -> list[str]:
         """Reserve tasks in Claude Flow for the mesh; return those that no agent took first."""
         taken = []
         for store, rows in self._by_store(nodes):
             for row in await to_thread.run_sync(store.reserve, list(rows)):
-                self._tasks[rows[row]].there = "ours"
+                self._tasks[rows[row]].flow_state = "reserved_for_mesh"
                 taken.append(rows[row])
         return taken
 
     async def _offer_to_mesh(self, nodes: list[str]) -> None:
-        free = [node for node in nodes if self._tasks[node].there == "free"]
-        taken = [node for node in nodes if node not in free] + await self._take(free)
+        free = [node for node in nodes if self._tasks[node].flow_state == "free"]
+        taken = [node for node in nodes if node not in free] + await self._reserve_for_mesh(free)
         # Check again: freeing a task that an agent has claimed would make it run twice.
         states = {
             view["id"]: mesh_state(Worknode(view)) for view in await self._call_each("show", taken)
         }
-        by_claim = [node for node in states if states[node] == "claimed"]
-        by_status = [node for node in states if states[node] == "kept"]
+        by_claim = [node for node in states if states[node] == "reserved_by_claim"]
+        by_status = [node for node in states if states[node] == "reserved_by_status"]
         self._dirty.update(set(states).difference(by_claim, by_status))
         released = await self._call_each("release", by_claim)
         set_free = await self._call_each("update", by_status, set=[["status", "pending"]])
@@ -374,7 +379,7 @@ class Bridge:
             # Another machine may have claimed one concurrently.
             await anyio.sleep(PROPAGATION_S)
         confirmed = [result["id"] for result in await self._call_each("renew", claimed)]
-        self._states.update((node, "claimed") for node in confirmed)
+        self._states.update((node, "reserved_by_claim") for node in confirmed)
         return confirmed
 
     async def _offer_to_claude_flow(self, nodes: list[str]) -> None:
@@ -382,7 +387,7 @@ class Bridge:
             released = await to_thread.run_sync(store.release, list(rows))
             for row, node in rows.items():
                 if row in released:
-                    self._tasks[node].there = "free"
+                    self._tasks[node].flow_state = "free"
                 else:
                     self._version = ()
 

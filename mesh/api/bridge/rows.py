@@ -24,7 +24,7 @@ from mesh.features.imports.claude_flow.values import HELD, STATUSES, state, text
 from mesh.features.imports.items import LEGACY, Item
 
 #: A task's state in Claude Flow: free, reserved for the mesh, taken by an agent, or ended.
-FlowState = Literal["free", "ours", "theirs", "ended"]
+FlowState = Literal["free", "reserved_for_mesh", "taken", "ended"]
 #: The row id prefix of tasks created in the mesh, followed by the Worknode id.
 MESH_ROW_PREFIX: Final = "mesh-"
 
@@ -35,7 +35,7 @@ class Task:
 
     store: Store
     row: str
-    there: FlowState
+    flow_state: FlowState
     #: For a task created in the mesh, the outcome that Claude Flow's agent reported.
     outcome: Outcome | None = None
 
@@ -109,7 +109,7 @@ class Source:
                 continue
             if store is not None:
                 snapshot.tasks[item.id] = Task(store, ident, flow_state)
-            elif flow_state in {"free", "theirs"}:
+            elif flow_state in {"free", "taken"}:
                 snapshot.unsynced.append(
                     f"{item.id}: left to Claude Flow's agents, because the bridge cannot stop "
                     "them from taking it"
@@ -144,7 +144,7 @@ def _flow_state(source_status: str, holders: list[str]) -> FlowState:
     if status == "pending":
         return "free"
     if status in HELD:
-        return "ours" if holders == [HOLDER] else "theirs"
+        return "reserved_for_mesh" if holders == [HOLDER] else "taken"
     return "ended"
 
 
@@ -165,10 +165,10 @@ def _set_mesh_status(item: Item, flow_state: FlowState, holders: list[str]) -> N
         return
     source_status = item.fields["source_status"]
     item.sets["labels"] = [label for label in item.sets.get("labels", ()) if label != source_status]
-    is_theirs = flow_state == "theirs"
-    item.fields["status"] = "in_progress" if is_theirs else "claimed"
-    item.fields["source_status"] = source_status if is_theirs else "pending"
-    item.sets["assignees"] = holders if is_theirs else []
+    is_taken = flow_state == "taken"
+    item.fields["status"] = "in_progress" if is_taken else "claimed"
+    item.fields["source_status"] = source_status if is_taken else "pending"
+    item.sets["assignees"] = holders if is_taken else []
 
 
 def digest(item: Item) -> bytes:

@@ -67,7 +67,7 @@ async def serve_http(
     config.include_server_header = False
     routes = [
         Route(
-            OPERATIONS_PATH + "{name}", with_error_responses(_Http(calls).answer), methods=["POST"]
+            OPERATIONS_PATH + "{name}", with_error_responses(_Http(calls).handle), methods=["POST"]
         ),
         *Events(calls).routes(),
         *FileRoutes(calls).routes(),
@@ -85,13 +85,13 @@ async def serve_http(
 class _Http:
     calls: Calls
 
-    async def answer(self, request: Request) -> Response:
+    async def handle(self, request: Request) -> Response:
         operation = operation_of(request.path_params["name"])
         with self.calls.slot(with_request_size(request, operation)):
             body = await body_of(request, operation.bytes_max)
             args = authorized_arguments(request, operation, body)
             if request.headers.get("accept") != LINES_TYPE:
-                return respond(*await self.calls.answer(operation, args, token_of(request)))
+                return respond(*await self.calls.call(operation, args, token_of(request)))
         return self._lines(with_request_size(request, operation), args, token_of(request))
 
     def _lines(self, operation: Operation, args: object, token: Token | None) -> Response:

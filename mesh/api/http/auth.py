@@ -42,14 +42,14 @@ class Guard:
 
     Attributes:
         hosts: Returns the currently accepted values of `Host`.
-        is_open: Whether a path needs no token, as for the web UI's files, which contain no data.
+        is_public: Whether a path needs no token, like the web UI's files, which contain no data.
     """
 
     app: ASGIApp
     tokens: Tokens
     now_ms: Callable[[], int]
     hosts: Callable[[], frozenset[str]]
-    is_open: Callable[[str], bool]
+    is_public: Callable[[str], bool]
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
@@ -83,7 +83,7 @@ class Guard:
             return _error_response(
                 403, "cross-origin requests are not allowed", "call the API from a program"
             )
-        if self.is_open(path):
+        if self.is_public(path):
             return None
         scheme, _, secret = headers.get("authorization", "").partition(" ")
         token = (

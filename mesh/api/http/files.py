@@ -82,7 +82,7 @@ class FileRoutes:
         async with aclosing(_body(request)) as body:
             streamed = operation._replace(handler=partial(upload_stream, body, int(length)))
             with self.calls.slot(operation):
-                return respond(*await self.calls.answer(streamed, args, token_of(request)))
+                return respond(*await self.calls.call(streamed, args, token_of(request)))
 
     async def download(self, request: Request) -> Response:
         args = {"file": request.path_params["file"], "fetch": True}

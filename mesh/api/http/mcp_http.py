@@ -37,11 +37,11 @@ class McpEndpoint:
 
     def routes(self) -> list[Route]:
         return [
-            Route(_PATH, with_error_responses(self.answer), methods=["POST"]),
+            Route(_PATH, with_error_responses(self.handle), methods=["POST"]),
             Route(_PATH, _no_stream_or_session, methods=["GET", "DELETE"]),
         ]
 
-    async def answer(self, request: Request) -> Response:
+    async def handle(self, request: Request) -> Response:
         body = await body_of(request, operation_of("mcp").bytes_max)
         # A client that sends no header uses the first revision of this transport.
         revision = request.headers.get("mcp-protocol-version", protocol.BATCH_REVISION)

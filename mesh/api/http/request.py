@@ -106,7 +106,7 @@ def with_error_responses(endpoint: Endpoint) -> Endpoint:
     """Wrap *endpoint* so that a `MeshError` becomes an error response."""
 
     @wraps(endpoint)
-    async def answer(request: Request) -> Response:
+    async def handle(request: Request) -> Response:
         try:
             response = await endpoint(request)
         except MeshError as error:
@@ -117,7 +117,7 @@ def with_error_responses(endpoint: Endpoint) -> Endpoint:
             response.headers.append(WARNING_HEADER, json.dumps(warning))
         return response
 
-    return answer
+    return handle
 
 
 async def call_operation(calls: Calls, request: Request, name: str, args: dict[str, Any]) -> Any:
@@ -130,7 +130,7 @@ async def call_operation(calls: Calls, request: Request, name: str, args: dict[s
     present = {key: value for key, value in args.items() if value is not None}
     arguments = authorized_arguments(request, operation, present)
     with calls.slot(with_request_size(request, operation)):
-        document, status = await calls.answer(operation, arguments, token_of(request))
+        document, status = await calls.call(operation, arguments, token_of(request))
     if "error" in document:
         raise error_of({**document, "status": status})
     request.scope.setdefault(_WARNINGS, []).extend(document.get("warnings", ()))

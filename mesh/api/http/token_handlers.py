@@ -20,10 +20,11 @@ from mesh.operations.tokens import CODE_PREFIX, PAGE_PREFIX, Token, Tokens, unkn
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, iso, parse_duration
 
-#: The permission and lifetime of a `mesh ui` sign-in code, and those of the resulting token.
-ENTER: Final = "enter"
+#: The permission and lifetime of a `mesh ui` sign-in code.
+SIGN_IN_PERMISSION: Final = "enter"
 CODE_MS: Final = 600_000
-PAGE: Final = "page"
+#: The default session and the lifetime of the token that a browser gets for the code.
+BROWSER_SESSION: Final = "page"
 BROWSER_TOKEN_MS: Final = 30 * 86_400_000
 #: Maximum number of browser tokens; a new one replaces the oldest. An estimate.
 BROWSER_TOKENS_MAX: Final = 16
@@ -148,8 +149,8 @@ async def ui(context: Context, _: UiArgs) -> UiResult:
     now_ms = context.node.now().wall_ms
     code, token = Tokens.of(context.node.home.path).create(
         f"{CODE_PREFIX}{secrets.token_hex(3)}",
-        session=context.session or PAGE,
-        may=(ENTER,),
+        session=context.session or BROWSER_SESSION,
+        may=(SIGN_IN_PERMISSION,),
         now_ms=now_ms,
         expires_ms=now_ms + CODE_MS,
     )

@@ -18,7 +18,7 @@ from crdt.classes import frozen
 from mesh.api.calls import Calls
 from mesh.api.http.auth import TOKEN
 from mesh.api.http.request import respond, with_error_responses
-from mesh.api.http.token_handlers import ENTER, exchange_code
+from mesh.api.http.token_handlers import SIGN_IN_PERMISSION, exchange_code
 from mesh.core.errors import Denied
 from mesh.operations.envelope import success
 from mesh.operations.tokens import Tokens
@@ -53,7 +53,7 @@ class WebUi:
         return [
             Route("/", self.show, methods=["GET"]),
             Route("/page/{name:path}", self.show, methods=["GET"]),
-            Route("/v1/page", with_error_responses(self.enter), methods=["POST"]),
+            Route("/v1/page", with_error_responses(self.sign_in), methods=["POST"]),
         ]
 
     async def show(self, request: Request) -> Response:
@@ -62,10 +62,10 @@ class WebUi:
             return Response("there is no such file", 404, media_type="text/plain")
         return Response(file[0], media_type=file[1])
 
-    async def enter(self, request: Request) -> Response:
+    async def sign_in(self, request: Request) -> Response:
         """Exchange the single-use sign-in code from `mesh ui` for a browser's API token."""
         code = request.scope.get(TOKEN)
-        if code is None or code.may != (ENTER,):
+        if code is None or code.may != (SIGN_IN_PERMISSION,):
             raise Denied(
                 "this is not a valid sign-in code for the web UI",
                 hint="get a new sign-in link: mesh ui",

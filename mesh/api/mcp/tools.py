@@ -26,7 +26,7 @@ from mesh.worknode.error_fingerprint import SAME
 from mesh.worknode.resolve import resolve
 
 #: The maximum length of a result. Agents truncate at about 25,000 tokens.
-ANSWER_CHARACTERS_MAX: Final = 40_000
+RESULT_CHARACTERS_MAX: Final = 40_000
 #: Rewrites of CLI hints in terms of the tools.
 _HINT_REWRITES: Final = (
     (re.compile(r"^[\w ]+: mesh ready( --claim)?$"), "`ready` finds other work"),
@@ -62,8 +62,8 @@ async def mcp(context: Context, args: McpArgs) -> McpResult:
             hint = pattern.sub(replacement, hint)
         text = f"{failure.message}; {hint}" if hint else failure.message
         return {"reply": answer(result, text, is_error=True)}
-    if len(text) > ANSWER_CHARACTERS_MAX:
-        text = f"{text[:ANSWER_CHARACTERS_MAX]}\n… truncated: ask for less, or `show` one id"
+    if len(text) > RESULT_CHARACTERS_MAX:
+        text = f"{text[:RESULT_CHARACTERS_MAX]}\n… truncated: ask for less, or `show` one id"
     text += "".join(f"\nWarning: {warning}" for warning in context.warnings)
     return {"reply": answer(result, text)}
 

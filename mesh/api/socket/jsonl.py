@@ -53,11 +53,11 @@ class _FramingError(Exception):
 
 @define(eq=False)
 class JsonLinesConnection:
-    """The server side of one JSON Lines connection; `read` buffers the bytes received so far."""
+    """The server side of one JSON Lines connection; `buffer` has the bytes received so far."""
 
     calls: Calls
     stream: trio.SocketStream
-    read: bytearray
+    buffer: bytearray
     #: Whether no call is in progress, so that shutdown need not wait for it.
     is_idle: bool = field(default=True, init=False)
 
@@ -72,7 +72,7 @@ class JsonLinesConnection:
                     if not line.strip():
                         continue
                     self.is_idle = False
-                    await self._answer(line, slots)
+                    await self._handle(line, slots)
                 except _FramingError as framing:
                     await self._send(failure(framing.error), status_of(framing.error))
                     return
@@ -80,7 +80,7 @@ class JsonLinesConnection:
                     await self._send(failure(error), status_of(error))
             self.is_idle = True
 
-    async def _answer(self, line: bytes, slots: ExitStack) -> None:
+    async def _handle(self, line: bytes, slots: ExitStack) -> None:
         request = await read_json(line)
         if not isinstance(request, dict):
             raise UsageError(
@@ -94,7 +94,7 @@ class JsonLinesConnection:
         if request.get("tell") is True:
             await self._stream(operation, args)
         else:
-            await self._send(*await self.calls.answer(operation, args))
+            await self._send(*await self.calls.call(operation, args))
 
     async def _send(self, document: dict[str, Any], status: int) -> None:
         await self.stream.send_all(dump({**with_status(document, status), "version": VERSION}))
@@ -104,7 +104,7 @@ class JsonLinesConnection:
         async with trio.open_nursery() as nursery:
 
             async def cancel_on_disconnect() -> None:
-                while len(self.read) <= LARGE_BYTES:
+                while len(self.buffer) <= LARGE_BYTES:
                     if not await self._receive():
                         nursery.cancel_scope.cancel()
 
@@ -127,12 +127,12 @@ class JsonLinesConnection:
 
         A line over a megabyte is counted, in *slots*, against the limit on concurrent large calls.
         """
-        if not self.read and not await self._receive():
+        if not self.buffer and not await self._receive():
             return None
         scanned, bytes_max = 0, LARGE_BYTES
         deadline = trio.current_time() + BODY_S_MAX
-        while (end := self.read.find(b"\n", scanned)) < 0:
-            scanned = len(self.read)
+        while (end := self.buffer.find(b"\n", scanned)) < 0:
+            scanned = len(self.buffer)
             if scanned > bytes_max + _FRAME_BYTES:
                 if bytes_max > LARGE_BYTES:
                     raise _FramingError(too_long_error(bytes_max))
@@ -142,12 +142,12 @@ class JsonLinesConnection:
                     return None
             if timeout.cancelled_caught:
                 raise _FramingError(timeout_error())
-        line = bytes(self.read[:end])
-        del self.read[: end + 1]
+        line = bytes(self.buffer[:end])
+        del self.buffer[: end + 1]
         return line
 
     def _allow_long(self, slots: ExitStack) -> int:
-        prefix = _OPERATION_PREFIX.match(self.read)
+        prefix = _OPERATION_PREFIX.match(self.buffer)
         try:
             operation = operation_of(prefix[1].decode() if prefix else None)
             if operation.bytes_max <= LARGE_BYTES:
@@ -160,5 +160,5 @@ class JsonLinesConnection:
     async def _receive(self) -> bool:
         """Receive more bytes from the socket into the buffer; return False at end of input."""
         data = await self.stream.receive_some(_READ_BYTES)
-        self.read += data
+        self.buffer += data
         return bool(data)

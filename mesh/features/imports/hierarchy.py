@@ -87,8 +87,8 @@ class Hierarchy:
             if dotted and source_id not in self.parents and self._is_known(dotted[1]):
                 self.parents[source_id] = dotted[1]
                 self.implied.add(source_id)
-        self._cut_cycles()
-        self._cut_depth()
+        self._break_cycles()
+        self._limit_depth()
 
     def _is_known(self, source_id: str) -> bool:
         return source_id in self.issues or self.known(source_id)
@@ -114,12 +114,12 @@ class Hierarchy:
         else:
             self.parents[issue.id] = parent
 
-    def _cut(self, source_id: str, why: str) -> None:
+    def _demote_parent(self, source_id: str, why: str) -> None:
         issue, parent = self.issues[source_id], self.parents.pop(source_id)
         self._remark(issue, f"parent {parent} {why}, becomes a link")
         self._link(issue, OTHER_PARENTS, parent)
 
-    def _cut_cycles(self) -> None:
+    def _break_cycles(self) -> None:
         """
         Break each cycle of parents at its last issue in the file. Cost: O(issues).
 
@@ -136,15 +136,15 @@ class Hierarchy:
             if walk and seen.get(current) == start:
                 cycle = walk[walk.index(current) :]
                 last = max(cycle, key=lambda member: (member in self.implied, position[member]))
-                self._cut(last, "closes a cycle")
+                self._demote_parent(last, "closes a cycle")
 
-    def _cut_depth(self) -> None:
+    def _limit_depth(self) -> None:
         depth: dict[str, int] = {}
         for source_id in self.top_down():
             parent = self.parents.get(source_id)
             depth[source_id] = 0 if parent is None else depth.get(parent, 0) + 1
             if depth[source_id] > DEPTH_MAX:
-                self._cut(source_id, f"is {DEPTH_MAX} levels deep")
+                self._demote_parent(source_id, f"is {DEPTH_MAX} levels deep")
                 depth[source_id] = 0
 
     def _link(self, issue: Issue, name: str, target: str) -> None:

@@ -23,7 +23,14 @@ from crdt.codec import encode
 from crdt.errors import CrdtError
 from mesh.core.errors import UsageError
 from mesh.features.imports.hierarchy import PARENT
-from mesh.features.imports.records import ID_BYTES_MAX, KEPT_BYTES_MAX, Issue, Link, cut, split_text
+from mesh.features.imports.records import (
+    ID_BYTES_MAX,
+    KEPT_BYTES_MAX,
+    Issue,
+    Link,
+    split_at_bytes,
+    split_text,
+)
 from mesh.worknode.compose import TITLE_BYTES_MAX
 from mesh.worknode.kinds import BUILT_IN_KINDS
 from mesh.worknode.text import from_json, instant_value
@@ -141,7 +148,7 @@ def _issue(item: Item) -> Issue:
         raise ValueError(
             f"the id of an imported item must have 1 to {ID_BYTES_MAX} bytes: {item.id!r:.40}"
         )
-    title, rest = cut(" ".join(item.title.split()), TITLE_BYTES_MAX)
+    title, rest = split_at_bytes(" ".join(item.title.split()), TITLE_BYTES_MAX)
     if rest:
         item.fields["source_title"] = item.title
         item.warnings.append("the title is too long; all of it is in source_title")
@@ -151,7 +158,9 @@ def _issue(item: Item) -> Issue:
     links = [*item.links, *([(PARENT, item.parent)] if item.parent else [])]
     if any(target == item.id for _, target in links):
         item.warnings.append("a link to itself is left out")
-    if any(cut(text, KEPT_BYTES_MAX)[1] for texts in item.sets.values() for text in texts):
+    if any(
+        split_at_bytes(text, KEPT_BYTES_MAX)[1] for texts in item.sets.values() for text in texts
+    ):
         item.warnings.append(f"a label or name is cut to {KEPT_BYTES_MAX} bytes")
     return Issue(
         line=item.line,
@@ -167,7 +176,7 @@ def _issue(item: Item) -> Issue:
 
 
 def _members(texts: Iterable[str]) -> tuple[Value, ...]:
-    return tuple(sorted({cut(text, KEPT_BYTES_MAX)[0] for text in texts if text}))
+    return tuple(sorted({split_at_bytes(text, KEPT_BYTES_MAX)[0] for text in texts if text}))
 
 
 @cache
@@ -185,7 +194,7 @@ def _registers(item: Item, name: str, value: Any) -> dict[str, Value]:
     Text that is too long for one value continues in `name_2` and so on. An empty field gives no
     values.
     """
-    name = cut(name, NAME_BYTES_MAX - 8)[0]
+    name = split_at_bytes(name, NAME_BYTES_MAX - 8)[0]
     if value is None or value == "":
         return {}
     if type(value) is int and _value_types(item.kind).get(name) == "instant":
@@ -213,7 +222,7 @@ def _comment_parts(comment: Mapping[str, Any]) -> Iterator[Value]:
     if type(comment.get("at")) is int:
         header["at"] = instant_value(comment["at"])
     if comment.get("author"):
-        header["author"] = cut(str(comment["author"]), TITLE_BYTES_MAX)[0]
+        header["author"] = split_at_bytes(str(comment["author"]), TITLE_BYTES_MAX)[0]
 
     def record(text: str, more: Mapping[str, Value]) -> Value:
         return (TAG_PAIRS, *sorted({**header, **more, "text": text}.items()))
@@ -232,5 +241,5 @@ def _comment_parts(comment: Mapping[str, Any]) -> Iterator[Value]:
         yield record("-", extra)
         extra = {}
     while rest:
-        text, rest = cut(rest, KEPT_BYTES_MAX)
+        text, rest = split_at_bytes(rest, KEPT_BYTES_MAX)
         yield record(text, extra)

@@ -234,7 +234,7 @@ def _nanoseconds(text: str) -> int | None:
     return None
 
 
-def cut(text: str, limit: int) -> tuple[str, str]:
+def split_at_bytes(text: str, limit: int) -> tuple[str, str]:
     """Split *text* into a head of at most *limit* UTF-8 bytes and the rest, between characters."""
     if len(text) <= limit // 4:
         return text, ""
@@ -244,7 +244,7 @@ def cut(text: str, limit: int) -> tuple[str, str]:
 
 def _title(source: _Source, source_id: str) -> str:
     line = " ".join((source.text("title") or "").split())
-    title, rest = cut(line, TITLE_BYTES_MAX)
+    title, rest = split_at_bytes(line, TITLE_BYTES_MAX)
     if rest:
         source.reject("title", f"{TITLE_BYTES_MAX} bytes or shorter")
     return title or source_id
@@ -255,7 +255,7 @@ def split_text(name: str, text: str, warnings: list[str]) -> dict[str, Value]:
     parts: dict[str, Value] = {}
     while text:
         part_name = f"{name}_{len(parts) + 1}" if parts else name
-        parts[part_name], text = cut(text, KEPT_BYTES_MAX)
+        parts[part_name], text = split_at_bytes(text, KEPT_BYTES_MAX)
     if len(parts) > 1:
         warnings.append(f"{name} is too long for one field; it continues in {name}_2")
     return parts
@@ -300,7 +300,7 @@ def _labels(source: _Source) -> tuple[Value, ...]:
     labels = {str(row).strip() for row in rows if isinstance(row, str | int | float)}
     if any(not isinstance(row, str | int | float) for row in rows):
         source.reject("labels", "a list of strings")
-    return tuple(sorted(cut(label, KEPT_BYTES_MAX)[0] for label in labels if label))
+    return tuple(sorted(split_at_bytes(label, KEPT_BYTES_MAX)[0] for label in labels if label))
 
 
 def _links(source: _Source, source_id: str) -> dict[Link, None]:
@@ -343,10 +343,10 @@ def _comments(source: _Source) -> Iterator[Value]:
         if at is not None:
             pairs.append(("at", instant_value(at // 1_000_000)))
         if author is not None:
-            pairs.append(("author", cut(author, TITLE_BYTES_MAX)[0]))
+            pairs.append(("author", split_at_bytes(author, TITLE_BYTES_MAX)[0]))
         # A long comment is split.
         while rest:
-            text, rest = cut(rest, KEPT_BYTES_MAX)
+            text, rest = split_at_bytes(rest, KEPT_BYTES_MAX)
             yield (TAG_PAIRS, *pairs, ("text", text))
 
 

@@ -48,7 +48,7 @@ class Checkpoint(NamedTuple):
         entry_store, last = replica.entry_store, replica.table.last
         waiting = {n for operations in entry_store.fold.waiting.values() for n, _ in operations}
         return cls(
-            basis_of(replica),
+            global_digest(replica),
             last,
             _log_digest(replica, last),
             bool(entry_store.unverified_n),
@@ -67,7 +67,7 @@ class Checkpoint(NamedTuple):
         value: Any = tuple(self)
         return encode_trusted(value)
 
-    def fits(self, replica: Replica) -> bool:
+    def can_resume(self, replica: Replica) -> bool:
         """
         Whether the search index can resume from this checkpoint rather than be rebuilt.
 
@@ -78,7 +78,7 @@ class Checkpoint(NamedTuple):
         is_replaced = self.is_unverified and not replica.entry_store.saved_n
         return (
             not is_replaced
-            and self.basis == basis_of(replica)
+            and self.basis == global_digest(replica)
             and self.last <= replica.table.last
             and self.log_digest == _log_digest(replica, self.last)
         )
@@ -95,7 +95,7 @@ class Checkpoint(NamedTuple):
                 yield touched_by(replica.entry_store.data_at(n))
 
 
-def basis_of(replica: Replica) -> bytes:
+def global_digest(replica: Replica) -> bytes:
     """
     Hash the state that affects every index row, so that a change triggers a rebuild.
 

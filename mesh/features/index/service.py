@@ -26,7 +26,7 @@ from crdt.hlc import milliseconds
 from mesh.core.effects import Log
 from mesh.core.errors import DamagedRecord, MeshError, NotHereYet, Unavailable
 from mesh.core.progress import REPORT_EVERY, report_progress
-from mesh.features.index.checkpoint import Checkpoint, basis_of, kinds_of
+from mesh.features.index.checkpoint import Checkpoint, global_digest, kinds_of
 from mesh.features.index.items import ANY_NAME, Actor, Item, ItemReader, State, name_hash, tag
 from mesh.features.index.tables import Facts, Previous, Tables, schema
 from mesh.node.node import Node
@@ -57,7 +57,7 @@ class Index:
     def __init__(self, node: Node) -> None:
         self.node = node
         #: Held by a query that yields, so that no row changes while it reads.
-        self.frozen = trio.Lock()
+        self.read_lock = trio.Lock()
         self._home: Path | None = node.home.path
         self._tables: Tables | None = None
         self._store: Store | None = None
@@ -267,13 +267,13 @@ class Index:
         for bounds in ((0, last_seq), (after_seq, 0)):
             while self.rows(query, *bounds, 1):
                 await slices.next()
-                if self.frozen.locked():
-                    async with self.frozen:
+                if self.read_lock.locked():
+                    async with self.read_lock:
                         pass
                 await self.node.settled()
                 if self._tables is not tables or self._is_outdated():
                     raise IndexReset("the search index is being rebuilt", hint="try again")
-                if not self.frozen.locked():
+                if not self.read_lock.locked():
                     with self._guarded():
                         self._index(self.rows(query, *bounds, _STEP))
         with self._guarded():
@@ -287,7 +287,7 @@ class Index:
             if node in replica.store.worknodes or node == replica.store.root:
                 item = reader.read(node)
                 previous = tables.write(node, item)
-                self._follow_up(node, item, previous)
+                self._requeue_gated_tasks(node, item, previous)
                 for observer in self.observers:
                     observer(node, item, previous)
             if any(row.cell[1][:2] != PROGRESS for row in replica.pending.of_node(node)):
@@ -302,7 +302,7 @@ class Index:
                 self.node.log(Log("info", "index.building", (("left", left),)))
                 report_progress(f"building the search index: {left:,} items left")
 
-    def _follow_up(self, node: WorknodeId, item: Item, previous: Previous | None) -> None:
+    def _requeue_gated_tasks(self, node: WorknodeId, item: Item, previous: Previous | None) -> None:
         """
         Reindex completed tasks that may now lack an approval because *node* changed.
 
@@ -336,7 +336,7 @@ class Index:
 
     def _is_outdated(self) -> bool:
         replica = self.node.replica
-        return self._store is not replica.store or self._basis != basis_of(replica)
+        return self._store is not replica.store or self._basis != global_digest(replica)
 
     def _attach(self) -> None:
         """Open the search index, or reopen it if the replica's state was replaced or redacted."""
@@ -347,13 +347,13 @@ class Index:
         if self._store is not replica.store:
             self._store, self._changed = replica.store, replica.store.follow()
             replica.store.finder = self
-        self._basis, self._checked_n = basis_of(replica), 0
+        self._basis, self._checked_n = global_digest(replica), 0
         self._overlaid.clear()
         self.generation += 1
         self._tables = Tables(open_index(self._home, schema()))
         stored = self.rows("SELECT data FROM checkpoint")
         with suppress(CodecError, LookupError, TypeError):  # It is missing or damaged.
-            if (checkpoint := Checkpoint.decode(stored[0][0])).fits(replica):
+            if (checkpoint := Checkpoint.decode(stored[0][0])).can_resume(replica):
                 self._kinds, self._opening = checkpoint.kinds, self._catch_up(checkpoint)
                 return
         if stored:
@@ -444,7 +444,7 @@ class Index:
     def close(self) -> None:
         """Commit and close the search index. Called when the node shuts down."""
         self.node.replica.store.finder = None
-        if self._tables is not None and self._basis != basis_of(self.node.replica):
+        if self._tables is not None and self._basis != global_digest(self.node.replica):
             self._discard()
         with suppress(MeshError), self._guarded():
             self._commit()

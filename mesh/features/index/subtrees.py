@@ -149,7 +149,7 @@ async def visit(
 
     slices, read, taken = TimeSlices(index.node), 0, 0
     levels = [children(root)] if depth_max is None or depth_max > 0 else []
-    async with index.frozen:
+    async with index.read_lock:
         while levels and taken != limit:
             if (row := next(levels[-1], None)) is None:
                 levels.pop()

@@ -186,13 +186,13 @@ class Tables:
     def write(self, node: WorknodeId, item: Item) -> Previous | None:
         """Store the index row *item* under the id *node*; return the replaced row, if any."""
         execute = self.database.execute
-        found = execute(
+        row = execute(
             "SELECT key, parent, coalesce(scope, parent), gates, facts FROM item WHERE id = ?",
             (node,),
         ).fetchone()
         previous = None
-        if found is not None:
-            previous = Previous._make((*found[:-1], spent_by(Facts.decode(found[-1]).runs)))
+        if row is not None:
+            previous = Previous._make((*row[:-1], spent_by(Facts.decode(row[-1]).runs)))
         key = execute(_WRITE, (previous and previous.key, node, *self._columns(item))).lastrowid
         assert key is not None
         self._write_text(key, item)
@@ -260,9 +260,7 @@ class Tables:
 
     def _add_actor(self, actor: Actor) -> int:
         execute = self.database.execute
-        found = execute("SELECT key FROM actor WHERE author = ? AND session = ?", actor).fetchone()
-        key = (
-            found[0] if found else execute("INSERT INTO actor VALUES (NULL, ?, ?)", actor).lastrowid
-        )
+        row = execute("SELECT key FROM actor WHERE author = ? AND session = ?", actor).fetchone()
+        key = row[0] if row else execute("INSERT INTO actor VALUES (NULL, ?, ?)", actor).lastrowid
         assert key is not None
         return key

@@ -49,7 +49,7 @@ async def test_query_gives_up_on_a_long_rebuild_and_says_what_is_left(tmp_path, 
         index = await service.current_index(mesh.anna.node)
         await mesh.anna.new("second")
         index.is_maintained = True
-        async with index.frozen, trio.open_nursery() as nursery:
+        async with index.read_lock, trio.open_nursery() as nursery:
 
             async def search():
                 with pytest.raises(Unavailable, match=r"index, with [0-9]+ items left"):
