@@ -33,34 +33,39 @@ CONFIRM_MS_MAX: Final = 2_000
 
 @frozen
 class Written:
-    """Asks a peer to reply once it has the first *seq* entries of the sender's data log."""
+    """A message that asks a peer to reply once it has the sender's first *seq* data log entries."""
 
     seq: int
 
 
 @frozen
 class Seen:
-    """The sender has *seq* entries of the receiver's data log, and had then written *own_seq*."""
+    """
+    A peer's reply to `Written`, confirming how much of the requester's log it has received.
+
+    *seq* is that number of entries, and *own_seq* the length of the peer's own data log at the
+    time.
+    """
 
     seq: int
     own_seq: int
 
 
 def read_written(fields: tuple[Value, ...]) -> Written:
-    """Decode the message's fields. Raises FormError."""
+    """Decode a peer's request to confirm receipt of its log. Raises FormError if malformed."""
     (seq,) = record(fields, 1, "written")
     return Written(unsigned(seq, "seq"))
 
 
 def read_seen(fields: tuple[Value, ...]) -> Seen:
-    """Decode the message's fields. Raises FormError."""
+    """Decode a peer's confirmation that it has received our log. Raises FormError if malformed."""
     seq, own_seq = record(fields, 2, "seen")
     return Seen(unsigned(seq, "seq"), unsigned(own_seq, "own seq"))
 
 
 @define
 class _Link:
-    """The exchange with one peer, in both directions."""
+    """The state of log receipt confirmations on one peer connection, in both directions."""
 
     peer: NodeKey
     #: Lengths of this node's log: the last that was sent, and the last fully confirmed.
@@ -83,7 +88,7 @@ class _Request:
 
 @define
 class Confirmations:
-    """Delays work on a claimed task until the connected peers have seen the claim."""
+    """Delays work on a claimed task until the connected peers have received the claim."""
 
     port: ReplicaPort
     beats: Beats
@@ -105,7 +110,11 @@ class Confirmations:
         self._links.pop(link, None)
 
     def confirm(self, item: Confirm, now: Now) -> list[Effect]:
-        """Reply once the peers have seen everything that this node has written so far."""
+        """
+        Ask the peers to confirm receipt of this node's log so far.
+
+        The request *item* gets its reply when all have confirmed, or after a timeout.
+        """
         seq, beats = self._seq(self.beats.signer.public), self.beats
         others = {*beats.links.values(), *beats.alive(now)} if beats.links else set()
         is_partial = not others <= {state.peer for state in self._links.values()}
@@ -139,7 +148,11 @@ class Confirmations:
         return min(deadlines, default=None)
 
     def tick(self, now: Now) -> list[Effect]:
-        """Answer peers whose entries have arrived, and finish the requests that are due."""
+        """
+        Confirm to peers the log entries that have arrived, and complete our own requests.
+
+        A request is complete when all peers have confirmed it, or it has timed out.
+        """
         self._checked_ms = now.mono_ms
         effects = [effect for link in self._links for effect in self._advance(link)]
         pending, self._requests = self._requests, []

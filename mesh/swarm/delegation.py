@@ -44,7 +44,7 @@ _WITHDRAWN: Final = "the swarm no longer accepts this helper"
 
 @frozen
 class HelperGrant:
-    """A decision to let the idle node *helper* work on the tasks of *swarm* for a while."""
+    """A decision to give the idle node *helper* temporary access to the task group *swarm*."""
 
     helper: NodeKey
     swarm: WorknodeId
@@ -53,7 +53,7 @@ class HelperGrant:
     exp_ms: int
 
     def request(self, number: int, label: str) -> IssueGrant:
-        """Return the request that issues this grant; *label* is the helper's name."""
+        """Return the engine request that issues this grant; *label* is the grantee's name."""
         scopes = (self.swarm,)
         return IssueGrant(
             number, self.helper, MEMBER, scopes, self.perms, self.depth, self.exp_ms, label=label
@@ -62,19 +62,23 @@ class HelperGrant:
 
 @frozen
 class HelperRevocation:
-    """Revoke the *grant* that this node issued to *helper*."""
+    """A decision to revoke the temporary *grant* that let node *helper* work in a task group."""
 
     helper: NodeKey
     swarm: WorknodeId
     grant: bytes
 
     def request(self, number: int) -> Revoke:
-        """Return the request that revokes this grant."""
+        """Return the engine request that revokes this temporary work-stealing grant."""
         return Revoke(number, (self.grant,), None, _WITHDRAWN)
 
 
 def is_helper_grant(authority: Authority) -> bool:
-    """Whether a grant looks like a helper's: few permissions, temporary, not delegable."""
+    """
+    Return whether a grant has the form of those issued to idle nodes for work stealing.
+
+    Such a grant has few permissions, expires, and cannot be delegated.
+    """
     return (
         not authority.perms & ~HELPER_PERMS
         and authority.max_depth <= authority.rank
@@ -84,7 +88,7 @@ def is_helper_grant(authority: Authority) -> bool:
 
 @frozen
 class Permissions:
-    """The members' permissions at one instant, according to one replica."""
+    """Queries on the grants of the mesh's members at one instant, as one replica knows them."""
 
     store: Store
     ledger: Ledger
@@ -107,7 +111,7 @@ class Permissions:
                 yield authority
 
     def on(self, member: NodeKey, node: WorknodeId, perms: int) -> list[Authority]:
-        """Return the member's grants that give all of *perms* on *node*."""
+        """Return the member's valid grants that include all of *perms* on the tree item *node*."""
         births = self.store.authorization_origins()
         return [
             authority
@@ -117,7 +121,11 @@ class Permissions:
         ]
 
     def own_grant(self, member: NodeKey) -> Authority | None:
-        """Return the longest-lasting grant that lets the member claim tasks, not as a helper."""
+        """
+        Return the member's longest-lasting grant to claim tasks; None if it has none.
+
+        Temporary grants issued for work stealing are ignored.
+        """
         own = (
             authority
             for authority in self.of(member)
@@ -126,7 +134,11 @@ class Permissions:
         return max(own, key=lambda authority: authority.exp_ms, default=None)
 
     def opt_in(self, swarm: WorknodeId) -> RegisterCell | None:
-        """Return the swarm's "accept helpers" setting, if its author may delegate there."""
+        """
+        Return the stored setting by which a task group accepts help from outside nodes.
+
+        Returns None if it is not enabled, or if its author lacks the DELEGATE permission there.
+        """
         cell = self.store.cell(swarm, (NS_PLAIN, OPT_IN, REGISTER))
         if not isinstance(cell, RegisterCell) or cell.value is not True:
             return None
@@ -134,7 +146,11 @@ class Permissions:
         return cell if self.on(author, swarm, DELEGATE) else None
 
     def offer(self, delegator: NodeKey, helper: NodeKey, swarm: WorknodeId) -> HelperGrant | None:
-        """Return the grant that *delegator* could issue now; None if none is due."""
+        """
+        Return the temporary grant that *delegator* could give *helper* for a task group.
+
+        Returns None if no grant is allowed, or if the helper's current one needs no renewal yet.
+        """
         opt_in, own_grant = self.opt_in(swarm), self.own_grant(helper)
         if opt_in is None or own_grant is None or self._is_barred(helper, swarm, opt_in.hlc):
             return None
@@ -156,7 +172,11 @@ class Permissions:
         return HelperGrant(helper, swarm, perms, issuer.rank + 1, exp_ms)
 
     def _is_barred(self, helper: NodeKey, swarm: WorknodeId, opt_in_hlc: int) -> bool:
-        """Whether a person has revoked the helper's grant for this swarm since it opted in."""
+        """
+        Whether a user has revoked node *helper*'s access to a task group since it opted in.
+
+        Such a node is not automatically granted access for work stealing again.
+        """
         return any(
             cut.header.hlc > opt_in_hlc and cut.cut is not None and cut.cut.text != _WITHDRAWN
             for leaf, authority in self.ledger.grants_to(helper)
@@ -171,7 +191,7 @@ def _has_depth(authority: Authority) -> bool:
 
 @define
 class Delegation:
-    """Decides which idle nodes get, or lose, temporary access to a busy swarm's tasks."""
+    """Decides which idle nodes get, or lose, temporary access to another region's task group."""
 
     backlog: Backlog
     #: Worknodes that have the opt-in register, and those not yet checked for it.
@@ -183,7 +203,11 @@ class Delegation:
     def decide(
         self, ledger: Ledger, beats: Beats, now: Now
     ) -> list[HelperGrant | HelperRevocation]:
-        """Return the grants to issue or revoke now. Any not carried out are returned again."""
+        """
+        Return the temporary work-stealing grants that this node should issue or revoke now.
+
+        Any that the caller does not carry out are returned again by the next call.
+        """
         permissions, own = Permissions(self.backlog.store, ledger, now.wall_ms), beats.signer.public
         alive, swarms = beats.alive(now), self._swarms()
         due: list[HelperGrant | HelperRevocation] = []
@@ -205,7 +229,7 @@ class Delegation:
         return due
 
     def expected(self, ledger: Ledger, beats: Beats, now: Now) -> list[WorknodeId]:
-        """Return the swarms to which another node will soon give this idle node access."""
+        """Return the task groups to which a peer is expected to grant this idle node access."""
         permissions, own = Permissions(self.backlog.store, ledger, now.wall_ms), beats.signer.public
         return [
             swarm
@@ -216,7 +240,11 @@ class Delegation:
         ]
 
     def _swarms(self) -> list[WorknodeId]:
-        """Return the swarms that ever accepted helpers. Cost: O(changes since the last call)."""
+        """
+        Return the task groups (swarms) that have ever opted in to help from outside nodes.
+
+        Cost: O(items changed since the last call).
+        """
         backlog, store = self.backlog, self.backlog.store
         if self._changed is None:
             self._changed = store.follow()
@@ -234,7 +262,7 @@ class Delegation:
         return is_asking or self._is_working(helper, swarm)
 
     def _has_work_for(self, region: str, swarm: WorknodeId, now: Now) -> bool:
-        """Whether the swarm is in another region than *region*, and has a ready task."""
+        """Whether the task group *swarm* is outside the region *region* and has a ready task."""
         swarm_region = self.backlog.region(swarm)
         if region in {"", swarm_region}:
             return False

@@ -2,12 +2,13 @@
 Heartbeats: this node's view of which members are alive.
 
 Every node sends a heartbeat each `beat_ms`, and relays each new heartbeat of another node once to
-peers that may lack it (`mesh.swarm.relays`). Entries count as heartbeats, and a new link receives
-the latest ones. A node unheard for long enough is *silent* (unresponsive), and its claimed tasks
-are offered to others. Heartbeats are not part of the log, and no replicated state depends on them.
+peers that may lack it (`mesh.swarm.relays`). New log entries also show that their author is alive,
+and a new connection receives the latest heartbeats. If nothing arrives from a node for long enough,
+it is unresponsive, and its claimed tasks are offered to others. Heartbeats are not part of the log,
+and no replicated state depends on them.
 
-Time is counted in periods of `beat_ms`. A period counts as missed only if this node ran throughout
-it and heard some other node; otherwise this node may have been the one cut off.
+Time is counted in periods of `beat_ms`. A period is counted as missed only if this node ran
+throughout it and heard from some other node; otherwise this node may have been the one cut off.
 """
 
 from __future__ import annotations
@@ -55,14 +56,14 @@ class Beat:
     signature: bytes = b""
 
     def signed_bytes(self, mesh_id: bytes) -> bytes:
-        """Return the bytes that the signature covers."""
+        """Return the bytes of this heartbeat that its author signs, bound to the mesh's id."""
         fields = (self.author, self.wall_ms, self.region, self.idle, self.beat_ms)
         return DOMAIN_BEAT + mesh_id + encode(fields)
 
 
 @define
 class _Liveness:
-    """The liveness record of one member. Times are in monotonic ms."""
+    """When a peer was last known to be alive, in monotonic ms, and its latest heartbeat."""
 
     heard_ms: int = 0
     #: `Beats.counted_ms` at the end of the last period in which it was heard.
@@ -75,7 +76,11 @@ class _Liveness:
 
 @define
 class Beats:
-    """Sends and receives one node's heartbeats. A `beat_ms` of 0 disables both."""
+    """
+    Sends this node's heartbeats and tracks which peers are alive from theirs.
+
+    *beat_ms* is the heartbeat interval; 0 disables heartbeats.
+    """
 
     mesh_id: bytes
     signer: Signer
@@ -107,12 +112,14 @@ class Beats:
 
     def silent(self, author: NodeKey, *, lease_ms: int, lapses: int = 0) -> bool:
         """
-        Whether the tasks that *author* holds can be offered to others.
+        Whether node *author* has been unresponsive so long that its claim's lease has expired.
+
+        Its task can then be offered to others.
 
         Args:
             author: The node that claimed the task.
             lease_ms: The claim's lease; 0 never expires.
-            lapses: The task's takeovers so far.
+            lapses: How often the task has been taken over. Each takeover doubles the lease.
         """
         if lease_ms == 0 or author == self.signer.public:
             return False
@@ -124,19 +131,23 @@ class Beats:
         ) or self.isolated_ms >= _doubled(max(lease_ms, ISOLATED_PERIODS_MIN * beat_ms), lapses)
 
     def last_heard_s(self, author: NodeKey, now: Now) -> float | None:
-        """Return the seconds since *author* was alive; None if unheard since start-up."""
+        """Return the seconds since a node was last known to be alive; None if never since start."""
         if author == self.signer.public:
             return 0.0
         known = self.heard.get(author)
         return None if known is None else (now.mono_ms - known.heard_ms) / 1000
 
     def not_heard_for(self, for_ms: int, now: Now) -> set[NodeKey]:
-        """Return the nodes that were heard once, but not within the last *for_ms*."""
+        """Return the known peers that have shown no sign of life in the last *for_ms* ms."""
         since_ms = now.mono_ms - for_ms
         return {author for author, known in self.heard.items() if known.heard_ms < since_ms}
 
     def alive(self, now: Now) -> dict[NodeKey, str]:
-        """Return the regions of the other nodes that missed fewer than `MISSED_MIN` heartbeats."""
+        """
+        Return the live peers, mapped to their regions (location labels).
+
+        A peer is live until it misses `MISSED_MIN` heartbeats.
+        """
         return {
             author: known.beat.region
             for author, known in self.heard.items()
@@ -153,7 +164,7 @@ class Beats:
     # -- links ----------------------------------------------------------------------------------
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
-        """Count a new connection as a sign of life, and send the peer the known heartbeats."""
+        """Mark a newly connected peer as alive, and send it the latest known heartbeats."""
         known = self.heard.get(peer.key, _NEVER)
         # A peer whose heartbeats arrive here already receives those of others.
         is_covered = known.beat is not None and now.mono_ms < known.beat_heard_ms + self.beat_ms
@@ -175,7 +186,9 @@ class Beats:
 
     def handle(self, link: int, message: Beat | Relay, now: Now) -> list[Effect]:
         """
-        Handle a heartbeat, relaying it if it is new and a member's, or a relay request.
+        Handle a peer's heartbeat, or its request to start or stop forwarding heartbeats.
+
+        A heartbeat is forwarded to other peers if it is new and its author is a member.
 
         Raises:
             ProtocolViolation: The heartbeat's signature is invalid.
@@ -204,7 +217,7 @@ class Beats:
         ):
             return []
         if not self.verify(author, message.signed_bytes(self.mesh_id), message.signature):
-            raise ProtocolViolation("a beat that its author has not signed")
+            raise ProtocolViolation("the peer sent a heartbeat with an invalid signature")
         known = self._mark_alive(author, now, ago_ms=-ahead_ms)
         known.beat, known.beat_heard_ms = message, now.mono_ms
         known.data = self.encode(message)
@@ -213,12 +226,17 @@ class Beats:
         return self._send(known.data, author, skipped)
 
     def set_idle(self, item: Idle) -> list[Effect]:
-        """Record how many agents are idle. If the last beat reported none, the next is early."""
+        """
+        Record how many of this node's agents are waiting for a task.
+
+        If the last heartbeat reported no idle agents and now there are some, the next one is sent
+        early.
+        """
         self.idle = item.agents
         return []
 
     def on_entries(self, entries: Sequence[Entry], now: Now) -> None:
-        """Count new log entries as signs that their authors are alive."""
+        """Treat newly received log entries as evidence that their authors are alive."""
         for entry in entries:
             header = entry.header
             beat = self.heard.get(header.author, _NEVER).beat
@@ -246,7 +264,7 @@ class Beats:
 
     @property
     def deadline(self) -> int | None:
-        """The end of this period in monotonic ms, or earlier if a message is due."""
+        """When `tick` must next run, in monotonic ms: for the next heartbeat or relay request."""
         if self.period_start is None:
             return None
         deadlines = (self.relays.due_ms, self._early_ms, self.period_start.mono_ms + self.beat_ms)
@@ -258,7 +276,7 @@ class Beats:
         return self.sent_ms + EARLY_BEAT_MS if is_new else None
 
     def tick(self, now: Now) -> list[Effect]:
-        """At the end of a period, count the missed heartbeats and send this node's."""
+        """Send this node's heartbeat if it is due, and account for peers' missed heartbeats."""
         if self.beat_ms == 0:
             return []
         if self.period_start is not None and now.mono_ms < self.period_start.mono_ms + self.beat_ms:
@@ -278,7 +296,7 @@ class Beats:
         return [*self._relay(now), *self._send(self.encode(self.own_beat), self.signer.public)]
 
     def _relay(self, now: Now) -> list[Effect]:
-        """Ask other links for missed heartbeats, and prune links that deliver duplicates."""
+        """Ask peers to start forwarding heartbeats that we miss, and to stop sending duplicates."""
         requests = self.relays.take_requests(self.links, now.mono_ms)
         return [Send(link, self.encode(relay)) for link, relay in requests]
 

@@ -31,7 +31,11 @@ def _is_any(_task: WorknodeId) -> bool:
 
 
 def is_holder_unresponsive(beats: Beats, store: Store, task: WorknodeId) -> bool:
-    """Whether a claimed task is offered to others because its holder is unresponsive."""
+    """
+    Whether the node that claimed a task has missed heartbeats for longer than the lease.
+
+    The task is then offered to others.
+    """
     state = store.task_state(task)
     claim = state.holder
     if claim is None or not isinstance(claim.value, int):
@@ -42,7 +46,7 @@ def is_holder_unresponsive(beats: Beats, store: Store, task: WorknodeId) -> bool
 
 @define
 class Offers:
-    """The tasks that one caller can claim at one instant. *wanted* is the caller's filter."""
+    """The tasks that one caller can claim at one instant, filtered by the predicate *wanted*."""
 
     beats: Beats
     backlog: Backlog
@@ -53,7 +57,7 @@ class Offers:
     far: Mapping[str, float] = field(factory=dict)
 
     def is_elsewhere(self, task: WorknodeId) -> bool:
-        """Whether *task* belongs to a region other than this node's."""
+        """Whether *task* is labelled to run in a region (location) other than this node's."""
         own_region = self.beats.region
         return bool(own_region) and self.backlog.region(task) not in {"", own_region}
 
@@ -61,10 +65,10 @@ class Offers:
 
     def everywhere(self) -> Iterator[WorknodeId]:
         """
-        Yield all claimable tasks, most urgent first.
+        Yield the claimable tasks of all regions (locations), most urgent first.
 
-        Those of this node's region, or of none, come first. Within a priority, tasks with an
-        unresponsive holder follow the unclaimed ones.
+        Those for this node's region, or for no particular one, come first. Within a priority, tasks
+        whose claiming node is unresponsive follow the unclaimed ones.
         """
         yield from self.local_tasks()
         own_region = self.beats.region
@@ -73,7 +77,11 @@ class Offers:
             yield from self._offered(others, self.is_elsewhere)
 
     def local_tasks(self) -> Iterator[WorknodeId]:
-        """Yield the tasks of this node's region or of none; all, if the node has no region."""
+        """
+        Yield the claimable tasks for this node's region (location) or for no particular one.
+
+        If this node has no region, all claimable tasks are yielded.
+        """
         own_region = self.beats.region
         regions = {"", own_region} if own_region else None
         return self._offered(regions, lambda task: not self.is_elsewhere(task))
@@ -107,12 +115,14 @@ class Offers:
 
     def best(self, *, waited_ms: int, waits: bool, is_bound: bool = False) -> Choice:
         """
-        Choose the caller's next task.
+        Choose the caller's next task, and the seconds to wait before claiming it.
+
+        Tasks for this node's region (location) are preferred.
 
         Args:
-            waited_ms: How long it has been idle.
-            waits: Whether it will ask again.
-            is_bound: Its filter is so narrow that regions are ignored.
+            waited_ms: How long the caller has been idle.
+            waits: Whether the caller will ask again if it gets no task.
+            is_bound: Whether the caller asks only for one subtree; regions are then ignored.
         """
         if not self.beats.region or is_bound:
             return self._choose(self.everywhere()), 0.0
@@ -126,7 +136,11 @@ class Offers:
         return self._choose(self.everywhere()), 0.0
 
     def elsewhere(self) -> Choice:
-        """Choose a task of another region, preferring one that needs help."""
+        """
+        Choose a task to steal from another region (location), preferring an overloaded one.
+
+        Returns the task, if any, and the seconds to wait before claiming it.
+        """
         task, pause = self._from_overloaded_region(0)
         if task is not None:
             return task, pause

@@ -1,11 +1,11 @@
 """
 Progress as soft state: the percentages of a node's claimed tasks, gossiped outside the log.
 
-Each node owns one map from task to (stamp, percent), made of its SOFT rows. At most once a second
-it signs and sends the changes; every `FULL_MS` it sends the whole map, which repairs lost deltas
-and removes what has reached the log. Reports travel along the trees that `mesh.swarm.relays` keeps
-for heartbeats. A reader uses a value only while its author holds the task, and only if it is newer
-than the log's, so the state hash never depends on it.
+Each node owns one map from task to (timestamp, percent), made of its buffered `SOFT` writes. At
+most once a second it signs and sends the changes; every `FULL_MS` it sends the whole map, which
+repairs lost deltas and removes what has reached the log. Reports travel along the trees that
+`mesh.swarm.relays` keeps for heartbeats. A reader uses a value only while its author has the task's
+claim, and only if it is newer than the log's, so the state hash never depends on it.
 
 Source: Almeida, Shoker, Baquero, "Delta State Replicated Data Types", 2018.
 """
@@ -44,7 +44,11 @@ _DOMAIN: Final = b"worknode-mesh progress\0"
 
 @frozen
 class Report:
-    """A node's progress on its tasks, in full or as changes: (task, timestamp, percent) items."""
+    """
+    A signed gossip message with a node's progress, as (task, timestamp, percent) items.
+
+    It has all the node's values if *is_full*, and otherwise only those that have changed.
+    """
 
     author: NodeKey
     number: int
@@ -58,10 +62,12 @@ class Report:
 
 
 def read_report(fields: tuple[Value, ...]) -> Report:
-    """Decode the message's fields. Raises FormError."""
+    """Decode a peer's task progress report. Raises FormError if it is malformed."""
     author, number, is_full, items, signature = record(fields, 5, "report")
     if not isinstance(is_full, bool):
-        raise FormError(f"report: expected a flag, got {is_full!r:.80}")
+        raise FormError(
+            f"malformed progress report: is_full must be a boolean, got {is_full!r:.80}"
+        )
     return Report(
         NodeKey(fixed(author, PUBLIC_BYTES, "author")),
         unsigned(number, "number"),
@@ -78,7 +84,7 @@ def _read_item(value: Value) -> tuple[WorknodeId, int, int]:
 
 
 class OwnRows(Protocol):
-    """This node's unlogged progress values, and the timestamp of their latest change."""
+    """This node's task progress values that are not in the log yet, and when they last changed."""
 
     @property
     def soft_hlc(self) -> int: ...
@@ -87,7 +93,7 @@ class OwnRows(Protocol):
 
 @define
 class Progress:
-    """Gossips task progress, and stores what other nodes report in `Store.reported`."""
+    """Gossips the percent complete of this node's tasks, and stores what other nodes report."""
 
     beats: Beats
     store: Callable[[], Store]
@@ -123,7 +129,7 @@ class Progress:
         return None if self._full_ms is None else max(self._full_ms, self._sent_ms + DELTA_MS)
 
     def tick(self, now: Now) -> list[Effect]:
-        """Send a report if one is due."""
+        """Send this node's task progress to its peers, if a report is due."""
         if (due_ms := self.deadline) is None or now.mono_ms < due_ms:
             return []
         own, is_full = self.own.reported(), self._full_ms is None or self._full_ms <= now.mono_ms
@@ -141,17 +147,17 @@ class Progress:
 
     def handle(self, link: int, message: Report, now: Now) -> list[Effect]:
         """
-        Merge another member's progress report and forward it, if it is new.
+        Store another node's task progress report and forward it to peers, if it is new.
 
         Raises:
-            ProtocolViolation: Its author has not signed it.
+            ProtocolViolation: The report's signature is invalid.
         """
         author, beats = message.author, self.beats
         is_new = self._numbers.get(author, -1) < message.number <= now.wall_ms + SKEW_MS_MAX
         if not is_new or author == beats.signer.public or not beats.is_member(author, now):
             return []
         if not beats.verify(author, message.signed_bytes(beats.mesh_id), message.signature):
-            raise ProtocolViolation("a progress report that its author has not signed")
+            raise ProtocolViolation("the peer sent a progress report with an invalid signature")
         reported = self.store().reported
         self._numbers.pop(author, None)
         self._numbers[author] = message.number

@@ -35,7 +35,11 @@ _PAUSE_S: Final = 0.1
 
 @frozen
 class Region:
-    """The known state of one region. `heard_s` is the age of its latest heartbeat, or None."""
+    """
+    The numbers of nodes, busy agents and idle agents in one region (location).
+
+    `heard_s` is the seconds since any of its nodes was last known to be alive, or None.
+    """
 
     nodes: int = 0
     running: int = 0
@@ -45,17 +49,18 @@ class Region:
 
 def survey(beats: Beats, backlog: Backlog, now: Now) -> dict[str, Region]:
     """
-    Return every region that has a node. Cost: O(nodes + tasks claimed since their heartbeats).
+    Return the counts of nodes and of busy and idle agents for each region (location).
 
-    A node that missed heartbeats is omitted if others in its region were heard. A region that is
-    cut off entirely keeps its last known state.
+    A node that missed heartbeats is omitted if others in its region are still responsive. A region
+    that is cut off entirely keeps its last known counts. Cost: O(nodes + tasks claimed since their
+    heartbeats).
     """
     backlog.refresh()
     return {name: _region(beats, ages, backlog) for name, ages in _ages(beats, now).items()}
 
 
 def _ages(beats: Beats, now: Now) -> Mapping[str, dict[NodeKey, float]]:
-    """Return region → node → seconds since it was last heard."""
+    """Return the seconds since each node was last known to be alive, grouped by its region."""
     ages: defaultdict[str, dict[NodeKey, float]] = defaultdict(dict)
     ages[beats.region][beats.signer.public] = 0.0
     for author in beats.heard:
@@ -86,15 +91,16 @@ def overloaded_regions(
     beats: Beats, backlog: Backlog, now: Now, *, distances: Mapping[str, float], waited_ms: int = 0
 ) -> list[str]:
     """
-    Return the other regions with more ready tasks than idle agents, nearest first.
+    Return the other regions (locations) with more ready tasks than idle agents, nearest first.
 
     Args:
         beats: The nodes' heartbeats.
         backlog: The open tasks.
-        now: Both clocks.
+        now: The current monotonic and wall-clock time.
         distances: The distance to other regions. Unlisted ones are the farthest.
-        waited_ms: How long the helper has been idle. After a few heartbeats it takes any ready
-            task, assuming that the region's idle agents will not.
+        waited_ms: How long the asking agent has been idle. After a few heartbeat intervals, any
+            region with a ready task is returned, assuming that its own idle agents will not take
+            it.
     """
     others = [name for name in backlog.regions() if name not in {"", beats.region}]
     if not others:
@@ -112,7 +118,11 @@ def overloaded_regions(
 
 
 def has_waited_enough(beats: Beats, waited_ms: int) -> bool:
-    """Whether other regions' agents have had enough time to take their own tasks."""
+    """
+    Whether an agent has been idle long enough to take any task meant for another location.
+
+    By then, that location's own agents have had several heartbeat intervals to claim it.
+    """
     return waited_ms >= MISSED_MIN * beats.beat_ms
 
 
@@ -124,10 +134,11 @@ def task_to_help_with(
     beats: Beats, backlog: Backlog, region: str, now: Now, wanted: Callable[[WorknodeId], bool]
 ) -> tuple[WorknodeId, float] | None:
     """
-    Return one of the least urgent ready tasks of *region*, and the delay before claiming it.
+    Choose a task to steal from *region*, and the seconds to wait before claiming it.
 
-    Rendezvous hashing gives each competing node, including the region's own, a share of the tasks.
-    A node takes its own share at once, and leaves the others time to take theirs. Cost: O(nodes).
+    It is one of the least urgent ready tasks. Rendezvous hashing gives each competing node,
+    including the region's own, a share of the tasks. A node takes its own share at once, and leaves
+    the others time to take theirs. Cost: O(nodes).
     """
     last = filter(wanted, backlog.ready(now.wall_ms, (region,), from_last=True))
     own, others = beats.signer.public, competitors(beats, backlog, now)
@@ -146,7 +157,7 @@ def task_to_help_with(
 
 
 def _count_ahead(others: Iterable[NodeKey], task: WorknodeId, share: bytes, limit: int) -> int:
-    """Count the *others* that rank before *share* for *task*, up to *limit*."""
+    """Count the nodes whose rendezvous hash for *task* is lower than *share*, up to *limit*."""
     count = 0
     for other in others:
         if weight(other, task) < share:

@@ -29,7 +29,11 @@ GATHER_MS: Final = 1_000
 
 @frozen
 class Relay:
-    """A request to start or stop relaying these authors' heartbeats (ascending) on this link."""
+    """
+    A request that a peer start or stop forwarding the heartbeats of the nodes *authors*.
+
+    *wanted* is true to start. *authors* is sorted.
+    """
 
     wanted: bool
     authors: tuple[NodeKey, ...]
@@ -37,7 +41,7 @@ class Relay:
 
 @define
 class Relays:
-    """The relay requests that one node has sent and received."""
+    """Tracks which peer connection forwards each node's heartbeats, to avoid duplicates."""
 
     #: Link → authors whose heartbeats its peer gets elsewhere; ≤ PEERS_MAX, oldest first.
     pruned: dict[int, dict[NodeKey, None]] = field(factory=dict)
@@ -58,7 +62,7 @@ class Relays:
         return Relay(wanted=False, authors=tuple(sourced)) if sourced else None
 
     def closed(self, link: int) -> None:
-        """Find other sources for the heartbeats that a closed link delivered."""
+        """Pick other connections to supply the heartbeats that a closed connection delivered."""
         self.pruned.pop(link, None)
         self._duplicates.pop(link, None)
         for author in [author for author, fallback in self.fallback.items() if fallback == link]:
@@ -72,17 +76,25 @@ class Relays:
             self.missing[author] = None
 
     def miss(self, author: NodeKey) -> None:
-        """Ask all links for an author's heartbeats, once until the next arrives."""
+        """
+        Queue a request to all peers to forward the heartbeats of *author*, which are overdue.
+
+        The request is not repeated until one of them has arrived.
+        """
         if self.source.pop(author, None) is not None:
             self.missing[author] = None
 
     def on_first_arrival(self, link: int, author: NodeKey) -> None:
-        """Record the first link to deliver a heartbeat of *author*."""
+        """Record the connection that was first to deliver a new heartbeat of *author*."""
         self.source[author] = link
         self.missing.pop(author, None)
 
     def on_duplicate(self, link: int, author: NodeKey, *, is_own: bool, now_ms: int) -> None:
-        """Record a duplicate heartbeat. *is_own* means that it came directly from the author."""
+        """
+        Record that a connection delivered a duplicate heartbeat, to later ask it to stop.
+
+        If it came directly from its author (*is_own*), the indirect connection is stopped instead.
+        """
         source = self.source.get(author)
         if source is None and not is_own:
             # It only answered a request for its latest, and may itself depend on this node.
@@ -97,13 +109,17 @@ class Relays:
         self._duplicates.setdefault(link, set()).add(author)
 
     def forget(self, author: NodeKey) -> None:
-        """Forget an author."""
+        """Forget which connections deliver the heartbeats of the node *author*."""
         self.source.pop(author, None)
         self.fallback.pop(author, None)
         self.missing.pop(author, None)
 
     def on_request(self, link: int, relay: Relay) -> list[NodeKey]:
-        """Apply a peer's request. Return the authors whose latest heartbeat it may lack."""
+        """
+        Apply a peer's request to start or stop forwarding certain nodes' heartbeats to it.
+
+        Returns the nodes for which forwarding resumes, whose latest heartbeat the peer may lack.
+        """
         pruned = self.pruned.setdefault(link, {})
         if relay.wanted:
             missed = [author for author in relay.authors if author in pruned]
@@ -122,11 +138,15 @@ class Relays:
 
     @property
     def due_ms(self) -> int | None:
-        """When the next request to start or stop forwarding is due, in monotonic ms."""
+        """When the next request to start or stop forwarding heartbeats is due, in monotonic ms."""
         return 0 if self.missing else self._prune_ms if self._duplicates else None
 
     def take_requests(self, links: Collection[int], now_ms: int) -> Iterator[tuple[int, Relay]]:
-        """Yield each due request once, with the link among *links* to send it on."""
+        """
+        Yield the due requests to start or stop forwarding heartbeats, and dequeue them.
+
+        Each comes with the connection, among *links*, to send it on.
+        """
         missing, self.missing = self.missing, {}
         for link in links if missing else ():
             selected = sorted(
@@ -146,10 +166,12 @@ class Relays:
 
 
 def read_relay(fields: tuple[Value, ...]) -> Relay:
-    """Decode the message's fields. Raises FormError."""
+    """Decode a request to start or stop forwarding heartbeats. Raises FormError if malformed."""
     wanted, authors = record(fields, 2, "relay")
     if not isinstance(wanted, bool):
-        raise FormError(f"relay: expected a flag, got {wanted!r:.80}")
+        raise FormError(
+            f"malformed heartbeat relay request: wanted must be a boolean, got {wanted!r:.80}"
+        )
     listed = array(authors, "authors", least=1, most=PEERS_MAX)
     read = tuple(NodeKey(fixed(author, PUBLIC_BYTES, "author")) for author in listed)
     ascending(read, "authors")

@@ -46,14 +46,18 @@ _ACTIVE_MS: Final = 60_000
 
 
 def propagation_s(beats: Beats) -> float:
-    """Return the time that a claim is given to reach nodes which cannot confirm it."""
+    """Return the seconds to wait for a claim to reach nodes that cannot acknowledge it."""
     return PROPAGATION_S if len(beats.heard) < PAIRS_NODES_MAX else MULTI_HOP_PROPAGATION_S
 
 
 def choose(
     beats: Beats, backlog: Backlog, offered: Iterator[WorknodeId], now: Now, random: Random
 ) -> WorknodeId | None:
-    """Choose among the offered tasks, given most urgent first. Return None if there are none."""
+    """
+    Choose one of the top-priority tasks in *offered* that other nodes are unlikely to pick.
+
+    *offered* is sorted by urgency. Returns None if it is empty.
+    """
     best = next(offered, None)
     if best is None:
         return None
@@ -75,7 +79,7 @@ def choose(
 
 
 def competitors(beats: Beats, backlog: Backlog, now: Now) -> dict[NodeKey, int]:
-    """Return the other nodes that may be picking tasks, with their idle agents."""
+    """Return the live peers that may be claiming tasks now, with their numbers of idle agents."""
     alive = beats.alive(now)
     active = _recent_claimants(beats, backlog, now.wall_ms - _ACTIVE_MS) if alive else ()
     idle_by_node = {}
@@ -89,7 +93,11 @@ def competitors(beats: Beats, backlog: Backlog, now: Now) -> dict[NodeKey, int]:
 def _own_share(
     own: NodeKey, rivals: Collection[NodeKey], tasks: Iterable[WorknodeId]
 ) -> WorknodeId:
-    """Return the first task that hashes to this node, or else the one it ranks best for."""
+    """
+    Return the first task that rendezvous hashing assigns to this node rather than a rival.
+
+    If there is none, return the task for which this node's hash is lowest.
+    """
     skipped = []
     for task in tasks:
         mine = weight(own, task)
@@ -100,13 +108,17 @@ def _own_share(
 
 
 def _partitioned(beats: Beats, backlog: Backlog, now: Now) -> set[NodeKey]:
-    """Return the unreachable nodes that may be working on the same backlog."""
+    """Return the recently unreachable nodes, which may be claiming the same tasks as this one."""
     lost = missing(beats, backlog, now)
     return {key for key in lost if (beats.last_heard_s(key, now) or _GONE_S) < _GONE_S}
 
 
 def missing(beats: Beats, backlog: Backlog, now: Now) -> set[NodeKey]:
-    """Return the nodes that have missed several heartbeats, or were not heard since start-up."""
+    """
+    Return the peers that have missed several heartbeats.
+
+    Peers that have claimed tasks but were not heard from since start-up are included.
+    """
     gone = beats.not_heard_for(_PARTITIONED_BEATS * beats.beat_ms, now)
     return (gone | (backlog.holders() - beats.heard.keys())) - {beats.signer.public}
 
@@ -116,17 +128,17 @@ def _owner(task: WorknodeId, nodes: list[NodeKey]) -> NodeKey:
 
 
 def weight(node: NodeKey, item: bytes) -> bytes:
-    """Return the rendezvous hash of a node and an item; the node with the least comes first."""
+    """Return the rendezvous hash of a node and an item; the node with the lowest hash wins."""
     return hashlib.blake2b(node + item, digest_size=8).digest()
 
 
 def _recent_claim_count(beats: Beats, backlog: Backlog, now: Now) -> int:
-    """Count the claims that other nodes have just made."""
+    """Count the task claims that other nodes have made within the last second."""
     return len(_recent_claimants(beats, backlog, now.wall_ms - _CONTENTION_MS))
 
 
 def _recent_claimants(beats: Beats, backlog: Backlog, since_ms: int) -> list[NodeKey]:
-    """Return the author of each recent claim by another node."""
+    """Return the author of each recent task claim that another node made after *since_ms*."""
     recent = (claim for claim in backlog.held.recent_claims if milliseconds(claim.hlc) > since_ms)
     authors = (backlog.store.order(dot_entry(claim.at))[0] for claim in recent)
     return [author for author in authors if author != beats.signer.public]

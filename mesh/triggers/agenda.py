@@ -16,7 +16,11 @@ NO_WORKNODE: Final = WorknodeId(b"")
 
 @define
 class Agenda:
-    """Times are in ms. An extra evaluation is harmless, so the earliest time wins."""
+    """
+    A queue of triggers or alerts to evaluate, ordered by due time in ms.
+
+    An item that is scheduled twice keeps the earlier time, since an early evaluation is harmless.
+    """
 
     _when: dict[Item, int] = field(factory=dict)
     _heap: list[tuple[int, Item]] = field(factory=list)
@@ -30,14 +34,14 @@ class Agenda:
 
     @property
     def next_ms(self) -> int | None:
-        """Return when the first item is due."""
+        """The earliest time, in ms, at which an evaluation is scheduled; None if none is."""
         heap = self._heap
         while heap and self._when.get(heap[0][1]) != heap[0][0]:
             heapq.heappop(heap)
         return heap[0][0] if heap else None
 
     def take(self, now_ms: int) -> Item | None:
-        """Remove and return the first due item, if any."""
+        """Remove and return the earliest scheduled item if it is due by *now_ms*; else None."""
         next_ms = self.next_ms
         if next_ms is None or next_ms > now_ms:
             return None

@@ -22,7 +22,11 @@ from mesh.worknode.view import Views, kind_of
 
 @define
 class ConditionEvaluator:
-    """Evaluates triggers' conditions on Worknodes, with a cache that lasts one evaluation."""
+    """
+    Tests tree items against triggers' filter conditions, at one instant.
+
+    It caches parsed conditions and item data, so each pass over the triggers needs a new one.
+    """
 
     view: View
     wall_ms: int
@@ -36,7 +40,7 @@ class ConditionEvaluator:
         self._views = Views(replica, registry=self._registry)
 
     def matches(self, trigger: Trigger, node: WorknodeId) -> bool:
-        """Whether *node* matches the trigger's condition. Raises UsageError if that is invalid."""
+        """Whether an item matches the trigger's filter. Raises UsageError if it is invalid."""
         if not trigger.condition:
             return True
         predicate = self._predicates.get(trigger.node)
@@ -48,18 +52,22 @@ class ConditionEvaluator:
 
 
 def with_failures(views: Views, node: WorknodeId) -> dict[str, Json]:
-    """Return a Worknode's view, extended with its number of consecutive failures."""
+    """
+    Return an item's JSON document with an added `failures` field for trigger conditions.
+
+    It counts the task's failed attempts since it was last requeued by hand.
+    """
     view = views.view(node)
     failures = views.replica.store.task_state(node).failures
     return {**view, "fields": {**view["fields"], "failures": failures}}
 
 
 def is_open(store: Store, node: WorknodeId) -> bool:
-    """Whether *node* is unfinished, or of a kind that is never finished."""
+    """Whether a tree item is unfinished. One that is not a task and has no status always is."""
     row = row_of(store, node)
     return row is not None and (row.is_open or not (row.is_task or row.status))
 
 
 def is_open_task(store: Store, node: WorknodeId) -> bool:
-    """Whether *node* is an unfinished task."""
+    """Whether the tree item *node* is an unfinished task."""
     return kind_of(store, node) in CLAIMABLE and is_open(store, node)

@@ -26,7 +26,7 @@ _ORDER: Final = b"worknode-mesh controller order"
 
 @frozen
 class View:
-    """A controller's input: the replica and the live nodes, including this one."""
+    """What an automation controller reads: the replica, and the live nodes, this one included."""
 
     replica: Readable
     live: Callable[[], Sequence[NodeKey]]
@@ -34,7 +34,7 @@ class View:
 
 @frozen
 class Program:
-    """A process to start: its name, arguments and time limit (0 for none)."""
+    """An OS process for a trigger to start: name, command line and time limit (0 for none)."""
 
     name: str
     command: tuple[str, ...]
@@ -44,12 +44,12 @@ class Program:
 @frozen
 class Action:
     """
-    An atomic set of writes, and its cause.
+    One step that a trigger or escalation asks the node to carry out, such as atomic writes.
 
     Attributes:
-        by: The Worknode that requests it, such as a trigger.
-        place: The parent of the new Worknode.
-        writes: The writes; none if *problem* explains why it cannot be done.
+        by: The tree item that requests it, such as a trigger.
+        place: The parent of the item to create.
+        writes: The writes; none if *problem* explains why the step cannot be done.
         program: A process to start on this machine.
         call: A notification to send through this node's channels, such as mail.
     """
@@ -63,32 +63,41 @@ class Action:
 
 
 class Controller(Protocol):
-    """One kind of automation for one store."""
+    """An automation, such as triggers, that reads the replica and returns the actions due."""
 
     @property
     def deadline_ms(self) -> int | None:
         """When to call `decide` even if nothing changes, in wall-clock ms."""
 
     def decide(self, view: View, now: Now) -> list[Action]:
-        """Return the due actions. Any that are not carried out are returned again later."""
+        """
+        Return the automated actions that are due now.
+
+        Any that the caller does not carry out are returned again later.
+        """
 
 
 def describe_error(error: Exception) -> str:
     """
-    Describe a failure for the log.
+    Return a log message for an error that occurred while evaluating a trigger or escalation.
 
     Raises:
-        DamagedRecord: *error* is one: the store is at fault, not a member's input.
+        DamagedRecord: *error* is re-raised if it has this type, because the local storage is then
+            at fault rather than the trigger.
     """
     if isinstance(error, DamagedRecord):
         raise error
     if isinstance(error, MeshError):
         return f"{error.message}; {error.hint}".strip("; ")
-    return f"it cannot be read: {type(error).__name__}: {error}"
+    return f"its stored data cannot be read: {type(error).__name__}: {error}"
 
 
 def stagger_ms(view: View, cause: bytes) -> int:
-    """Return how long this node waits before acting, so that usually only one node acts."""
+    """
+    Return how long this node waits before running an automated action that is due.
+
+    Each live node gets a different delay for the same *cause*, so usually only the first one acts.
+    """
     me = view.replica.author
     mine = digest(_ORDER, me + cause)
     return STAGGER_MS * sum(

@@ -9,5 +9,5 @@ from mesh.worknode.store import Store
 
 
 def controllers_of(store: Store) -> tuple[Controller, ...]:
-    """Create the controllers for one store. Call this again when the store is rebuilt."""
+    """Create the trigger and escalation controllers for a store; repeat this if it is rebuilt."""
     return Triggers(store), Escalations(store)

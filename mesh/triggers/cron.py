@@ -37,7 +37,7 @@ _ALIASES: Final = {
 
 @frozen
 class Firing:
-    """One firing: its time, and its name in local time."""
+    """One occurrence of a cron schedule: its Unix time in ms, and its local time as its name."""
 
     at_ms: int
     name: str
@@ -54,7 +54,7 @@ def zone_of(name: str) -> ZoneInfo:
 
 
 def next_firing(schedule: str, zone: str, after_ms: int) -> Firing | None:
-    """Return the first firing after *after_ms*, or None if there is none within 50 years."""
+    """Return the cron schedule's next occurrence after *after_ms*; None if none in 50 years."""
     # In a repeated hour, cronsim may return a firing from the hour's first pass, which is over.
     return next(
         (firing for firing in _firings(schedule, zone, after_ms) if firing.at_ms > after_ms), None
@@ -63,9 +63,9 @@ def next_firing(schedule: str, zone: str, after_ms: int) -> Firing | None:
 
 def check_schedule(schedule: str, zone: str, now_ms: int) -> None:
     """
-    Refuse a schedule that would not fire as written.
+    Validate a trigger's cron schedule.
 
-    Firings are identified by their minute, so a seconds field may name only one second.
+    Occurrences are identified by their minute, so a seconds field may name only one second.
 
     Raises:
         UsageError: The schedule is invalid, or fires more than once a minute.
@@ -81,9 +81,10 @@ def check_schedule(schedule: str, zone: str, now_ms: int) -> None:
 
 def missed_firings(schedule: str, zone: str, since_ms: int, now_ms: int) -> list[Firing]:
     """
-    Return the past firings to catch up on, latest first.
+    Return the past occurrences of a cron schedule that should still be run, latest first.
 
-    These are the firings of the last `CATCH_UP_MS` and one more, but none before *since_ms*.
+    These are all within the last `CATCH_UP_MS`, or else just the latest one, but none before
+    *since_ms*.
     """
     firings: list[Firing] = []
     minute_ms = now_ms - now_ms % 60_000 + 60_000

@@ -59,12 +59,12 @@ _GENERATION: Final = "_generation"
 @frozen
 class Cause:
     """
-    The reason why a trigger fires: a scheduled time, or a Worknode that matches.
+    The reason why a trigger fires: a scheduled time, or a tree item that matches its condition.
 
     Attributes:
-        name: Unique among this trigger's firings, and the same on every node.
+        name: Identifies this firing of the trigger; the same on every node.
         at_ms: When the firing was due.
-        about: Its subject Worknode, if any.
+        about: The item that matched, if any.
     """
 
     name: str
@@ -74,7 +74,11 @@ class Cause:
 
 @frozen
 class Effect:
-    """One Worknode to create, its parent, and the writes that create it."""
+    """
+    A tree item that a fired trigger creates: its id, its parent (*place*) and the writes.
+
+    For a process item, *program* is the command to start.
+    """
 
     node: WorknodeId
     place: WorknodeId
@@ -84,10 +88,10 @@ class Effect:
 
 def effects(replica: Readable, trigger: Trigger, cause: Cause) -> Iterator[Effect]:
     """
-    Yield what one firing of a trigger creates: a task, message, alert or process.
+    Yield what a trigger creates when it fires: a task, message, alert or process.
 
     Raises:
-        LocalError: A field of a new Worknode is invalid or refers to something missing.
+        LocalError: A field of a new item is invalid or refers to something missing.
     """
     action = trigger.action
     if isinstance(create := action.get("create"), dict):
@@ -101,7 +105,7 @@ def effects(replica: Readable, trigger: Trigger, cause: Cause) -> Iterator[Effec
 
 
 def key_of(trigger: Trigger, cause: Cause, what: str) -> bytes:
-    """Return the origin key of a Worknode that a firing creates; the same on every node."""
+    """Return the idempotency key of an item that a trigger creates; the same on every node."""
     return digest(_KEY, trigger.node + f"{what}\0{cause.name}".encode())
 
 
@@ -143,7 +147,7 @@ def _create(replica: Readable, trigger: Trigger, cause: Cause, spec: dict[str, J
 
 
 def _notify(replica: Readable, trigger: Trigger, cause: Cause, spec: dict[str, Json]) -> Effect:
-    """Build a message below the trigger, like those of `mesh tell`."""
+    """Build the message, a child of the trigger, that a trigger's `notify` action sends."""
     key = key_of(trigger, cause, "notify")
     message = worknode_id(trigger.node, CLASS_SHARED, key)
     text = expand_placeholders(replica, str(spec.get("text") or trigger.title), trigger, cause)
@@ -162,7 +166,7 @@ def _notify(replica: Readable, trigger: Trigger, cause: Cause, spec: dict[str, J
 
 
 def _escalate(replica: Readable, trigger: Trigger, cause: Cause, spec: dict[str, Json]) -> Effect:
-    """Build an alert that escalates through its recipients."""
+    """Build the alert item that a trigger's `escalate` action creates to start an escalation."""
     key = key_of(trigger, cause, "escalate")
     alert = worknode_id(trigger.place, CLASS_SHARED, key)
     text = expand_placeholders(replica, str(spec.get("text") or trigger.title), trigger, cause)
@@ -177,9 +181,9 @@ def _escalate(replica: Readable, trigger: Trigger, cause: Cause, spec: dict[str,
 
 def _start(replica: Readable, trigger: Trigger, cause: Cause) -> Effect:
     """
-    Build a process on this machine, which the supervisor records in the mesh.
+    Build the request to run a fired trigger's command as a supervised process on this machine.
 
-    Only programs that this node configured itself are started, so that permission to add triggers
+    Only commands that this node configured itself are started, so that permission to add triggers
     elsewhere does not allow running code here.
     """
     name = f"trigger-{id_text(WorknodeId(key_of(trigger, cause, 'program')[:16]))}"
@@ -206,7 +210,7 @@ def _recipients(replica: Readable, spec: dict[str, Json], cause: Cause) -> list[
                 for recipient in assigned
                 if isinstance(recipient, str)
             ]
-            # Notify its holder too.
+            # Also notify the agent that has claimed the task.
             recipients.append(id_text(cause.about))
     return list(dict.fromkeys(recipients))
 
@@ -214,7 +218,7 @@ def _recipients(replica: Readable, spec: dict[str, Json], cause: Cause) -> list[
 def _origin_writes(
     replica: Readable, trigger: Trigger, cause: Cause, node: WorknodeId
 ) -> list[Write]:
-    """Return the writes that link a new Worknode to its trigger and subject."""
+    """Return the writes that link a new item to the trigger that created it, and to its cause."""
     writes: list[Write] = [SetRegister(node, NS_PLAIN, CREATED_BY, node_value(trigger.node))]
     if cause.about is not None:
         generation = generation_of(replica, cause.about) + 1
@@ -231,11 +235,16 @@ def _backdate(trigger: Trigger, writes: list[Write]) -> tuple[Write, ...]:
 
 
 def is_created_by(replica: Readable, node: WorknodeId, trigger: WorknodeId) -> bool:
-    """Whether *trigger* created *node*. A trigger never fires on its own output."""
+    """Whether *trigger* created the item *node*. A trigger never fires on its own output."""
     return read_fields(replica, node).register(NS_PLAIN, CREATED_BY) == node_value(trigger)
 
 
 def generation_of(replica: Readable, node: WorknodeId) -> int:
-    """Return the length of the chain of firings that created *node*."""
+    """
+    Return how many triggers in a row fired on each other's output to create an item.
+
+    This detects trigger loops. It is 0 unless a trigger created the item in response to another
+    item.
+    """
     generation = read_fields(replica, node).register(NS_PLAIN, _GENERATION)
     return generation if type(generation) is int else 0

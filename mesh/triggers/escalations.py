@@ -1,10 +1,10 @@
 """
 The escalation controller: notifies recipients in turn about stuck work, a person last.
 
-An escalation path is set on a subtree, and lists its stations with the delay between them. An
-escalation is a Worknode of kind `alert`. Each station is notified once, by a message whose id is
-derived from the alert and the station. The escalation ends when its subject is done, when its cause
-no longer applies, or manually.
+An escalation path is set on a subtree, and lists its recipients with the delay between them. An
+escalation is a tree item of kind `alert`. Each recipient is notified once, by a message whose id is
+derived from the alert and the step. The escalation ends when its subject is done, when its cause no
+longer applies, or manually.
 """
 
 from __future__ import annotations
@@ -50,7 +50,11 @@ class EscalationStep:
 
 
 def path_of(replica: Readable, node: WorknodeId) -> tuple[WorknodeId | None, list[EscalationStep]]:
-    """Return the nearest of *node* and its ancestors that has escalation steps, and the steps."""
+    """
+    Return the escalation steps (whom to notify, and when) that apply to a tree item.
+
+    The first value is the item that defines them: *node* or its nearest ancestor with any, or None.
+    """
     for scope in (node, *ancestors_of(replica.store, node)):
         value = to_json(read_fields(replica, scope).register(NS_PLAIN, PATH))
         if isinstance(value, list):
@@ -68,7 +72,7 @@ def _parse_step(value: object) -> EscalationStep | None:
 
 @define(eq=False)
 class Escalations:
-    """The open escalations of one store."""
+    """The controller that notifies one recipient after another about each unresolved alert."""
 
     store: Store
     _agenda: Agenda = field(factory=Agenda)
@@ -82,11 +86,11 @@ class Escalations:
 
     @property
     def deadline_ms(self) -> int | None:
-        """When the next notification is due; immediately if changes are still unprocessed."""
+        """When the next escalation notice is due, in ms; 0 if changed items await processing."""
         return 0 if self._changed else self._agenda.next_ms
 
     def decide(self, view: View, now: Now) -> list[Action]:
-        """Return the notifications that are due and that no node has sent."""
+        """Return actions that send the due escalation notices and close resolved alerts."""
         for _ in range(min(len(self._changed), CHANGES_PER_STEP_MAX)):
             node = self._changed.pop()
             for alert in self._by_subject.get(node, ()):
@@ -103,7 +107,7 @@ class Escalations:
         while (item := self._agenda.take(now.wall_ms)) is not None:
             try:
                 actions += self._evaluate(evaluator, item[0])
-            except Exception as error:  # noqa: BLE001 - what members have written ends no node
+            except Exception as error:  # noqa: BLE001 - invalid data from a member must not stop the node
                 actions.append(Action(item[0], item[0], (), describe_error(error)))
         return actions
 
@@ -159,7 +163,7 @@ class Escalations:
         subject: WorknodeId | None,
         scope: WorknodeId,
     ) -> bool:
-        """Whether the escalation needs no further notifications."""
+        """Whether the problem behind an alert is over, so that its escalation can stop."""
         replica = evaluator.view.replica
         created_by = node_of(read_fields(replica, alert).register(NS_PLAIN, CREATED_BY))
         trigger = None if created_by is None else read_trigger(replica, created_by, is_any=True)
@@ -176,7 +180,7 @@ class Escalations:
             return False
 
     def _has_activity(self, alert: WorknodeId, scope: WorknodeId) -> bool:
-        """Whether a task below *scope* has changed since the alert."""
+        """Whether an unfinished task below the item *scope* has changed since the alert began."""
         since_ms = self._created_ms(alert)
         for node in unfinished_below(self.store, scope):
             if is_open_task(self.store, node):

@@ -41,17 +41,17 @@ SETTINGS: Final[Mapping[str, int]] = {
 @frozen
 class Trigger:
     """
-    The settings by which a trigger fires.
+    A trigger's settings: a rule that acts on a schedule, an event, a deadline or inactivity.
 
     Attributes:
-        node: Its Worknode.
-        place: Where it was created. It watches this subtree and creates Worknodes there.
+        node: The tree item that stores the trigger.
+        place: Its original parent. The trigger watches this subtree and creates items there.
         schedule: The cron expression of a trigger of type `cron`.
-        condition: Selects the Worknodes that it watches; empty selects all.
-        span_s: How long a condition must hold, how long before a date, or how long idle.
-        since_ms: Earlier events do not count.
+        condition: Selects the items that it watches; empty selects all.
+        span_s: How long a condition must be true, how long before a date, or how long idle.
+        since_ms: When its settings last changed. Earlier events are ignored.
         action: What to do, as `mesh.triggers.effects` reads it.
-        owner: The node that created it, unless it was created with a shared key.
+        owner: The mesh node that created it; None if it was created with an idempotency key.
         program: The command and time limit of the program that it starts; usually empty.
     """
 
@@ -71,7 +71,11 @@ class Trigger:
 
 
 def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -> Trigger | None:
-    """Return the trigger *node*, or None. Paused and removed triggers need *is_any*."""
+    """
+    Read a trigger's settings from the tree item *node*; None if that is not a trigger.
+
+    A paused or archived trigger also gives None, unless *is_any* is true.
+    """
     store = replica.store
     creation, birth = store.creation(node), store.births.get(node)
     if creation is None or birth is None or creation[1].kind != KIND:
@@ -102,7 +106,11 @@ def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -
 
 
 def settings_of(replica: Readable, node: WorknodeId) -> dict[str, Value]:
-    """Return the values of `SETTINGS` that are in force."""
+    """
+    Return a trigger's effective settings, such as its schedule and action, by name.
+
+    If its owner has stored an approved copy, that copy overrides the fields that others can edit.
+    """
     reader = read_fields(replica, node)
     approved = _approved(replica, node)
     if approved is not None:
@@ -114,12 +122,16 @@ def settings_of(replica: Readable, node: WorknodeId) -> dict[str, Value]:
 
 
 def approval_of(settings: Mapping[str, Value]) -> Value:
-    """Return the value of the register `APPROVED` for these settings."""
+    """Encode a trigger's settings as the approved copy that only its owner's node can write."""
     return (TAG_PAIRS, *(item for item in sorted(settings.items()) if item[1] is not None))
 
 
 def defining_entries(replica: Readable, node: WorknodeId) -> list[int]:
-    """Return the local numbers of the entries that wrote the settings in force, oldest first."""
+    """
+    Return the numbers of the log entries that created and configured a trigger, oldest first.
+
+    Only writes of the settings that are currently in effect are included.
+    """
     creation = replica.store.creation(node)
     writes = [] if creation is None else [(creation[1].hlc, creation[0])]
     cells = (_cell(replica.store, node, ns, name) for ns, name in _defining_fields(replica, node))

@@ -56,7 +56,7 @@ _MINUTE_MS: Final = 60_000
 
 @define(eq=False)
 class Triggers:
-    """The triggers of one store, updated from its changes."""
+    """The controller that watches a replica's changes and the clock, and fires triggers."""
 
     store: Store
     known: dict[WorknodeId, Trigger] = field(factory=dict)
@@ -80,18 +80,18 @@ class Triggers:
 
     @property
     def deadline_ms(self) -> int | None:
-        """The next deadline; immediately if changes are still unprocessed."""
+        """When triggers next need evaluating, in ms; 0 if changed items await processing."""
         return 0 if self._changed or self._candidates or self._history else self._agenda.next_ms
 
     def decide(self, view: View, now: Now) -> list[Action]:
-        """Return the firings that are due and that no node has carried out."""
+        """Return the actions of the triggers that are due, unless a node has already run them."""
         wall_ms = now.wall_ms
         if not 0 <= wall_ms - self._last_step_ms <= GAP_MS_MAX:
             self._resumed_ms = wall_ms
             for node in self.known:
                 self._agenda.put((node, NO_WORKNODE), wall_ms)
         self._last_step_ms = wall_ms
-        self.store.tree  # noqa: B018 - looking at it says what has moved
+        self.store.tree  # noqa: B018 - reading it applies queued moves
         if self.deadline_ms is None or self.deadline_ms > wall_ms:
             return []
         self._evaluator = ConditionEvaluator(view, wall_ms)
@@ -110,7 +110,7 @@ class Triggers:
     # -- following ------------------------------------------------------------------------------
 
     def _load_changed(self, wall_ms: int) -> None:
-        """Find the triggers among the changed Worknodes."""
+        """Reload the triggers that have changed, and queue other changed items for matching."""
         is_watched = any(trigger.type != "cron" for trigger in self.known.values())
         for _ in range(min(len(self._changed), 10 * EVALUATIONS_MAX)):
             node = self._changed.pop()
@@ -133,7 +133,11 @@ class Triggers:
                 self._examine_all()
 
     def _examine_all(self) -> None:
-        """Make every Worknode a candidate, except finished tasks older than all triggers."""
+        """
+        Queue every item for matching against triggers, except long-finished tasks.
+
+        Tasks evicted to disk are skipped if they last changed before all triggers were defined.
+        """
         records = self.store.worknodes
         self._candidates.update(records.packed_matching(lambda _: True), records.hot())
         # Deadlines concern only open tasks.
@@ -142,7 +146,7 @@ class Triggers:
             self._history = records.finished.changed_since(pack(max(0, min(starts)), 0))
 
     def _schedule_watchers(self, wall_ms: int) -> None:
-        """Schedule the triggers that watch the changed Worknodes."""
+        """Schedule an evaluation of each trigger whose subtree contains a changed item."""
         if self._changed:
             return
         # An emptied set keeps its memory until it is cleared.
@@ -192,11 +196,15 @@ class Triggers:
                 return
             for cause in causes:
                 yield from self._fire(trigger, item, cause)
-        except Exception as error:  # noqa: BLE001 - what members have written ends no node
+        except Exception as error:  # noqa: BLE001 - invalid data from a member must not stop the node
             yield Action(trigger.node, trigger.place, (), describe_error(error))
 
     def _fire(self, trigger: Trigger, item: Item, cause: Cause) -> Iterator[Action]:
-        """Yield the outstanding actions of one firing, if it is this node's turn."""
+        """
+        Yield the actions of a fired trigger that no node has carried out yet.
+
+        Nodes wait for different times before acting; if this node's is not over, it reschedules.
+        """
         view, wall_ms = self._evaluator.view, self._evaluator.wall_ms
         missing = [
             effect
@@ -224,7 +232,11 @@ class Triggers:
             yield Action(trigger.node, effect.place, effect.writes, program=effect.program)
 
     def _reserve(self, trigger: Trigger, wall_ms: int) -> int:
-        """Count a rate-limited firing and return *wall_ms*, or return when to try again."""
+        """
+        Apply a trigger's rate limit, and return the time at which it may fire.
+
+        If that is now (*wall_ms*), the firing is counted against the limit.
+        """
         fired = self._fired.setdefault(trigger.node, deque(maxlen=CHAINED_PER_MINUTE_MAX))
         if len(fired) == fired.maxlen and 0 <= wall_ms - fired[0] < _MINUTE_MS:
             return fired[0] + _MINUTE_MS
@@ -240,7 +252,11 @@ class Triggers:
             yield Cause(firing.name, firing.at_ms)
 
     def _idle_causes(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
-        """Fire once per period in which the subtree has open tasks but none has changed."""
+        """
+        Yield a reason to fire an inactivity trigger, if its subtree's open tasks are idle.
+
+        That is when no task there has changed for the trigger's `span_s`.
+        """
         span_ms = 1_000 * max(1, trigger.span_s)
         last_ms = max(self._last_activity_ms.get(trigger.node, 0), trigger.since_ms)
         if self._evaluator.wall_ms < last_ms + span_ms:
@@ -252,7 +268,7 @@ class Triggers:
             yield Cause(str(last_ms // span_ms), last_ms + span_ms)
 
     def _worknode_causes(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
-        """Yield the reasons, if any, why an event or deadline trigger fires for one Worknode."""
+        """Yield the reason, if any, why an event or deadline trigger fires for one tree item."""
         subject, replica = item[1], self._evaluator.view.replica
         if is_created_by(replica, subject, trigger.node) or is_archived(self.store, subject):
             return
@@ -274,7 +290,11 @@ class Triggers:
         yield Cause(f"{id_text(subject)} {name}", at_ms, subject)
 
     def _due(self, trigger: Trigger, node: WorknodeId) -> tuple[str, int, int] | None:
-        """Return an open Worknode's due date as (firing name, warning time, due time)."""
+        """
+        Return when a deadline trigger fires for an item; None if it has no open deadline.
+
+        The result is (unique name of the firing, time to fire, deadline), with times in ms.
+        """
         if trigger.schedule:
             return self._overrun(trigger, node)
         match read_fields(self._evaluator.view.replica, node).register(NS_PLAIN, "due"):
@@ -283,7 +303,12 @@ class Triggers:
         return None
 
     def _overrun(self, trigger: Trigger, node: WorknodeId) -> tuple[str, int, int] | None:
-        """Return when work exceeds its estimate by the set percentage, once per attempt."""
+        """
+        Return when a claimed task exceeds its time estimate by the trigger's percentage.
+
+        The result is (unique name of the firing, time to fire, deadline), or None if the task has
+        no claim or no estimate. The name differs for each attempt.
+        """
         claim = self.store.task_state(node).holder
         estimate_s = read_fields(self._evaluator.view.replica, node).register(NS_PLAIN, "estimate")
         if claim is None or type(estimate_s) is not int:
@@ -294,9 +319,10 @@ class Triggers:
 
     def _state_since(self, node: WorknodeId) -> tuple[str, int, int] | None:
         """
-        Return an id for the Worknode's current state (its count of resets), and its start time.
+        Return the name and time of an item's latest change, as an event for triggers.
 
-        A task that is retried and fails again is therefore a new event.
+        The result is (name, time in ms, the same time). The name is the number of times that the
+        item was requeued, so a task that is requeued and fails again is a new event.
         """
         record = self.store.worknodes.get(node)
         if record is None:

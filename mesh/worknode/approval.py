@@ -1,7 +1,8 @@
 """
-Approvals that a completed task lacks, as far as the materialized state shows.
+Find completed tasks that lack a required approval, as far as the materialized state shows.
 
-Whether such a gate applies to the task also depends on the log; see `mesh.replica.enforcement`.
+Whether a gate (a required check or review) applies to a task also depends on the log; see
+`mesh.replica.enforcement`.
 """
 
 from __future__ import annotations
@@ -27,7 +28,11 @@ from mesh.worknode.task_state import TaskState
 
 
 class UnmetGates(NamedTuple):
-    """Gates that lack a verdict, and the write that delivered or completed the task."""
+    """
+    The required checks or reviews (gates) for which a finished task has no approval.
+
+    `hlc` and `dot` are the timestamp and id of the write that submitted or completed the task.
+    """
 
     gates: list[Gate]
     hlc: int
@@ -35,7 +40,12 @@ class UnmetGates(NamedTuple):
 
 
 def unmet_gates(store: Store, task_id: WorknodeId) -> UnmetGates | None:
-    """Return the enforced gates that predate a task's result and lack a verdict; None if none."""
+    """
+    Return the mandatory checks or reviews (gates) that a task's result has not passed.
+
+    Only enforced gates that were defined before the result are considered. Returns None if there
+    are none, or if they were overridden.
+    """
     record = store.worknodes.get(task_id)
     if record is None:
         return None
@@ -62,13 +72,17 @@ def unmet_gates(store: Store, task_id: WorknodeId) -> UnmetGates | None:
 
 
 def verdicts_required_by(gate: Gate) -> list[Verdict]:
-    """Return the verdicts that a gate requires."""
+    """Return the approvals that a task check (gate) needs: a validator's, a person's or both."""
     needs: dict[Verdict, bool] = {ATTESTED: gate.needs_check, REVIEWED: gate.needs_person}
     return [name for name, is_needed in needs.items() if is_needed]
 
 
 def _completion(record: Worknode, task_state: TaskState) -> tuple[int, Dot] | None:
-    """Return the write that completed the task; None if it was created completed, as by imports."""
+    """
+    Return the timestamp and id of the write that completed a task.
+
+    Returns None if the task was created as already completed, as in an import.
+    """
     if task_state.result is not None:
         return task_state.result.hlc, task_state.result.at
     cell = record.cells.get((*STATUS, REGISTER))

@@ -1,13 +1,13 @@
 """
-The backlog: which tasks can be started now, best first, and why the others cannot.
+The backlog: which tasks can be started now, most urgent first, and why the others cannot.
 
 A task is ready when it is pending and unclaimed, its dependencies and subtasks are finished, and no
-ancestor holds it back. Tasks are sorted by `mesh.worknode.urgency`, and a prerequisite is as urgent
-as the most urgent task that waits for it.
+ancestor blocks it. Tasks are sorted by `mesh.worknode.urgency`, and a prerequisite is as urgent as
+the most urgent task that waits for it.
 
-The backlog is an incremental index over the store: a query re-reads only the Worknodes that have
+The backlog is an incremental index over the store: a query re-reads only the items that have
 changed. Backoff, expiry and the state of ancestors are evaluated at query time. It keeps no rows
-for finished tasks that the store has evicted.
+for finished tasks that the store has evicted to disk.
 """
 
 from __future__ import annotations
@@ -58,7 +58,11 @@ _PARKED: Final = {
 
 
 class GateEnforcement(Protocol):
-    """The backlog's view of `mesh.replica.enforcement`, which needs the log."""
+    """
+    The interface through which the backlog learns which completed tasks lack approval.
+
+    `mesh.replica.enforcement` implements it, because the check needs the log.
+    """
 
     def is_unapproved(self, task_id: WorknodeId) -> bool: ...
     def stale(self) -> Collection[WorknodeId]: ...
@@ -66,7 +70,7 @@ class GateEnforcement(Protocol):
 
 @define
 class Holders:
-    """An index of the valid claims, by the node that made them."""
+    """An index of the currently claimed tasks, by the mesh node that claimed them."""
 
     order: EntryOrder
     #: The most recent claims, in order of arrival.
@@ -78,7 +82,7 @@ class Holders:
     _sessions: dict[NodeKey, Mapping[bytes, int]] = field(factory=dict, repr=False)
 
     def change(self, task: WorknodeId, before: Step | None, after: Step | None) -> None:
-        """Record that the task's holder has changed; either claim may be None."""
+        """Record that a task's current claim changed from *before* to *after* (None: unclaimed)."""
         if before == after:
             return
         if before is not None:
@@ -95,11 +99,11 @@ class Holders:
         return self.order(dot_entry(claim.at))[0]
 
     def authors(self) -> set[NodeKey]:
-        """Return the nodes that hold tasks."""
+        """Return the keys of the mesh nodes that currently have a claim on any task."""
         return {author for author, tasks in self._held.items() if tasks}
 
     def tasks(self, authors: Collection[NodeKey] | None) -> Iterator[WorknodeId]:
-        """Yield the tasks held by these nodes, or by any, in no particular order."""
+        """Yield the tasks claimed by the mesh nodes *authors* (all if None), in any order."""
         if authors is None:
             authors = self._held
         for author in authors:
@@ -107,9 +111,9 @@ class Holders:
 
     def sessions(self, author: NodeKey) -> Mapping[bytes, int]:
         """
-        Map each session of a node that holds tasks to its latest claim's time, in ms.
+        Map each agent session with a claim on mesh node *author* to its latest claim time.
 
-        Cost: O(its tasks) after each claim by the node, otherwise O(1).
+        Times are in ms. Cost: O(the node's claimed tasks) after each claim by it, otherwise O(1).
         """
         found = self._sessions.get(author)
         if found is None:
@@ -122,7 +126,7 @@ class Holders:
 
 @define
 class Backlog:
-    """The backlog of one store."""
+    """An incremental index of which tasks are ready to start, and what blocks the others."""
 
     store: Store
     #: The time for which tasks are sorted. `ready` advances it.
@@ -134,7 +138,7 @@ class Backlog:
     _rows: dict[WorknodeId, Row] = field(factory=dict, repr=False)
     #: Tasks that the store has evicted. Their rows are dropped too, and read again on demand.
     _evicted: set[WorknodeId] = field(init=False, repr=False)
-    #: Tasks that a caller on this node is about to claim; no other is offered them.
+    #: Tasks that a caller on this node is about to claim; they are not offered to other callers.
     promised: set[WorknodeId] = field(factory=set)
     #: Tasks whose claim is being written, once for each session that is claiming.
     claiming: list[WorknodeId] = field(factory=list)
@@ -174,22 +178,23 @@ class Backlog:
         self._changed.update(self.store.unfinished())
 
     def row(self, node: WorknodeId) -> Row | None:
-        """Return the row of a Worknode; None if it does not exist."""
+        """Return the scheduling data (`Row`) of a tree item; None if it does not exist."""
         return self._rows.get(node) or self._read(node)
 
     def priority(self, node: WorknodeId) -> int:
         """Return the priority of a task that is ready or claimed."""
         return self._rows[node].priority
 
-    # -- asking ---------------------------------------------------------------------------------
+    # -- queries --------------------------------------------------------------------------------
 
     def ready(
         self, now_ms: int, regions: Collection[str] | None = None, *, from_last: bool = False
     ) -> Iterator[WorknodeId]:
         """
-        Yield the ready tasks of all regions, or of those named, the most urgent first.
+        Yield the tasks that can be started now, the most urgent first.
 
-        Exhaust or drop the iterator before the next query.
+        *regions* restricts them to tasks with one of these location labels. Exhaust or drop the
+        iterator before the next query.
         """
         self._advance(now_ms)
         full = self.full()
@@ -213,7 +218,12 @@ class Backlog:
                 yield node
 
     def _blocks_children(self, child: WorknodeId, full: frozenset[WorknodeId], now_ms: int) -> bool:
-        """Return whether the ancestors of *child* hold back a task that nothing depends on."""
+        """
+        Return whether the ancestors of *child* keep it and its siblings from being started.
+
+        The result applies to siblings that no other task depends on. *full* contains the task
+        groups that have reached their limit of concurrent claims.
+        """
         return (
             not self._is_in_tree(child)
             or not full.isdisjoint(ancestors_of(self.store, child))
@@ -221,20 +231,28 @@ class Backlog:
         )
 
     def limit(self, node: WorknodeId) -> int | None:
-        """Return the `agents_max` of *node*, as it is when not paused; None if it has none."""
+        """
+        Return how many tasks below an item may be claimed at once; None for no limit.
+
+        This is the configured `agents_max`, even while a pause has set that field to 0.
+        """
         self.refresh()
         row = self.row(node)
         return None if row is None else row.claims_max
 
     def has_expired(self, node: WorknodeId, now_ms: int) -> bool:
-        """Return whether a task is older than its own `expires_after`, or else its swarm's."""
+        """Return whether a task has outlived its `expires_after`, or else that of its group."""
         row = self.row(node)
         expires_ms = None if row is None else self._expires_ms(node, row)
         return expires_ms is not None and expires_ms <= now_ms
 
     def default_lifetime_s(self, node: WorknodeId) -> int | None:
-        """Return the `expires_after` of the nearest swarm above a task that sets one."""
-        # A check belongs to work that was delivered in time.
+        """
+        Return the default task lifetime in seconds that applies to the task *node*, or None.
+
+        It is the `expires_after` of the nearest enclosing task group (swarm) that sets one.
+        """
+        # A validation subtask does not expire by default: the work it checks was submitted in time.
         if not self._expiring or checked_task(self.store, node) is not None:
             return None
         swarm = next((at for at in ancestors_of(self.store, node) if at in self._expiring), None)
@@ -247,7 +265,11 @@ class Backlog:
         return None if lifetime_s is None else row.since_ms + 1_000 * lifetime_s
 
     def full(self) -> frozenset[WorknodeId]:
-        """Return the swarms that are at their limit of claims. Cost: O(claimed tasks' parents)."""
+        """
+        Return the task groups (swarms) that have reached their limit of concurrent claims.
+
+        Cost: O(parents of claimed tasks).
+        """
         if not self._limited:
             return frozenset()
         self.refresh()
@@ -258,12 +280,12 @@ class Backlog:
         return frozenset(at for at in self._limited if held[at] >= (self._rows[at].slots or 0))
 
     def claimed(self, authors: Collection[NodeKey] | None = None) -> list[WorknodeId]:
-        """Return the unarchived tasks held by these nodes, or by any, the most urgent first."""
+        """Return the unarchived tasks claimed by these mesh nodes (or any), most urgent first."""
         self.refresh()
         return sorted(filter(self._is_in_tree, self.held.tasks(authors)), key=self._rank)
 
     def holders(self) -> set[NodeKey]:
-        """Return the nodes that hold tasks."""
+        """Return the keys of the mesh nodes that currently have a claim on any task."""
         self.refresh()
         return self.held.authors()
 
@@ -274,18 +296,21 @@ class Backlog:
         return sorted(filter(self._is_in_tree, found), key=self.urgency)
 
     def regions(self) -> list[str]:
-        """Return the regions that may have ready tasks; the empty name means no region."""
+        """Return the location labels (regions) that may have ready tasks; "" is unlabelled."""
         self.refresh()
         return sorted(name for name, order in self._order.items() if order)
 
     def region(self, node: WorknodeId) -> str:
-        """Return the task's own or inherited region; empty if it has none. Cost: O(depth)."""
+        """
+        Return where a task should run: its own or its nearest ancestor's region label.
+
+        Returns an empty string if none has one. Cost: O(depth).
+        """
         above: WorknodeId | None = node
         while above is not None and (row := self.row(above)) is not None:
             if row.region:
                 return row.region
-            # Ask the store, not the row: when two Worknodes swap places, rows can briefly form a
-            # cycle.
+            # Ask the store, not the row: when two items swap places, rows can briefly form a cycle.
             above = self.store.parent(above)
         return ""
 
@@ -294,11 +319,15 @@ class Backlog:
         return self.urgency(node), node
 
     def urgency(self, node: WorknodeId) -> int:
-        """Return the sort key, inherited urgency included; less is more urgent."""
+        """
+        Return a task's sort key in the backlog; a smaller key is more urgent.
+
+        A task is at least as urgent as the tasks that wait for it.
+        """
         return self._urgency.get(node, 0)
 
     def stage(self, node: WorknodeId, now_ms: int) -> Stage | None:
-        """Return the stage of a task; None for any other Worknode."""
+        """Return a task's lifecycle stage, such as ready or running; None for other items."""
         self.refresh()
         row = self.row(node)
         if row is None or not row.is_task:
@@ -314,13 +343,17 @@ class Backlog:
         return stage_by_obstacle(self.waits(node, now_ms))
 
     def parked(self, *stages: Stage) -> list[WorknodeId]:
-        """Return the tasks in review, landing or needs_answer, the most urgent first."""
+        """
+        Return the tasks in one of the lifecycle *stages*, the most urgent first.
+
+        Only tasks that await review, merging (landing) or a person's answer are indexed.
+        """
         self.refresh()
         found = (node for node in self._parked if self._rows[node].parked in stages)
         return sorted(filter(self._is_in_tree, found), key=self._rank)
 
     def waits(self, node: WorknodeId, now_ms: int) -> Obstacle | None:
-        """Return why nobody is offered *node* now; None if it is ready."""
+        """Return why the task *node* is not offered to any agent now; None if it is ready."""
         self.refresh()
         row = self.row(node)
         if row is None or not row.is_task:
@@ -345,7 +378,7 @@ class Backlog:
         return self.held_back(node, now_ms)
 
     def held_back(self, node: WorknodeId, now_ms: int) -> Obstacle | None:
-        """Return the pause, or the state of an ancestor, that keeps *node* from being offered."""
+        """Return why a pause or an ancestor keeps a task from being offered; else None."""
         row = self.row(node)
         if row is not None and row.is_paused:
             return Obstacle(WaitReason.PAUSED, "is paused")
@@ -366,7 +399,7 @@ class Backlog:
             ):
                 return obstacle
             needs = self._open_needs(ancestor) if row.is_open or not row.is_task else ()
-            # The parent stands in for a child that nothing depends on.
+            # For a child that nothing depends on, the result is the same as for its parent.
             start = (ignore_dependants and self.parent(node)) or node
             if needs and (obstacle := inherited_dependencies(self, start, ancestor, needs)):
                 return obstacle
@@ -384,16 +417,16 @@ class Backlog:
         return Obstacle(WaitReason.SUBTASKS, "has open tasks below it", below) if below else None
 
     def needed_by(self, node: WorknodeId) -> list[WorknodeId]:
-        """Return the direct dependants of *node*."""
+        """Return the items that directly depend on the item *node*."""
         self.refresh()
         row, evicted = self.row(node), self.store.worknodes.finished.naming(node, DEPENDS_ON)
         return sorted({*self._waiting.get(node, ()), *evicted, *(row.blocks if row else ())})
 
     def dependency_path(self, node: WorknodeId, end: WorknodeId) -> tuple[WorknodeId, ...]:
         """
-        Return a path of dependencies from *node* to *end*; empty if there is none.
+        Return a chain of dependencies from item *node* to item *end*; empty if none exists.
 
-        A path from a Worknode to itself is a cycle. At most `SEARCH_MAX` Worknodes are visited.
+        A chain from an item to itself is a cycle. At most `SEARCH_MAX` items are visited.
         """
         self.refresh()
         before: dict[WorknodeId, WorknodeId] = {}
@@ -412,21 +445,21 @@ class Backlog:
         return ()
 
     def _is_in_tree(self, node: WorknodeId) -> bool:
-        """Return whether the Worknode is below the root, and so not archived."""
+        """Return whether an item is the tree's root or below it, and so is not archived."""
         parent = self.store.parent(node)
         while parent is not None and parent != TRASH:
             node, parent = parent, self.store.parent(parent)
         return node == self.store.root
 
-    # -- following ------------------------------------------------------------------------------
+    # -- updating the index ---------------------------------------------------------------------
 
     def refresh(self, most: int = sys.maxsize) -> bool:
         """
-        Re-read up to *most* changed Worknodes; return whether none remain.
+        Update the index for up to *most* changed tree items; return whether none remain.
 
-        Cost: O(changed Worknodes and their dependants), about 0.1 ms each.
+        Cost: O(changed items and their dependants), about 0.1 ms each.
         """
-        self.store.tree  # noqa: B018 - looking at it says what has moved
+        self.store.tree  # noqa: B018 - reading it applies queued moves
         if self.enforcement is not None:
             self._changed.update(self.enforcement.stale())
         if self._evicted:
@@ -456,7 +489,7 @@ class Backlog:
         return not self._changed
 
     def _drop_evicted(self) -> None:
-        """Forget the rows of evicted tasks, except those that are still in review."""
+        """Drop finished tasks that were evicted to disk from the index, unless in review."""
         for node in self._evicted - self._changed:
             row = self._rows.get(node)
             if row and not row.is_open and node in self.store.worknodes.finished:
@@ -473,8 +506,13 @@ class Backlog:
         return evolve(row, parked=Stage.REVIEW) if self.enforcement.is_unapproved(node) else row
 
     def _affected(self, node: WorknodeId, old: Row | None, new: Row | None) -> set[WorknodeId]:
-        """Return the tasks to sort in again after a row has changed, and queue those to re-read."""
-        # What waits for it may be free now; what it waits for may be less urgent.
+        """
+        Return the tasks whose urgency or readiness may change because an item has changed.
+
+        *old* and *new* are the item's scheduling data. Tasks that must be read again from the store
+        are queued for `refresh`.
+        """
+        # Its dependants may be ready now, and its dependencies may be less urgent.
         affected = {node, *self._waiting.get(node, ()), *self._tasks_below.get(node, ())}
         for row in filter(None, (old, new)):
             affected.update(row.needs, row.blocks, (row.parent,) if row.parent else ())
@@ -514,7 +552,7 @@ class Backlog:
             yield from below
 
     def _advance(self, now_ms: int) -> None:
-        """Sort in again the tasks whose priority has risen by *now_ms*."""
+        """Advance the backlog's clock, and re-sort tasks whose priority has risen with time."""
         self.now_ms, risen = now_ms, set()
         self.refresh()
         while self._rises and self._rises[0][0] <= now_ms:
@@ -560,7 +598,7 @@ class Backlog:
                     heappush(self._rises, (at_ms, node))
 
     def _sort_in_all(self, again: set[WorknodeId]) -> None:
-        """Recompute the urgency of these tasks, and pass it on to their prerequisites."""
+        """Recompute the urgency of the tasks in *again*, and pass it on to their prerequisites."""
         todo = [node for node in again if node in self._urgency or self._is_task(node)]
         for turn in range(_INHERITED_MAX):
             nodes, todo = todo, []
@@ -637,7 +675,7 @@ class Backlog:
         return tuple(sorted(other for other in needs if self._is_open(other)))
 
     def needs(self, node: WorknodeId) -> frozenset[WorknodeId]:
-        """Return all direct dependencies of *node*, including finished and waived ones."""
+        """Return all direct dependencies of an item, including finished and waived ones."""
         self.refresh()
         row, evicted = self.row(node), self.store.worknodes.finished.naming(node, BLOCKS)
         return frozenset((*(row.needs if row else ()), *self._blockers.get(node, ()), *evicted))

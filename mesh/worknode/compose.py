@@ -1,5 +1,5 @@
 """
-Composing writes: from fields as people and programs give them to validated writes.
+Composing writes: converts the field values in a request into validated writes.
 
 Schemas are enforced here and nowhere else. Every error names the field and the value, and says what
 would be accepted. The replica is read only through the caller's *find*.
@@ -58,7 +58,7 @@ _EMPTY_READER: Final = FieldReader({}, ())
 
 @frozen
 class Composed:
-    """The writes that create a Worknode with its fields, and its id."""
+    """The id of a new tree item, and the writes that create it with its initial fields."""
 
     node: WorknodeId
     writes: tuple[Write, ...]
@@ -66,15 +66,19 @@ class Composed:
 
 def shared_key(text: str) -> bytes:
     """
-    Return the shared origin key for a text: its bytes, or their hash if it is too long.
+    Convert a user's idempotency key (`--key`) to the bytes from which an item's id is derived.
+
+    Creating an item with the same parent and key always gives the same item, on any node. A key
+    that is too long is hashed.
 
     Raises:
-        UsageError: It is empty, as from an unset variable; all such Worknodes would be one.
+        UsageError: The key is empty, as from an unset variable. All such items would get one id.
     """
     data = text.encode()
     if not data:
         raise UsageError(
-            "the key is empty", hint="pass a --key that is unique among the parent's children"
+            "the value of --key is empty",
+            hint="pass a key that is unique among the parent's children",
         )
     if len(data) <= KEY_BYTES_MAX:
         return data
@@ -93,13 +97,15 @@ def field_of(
     warn: Callable[[str], None] | None = None,
 ) -> Field:
     """
-    Return the field *name* of *kind*. An open kind's undeclared fields have the type *unknown*.
+    Return the definition of the field *name* in the item type *kind*.
 
-    An undeclared name that resembles a declared one is probably a typo, unless the Worknode has
-    it already (*existing*) or it is written `new:NAME`. Writes pass *warn* and store it anyway.
+    If the type accepts custom fields, an undeclared one gets the CRDT type *unknown*. An undeclared
+    name that resembles a declared one is probably a typo, unless the item already has that field
+    (*existing*) or it is written `new:NAME`. With *warn*, a typo is reported there and accepted.
 
     Raises:
-        UsageError: The kind is closed, the name is invalid, or it is a typo and *warn* is None.
+        UsageError: The type accepts no custom fields, the name is invalid, or it is a typo and
+            *warn* is None.
     """
     known = kind.field(name)
     if warn is not None and known is None and name in _SETTINGS:
@@ -129,11 +135,11 @@ def field_of(
     names = sorted(field.name for field in kind.fields)
     if not kind.open:
         raise UsageError(
-            f"kind {kind.name!r} has no field {name!r}", hint=alternatives(name, names)
+            f"items of kind {kind.name!r} have no field {name!r}", hint=alternatives(name, names)
         )
     similar = None if name in existing or original_name != name else nearest(name, names)
     if similar is not None:
-        problem = f"kind {kind.name!r} has no field {name!r}"
+        problem = f"items of kind {kind.name!r} have no field {name!r}"
         hint = f"did you mean {similar}? For a new field write {NEW}{name}"
         if warn is None:
             raise UsageError(problem, hint=hint)
@@ -158,22 +164,22 @@ def create_writes(
     after: Iterable[WorknodeId] = (),
 ) -> Composed:
     """
-    Return the writes that create a Worknode.
+    Return the id of a new tree item, and the validated writes that create it.
 
     Args:
-        parsing: The request's kinds, time and name resolution.
-        author: The creating node; with *nonce* it is part of the id.
+        parsing: The item types, current time and name resolution for this request.
+        author: The creating mesh node; with *nonce* it is part of the id.
         parent: The parent at creation, which is permanently part of the id.
-        kind: Must be known here.
+        kind: The item's type, which must be defined.
         title: One non-empty line.
         fields: Initial values. A set is a list, or a text with commas between the members.
-        key: A shared key: the same parent and key always give the same Worknode.
+        key: An idempotency key: the same parent and key always give the same item.
         nonce: 16 random bytes, if there is no key.
-        position: Its position among its siblings.
-        after: Its dependencies.
+        position: The item's position among its siblings.
+        after: The item's dependencies.
 
     Raises:
-        LocalError: A value is invalid, or the kind is not defined.
+        LocalError: A value is invalid, or the item type is not defined.
     """
     known = parsing.registry.known(kind)
     if key is not None:
@@ -203,10 +209,10 @@ def create_writes(
 
 def checked_title(title: Json) -> str:
     """
-    Return a title as it is stored, on one line.
+    Validate an item's title and return it as one line, with whitespace collapsed.
 
     Raises:
-        UsageError: It is empty, too long, or not text.
+        UsageError: The title is empty, too long, or not text.
     """
     line = " ".join(text_of(title).split())
     if not line:
@@ -214,7 +220,7 @@ def checked_title(title: Json) -> str:
     size = len(line.encode())
     if size > TITLE_BYTES_MAX:
         raise UsageError(
-            f"a title of {size} bytes is longer than {TITLE_BYTES_MAX}",
+            f"a title of {size} bytes is longer than the limit of {TITLE_BYTES_MAX} bytes",
             hint="put the rest into the description",
         )
     return line
@@ -231,17 +237,17 @@ def update_writes(
     reader: FieldReader = _EMPTY_READER,
 ) -> tuple[Write, ...]:
     """
-    Return the writes that update a Worknode of *kind*.
+    Return the validated writes that change the fields of a tree item.
 
     Args:
-        parsing: The request's kinds, time and name resolution.
-        kind: Its kind, which need not be known here.
-        node: The Worknode.
-        set: New values. None unsets a field, as does an empty text unless the field holds text. For
-            a set, these become its only members.
-        add: Members of sets, amounts for counters, and items for logs.
+        parsing: The item types, current time and name resolution for this request.
+        kind: The item's type, which need not be defined on this replica.
+        node: The item's id.
+        set: New values. None unsets a field, as does an empty text unless it is a text field. For a
+            set, these become its only members.
+        add: Members of sets, amounts for counters, and records for append-only lists.
         remove: Members of sets, and amounts for counters.
-        reader: Its current fields.
+        reader: The item's current fields.
 
     Raises:
         LocalError: A value is invalid, or the field's type does not support the change.
@@ -285,16 +291,17 @@ def check_expected(
     kind: Kind, name: str, expected: Json, current: Json, parsing: ParseContext
 ) -> None:
     """
-    Check the condition of `--if`: the field must have the value *expected*.
+    Check the precondition of a conditional update (`--if`): a field must equal *expected*.
 
     Raises:
-        Conflict: Its current value, *current*, differs. An empty text counts as unset.
+        Conflict: The field's value, *current*, differs. An empty text is treated as unset.
     """
     field = field_of(kind, name)
     expected_value = None if expected in (None, "") else to_json(parse(field, expected, parsing))
     if expected_value != (None if current == "" else current):
         raise Conflict(
-            f"{field.name} is {format_value(current)}, not {format_value(expected_value)}"
+            f"the update's condition is not met: {field.name} is {format_value(current)}, "
+            f"not {format_value(expected_value)}"
         )
 
 
@@ -306,7 +313,7 @@ def format_value(value: Json) -> str:
 def _set_all(
     field: Field, node: WorknodeId, raw: Json, parsing: ParseContext, reader: FieldReader
 ) -> list[Write]:
-    """Return the writes that make these the only members of a set."""
+    """Return the writes that replace the members of a set field with the values in *raw*."""
     adds = [_add_write(field, node, item, parsing) for item in _items(field, raw or [], parsing)]
     new_members = {encode(add.value) for add in adds if isinstance(add, AddToSet)}
     current_members = {encode(value): value for value in reader.members(field.ns, field.name, SET)}
@@ -322,7 +329,7 @@ def _set_all(
 
 
 def _items(field: Field, raw: Json, parsing: ParseContext) -> list[Json]:
-    """Split a field's initial value into items, also for a set of arbitrary values."""
+    """Split a multi-valued field's initial value, a list or text with commas, into values."""
     if isinstance(raw, list | tuple):
         return list(raw)
     is_any = field.type == "set" and field.value == "any"
@@ -330,7 +337,7 @@ def _items(field: Field, raw: Json, parsing: ParseContext) -> list[Json]:
 
 
 def _members(field: Field, raw: Json, parsing: ParseContext) -> list[Json]:
-    """Split a text into set members at its commas. A URL is one member."""
+    """Split comma-separated input into the members of a set field. A URL is never split."""
     if field.type != "set" or not isinstance(raw, str) or "," not in raw or "://" in raw:
         return [raw]
     if field.value == "node":
@@ -378,6 +385,7 @@ def _remove_write(field: Field, node: WorknodeId, raw: Json, parsing: ParseConte
             raise UsageError(f"field {field.name!r} is append-only, so nothing can be removed")
         case "register" | "multi":
             raise UsageError(
-                f"field {field.name!r} holds one value", hint=f"use --set {field.name}= to unset it"
+                f"field {field.name!r} holds a single value, so nothing can be removed from it",
+                hint=f"use --set {field.name}= to unset it",
             )
     assert_never(field.type)

@@ -28,22 +28,22 @@ SIBLINGS_MAX: Final = 64
 
 @frozen
 class Tally:
-    """A count of a field's *changes*, and of those that were *concurrent* with another."""
+    """How many *changes* a field has had, and how many were *concurrent* with another write."""
 
     changes: int = 0
     concurrent: int = 0
 
     def plus(self, other: Tally) -> Tally:
-        """Return the sum of two tallies."""
+        """Return the sum of these counts of total and concurrent field changes and *other*."""
         return Tally(self.changes + other.changes, self.concurrent + other.concurrent)
 
     def to_value(self) -> Value:
-        """Encode the tally as a cell value."""
+        """Encode the counts of total and concurrent field changes as a storable value."""
         return (TAG_LIST, self.changes, self.concurrent)
 
     @classmethod
     def from_value(cls, value: Value) -> Tally:
-        """Decode a tally; anything invalid gives an empty one."""
+        """Decode stored counts of total and concurrent changes; invalid data gives zeros."""
         match value:
             case (0, int(changes), int(concurrent)) if 0 <= concurrent <= changes <= CHANGES_MAX:
                 return cls(changes, concurrent)
@@ -51,7 +51,7 @@ class Tally:
 
 
 def tally_of(store: Store, node: WorknodeId, name: str) -> Tally:
-    """Return how often one field of one Worknode was changed, and how often concurrently."""
+    """Return how often one field of a tree item was changed, and how often concurrently."""
     cell = store.cell(node, (NS_PLAIN, TALLY_PREFIX + name, MULTI))
     values = [value for _, value in cell.dots.values()] if isinstance(cell, DotCell) else []
     if not values:
@@ -72,13 +72,21 @@ def _decayed(tally: Tally) -> Tally:
 
 
 def tally_write(store: Store, node: WorknodeId, name: str, *, has_met: bool = False) -> SetMulti:
-    """Return the write that counts a change; *is_contended* if voters found it concurrent."""
+    """
+    Return the write that adds one change to a field's statistics of concurrent writes.
+
+    *has_met* records the change as concurrent with another, as found by a consensus vote.
+    """
     tally = _decayed(tally_of(store, node, name).plus(Tally(1, int(has_met))))
     return SetMulti(node, NS_PLAIN, TALLY_PREFIX + name, tally.to_value())
 
 
 def tally_with_siblings(store: Store, node: WorknodeId, name: str) -> Tally:
-    """Return the combined tally of *node* and its latest siblings of the same kind."""
+    """
+    Return a field's counts of total and concurrent changes, summed over similar items.
+
+    These are the item *node* and those of its last `SIBLINGS_MAX` siblings that have its type.
+    """
     total, creation = tally_of(store, node, name), store.creation(node)
     parent = store.parent(node)
     if creation is None or parent is None:

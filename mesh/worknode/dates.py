@@ -46,7 +46,7 @@ _MONTH_DAY: Final = re.compile(r"([a-z]+)\.? (\d{1,2})(?:st|nd|rd|th)?(?: (\d{4}
 
 def parse_instant(text: str, now_ms: int, zone: tzinfo = UTC, *, is_start: bool = False) -> int:
     """
-    Parse an instant into milliseconds since 1970.
+    Parse a date or time as a user types it into milliseconds since 1970.
 
     Args:
         text: ISO-8601 with a time zone, a duration from now, or a day with or without a time.
@@ -55,7 +55,7 @@ def parse_instant(text: str, now_ms: int, zone: tzinfo = UTC, *, is_start: bool 
         is_start: Whether a day without a time means its start. By default it means its end.
 
     Raises:
-        UsageError: It is invalid or ambiguous.
+        UsageError: The text is invalid or ambiguous.
     """
     phrase = " ".join(text.lower().split())
     if not phrase or len(phrase) > _CHARACTERS_MAX:
@@ -98,7 +98,7 @@ def _span(phrase: str, now: datetime) -> datetime | None:
 
 
 def _moment(phrase: str, now: datetime, default: time) -> datetime | None:
-    """Parse a day, a time, or both."""
+    """Parse a day, a time of day, or both; a day without a time gets the time *default*."""
     clock = _CLOCK.search(phrase)
     at = None if clock is None else _time(clock)
     if clock is not None:
@@ -122,7 +122,7 @@ def _time(clock: re.Match[str]) -> time:
     hour, half = int(clock["hour"] or clock["full"]), clock["half"] or clock["late"]
     if half:
         if not 1 <= hour <= 12:
-            raise ValueError(f"no hour {hour} {half}")
+            raise ValueError(f"{hour} {half} is not a valid hour on a 12-hour clock")
         hour = hour % 12 + (12 if half == "pm" else 0)
     return time(hour, int(clock["minute"] or 0), int(clock["second"] or 0))
 
@@ -165,7 +165,7 @@ def _day_with_month_name(phrase: str, today: date) -> date | None:
 
 
 def _next(today: date, month: int, day: int) -> date | None:
-    """Return the next such day, today included. February 29 can be years away."""
+    """Return the next date with this month and day, from today on. Feb 29 can be years away."""
     for ahead in range(9):
         if day <= monthrange(today.year + ahead, month)[1]:
             candidate = date(today.year + ahead, month, day)
@@ -175,7 +175,7 @@ def _next(today: date, month: int, day: int) -> date | None:
 
 
 def _refuse_next(word: str, today: date) -> None:
-    """Refuse `next friday`, since people disagree on what it means."""
+    """Reject a date such as `next friday` as ambiguous: it could mean either of two weeks."""
     weekday = _index(word, WEEKDAYS, 2)
     if weekday is not None:
         first = today + timedelta((weekday - today.weekday() - 1) % 7 + 1)
@@ -190,12 +190,16 @@ def _ambiguous(text: str, first: date, second: date) -> UsageError:
 
 
 def _numeric_date(numbers: re.Match[str]) -> date:
-    """Parse `2026-12-24`, `24.12.2026` or a date with slashes, in which 24 must be the day."""
+    """
+    Parse a numeric date such as `2026-12-24`, `24.12.2026` or `12/24/2026`.
+
+    A date with slashes is rejected if either number could be the month.
+    """
     first, sign, second, third = numbers.groups()
     if len(first) == 4:
         return date(int(first), int(second), int(third))
     if len(third) != 4:
-        raise ValueError("a year has four digits")
+        raise ValueError("the year of a numeric date must have four digits")
     first_number, second_number, year = int(first), int(second), int(third)
     if sign == "." or first_number > 12 or first_number == second_number:
         return date(year, second_number, first_number)

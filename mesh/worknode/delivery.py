@@ -40,9 +40,9 @@ class Delivery:
     The latest result submitted for a task, which may await review or merging.
 
     Attributes:
-        document: The register's value: `attempt`, `by`, `commit`, `files` and `needs`.
+        document: The stored submission: `attempt`, `by`, `commit`, `files` and `needs`.
         is_current: False once it is rejected, or the task has failed or been requeued since.
-        missing: The verdicts that it still needs.
+        missing: The approvals that it still needs.
         target: Where it is to be merged, if anywhere.
     """
 
@@ -63,7 +63,7 @@ class Delivery:
 
 
 def delivery_of(record: Worknode, task_state: TaskState) -> Delivery | None:
-    """Return the latest result submitted for review or merging, or None if there is none."""
+    """Return a task's latest result submitted for review or merging; None if there is none."""
     cell = record.cells.get((NS_PLAIN, DELIVERED, REGISTER))
     if not isinstance(cell, RegisterCell):
         return None
@@ -95,7 +95,11 @@ def delivery_of(record: Worknode, task_state: TaskState) -> Delivery | None:
 
 
 def verdict_on(record: Worknode, name: Verdict, document: Json) -> bool | None:
-    """Return whether a verdict approves that submitted result; None if it is about another."""
+    """
+    Return whether a task's stored review decision *name* approves the submitted result.
+
+    Returns None if there is no decision, or if it is about another submission than *document*.
+    """
     verdict = _register(record, NS_APPROVAL, name)
     if not isinstance(verdict, dict) or verdict.get("delivered") != document:
         return None
@@ -103,7 +107,7 @@ def verdict_on(record: Worknode, name: Verdict, document: Json) -> bool | None:
 
 
 def reopened_hlc(task_state: TaskState) -> int:
-    """Return the timestamp at which the task was last reopened; 0 if never."""
+    """Return the timestamp at which a completed task was last reopened; 0 if it never was."""
     return (
         task_state.reopened[0]
         if task_state.reopened and isinstance(task_state.reopened[0], int)

@@ -47,10 +47,11 @@ _FieldOp: TypeAlias = Register | MultiValue | SetAdd | SetRemove | Increment | A
 @frozen
 class Fields:
     """
-    A field state or a delta: one map per field type, keyed by (Worknode id, namespace, name).
+    The CRDT state of the fields of all tree items, or a delta to that state.
 
-    `Fields()` is bottom. Each field has its own causal context, so an operation cannot remove a
-    value from another field, whichever dots it cites.
+    There is one map per CRDT type, keyed by (item id, namespace, field name). `Fields()` is the
+    empty state (bottom). Each field has its own causal context, so an operation cannot remove a
+    value from another field, whichever operation ids it cites.
     """
 
     registers: GMap[LWWRegister] = GMap(LWWRegister())
@@ -60,7 +61,7 @@ class Fields:
     logs: GMap[AppendLog] = GMap(AppendLog())
 
     def join(self, other: Fields) -> Fields:
-        """Return the least upper bound, field by field."""
+        """Merge two CRDT states field by field, and return their least upper bound."""
         return Fields(
             self.registers.join(other.registers),
             self.multi_values.join(other.multi_values),
@@ -72,18 +73,18 @@ class Fields:
 
 def entry_deltas(entry: Entry, ancestors: Sequence[bytes]) -> dict[int, Fields]:
     """
-    Return the delta of each field operation in a data entry, by operation index.
+    Return the CRDT delta of each field operation in a signed log entry, by operation index.
 
-    The join of these deltas is the entry's delta-group. Creates, moves and task operations have no
-    delta. Neither do the operations that every replica ignores: malformed ones, those with a
-    negative timestamp, and those that cite an entry before the author's first.
+    The join of these deltas is the entry's whole effect on fields. Creates, moves and task
+    operations have no delta. Neither do the operations that every replica ignores: malformed ones,
+    those with a negative timestamp, and those that cite an entry before the author's first.
 
     Args:
-        entry: An entry of a data log.
+        entry: An entry of an author's data log.
         ancestors: The ids of all earlier entries of that log, oldest first.
 
     Raises:
-        FormError: The entry's body is not a valid data body.
+        FormError: The entry's body is malformed.
     """
     assert len(ancestors) == entry.header.seq - 1
     data = decode_data(entry.body)
@@ -104,7 +105,7 @@ def entry_deltas(entry: Entry, ancestors: Sequence[bytes]) -> dict[int, Fields]:
 
 @frozen
 class _Event:
-    """The identity and timestamp of one operation."""
+    """The identity (log entry and index within it) and timestamp of one operation."""
 
     entry: Entry
     index: int
@@ -117,7 +118,7 @@ class _Event:
 
     @property
     def tie_breaker(self) -> bytes:
-        """Bytes that sort like (author, seq, entry id, index), the order for equal timestamps."""
+        """The key that orders operations with equal timestamps: (author, seq, entry, index)."""
         header = self.entry.header
         return header.author + header.seq.to_bytes(8) + self.entry.id + self.index.to_bytes(2)
 

@@ -20,7 +20,7 @@ _RACE_MS: Final = 2_000
 
 
 class Duplication(StrEnum):
-    """The evidence that work was duplicated, strongest first."""
+    """The kinds of evidence that two agents worked on the same task, strongest first."""
 
     FINISHED_TWICE = "finished twice"
     CLAIMED_TWICE = "claimed concurrently"
@@ -28,7 +28,11 @@ class Duplication(StrEnum):
 
 
 def duplication(record: Worknode, task_state: TaskState) -> Duplication | None:
-    """Return why the task is thought to have run more than once; None for plain retries."""
+    """
+    Return the evidence that two agents worked on a task at once; None if there is none.
+
+    An ordinary retry after a failure is not duplicated work.
+    """
     outcomes = task_state.outcomes
     if ALTERNATE in outcomes.values():
         return Duplication.FINISHED_TWICE
@@ -41,7 +45,11 @@ def duplication(record: Worknode, task_state: TaskState) -> Duplication | None:
 
 
 def _lasted_ms(record: Worknode, claim: Step) -> int:
-    """Return how long a lost claim lasted. Its node releases it on learning of the loss."""
+    """
+    Return the time in ms from a claim that lost a race for a task until its release.
+
+    The claiming node releases the claim when it learns of the loss. Returns 0 if it has not yet.
+    """
     releases = (
         step.hlc for step in record.steps if step.code == OP_RELEASE and claim.at in step.cites
     )

@@ -63,7 +63,11 @@ _OPENING: Final = "([{:,'\"`‘“"
 
 
 def headline(text: str) -> str:
-    """Return the line that says what went wrong, with the next one if it names no subject."""
+    """
+    Return the line of a program's output that best describes the error.
+
+    A following line is appended if it has the details, as after a line that ends in a colon.
+    """
     all_lines = [line.strip() for line in _COLOUR.sub("", text[-TEXT_CHARACTERS_MAX:]).splitlines()]
     lines = [line for line in all_lines if line and (":" in line or not _COUNT.search(line))]
     if not lines:
@@ -73,7 +77,7 @@ def headline(text: str) -> str:
 
 
 def _most_informative(lines: list[str]) -> str:
-    """Return the most informative of *lines*."""
+    """Return the line of a program's output that most directly states the error."""
     direct = [line for line in lines if not _INDIRECT.search(line)]
     # Python prints the error last; compilers print the first error first.
     index = -1 if any(line.startswith("Traceback (") for line in lines) else 0
@@ -104,13 +108,18 @@ def fingerprint_of(text: str) -> dict[str, float]:
 
 
 def _message(tokens: list[str]) -> list[str]:
-    """Drop the leading file names, as in `b.o: b.c:7: undefined reference`."""
+    """Drop the file names that precede an error message, as in `b.o: b.c:7: undefined symbol`."""
     files = takewhile(lambda token: token[-1] == ":" and not _IN_PATHS.isdisjoint(token), tokens)
     return tokens[len(list(files)) :]
 
 
 def _without_location(token: str) -> str:
-    """Reduce a path to its file name, and a location in a file to nothing."""
+    """
+    Strip machine-specific parts from one word of an error message.
+
+    An absolute path is reduced to its file name. Source locations, URLs and temporary files give
+    "".
+    """
     path = token.replace("\\", "/")
     location = _LOCATION.search(path)
     if (location and not _IN_PATHS.isdisjoint(path[: location.start()])) or "://" in path:
@@ -131,7 +140,7 @@ def _weight(word: str, *, is_quoted: bool) -> float:
 
 
 def fingerprint_similarity(first: Mapping[str, float], second: Mapping[str, float]) -> float:
-    """Return the similarity of two fingerprints, from 0 to 1."""
+    """Return the similarity of two error messages from 0 to 1, given their weighted words."""
     shared = sum(weight for word, weight in first.items() if word in second)
     norm = sqrt(sum(first.values()) * sum(second.values()))
     similarity = min(shared / norm, 1.0) if norm else 0.0
@@ -140,5 +149,5 @@ def fingerprint_similarity(first: Mapping[str, float], second: Mapping[str, floa
 
 
 def is_specific(words: Mapping[str, float]) -> bool:
-    """Return whether a fingerprint is specific enough to recognize an error."""
+    """Return whether an error's weighted words include more than generic ones like "failed"."""
     return any(weight >= 1 for weight in words.values())

@@ -45,13 +45,14 @@ _ATTEMPT: Final = re.compile(r"[0-9]{1,18}")
 @frozen
 class FileRecord:
     """
-    One attached file.
+    The replicated metadata of a file attached to a tree item; its bytes are stored separately.
 
     Attributes:
-        owner: The Worknode that it is attached to, usually a task.
-        role: What it is for: `file`, `log`, `bundle`, or any other word.
-        meta: Text values for the program that attached it, such as a bundle's base and tip.
-        holders: The nodes that have confirmed a copy. They may have left or been revoked since.
+        owner: The item that the file is attached to, usually a task.
+        role: What the file is for: `file`, `log`, `bundle`, or any other word.
+        meta: Text values for the program that attached it, such as a git bundle's base and tip.
+        holders: The mesh nodes that have confirmed a copy. They may have left or been revoked
+            since.
     """
 
     id: WorknodeId
@@ -70,7 +71,7 @@ class FileRecord:
 
 
 def file_record(store: Store, node: WorknodeId) -> FileRecord | None:
-    """Return the file that *node* describes, or None if it is not a file."""
+    """Return the metadata of the attached file with id *node*; None if that item is not a file."""
     creation = store.creation(node)
     if creation is None or creation[1].kind != KIND:
         return None
@@ -100,13 +101,17 @@ def file_record(store: Store, node: WorknodeId) -> FileRecord | None:
 
 
 def files_of(store: Store, owner: WorknodeId) -> list[FileRecord]:
-    """Return the files attached to *owner*, oldest first, including deleted ones."""
+    """Return the files attached to the item *owner*, oldest first, including deleted ones."""
     records = (file_record(store, child) for child in store.siblings(owner))
     return [record for record in records if record is not None]
 
 
 def logs_of(store: Store, task: WorknodeId) -> dict[tuple[NodeKey, int], FileRecord]:
-    """Return the latest attached log of each run, by the node that attached it and the attempt."""
+    """
+    Return the output log attached for each run of a task, by (mesh node, attempt number).
+
+    If a run has several logs, the latest is returned.
+    """
     return {
         (record.author, int(attempt)): record
         for record in files_of(store, task)
@@ -115,7 +120,7 @@ def logs_of(store: Store, task: WorknodeId) -> dict[tuple[NodeKey, int], FileRec
 
 
 def is_internal(store: Store, node: WorknodeId) -> bool:
-    """Whether *node* is an attempt log or a git bundle."""
+    """Return whether an item is a file attached automatically, such as a run's log or a patch."""
     record = file_record(store, node)
     return record is not None and record.role in INTERNAL_ROLES
 
@@ -140,7 +145,7 @@ def _holders(store: Store, cell: Cell | None) -> frozenset[NodeKey]:
 
 @define
 class FileIndex:
-    """All file records of one store, kept up to date incrementally."""
+    """An incrementally updated index of the metadata of all attached files, by id and by hash."""
 
     store: Store
     records: dict[WorknodeId, FileRecord] = field(factory=dict, repr=False)
@@ -154,7 +159,7 @@ class FileIndex:
         self._stale.update(self.store.unfinished())
 
     def refresh(self, most: int = sys.maxsize) -> bool:
-        """Read at most *most* changed Worknodes, and return whether the index is complete."""
+        """Update the file index for up to *most* changed items; return whether none remain."""
         for _ in range(min(most, len(self._stale))):
             node = self._stale.pop()
             if (old := self.records.pop(node, None)) is not None:
@@ -167,5 +172,5 @@ class FileIndex:
         return not self._stale
 
     def with_digest(self, digest: bytes) -> list[FileRecord]:
-        """Return the records that have this content, as of the last `refresh`."""
+        """Return the attached files whose content has this hash, as of the last `refresh`."""
         return [self.records[node] for node in sorted(self._by_digest.get(digest, ()))]

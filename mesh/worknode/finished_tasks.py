@@ -34,7 +34,11 @@ BLOCKS: Final = b"b"
 
 @define(eq=False)
 class FinishedTasks:
-    """The evicted records of one store. Any read may raise DamagedRecord."""
+    """
+    The records of finished tasks that were evicted to disk, with an in-memory index by id.
+
+    They are stored in batches (pages). Any read may raise DamagedRecord.
+    """
 
     pages: PageStore = field(factory=PageStore)
     #: The sum of the evicted records' leaf hashes; see `mesh.worknode.statehash`.
@@ -58,35 +62,45 @@ class FinishedTasks:
         return self.changed_since(0)
 
     def changed_since(self, since_hlc: int) -> Iterator[WorknodeId]:
-        """Yield the tasks of the pages with a change at or after *since_hlc*, a page at a time."""
+        """
+        Yield the evicted tasks that may have changed at or after the time *since_hlc*.
+
+        Change times are known only per disk page, so all tasks of a matching page are yielded.
+        """
         for number in [number for number, hlc in self._latest.items() if hlc >= since_hlc]:
             nodes = self._page(number).nodes
             yield from (node for node in nodes if self.page_number(node) == number)
 
     def may_have_changed(self, node: WorknodeId, since_hlc: int) -> bool:
-        """Return whether a task is evicted, in a page with a change at or after *since_hlc*."""
+        """
+        Return whether a task is evicted to disk and may have changed since *since_hlc*.
+
+        Change times are known only per disk page, so there can be false positives.
+        """
         number = self.page_number(node)
         return number is not None and self._latest.get(number, since_hlc) >= since_hlc
 
     def page_number(self, node: bytes) -> int | None:
-        """Return the number of the page that holds a task; None if it has not been evicted."""
+        """Return the number of the disk page that stores an evicted task; None if not evicted."""
         rows = self._buckets.get(_bucket_of(node)) if self._count else None
         if rows is None or (start := _find(rows, node)) < 0:
             return None
         return int.from_bytes(rows[start + WORKNODE_BYTES : start + _ROW_BYTES], "big")
 
     def page(self, node: WorknodeId) -> Page | None:
-        """Return the page that holds a task; None if it has not been evicted."""
+        """Return the decoded disk page that stores an evicted task; None if not evicted."""
         number = self.page_number(node)
         if number is None:
             return None
         page = self._page(number)
         if node not in page.nodes:
-            raise DamagedRecord.of("its finished tasks", f"{node.hex()} is not in page {number}")
+            raise DamagedRecord.of(
+                "its finished tasks", f"task {node.hex()} is missing from disk page {number}"
+            )
         return page
 
     def leaf(self, node: WorknodeId) -> bytes | None:
-        """Return the leaf hash of a task; None if it has not been evicted."""
+        """Return the hash of an evicted task's state; None if it has not been evicted to disk."""
         page = self.page(node)
         if page is None:
             return None
@@ -99,7 +113,7 @@ class FinishedTasks:
         leaves: Mapping[WorknodeId, bytes],
         latest_hlc: int,
     ) -> None:
-        """Store packed records as one page, with their leaf hashes."""
+        """Store serialized records of finished tasks, with their hashes, as one new disk page."""
         page = Page.of(rows, leaves)
         fields = (b"".join(page.nodes), page.leaves, page.marks, page.data)
         number = self.pages.add(encode_trusted(fields))
@@ -111,13 +125,21 @@ class FinishedTasks:
         self._count += len(rows)
 
     def link(self, task: WorknodeId, by_field: bytes, targets: Iterable[WorknodeId]) -> None:
-        """Record that an evicted task names *targets* in `DEPENDS_ON` or `BLOCKS`."""
+        """
+        Index the dependency links from an evicted task to *targets*, for reverse lookup.
+
+        *by_field* is the field that contains the links: `DEPENDS_ON` or `BLOCKS`.
+        """
         for target in targets:
             key = by_field + target
             self._links[key] = self._links.get(key, b"") + self._row(task)
 
     def naming(self, target: WorknodeId, by_field: bytes) -> list[WorknodeId]:
-        """Return the evicted tasks that name *target* in `DEPENDS_ON` or `BLOCKS`."""
+        """
+        Return the tasks evicted to disk whose `depends_on` or `blocks` field lists *target*.
+
+        *by_field* selects the field: `DEPENDS_ON` or `BLOCKS`.
+        """
         joined = self._links.get(by_field + target, b"")
         rows = (joined[start : start + _ROW_BYTES] for start in range(0, len(joined), _ROW_BYTES))
         # A task that has changed since is no longer in the same page.
@@ -128,7 +150,7 @@ class FinishedTasks:
         return b"" if number is None else task + number.to_bytes(_NUMBER_BYTES, "big")
 
     def discard(self, node: WorknodeId) -> None:
-        """Remove a task from the index, if it is there."""
+        """Remove a task from the index of tasks evicted to disk, if it is there."""
         leaf = self.leaf(node)
         if leaf is not None:
             rows = self._buckets[_bucket_of(node)]
@@ -138,12 +160,16 @@ class FinishedTasks:
             self._count -= 1
 
     def dump(self) -> Value:
-        """Return the index, for a snapshot."""
+        """Serialize the in-memory index of the tasks evicted to disk, for a snapshot."""
         links = tuple(self._links), tuple(self._links.values())
         return hex(self.hash_sum), tuple(self._buckets.items()), tuple(self._latest.items()), links
 
     def restore(self, dumped: Any) -> None:
-        """Load the result of `dump`. Raises TypeError or ValueError if it is malformed."""
+        """
+        Load the index of tasks evicted to disk from a snapshot, as `dump` serialized it.
+
+        Raises TypeError or ValueError if it is malformed.
+        """
         hash_sum, buckets, latest, links = dumped
         self._links = dict(zip(*links, strict=True))
         self.hash_sum = int(hash_sum, 16)
@@ -151,7 +177,7 @@ class FinishedTasks:
         self._latest = {index(number): index(hlc) for number, hlc in latest}
         joined = (*self._buckets.values(), *self._links.values())
         if any(type(rows) is not bytes or len(rows) % _ROW_BYTES for rows in joined):
-            raise ValueError("the index of finished tasks has a partial row")
+            raise ValueError("the snapshot's index of finished tasks is truncated or malformed")
         self._count = sum(map(len, self._buckets.values())) // _ROW_BYTES
 
     def _page(self, number: int) -> Page:
@@ -177,7 +203,7 @@ def _bucket_of(node: bytes) -> int:
 
 
 def _find(rows: bytes, node: bytes) -> int:
-    """Return the offset of the row of *node*, or -1."""
+    """Return the offset of the fixed-size index row that starts with the id *node*, or -1."""
     start = rows.find(node) if len(node) == WORKNODE_BYTES else -1
     while start > 0 and start % _ROW_BYTES:
         start = rows.find(node, start + 1)

@@ -16,12 +16,12 @@ ALERTS = "alerts"
 
 
 def folder_named(store: Store, name: str) -> WorknodeId:
-    """Return the id of the folder of this name, whether or not it exists."""
+    """Return the id of the top-level system folder *name*, whether or not it exists yet."""
     return worknode_id(store.root, CLASS_SHARED, name.encode())
 
 
 def folder_writes(store: Store, name: str) -> list[Write]:
-    """Return the writes that create the folder; none if it exists."""
+    """Return the writes that create the top-level system folder *name*; none if it exists."""
     folder = folder_named(store, name)
     if store.exists(folder):
         return []

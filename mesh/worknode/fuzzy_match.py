@@ -66,7 +66,7 @@ def as_choice(text: str) -> str:
 
 
 def choice_of(text: str, choices: Iterable[str]) -> str | None:
-    """Return the one of *choices* that *text* means; None if it means none or several."""
+    """Return the choice that *text* spells or is a synonym of; None unless exactly one fits."""
     word, known = as_choice(text), {as_choice(choice): choice for choice in choices}
     if word in known:
         return known[word]
@@ -76,7 +76,11 @@ def choice_of(text: str, choices: Iterable[str]) -> str | None:
 
 
 def priority_of(text: str) -> int | None:
-    """Parse `high`, `P1` or `1`; None if it is not a priority. The range is not checked."""
+    """
+    Parse a priority such as `high`, `P1` or `1` into its number; None if it is not one.
+
+    The range is not checked.
+    """
     level = _LEVEL.fullmatch(text.strip().lower())
     if level is not None:
         return int(level[1])
@@ -96,7 +100,7 @@ def nearest(name: str, known: Sequence[str]) -> str | None:
 
 
 def composed(text: str) -> str:
-    """Normalize the encoding of accents, in which keyboards and file systems differ."""
+    """Normalize *text* to Unicode NFC, because an accented letter has several encodings."""
     return text if text.isascii() else unicodedata.normalize("NFC", text)
 
 
@@ -110,14 +114,14 @@ def searchable(text: str) -> str:
 
 
 def unaccented(text: str) -> str:
-    """Return `searchable` text without the accents of Latin, Greek and Cyrillic letters."""
+    """Normalize text for search: fold case, and strip Latin, Greek and Cyrillic accents."""
     if text.isascii():
         return text.lower()
     return composed(_ACCENTS.sub("", unicodedata.normalize("NFD", searchable(text))))
 
 
 def alternatives(name: str, known: Sequence[str]) -> str:
-    """Return a hint for an unknown name: the nearest known one, and the whole list."""
+    """Return an error hint for an unknown name: the most similar known name, then all of them."""
     suggestion = nearest(name, known)
     if suggestion is None:
         # `finnished` resembles a synonym of one of them.

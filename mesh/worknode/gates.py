@@ -1,8 +1,8 @@
 """
 Gates as stored in the tree: conditions that a task must meet before it is completed.
 
-A gate is a register in the PLAN namespace of a Worknode and applies to the tasks at and below it.
-Validators receive their work as a *check*: a subtask with a reserved origin key.
+A gate is a register in the PLAN namespace of an item and applies to the tasks at and below it.
+Validators receive their work as a *check*: a subtask with a reserved creation key.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ VALIDATE: Final = "validate"
 
 
 class GateRules(TypedDict, total=False):
-    """The conditions of a gate, as stored in its register."""
+    """The conditions that a task must meet to be completed, such as a passing test command."""
 
     run: str
     coverage: int
@@ -46,7 +46,12 @@ _MEASURED: Final = ("run", "coverage", "complexity", "lines", "documented")
 
 @frozen
 class Gate:
-    """A gate, the Worknode that defines it, and the timestamp and dot of the definition."""
+    """
+    A named set of conditions, such as tests or a review, that tasks must meet to be completed.
+
+    It applies to the tasks at and below the item `defined_on`. `hlc` and `dot` are the timestamp
+    and id of the operation that defined it.
+    """
 
     name: str
     defined_on: WorknodeId
@@ -56,7 +61,7 @@ class Gate:
 
     @property
     def needs_check(self) -> bool:
-        """Whether a validator must run it."""
+        """Whether this gate has automated checks, such as tests, that a validator must run."""
         return any(self.rules.get(name) for name in _MEASURED)
 
     @property
@@ -65,7 +70,11 @@ class Gate:
 
 
 def gate_cells(record: Worknode) -> Iterator[tuple[str, RegisterCell]]:
-    """Yield the name and register of each gate that the record defines or has defined."""
+    """
+    Yield the name and stored register of each completion check (gate) defined on an item.
+
+    Gates that have since been removed are included.
+    """
     for (ns, name, type_code), cell in record.cells.items():
         if ns == NS_PLAN and type_code == REGISTER and name.startswith(PREFIX):
             assert isinstance(cell, RegisterCell)
@@ -73,7 +82,7 @@ def gate_cells(record: Worknode) -> Iterator[tuple[str, RegisterCell]]:
 
 
 def gates_at(store: Store, worknode_id: WorknodeId) -> list[Gate]:
-    """Return the gates that one Worknode defines, by name."""
+    """Return the completion checks (gates) defined directly on one tree item, sorted by name."""
     record = store.worknodes.get(worknode_id)
     gates = []
     for name, cell in gate_cells(record) if record else ():
@@ -84,7 +93,11 @@ def gates_at(store: Store, worknode_id: WorknodeId) -> list[Gate]:
 
 
 def gates_over(store: Store, worknode_id: WorknodeId, *, at_hlc: int | None = None) -> list[Gate]:
-    """Return the gates along the Worknode's `lineage`, nearest first, ignoring their `where`."""
+    """
+    Return the completion checks (gates) defined on an item and its ancestors, nearest first.
+
+    The ancestors are those at the time *at_hlc*, if given. A gate's `where` filter is not applied.
+    """
     return [
         gate
         for ancestor in lineage(store, worknode_id, at_hlc)
@@ -94,9 +107,10 @@ def gates_over(store: Store, worknode_id: WorknodeId, *, at_hlc: int | None = No
 
 def lineage(store: Store, worknode_id: WorknodeId, at_hlc: int | None = None) -> list[WorknodeId]:
     """
-    Return the Worknode and its ancestors, now or as of *at_hlc*.
+    Return a tree item and its ancestors up to the root, now or at the timestamp *at_hlc*.
 
-    Archiving is ignored, so that a trip through the trash sheds no gates.
+    Moves to the trash are ignored, so that archiving a task cannot exempt it from the checks that
+    its ancestors require.
     """
     path: dict[WorknodeId, None] = {}
     current: WorknodeId | None = worknode_id
@@ -125,9 +139,10 @@ def _parent_at(store: Store, worknode_id: WorknodeId, hlc: int | None) -> Workno
 
 def checked_task(store: Store, worknode_id: WorknodeId) -> WorknodeId | None:
     """
-    Return the task that a check verifies, or None if the Worknode is not a check.
+    Return the task that a validation subtask verifies; None if the item is not such a subtask.
 
-    This goes by the immutable origin. If a field decided it, setting that field would skip gates.
+    The item's immutable creation key decides this. If a field decided it, anyone could set that
+    field to exempt a task from its required checks.
     """
     origin = store.births.get(worknode_id)
     is_check = origin and origin.key_class == CLASS_SHARED and origin.key.startswith(CHECK_KEY)

@@ -47,7 +47,11 @@ _FIELDS_MAX: Final = 4_096
 
 @frozen
 class Level:
-    """A field's consistency level as set on *place*. The last of the voter *groups* decides."""
+    """
+    A field's consistency level, such as eventual or consensus, set for the subtree *place*.
+
+    For consensus, *groups* are the encoded sets of voting nodes, oldest first; the last is current.
+    """
 
     name: LevelName
     place: WorknodeId
@@ -55,7 +59,7 @@ class Level:
 
     @property
     def voters(self) -> Voters | None:
-        """The current voters; None if there are none."""
+        """The nodes that currently vote on writes to this field; None if there are none."""
         try:
             return Voters.decode(self.groups[-1]) if self.groups else None
         except FormError:
@@ -63,16 +67,16 @@ class Level:
 
     @property
     def keys(self) -> tuple[NodeKey, ...]:
-        """The keys of the current voters."""
+        """The public keys of the nodes that currently vote on writes to this field."""
         return () if self.voters is None else self.voters.keys
 
     def to_value(self) -> Value:
-        """Encode the level as a register value."""
+        """Encode the consistency level and its recent sets of voting nodes for storage."""
         return (TAG_LIST, self.name, *self.groups[-GROUPS_MAX:])
 
 
 def level_from(value: Value, defined_on: WorknodeId) -> Level | None:
-    """Decode a level; None if it is invalid. Never raises."""
+    """Decode a stored consistency level; None if it is invalid. Never raises."""
     if not isinstance(value, tuple) or len(value) < 2 or value[0] != TAG_LIST:
         return None
     name, *groups = value[1:]
@@ -83,7 +87,7 @@ def level_from(value: Value, defined_on: WorknodeId) -> Level | None:
 
 
 def levels_at(store: Store, node: WorknodeId) -> Iterator[tuple[str, Level]]:
-    """Yield the consistency levels set on *node*, by `KIND.FIELD` or `FIELD`."""
+    """Yield the consistency levels set directly on an item, keyed by `KIND.FIELD` or `FIELD`."""
     record = store.worknodes.get(node)
     for (ns, name, type_code), cell in sorted((record.cells if record else {}).items()):
         if ns == NS_CONFIG and type_code == REGISTER and name.startswith(LEVEL_PREFIX):
@@ -94,7 +98,11 @@ def levels_at(store: Store, node: WorknodeId) -> Iterator[tuple[str, Level]]:
 
 
 def levels_for(store: Store, node: WorknodeId, kind: str) -> dict[str, Level]:
-    """Return the consistency levels of the fields of *node*, by name. Cost: O(depth)."""
+    """
+    Return the consistency levels configured for an item's fields, by field name.
+
+    The setting on the item or its nearest ancestor applies. Cost: O(depth).
+    """
     levels: dict[str, Level] = {}
     ancestor: WorknodeId | None = node
     while ancestor is not None:
@@ -109,13 +117,15 @@ def levels_for(store: Store, node: WorknodeId, kind: str) -> dict[str, Level]:
 
 def level_of(store: Store, node: WorknodeId, name: str, *, kind: str | None = None) -> Level | None:
     """
-    Return the consistency level of the field *name* of *node*, or None. Cost: O(depth).
+    Return the consistency level configured for one field of an item, or None.
+
+    The setting on the item or its nearest ancestor applies. Cost: O(depth).
 
     Args:
         store: The store to read.
-        node: A Worknode, or the parent of one of this *kind* that is about to be created.
+        node: The item, or the parent of an item of this *kind* that is about to be created.
         name: The field's name.
-        kind: The kind of *node*, if it is known.
+        kind: The item's type, if the caller knows it.
     """
     if kind is None:
         creation = store.creation(node)
@@ -138,13 +148,17 @@ def level_of(store: Store, node: WorknodeId, name: str, *, kind: str | None = No
 def latest_decision(
     store: Store, node: WorknodeId, level: Level, ns: int, name: str
 ) -> Decision | None:
-    """Return the latest decision about a field that a majority of its voters has signed."""
+    """Return the latest consensus decision on a field's value that a majority has signed."""
     latest = _latest_decision(store, node, level, ns, name)
     return None if latest is None else latest[1]
 
 
 def latest_index(store: Store, node: WorknodeId, level: Level, ns: int, name: str) -> int:
-    """Return the index of the current voters' latest decision known here; 0 if none."""
+    """
+    Return the Raft log index of the latest consensus decision on a field stored here.
+
+    Returns 0 if the field's current set of voting nodes has made none.
+    """
     latest = _latest_decision(store, node, level, ns, name)
     return latest[1].index if latest is not None and latest[0] == len(level.groups) - 1 else 0
 
@@ -166,7 +180,11 @@ def _latest_decision(
 def stored_decisions(
     store: Store, node: WorknodeId, field: tuple[int, str] | None = None
 ) -> list[bytes]:
-    """Return the voters' stored decisions about all fields or one, valid or not."""
+    """
+    Return the encoded consensus decisions stored on an item, for one field or for all.
+
+    Their signatures are not verified.
+    """
     record = store.worknodes.get(node)
     cell = None if record is None else record.cells.get(DECISIONS)
     values = list(cell.dots.values()) if isinstance(cell, DotCell) else []
@@ -178,7 +196,11 @@ def stored_decisions(
 
 
 def publish_writes(store: Store, node: WorknodeId, level: Level, data: bytes) -> list[Write]:
-    """Return the writes that publish a decision; none if it is already known here."""
+    """
+    Return the writes that store a signed consensus decision and its value on an item.
+
+    Returns none if this replica already has that decision or a later one.
+    """
     decision, (ns, name, _) = Decision.decode(data), DECISIONS
     field = decision.ns, decision.name
     if latest_index(store, node, level, *field) >= decision.index:
@@ -192,7 +214,11 @@ def publish_writes(store: Store, node: WorknodeId, level: Level, data: bytes) ->
 
 
 def decided_values(store: Store, node: WorknodeId) -> Mapping[tuple[int, str], Value]:
-    """Return the decided values of the fields of *node* that voters still control."""
+    """
+    Return the values agreed by vote for an item's fields, by (namespace, field name).
+
+    Only fields whose consistency level is still `consensus` are included.
+    """
     values: dict[tuple[int, str], Value] = {}
     for field in {_field_of(data) for data in stored_decisions(store, node)} - {None}:
         assert field is not None, "those are left out"

@@ -36,10 +36,10 @@ _INSERTED_MAX: Final = 256
 @define
 class IdIndex:
     """
-    A sorted index of all Worknode ids that one store knows.
+    A sorted index of the ids of all tree items that a replica knows, for lookup by prefix.
 
-    It grows by appending the store's new origins, and is rebuilt when origins are forgotten. It
-    includes ids without a valid create operation, which readers must skip.
+    New ids are added incrementally, and the index is rebuilt when the store drops any. It includes
+    ids without a valid create operation, which readers must skip.
     """
 
     ids: list[WorknodeId] = field(factory=list)
@@ -47,7 +47,7 @@ class IdIndex:
     forgotten: int = 0
 
     def catch_up(self, store: Store) -> None:
-        """Add the origins learned since the last call. Cost: O(1) if there are none."""
+        """Add the item ids that the store has learned since the last call; O(1) if none."""
         born = len(store.births)
         if self.forgotten != store.forgotten or not self.ids:
             self.ids, self.seen, self.forgotten = [store.root], 0, store.forgotten
@@ -61,11 +61,11 @@ class IdIndex:
             self.seen = born
 
     def between(self, low: bytes, high: bytes) -> list[WorknodeId]:
-        """Return the ids from *low* to *high*, inclusive."""
+        """Return the known item ids from *low* to *high*, inclusive, in sorted order."""
         return self.ids[bisect_left(self.ids, low) : bisect_right(self.ids, high)]
 
     def shared_characters(self, node: WorknodeId) -> int:
-        """Return the length of the longest prefix that *node* shares with another id."""
+        """Return how many leading base32 characters the id *node* shares with any other id."""
         at = bisect_left(self.ids, node)
         around = self.ids[max(0, at - 1) : at + 2]
         mine, most = int.from_bytes(node, "big"), 0
@@ -81,7 +81,7 @@ _INDEXES: Final[dict[int, tuple[weakref.ref[Store], IdIndex]]] = {}
 
 
 def index_of(store: Store) -> IdIndex:
-    """Return the up-to-date index of a store's ids."""
+    """Return the cached sorted index of a store's item ids, after bringing it up to date."""
     key = id(store)
     known = _INDEXES.get(key)
     if known is None or known[0]() is not store:
@@ -92,13 +92,13 @@ def index_of(store: Store) -> IdIndex:
 
 
 def short_id(replica: Readable, node: WorknodeId) -> str:
-    """Return the shortest prefix, of at least 8 characters, that is unique on this replica."""
+    """Return the shortest prefix of an item's id that is unique here, of at least 8 characters."""
     length = max(SHORT_CHARACTERS, index_of(replica.store).shared_characters(node) + 1)
     return id_text(node)[:length]
 
 
 def prefixed(store: Store, prefix: str) -> list[WorknodeId]:
-    """Return the ids that start with a base32 *prefix*. Cost: O(log n + matches)."""
+    """Return the item ids that start with a base32 *prefix*. Cost: O(log n + matches)."""
     padded = prefix.upper() + "A" * (ID_CHARACTERS - len(prefix)) + "======"
     low = int.from_bytes(base64.b32decode(padded), "big")
     free = max(0, _BITS - _CHARACTER_BITS * len(prefix))
@@ -109,7 +109,7 @@ def prefixed(store: Store, prefix: str) -> list[WorknodeId]:
 
 
 def title_of(replica: Readable, node: WorknodeId, reader: FieldReader | None = None) -> str:
-    """Return a Worknode's title, or empty. An untitled root has the mesh's name."""
+    """Return a tree item's title; empty if it has none. An untitled root has the mesh's name."""
     title = (reader or read_fields(replica, node)).register(NS_PLAIN, "title")
     if isinstance(title, str) and title:
         return title
@@ -117,7 +117,7 @@ def title_of(replica: Readable, node: WorknodeId, reader: FieldReader | None = N
 
 
 def safe_name(title: str) -> str:
-    """Return a title as a path component; empty if nothing usable remains."""
+    """Sanitize an item's title for use as a path component; empty if nothing usable remains."""
     words = title
     if not title.isprintable() or "/" in title:
         kept = (c if c.isprintable() and c != "/" else "-" if c == "/" else " " for c in title)
@@ -127,12 +127,12 @@ def safe_name(title: str) -> str:
 
 
 def name_of(replica: Readable, node: WorknodeId, reader: FieldReader | None = None) -> str:
-    """Return a Worknode's path component: its sanitized title, else its short id."""
+    """Return a tree item's path component: its sanitized title, or else its short id."""
     return safe_name(title_of(replica, node, reader)) or short_id(replica, node)
 
 
 def ancestors_of(store: Store, node: WorknodeId) -> Iterator[WorknodeId]:
-    """Yield the ancestors, from the parent up to the root, the trash or an unknown Worknode."""
+    """Yield an item's ancestors, from its parent up to the root, the trash or an unknown item."""
     parent = store.parent(node)
     while parent is not None:
         yield parent
@@ -140,17 +140,17 @@ def ancestors_of(store: Store, node: WorknodeId) -> Iterator[WorknodeId]:
 
 
 def is_archived(store: Store, node: WorknodeId) -> bool:
-    """Return whether the Worknode is in the trash, directly or through an ancestor."""
+    """Return whether a tree item is in the trash, directly or through an ancestor."""
     return any(parent == TRASH for parent in ancestors_of(store, node))
 
 
 @frozen
 class PathInfo:
     """
-    A Worknode's path, whether it starts at the trash, and its number of components.
+    A tree item's path, whether the item is archived, and the number of path components.
 
-    A path restarts with `/…` after every `PATH_NAMES_MAX` components. Members can nest Worknodes to
-    any depth, and the total length of a chain's paths would otherwise be quadratic.
+    After every `PATH_NAMES_MAX` components the path is abbreviated to start with `/…`. Items can be
+    nested to any depth, and the total length of all their paths would otherwise be quadratic.
     """
 
     path: str
@@ -165,7 +165,7 @@ class PathInfo:
 
 
 def path_info(replica: Readable, node: WorknodeId) -> PathInfo:
-    """Compute a Worknode's path. Cost: O(depth)."""
+    """Compute a tree item's path of titles, and whether it is archived. Cost: O(depth)."""
     lineage = [node, *ancestors_of(replica.store, node)]
     top, depth = lineage[-1], len(lineage) - 1
     before = max(0, depth - 1) // PATH_NAMES_MAX * PATH_NAMES_MAX
@@ -182,5 +182,5 @@ def path_info(replica: Readable, node: WorknodeId) -> PathInfo:
 
 
 def path_of(replica: Readable, node: WorknodeId) -> str:
-    """Return the path as text: `/.trash/…` if archived, `/?/…` if an ancestor is unknown."""
+    """Return a tree item's path: `/.trash/…` if archived, `/?/…` if an ancestor is unknown."""
     return path_info(replica, node).path

@@ -28,23 +28,27 @@ _PROFILES_MAX: Final = 1_024
 
 
 def folder_of(root: WorknodeId) -> WorknodeId:
-    """Return the id of the agents folder, whether or not it exists."""
+    """Return the id of the top-level `agents` folder, whether or not it exists yet."""
     return worknode_id(root, CLASS_SHARED, FOLDER.encode())
 
 
 @lru_cache(maxsize=_PROFILES_MAX)
 def profile_id(root: WorknodeId, author: NodeKey) -> WorknodeId:
-    """Return the id of a node's profile, whether or not it exists."""
+    """
+    Return the id of the tree item in which mesh node *author* publishes facts about itself.
+
+    The id is derived from the node's key, so the item need not exist yet.
+    """
     return worknode_id(folder_of(root), CLASS_OWN, own_key(author, NO_SESSION))
 
 
 def profile_name(store: Store, author: NodeKey) -> str:
-    """Return the name that a node has given itself since it joined; empty if none."""
+    """Return the display name that a mesh node has set for itself after joining; empty if none."""
     cell = store.cell(profile_id(store.root, author), (NS_SELF, NAME, REGISTER))
     return cell.value if isinstance(cell, RegisterCell) and isinstance(cell.value, str) else ""
 
 
 def has_left(store: Store, author: NodeKey) -> bool:
-    """Return whether a node has announced that it permanently leaves."""
+    """Return whether a node has announced that it has permanently left the mesh."""
     cell = store.cell(profile_id(store.root, author), (NS_SELF, LEFT, REGISTER))
     return isinstance(cell, RegisterCell) and cell.value is not None

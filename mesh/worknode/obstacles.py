@@ -21,7 +21,7 @@ Column: TypeAlias = Literal["ready", "claimed", "later", "waiting", "stuck"]
 
 
 class WaitReason(Enum):
-    """Why a task is not offered."""
+    """The reasons why a task is not offered to an agent that asks for work."""
 
     NOT_A_TASK = auto()
     ENDED = auto()
@@ -79,12 +79,12 @@ _ADVISORY: Final = frozenset(
 @frozen
 class Obstacle:
     """
-    The obstacle that keeps a task from being offered.
+    The reason why a task is not offered to agents, and the items that block it.
 
     Attributes:
         reason: The cause, for code to branch on.
-        why: The cause as a phrase that follows the task's name and precedes those in *on*.
-        on: The Worknodes that block the task, if any.
+        why: The cause as a phrase, printed between the task's name and the items in *on*.
+        on: The tree items that block the task, if any.
     """
 
     reason: WaitReason
@@ -93,7 +93,7 @@ class Obstacle:
 
     @property
     def may_claim(self) -> bool:
-        """Whether the task can still be claimed by id."""
+        """Whether an agent may still claim the task explicitly by id, though it is not offered."""
         return self.reason in _ADVISORY
 
     @property
@@ -104,7 +104,7 @@ class Obstacle:
 def own_obstacle(
     status: str, *, is_claimed: bool, expires_ms: int | None, retry_ms: int, now_ms: int
 ) -> Obstacle | None:
-    """Return the obstacle that lies in the task itself, if any."""
+    """Return why a task's own status, claim, expiry or retry delay blocks it; None if none does."""
     if status in ENDED:
         return Obstacle(WaitReason.ENDED, f"is {status}")
     if is_claimed:
@@ -123,7 +123,7 @@ def own_obstacle(
 def inherited_obstacle(
     ancestor: WorknodeId, status: str, *, is_paused: bool, not_before_ms: int, now_ms: int
 ) -> Obstacle | None:
-    """Return the obstacle that an ancestor puts on its subtree, apart from its dependencies."""
+    """Return why a cancelled, paused or deferred ancestor blocks the tasks below it, or None."""
     if status == "cancelled":
         return Obstacle(WaitReason.ANCESTOR, "is part of cancelled work:", (ancestor,))
     if is_paused:
@@ -143,9 +143,10 @@ def _span(ms: int) -> str:
 
 def column_of(obstacle: Obstacle | None) -> Column:
     """
-    Classify an open task by its obstacle.
+    Return the listing column of an unfinished task, given why it is not offered to agents.
 
-    `later` is deferred, `waiting` depends on other work or on a review, and `stuck` needs a person.
+    `claimed` is being worked on, `later` is deferred, `waiting` is paused or depends on other work
+    or a review, and `stuck` needs a person.
     """
     if obstacle is None or obstacle.reason is WaitReason.CLAIMED:
         return "claimed"
@@ -156,7 +157,7 @@ def column_of(obstacle: Obstacle | None) -> Column:
 
 
 class TaskGraph(Protocol):
-    """The tree and the dependencies, as either backend stores them."""
+    """The parent and dependency links of tasks, as a replica or a standalone database has them."""
 
     def parent(self, node: WorknodeId) -> WorknodeId | None: ...
     def needed_by(self, node: WorknodeId) -> Iterable[WorknodeId]: ...
@@ -167,10 +168,10 @@ def inherited_dependencies(
     graph: TaskGraph, task: WorknodeId, ancestor: WorknodeId, needs: Iterable[WorknodeId]
 ) -> Obstacle | None:
     """
-    Return the obstacle that an ancestor's open dependencies put on *task*.
+    Return why the unfinished dependencies *needs* of an ancestor block *task*, or None.
 
-    Two kinds are left out, because waiting for them would deadlock: those in the ancestor's own
-    subtree, and those that wait for *task* themselves.
+    Two kinds of dependency are ignored, because waiting for them would deadlock: those in the
+    ancestor's own subtree, and those that wait for *task* themselves.
     """
     outside = [need for need in needs if not _is_below(graph, need, ancestor)]
     waiters: set[WorknodeId] = set()

@@ -35,7 +35,7 @@ Other = TypeVar("Other")
 
 @define(eq=False)
 class OriginPage:
-    """The origins of *nodes*."""
+    """A compressed batch of origins: the parent and key with which each of *nodes* was created."""
 
     nodes: Sequence[WorknodeId]
     #: The parents, run-length encoded.
@@ -50,18 +50,28 @@ class OriginPage:
         return cls(nodes, interned(runs, {}), compress(encode_trusted((classes, keys))))
 
     def families(self) -> Iterator[tuple[WorknodeId, Sequence[WorknodeId]]]:
-        """Yield each parent with its children. Raises ValueError if the counts are wrong."""
+        """
+        Yield each original parent in this batch with the items that were created under it.
+
+        Raises ValueError if the run-length encoded counts are wrong.
+        """
         at = 0
         for parent, count in self.parents:
             if count < 1:
-                raise ValueError(f"a parent of {count} children")
+                raise ValueError(f"a stored parent has an invalid child count: {count}")
             yield parent, self.nodes[at : at + count]
             at += count
         if at != len(self.nodes):
-            raise ValueError(f"{at} parents of {len(self.nodes)} births")
+            raise ValueError(
+                f"a stored page lists parents for {at} items, but has {len(self.nodes)} item ids"
+            )
 
     def columns(self, pages: PageStore) -> Columns:
-        """Decode the page. Raises DamagedRecord, since the bytes may come from a peer."""
+        """
+        Decode this batch into the parent, key class and key with which each item was created.
+
+        Raises DamagedRecord if the bytes, which may come from a peer, are invalid.
+        """
         try:
             plain = decompress(pages.get(self.data) if isinstance(self.data, int) else self.data)
             found: Any = unpack(
@@ -70,19 +80,29 @@ class OriginPage:
             classes, keys = found
             parents = [*chain.from_iterable(starmap(repeat, self.parents))]
             if not len(parents) == len(classes) == len(keys) == len(self.nodes):
-                raise ValueError(f"{len(keys)} keys for {len(self.nodes)} Worknodes")  # noqa: TRY301
+                raise ValueError(  # noqa: TRY301
+                    f"a stored page has {len(keys)} creation keys for {len(self.nodes)} item ids"
+                )
         except (CodecError, TypeError, ValueError) as error:
-            raise DamagedRecord.of("births", error) from error
+            raise DamagedRecord.of("the original parents of its items", error) from error
         return parents, classes, keys
 
 
 def interned(runs: Iterable[Run], known: dict[Run, Run]) -> tuple[Run, ...]:
-    """Return *runs* with equal ones shared: tasks of a few projects alternate in runs of one."""
+    """
+    Return the (parent, child count) pairs in *runs*, with equal pairs sharing one object.
+
+    This saves memory, since the same few pairs repeat when tasks of several projects alternate.
+    """
     return tuple(known.setdefault(run, run) for run in runs)
 
 
 class OriginIndex(MutableMapping[WorknodeId, Origin]):
-    """Origins by Worknode. A known origin never changes, but it can be forgotten."""
+    """
+    A mapping from item id to the parent and key with which the item was created (its origin).
+
+    Older origins are read from disk on demand. An origin never changes, but it can be deleted.
+    """
 
     __slots__ = ("_decoded", "_full", "_known", "_pages", "_recent")
 
@@ -121,7 +141,7 @@ class OriginIndex(MutableMapping[WorknodeId, Origin]):
         return columns
 
     def newest(self, count: int) -> list[WorknodeId]:
-        """Return the ids of the last *count* origins that were learned, oldest first."""
+        """Return the ids of the *count* items most recently added to the index, oldest first."""
         return [*islice(reversed(self._known), count)][::-1]
 
     def __getitem__(self, node: WorknodeId) -> Origin:
@@ -147,16 +167,27 @@ class OriginIndex(MutableMapping[WorknodeId, Origin]):
         return len(self._known)
 
     def restore(self, pages: Sequence[OriginPage]) -> None:
-        """Start from the result of `pages`. Raises ValueError if it is invalid."""
+        """
+        Load the items' creation records (origins) from the batches in a snapshot.
+
+        Raises ValueError if a batch has the wrong size or an item appears twice.
+        """
         for page in pages:
             self._known.update(dict.fromkeys(page.nodes, page))
         self._full = list(pages[: len(self) // PAGE_ORIGINS])
         is_even = all(len(page.nodes) == PAGE_ORIGINS for page in self._full)
         if not is_even or len(self) != sum(len(page.nodes) for page in pages):
-            raise ValueError(f"{len(self)} births do not stand once each in {len(pages)} pages")
+            raise ValueError(
+                f"the snapshot's {len(pages)} pages of creation records for {len(self)} items "
+                "have a duplicate item or a page of the wrong size"
+            )
 
     def pages(self) -> list[OriginPage]:
-        """Return all origins in pages. Cost: O(new origins), unless one was forgotten."""
+        """
+        Return all items' creation records (origins) in compressed batches, for a snapshot.
+
+        Cost: O(origins added since the last call), unless one was deleted.
+        """
         found = list(self._full)
         left = iter(self.newest(len(self) - len(found) * PAGE_ORIGINS))
         while nodes := tuple(islice(left, PAGE_ORIGINS)):

@@ -29,9 +29,9 @@ _ENDS_OF_SET: Final = 4
 
 class Origin(NamedTuple):
     """
-    A Worknode's origin: the parent and key with which it was created.
+    The parent and key with which a tree item was created; its id is a hash of them.
 
-    It is a tuple, since a start makes one per Worknode: 100,000 take 10 ms instead of 70.
+    It is a tuple for speed, since start-up makes one per item: 100,000 take 10 ms instead of 70.
     """
 
     parent: WorknodeId
@@ -42,17 +42,21 @@ class Origin(NamedTuple):
 @define
 class Stops:
     """
-    A growing set of Worknodes at which upward walks stop, with a cache of long walks.
+    A growing set of tree items at which a walk towards the root stops, such as grant scopes.
 
-    Adding to it needs no copy and keeps the cache. With immutable sets, the cache of every earlier
-    set would be kept for nothing.
+    It caches where long walks ended. Adding an item needs no copy and usually keeps the cache,
+    whereas immutable sets would each leave a useless cache behind.
     """
 
     nodes: set[WorknodeId]
     ends: dict[WorknodeId, WorknodeId] = field(factory=dict, repr=False)
 
     def add(self, nodes: Iterable[WorknodeId], origins: Origins) -> None:
-        """Add stops. Cost: O(these); the cache is dropped if the origin of one is known."""
+        """
+        Add items at which walks towards the root stop. Cost: O(added items).
+
+        The cache of walks is cleared if one may have passed through a new item.
+        """
         fresh = [node for node in nodes if node not in self.nodes]
         self.nodes.update(fresh)
         # No walk has passed a Worknode of unknown origin, since it would have ended there.
@@ -62,17 +66,23 @@ class Stops:
     def missing_ancestor(
         self, node: WorknodeId, origins: Origins
     ) -> tuple[bool, WorknodeId | None]:
-        """Run `Origins.missing_ancestor` with the current stops."""
+        """
+        Return whether *node* is one of this set's items, or was created below one.
+
+        The second value is the ancestor whose creation record has not arrived, if that ended the
+        walk.
+        """
         return origins.missing_ancestor(node, self.nodes, self.ends)
 
 
 @define
 class Origins:
     """
-    The origins of all Worknodes. They cannot conflict, since ids commit to them.
+    The parent and key with which each tree item was created, for checking the scope of grants.
 
-    *ahead* holds the origins of planned creates. Neither mapping may lose an origin while this
-    object is in use.
+    Replicas cannot disagree on these origins, since an item's id is a hash of its origin. *ahead*
+    has the origins of items that are about to be created. Neither mapping may lose an origin while
+    this object is in use.
     """
 
     root: WorknodeId
@@ -99,7 +109,7 @@ class Origins:
         ends: dict[WorknodeId, WorknodeId] | None = None,
     ) -> tuple[bool, WorknodeId | None]:
         """
-        Walk up the origin path from *node* to one of *stop*, or to the root.
+        Follow the parents at creation from item *node* up to an item in *stop*, or the root.
 
         Args:
             node: The start of the walk.
@@ -107,8 +117,8 @@ class Origins:
             ends: The caller's cache of earlier walks to *stop*.
 
         Returns:
-            (True, None) if it reached a stop. Otherwise (False, the Worknode whose origin is
-                unknown), or (False, None) if it ended at the root. Cost: O(depth) once for a deep
+            (True, None) if the walk reached *stop*, (False, None) if it ended at the root, and
+                (False, item) if that item's parent is not known yet. Cost: O(depth) once for a deep
                 chain, then O(depth of the scopes) for each other *stop*.
         """
         for _ in range(_UNCACHED_STEPS):
@@ -181,6 +191,6 @@ class Origins:
             at = 2 * at + _UNCACHED_STEPS
 
     def owned_by(self, node: WorknodeId, author: NodeKey) -> bool:
-        """Return whether the origin key of *node* names *author*."""
+        """Return whether the key that an item was created with marks *author* as its owner."""
         origin = self.get(node)
         return origin is not None and names_author(origin.key_class, origin.key, author)

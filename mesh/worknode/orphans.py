@@ -18,7 +18,11 @@ from mesh.worknode.store import Store
 
 @define
 class OrphanIndex:
-    """Items added under an already archived parent. *author* is this node's key."""
+    """
+    An index of orphans: items added under a parent that had already been archived elsewhere.
+
+    *author* is this node's key.
+    """
 
     store: Store
     author: NodeKey
@@ -30,7 +34,11 @@ class OrphanIndex:
         self._changed.update(self.store.tree.family(TRASH))
 
     def find(self) -> list[WorknodeId]:
-        """Return the topmost orphans, sorted by id."""
+        """
+        Return the items added under an already archived parent, sorted by id.
+
+        Those whose parent is itself such an item are left out.
+        """
         # Reading the tree applies queued moves, which may change more Worknodes.
         tree = self.store.tree
         changed = set(self._changed)

@@ -20,7 +20,12 @@ _CHECKSUM_BYTES: Final = 4
 
 @define(eq=False)
 class PageStore:
-    """Pages numbered from 0. On disk they share a table with the entry index, from -1 down."""
+    """
+    Immutable, checksummed blocks (pages) of replica state, kept on disk and read on demand.
+
+    Pages are numbered from 0. On disk they share a table with the index of log entries, and use the
+    keys from -1 down.
+    """
 
     #: Reads a committed page by its number on disk; empty if there is none.
     read: Callable[[int], bytes] = lambda _: b""
@@ -35,25 +40,25 @@ class PageStore:
         return len(self.checksums) // _CHECKSUM_BYTES
 
     def add(self, data: bytes) -> int:
-        """Add a page and return its number."""
+        """Add a block of bytes, to be saved with the next snapshot, and return its page number."""
         number = len(self)
         self.checksums += _checksum(data)
         self.unsaved[number] = data
         return number
 
     def get(self, number: int) -> bytes:
-        """Return a page. Raises DamagedRecord if it is missing or fails its checksum."""
+        """Return a page's bytes. Raises DamagedRecord if it is missing or fails its checksum."""
         data = self.unsaved.get(number)
         if data is not None:
             return data
         start = number * _CHECKSUM_BYTES
         data = self.read(_disk_number(number)) if 0 <= number < len(self) else b""
         if _checksum(data) != self.checksums[start : start + _CHECKSUM_BYTES]:
-            raise DamagedRecord.of("its older items", f"page {number} fails its checksum")
+            raise DamagedRecord.of("its older items", f"disk page {number} fails its checksum")
         return data
 
     def for_snapshot(self) -> tuple[tuple[int, bytes], ...]:
-        """Return the pages to commit with a snapshot, by their numbers on disk."""
+        """Return the unsaved pages as (database key, bytes), to be committed with a snapshot."""
         self._in_snapshot = len(self)
         return tuple((_disk_number(number), data) for number, data in self.unsaved.items())
 

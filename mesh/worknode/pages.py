@@ -1,5 +1,5 @@
 """
-Pages of packed records. A start opens none of them, and a snapshot reuses them unchanged.
+Pages: batches of serialized item records. Start-up decodes none, and snapshots reuse them.
 
 For each record, a page lists its id, its flags and its hash. The page is decoded when one of its
 records is read, and rebuilt when one has changed.
@@ -27,7 +27,11 @@ _Id = TypeVar("_Id", bound=bytes)
 
 @define(eq=False)
 class Page:
-    """The packed records of *nodes*; `leaves` are their hashes joined, zeros for none."""
+    """
+    A batch of serialized tree items, stored in a snapshot and decoded on first use.
+
+    `nodes` are the items' ids, and `leaves` their concatenated hashes (zeros for an empty item).
+    """
 
     nodes: Sequence[WorknodeId]
     leaves: bytes
@@ -46,7 +50,11 @@ class Page:
         *,
         is_kept: bool = True,
     ) -> Page:
-        """Build a page of (id, record). It is compressed only if *is_kept*: that takes 3 ms."""
+        """
+        Build a page from (item id, serialized record) pairs and the items' hashes.
+
+        Compression takes 3 ms, so it is done only if the page will be reused (*is_kept*).
+        """
         nodes, records = zip(*rows, strict=True)
         data = encode_bytes(*records)
         found = b"".join(leaves.get(node, ZERO_ID) for node in nodes)
@@ -54,11 +62,18 @@ class Page:
 
     @classmethod
     def checked(cls, joined_ids: bytes, leaves: bytes, marks: bytes, data: bytes) -> Page:
-        """Build a page from stored fields. Raises TypeError or ValueError if they do not match."""
+        """
+        Build a page of item records from its stored parts, and validate them.
+
+        Raises TypeError or ValueError if their types or lengths are inconsistent.
+        """
         nodes: tuple[WorknodeId, ...] = split_joined(joined_ids, WORKNODE_BYTES)
         is_even = len(nodes) == len(marks) == len(leaves) / ID_BYTES
         if not is_even or {type(leaves), type(marks), type(data)} != {bytes}:
-            raise ValueError(f"{len(marks)} flags for {len(nodes)} records")
+            raise ValueError(
+                f"a stored page is inconsistent: it has {len(nodes)} item ids, "
+                f"{len(marks)} flag bytes and {len(leaves)} bytes of hashes"
+            )
         return cls(nodes, leaves, marks, data)
 
     @property
@@ -67,7 +82,7 @@ class Page:
 
     def records(self) -> Mapping[WorknodeId, bytes]:
         """
-        Return the records by id. The page is decoded once.
+        Return this page's serialized records by item id, decoding the page on first use.
 
         Raises:
             CodecError, TypeError, ValueError: The bytes are invalid, or do not match the page's
@@ -78,22 +93,24 @@ class Page:
             # The bytes may come from a peer.
             rows = unpack(plain, size_max=len(plain), depth_max=1, length_max=len(self.nodes))
             if not isinstance(rows, tuple) or set(map(type, rows)) != {bytes}:
-                raise ValueError("a page without records")
+                raise ValueError("a stored page does not decode to a list of serialized records")
             if bytes(map(_HEAD, rows)) != self.marks:  # type: ignore[arg-type]
-                raise ValueError("a page has other records than it says")
+                raise ValueError("the records in a stored page do not match the flags in its index")
             self._records = dict(zip(self.nodes, rows, strict=True))  # type: ignore[arg-type]
         return self._records
 
     def mark(self, node: WorknodeId) -> int:
-        """Return the flags of a record."""
+        """Return the flag byte (created, claimed, finished) of an item's record in this page."""
         return self._records[node][0] if self._records else self.marks[self.nodes.index(node)]
 
 
 def split_joined(joined: bytes, size: int) -> tuple[_Id, ...]:
-    """Split joined ids or hashes of *size* bytes. Raises ValueError if the length is wrong."""
+    """Split concatenated ids or hashes of *size* bytes each; ValueError if the length is wrong."""
     count, rest = divmod(len(joined), size)
     if rest or count > _SPLIT_MAX:
-        raise ValueError(f"{len(joined)} bytes are no page of {size} each")
+        raise ValueError(
+            f"cannot split {len(joined)} bytes into at most {_SPLIT_MAX} ids of {size} bytes each"
+        )
     return struct.unpack(f"{size}s" * count, joined)
 
 
@@ -103,7 +120,7 @@ def paged(
     *,
     is_kept: bool = True,
 ) -> list[Page]:
-    """Divide *rows* into pages."""
+    """Divide (item id, serialized record) pairs into pages of at most `PAGE_RECORDS` records."""
     found = list(rows)
     starts = range(0, len(found), PAGE_RECORDS)
     return [Page.of(found[at : at + PAGE_RECORDS], leaves, is_kept=is_kept) for at in starts]

@@ -34,12 +34,14 @@ _FALSE: Final = frozenset({"false", "no", "off", "0"})
 
 
 def _find_nothing(text: str) -> WorknodeId:
-    raise UsageError(f"{text!r:.80} cannot be looked up here")
+    raise UsageError(
+        f"cannot resolve {text!r:.80}: references to items are not supported in this value"
+    )
 
 
 @frozen
 class ParseContext:
-    """The context for parsing one request: kinds, time, time zone and name resolution."""
+    """What parsing a request's values needs: item types, time, time zone and item lookup."""
 
     registry: KindRegistry = attribute(factory=KindRegistry)
     now_ms: int = 0
@@ -51,10 +53,10 @@ class ParseContext:
 
 def parse(field: Field, raw: Json, parsing: ParseContext) -> Value:
     """
-    Parse one value of *field* from text or JSON.
+    Parse one value of *field* from text or JSON into its stored form.
 
     Raises:
-        LocalError: It is invalid, or names a Worknode that does not exist.
+        LocalError: The value is invalid, or refers to an item that does not exist.
     """
     try:
         return _PARSERS[field.value](field, raw, parsing)
@@ -81,7 +83,7 @@ def integer(field: Field, raw: Json) -> int:
     if not (field.least is None or number >= field.least) or not (
         field.most is None or number <= field.most
     ):
-        raise UsageError(f"{number} is out of range", hint=_range(field))
+        raise UsageError(f"the value {number} is out of range", hint=_range(field))
     return number
 
 

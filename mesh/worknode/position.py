@@ -24,16 +24,16 @@ _FIRST: Final = b"\x80"
 
 def between(left: bytes | None, right: bytes | None, *, jitter: bytes = b"") -> bytes:
     """
-    Return a position after *left* and before *right*; None means no sibling on that side.
+    Return a sort key that places an item between two siblings (fractional indexing).
 
     Args:
-        left: The position of the previous sibling.
-        right: The position of the next sibling.
+        left: The position of the previous sibling; None if there is none.
+        right: The position of the next sibling; None if there is none.
         jitter: Bytes to append, so that two concurrent insertions get different positions.
 
     Returns:
         At most 64 bytes, strictly between the two. If they are equal, reversed or too close, it is
-            *left*, and ids break the tie.
+            *left*, and item ids break the tie.
     """
     if left is None and right is None:
         position: bytes | None = _FIRST

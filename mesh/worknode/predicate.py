@@ -80,10 +80,10 @@ class FieldRef:
 
 def resolve_field(name: str, parsing: ParseContext) -> FieldRef:
     """
-    Resolve a field name, across all kinds.
+    Resolve a field name in a filter or sort order, looking at the fields of all item types.
 
     Raises:
-        UsageError: No kind has it, and it looks like a typo. `new:NAME` accepts it anyway.
+        UsageError: No type has the field, and it looks like a typo. `new:NAME` accepts it anyway.
     """
     if name in _VIEW_FIELDS:
         return FieldRef(name, *_VIEW_FIELDS[name])
@@ -102,7 +102,7 @@ def resolve_field(name: str, parsing: ParseContext) -> FieldRef:
         all_names = sorted({*known, *_VIEW_FIELDS})
         if (suggestion := nearest(name, all_names)) is not None:
             raise UsageError(
-                f"no field {name!r:.60}",
+                f"no field {name!r:.60} is defined for any kind of item",
                 hint=f"did you mean {suggestion}? For a custom field, write {NEW}{name}",
             )
     plain = name.removeprefix(NEW)
@@ -110,13 +110,13 @@ def resolve_field(name: str, parsing: ParseContext) -> FieldRef:
 
 
 def quoted(text: str) -> str:
-    """Quote a text, so that a condition takes it literally."""
+    """Quote a text, so that a filter expression (`--where`) treats it as a literal value."""
     return '"' + re.sub(r'([\\"])', r"\\\1", text) + '"'
 
 
 @define
 class Predicate:
-    """A parsed condition; call it with a Worknode's view."""
+    """A parsed filter expression (`--where`); call it with an item's JSON document to test it."""
 
     text: str
     parsing: ParseContext
@@ -130,13 +130,15 @@ class Predicate:
     def __attrs_post_init__(self) -> None:
         if len(self.text) > CONDITION_CHARACTERS_MAX:
             raise UsageError(
-                f"the condition is too long: {len(self.text)} characters",
+                f"the filter condition is too long: {len(self.text)} characters",
                 hint=f"shorten it to at most {CONDITION_CHARACTERS_MAX} characters",
             )
         self._tokens = list(_tokens(self.text))
         self._test = self._disjunction(0)
         if self._tokens:
-            raise self._syntax_error(f"unexpected {self._tokens[-1][1]!r}")
+            raise self._syntax_error(
+                f"unexpected {self._tokens[-1][1]!r} after the end of the expression"
+            )
 
     def __call__(self, view: View) -> bool:
         return self._test(view)
@@ -190,7 +192,7 @@ class Predicate:
         kind, name = self._next()
         if kind != "word":
             raise self._syntax_error(
-                f"expected a field name, not {name!r}" if name else "it is incomplete"
+                f"expected a field name, not {name!r}" if name else "the expression is incomplete"
             )
         self._tokens.pop()
         field_ref = resolve_field(name, self.parsing)
@@ -211,7 +213,7 @@ class Predicate:
     def _membership(self, field_ref: FieldRef) -> Test:
         tests = []
         if self._next() != ("sign", "("):
-            raise self._syntax_error("`in` needs brackets")
+            raise self._syntax_error("`in` needs brackets around its values, as in (a, b)")
         while self._next()[1] in {"(", ","}:
             self._tokens.pop()
             tests.append(self._compared(field_ref, "=", self._value()))
@@ -221,7 +223,7 @@ class Predicate:
         return lambda view: any(test(view) for test in tests)
 
     def _value(self) -> str:
-        """Read the words up to the next operator, `and` or `or`."""
+        """Consume a comparison's value: a quoted text, or the words up to the next operator."""
         kind, text = self._next()
         if kind == "quoted":
             self._tokens.pop()
@@ -230,7 +232,7 @@ class Predicate:
         while self._next()[0] == "word" and self._next()[1].lower() not in _JOINS:
             words.append(self._tokens.pop()[1])
         if not words:
-            raise self._syntax_error("a value is missing")
+            raise self._syntax_error("a value is missing after an operator")
         return " ".join(words)
 
     # -- comparing --------------------------------------------------------------------------------
@@ -251,12 +253,12 @@ class Predicate:
         return lambda view: _is_ordered(compare, get(view), expected)
 
     def _has_status(self, view: View, text: str) -> bool:
-        """Compare by the statuses of the view's kind: `done` is completed for a task."""
+        """Return whether an item has the status *text* or a synonym, as `done` for completed."""
         choices = self.parsing.registry.statuses(view["kind"])
         return as_choice(str(view["status"] or "")) == as_choice(choice_of(text, choices) or text)
 
     def _read(self, field_ref: FieldRef, text: str) -> Json:
-        """Parse a value into the form that views use."""
+        """Parse the value in a comparison into the form that the field has in an item's JSON."""
         schema = field_ref.schema
         if schema is None or schema.value in {"comment", "any"}:
             return text
@@ -268,7 +270,7 @@ class Predicate:
 
 
 def _tokens(text: str) -> list[tuple[str, str]]:
-    """Return the (kind, text) of each token, in reverse order."""
+    """Split a filter expression into (token type, text) pairs, in reverse order."""
     tokens, at = [], 0
     text = text.rstrip()
     while at < len(text):
@@ -311,7 +313,7 @@ def _contains(value: Json, needle: str) -> bool:
 
 
 def _is_ordered(compare: Callable[[Any, Any], bool], value: Json, expected: Json) -> bool:
-    """An unset field is neither less nor greater than anything."""
+    """Apply an ordering comparison such as `<` to a field's value; False if it is unset."""
     if value is None or isinstance(value, list | dict):
         return False
     numbers = _number(value), _number(expected)

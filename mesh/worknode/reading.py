@@ -1,5 +1,5 @@
 """
-Reading fields: the signed state, overlaid with the LOCAL writes that are not signed yet.
+Reading fields: the signed state, overlaid with buffered writes that are not in the log yet.
 
 `Readable` is the part of a replica that a reader needs; the replica itself is in a higher layer.
 """
@@ -35,7 +35,7 @@ from mesh.worknode.text_versions import VERSION_CELLS, TextHistory, live_version
 
 
 class PendingWrite(Protocol):
-    """One buffered write that is not signed yet."""
+    """A write that is buffered on this node and not yet signed into the replicated log."""
 
     @property
     def hlc(self) -> int: ...
@@ -46,7 +46,7 @@ class PendingWrite(Protocol):
 
 
 class PendingWrites(Protocol):
-    """The buffered writes, by Worknode."""
+    """The writes buffered on this node and not yet in the replicated log, by tree item."""
 
     def of_node(self, node: WorknodeId) -> Sequence[PendingWrite]: ...
     def touches(self, node: WorknodeId) -> bool: ...
@@ -54,19 +54,19 @@ class PendingWrites(Protocol):
 
 
 class Authors(Protocol):
-    """The author of each entry, by local number."""
+    """The author of each signed log entry, indexed by the entry's number on this replica."""
 
     def __getitem__(self, n: int, /) -> NodeKey: ...
 
 
 class Stamps(Protocol):
-    """The timestamp of each entry, by local number."""
+    """The timestamp of each signed log entry, indexed by the entry's number on this replica."""
 
     def __getitem__(self, n: int, /) -> int: ...
 
 
 class Entries(Protocol):
-    """The entry index: columns by local number, and the numbers by entry id."""
+    """The index of the log entries on this replica: their authors, timestamps and numbers."""
 
     @property
     def authors(self) -> Authors: ...
@@ -98,7 +98,7 @@ class Readable(Protocol):
 
 @frozen
 class FieldReader:
-    """A reader of one Worknode at one instant: its cells, overlaid with buffered writes."""
+    """Reads the fields of one tree item, including local writes that are not in the log yet."""
 
     cells: Mapping[CellKey, Cell]
     rows: Sequence[PendingWrite]
@@ -110,12 +110,16 @@ class FieldReader:
     source: tuple[Readable, WorknodeId] | None = None
 
     def cell_keys(self) -> list[CellKey]:
-        """Return the keys of all non-empty cells, sorted, including those of pending writes."""
+        """
+        Return the sorted (namespace, name, CRDT type) keys of the item's non-empty fields.
+
+        Fields that only have buffered writes are included.
+        """
         keys = [key for key, cell in self.cells.items() if not cell.empty()]
         return sorted({*keys, *(row.cell[1] for row in self.rows)} if self.rows else keys)
 
     def register(self, ns: int, name: str) -> Value:
-        """Return a register's value; None if it is unset."""
+        """Return the effective value of a single-valued field (register); None if it is unset."""
         if self.status is not None and (ns, name) == STATUS:
             return self.status
         if self.decided and (ns, name) in self.decided:
@@ -129,7 +133,11 @@ class FieldReader:
         return value
 
     def stored(self, ns: int, name: str) -> Value:
-        """Return the value of the latest write to a register, without merges or decisions."""
+        """
+        Return the value last written to a single-valued field, buffered writes included.
+
+        Unlike `register`, this ignores merges of concurrent text edits and consensus decisions.
+        """
         cell = self.cells.get((ns, name, REGISTER))
         stamp, value = -1, None
         if isinstance(cell, RegisterCell):
@@ -145,7 +153,7 @@ class FieldReader:
         return value
 
     def stamp(self, ns: int, name: str) -> int:
-        """Return the timestamp of a register's value; -1 if it was never written."""
+        """Return the timestamp of the last write to a single-valued field; -1 if there is none."""
         cell = self.cells.get((ns, name, REGISTER))
         stamps = [cell.hlc] if isinstance(cell, RegisterCell) else []
         stamps += [row.hlc for row in self.rows if row.cell[1] == (ns, name, REGISTER)]
@@ -157,7 +165,7 @@ class FieldReader:
         return distinct(cell) if isinstance(cell, DotCell) else []
 
     def total(self, ns: int, name: str) -> int:
-        """Return a counter's value."""
+        """Return the value of a counter field, including buffered increments."""
         cell = self.cells.get((ns, name, COUNTER))
         waiting = (row.write for row in self.rows)
         return (cell.total if isinstance(cell, CounterCell) else 0) + sum(
@@ -172,7 +180,7 @@ _NO_CELLS: Final[Mapping[CellKey, Cell]] = {}
 
 @frozen
 class Gossiped:
-    """A progress value that is still pending on the node that holds the task."""
+    """A task's progress as gossiped by the node working on it, before it reaches the log."""
 
     author: NodeKey
     hlc: int
@@ -184,7 +192,7 @@ class Gossiped:
 
 
 def read_fields(replica: Readable, node: WorknodeId) -> FieldReader:
-    """Return a reader of *node*. It may or may not reflect later changes."""
+    """Return a reader of a tree item's fields. It may or may not reflect later changes."""
     record = replica.store.worknodes.get(node)
     rows = replica.pending.of_node(node)
     if record is None:
@@ -201,7 +209,7 @@ def read_fields(replica: Readable, node: WorknodeId) -> FieldReader:
 
 
 def register(replica: Readable, node: WorknodeId, ns: int, name: str) -> Value:
-    """Return a register's value; None if it is unset."""
+    """Return the value of a single-valued field (register) of an item; None if it is unset."""
     return read_fields(replica, node).register(ns, name)
 
 
@@ -211,7 +219,7 @@ def members(replica: Readable, node: WorknodeId, ns: int, name: str, type_code: 
 
 
 def distinct(cell: DotCell) -> list[Value]:
-    """Return the distinct live values of a cell, sorted by encoding."""
+    """Return the distinct current values of a set or multi-value register, sorted by encoding."""
     # Compare encodings, because in Python True == 1.
     by_encoding = {encode(value): value for _, value in cell.dots.values()}
     return [by_encoding[key] for key in sorted(by_encoding)]
@@ -220,7 +228,7 @@ def distinct(cell: DotCell) -> list[Value]:
 def log(
     replica: Readable, node: WorknodeId, ns: int, name: str
 ) -> list[tuple[int, NodeKey, Value]]:
-    """Return the (timestamp, author, value) of each item of a log field, in total order."""
+    """Return the (timestamp, author, value) records of an append-only field, oldest first."""
     store, authors = replica.store, replica.table.authors
     cell = store.cell(node, (ns, name, LOG))
     dots = cell.dots if isinstance(cell, DotCell) else {}

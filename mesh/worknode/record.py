@@ -59,7 +59,7 @@ _LINKS: Final[frozenset[CellKey]] = frozenset(
 
 @frozen
 class Creation:
-    """One valid create operation."""
+    """The data of one valid operation that created a tree item: its type, position and time."""
 
     kind: str
     schema: int
@@ -70,7 +70,11 @@ class Creation:
 
 @define
 class Worknode:
-    """The materialized state of one Worknode. It exists if `creates` is not empty."""
+    """
+    The current state of one tree item, such as a task or project: fields, moves and claims.
+
+    The item exists if `creates` is not empty.
+    """
 
     creates: dict[Dot, Creation] = field(factory=dict)
     cells: dict[CellKey, Cell] = field(factory=dict)
@@ -84,7 +88,11 @@ class Worknode:
     _state_inputs: tuple[object, ...] = field(default=(), eq=False, repr=False)
 
     def step(self, step: Step) -> None:
-        """Add a step. The state is replayed only if the step sorts before others."""
+        """
+        Record a task operation (step): a claim, release, result or status change.
+
+        The cached task state is updated in place, or dropped if the operation arrived out of order.
+        """
         self.steps.append(step)
         if (
             self._task_state is not None
@@ -96,7 +104,11 @@ class Worknode:
             self._task_state = None
 
     def task_state(self, order: EntryOrder) -> TaskState:
-        """Return the task state. Cost: O(1), unless a step has arrived out of order."""
+        """
+        Return this task's status, claim and result, derived by replaying its operations.
+
+        Cost: O(1), unless an operation has arrived out of order.
+        """
         if self.is_exclusive:
             # A certificate can appear or disappear without a new step.
             made_of = len(self.steps), tuple(self._permits), self.seats
@@ -114,7 +126,7 @@ class Worknode:
 
     @property
     def is_exclusive(self) -> bool:
-        """Whether voters decide who may claim it."""
+        """Whether a claim on this task needs the approval of a majority of voting nodes."""
         # This runs on every read of a task, and a generator would take five times as long.
         for item in self.creates.values():  # noqa: SIM110
             if item.mode == MODE_CONSENSUS:
@@ -123,7 +135,7 @@ class Worknode:
 
     @property
     def seats(self) -> tuple[Seat, ...]:
-        """Its voter groups, from the one that its creator named to the current one."""
+        """The successive sets of nodes that vote on claims of this task, oldest first."""
         cell, later = self.cells.get(VOTERS), self.cells.get(SUCCESSIONS)
         value = cell.value if isinstance(cell, RegisterCell) else None
         named = value if isinstance(value, bytes) else b""
@@ -150,9 +162,10 @@ class Worknode:
 
 def pack_record(record: Worknode, order: EntryOrder | None = None) -> bytes:
     """
-    Encode a record in this program's private format; see `FOLD_VERSION`.
+    Serialize a tree item's state, in a private format that is versioned by `FOLD_VERSION`.
 
-    With the *order* of entries, the flags also tell whether the task `is_over`.
+    The first byte has flags. If *order*, the ordering of log entries, is given, they also show
+    whether the item is a finished task.
     """
     creates = tuple(
         (at, c.kind, c.schema, c.mode, c.position, c.hlc) for at, c in record.creates.items()
@@ -173,12 +186,16 @@ def _flags(record: Worknode, order: EntryOrder | None) -> int:
 
 
 def has_links(record: Worknode) -> bool:
-    """Return whether a record names dependencies or dependants, or once did."""
+    """Return whether an item's `depends_on` or `blocks` field has ever been written."""
     return not _LINKS.isdisjoint(record.cells)
 
 
 def is_finished(record: Worknode, order: EntryOrder) -> bool:
-    """Return whether a task is completed or cancelled, and nothing else depends on its state."""
+    """
+    Return whether an item is a completed or cancelled task that the scheduler can forget.
+
+    That excludes tasks whose claims need a vote, and those that limit claims on their subtasks.
+    """
     # Most open tasks have no steps. An exclusive task's state can change without one.
     if not record.steps or record.is_exclusive or _AGENTS_MAX in record.cells:
         return False
@@ -190,13 +207,17 @@ def is_finished(record: Worknode, order: EntryOrder) -> bool:
 
 
 def with_finished_flag(packed: bytes, record: Worknode, order: EntryOrder) -> bytes:
-    """Return a packed record, with its flag set if the task is finished."""
+    """Return a serialized item with its flag byte updated to show whether the task is finished."""
     marks = _flags(record, order)
     return packed if packed[0] == marks else bytes((marks,)) + packed[1:]
 
 
 def has_correct_flags(packed: bytes, record: Worknode, order: EntryOrder) -> bool:
-    """Return whether the flags of *packed* are true of the record."""
+    """
+    Return whether the flag byte of a serialized item agrees with its decoded *record*.
+
+    A finished task need not be flagged as finished.
+    """
     marks = _flags(record, order)
     return packed[0] in {marks, marks & ~(_FINISHED | _OVER_LINKED)}
 
@@ -213,7 +234,7 @@ def _cell(cell: Cell) -> tuple[Value, ...]:
 
 
 def unpack_record(packed: bytes) -> Worknode:
-    """Decode a packed record. Raises CodecError, TypeError or ValueError if it is invalid."""
+    """Deserialize a tree item's state. Raises CodecError, TypeError or ValueError if invalid."""
     data = packed[1:]
     # This few bytes cannot exhaust memory, even if they come from a peer's state transfer.
     is_short = len(data) <= _UNCHECKED_BYTES_MAX
@@ -238,7 +259,7 @@ def unpack_record(packed: bytes) -> Worknode:
 
 
 def unpack_creates(packed: bytes) -> dict[Dot, Creation]:
-    """Decode only the `creates` of a packed record, for a tenth of the cost."""
+    """Decode only the create operations of a serialized item, at a tenth of the full cost."""
     # They are the first item.
     creates: Any = decode_first(packed[1:])
     return {at: Creation(*creation) for at, *creation in creates}
@@ -255,20 +276,24 @@ def _read_cell(kind: int, content: Any) -> Cell:
 
 
 def is_created(mark: int) -> bool:
-    """Return whether a packed record has a valid create operation."""
+    """Return whether a serialized item's flag byte (*mark*) shows a valid create operation."""
     return bool(mark & _CREATED)
 
 
 def is_over(mark: int) -> bool:
-    """Return whether a packed record is flagged as a finished task."""
+    """
+    Return whether a serialized item's flag byte (*mark*) shows a finished task.
+
+    A finished task with dependency links has another flag, and gives False.
+    """
     return bool(mark & _FINISHED)
 
 
 def is_evictable(mark: int) -> bool:
-    """Return whether a packed record may be evicted from memory."""
+    """Return whether a serialized item's flag byte (*mark*) allows evicting it to disk."""
     return is_created(mark) and bool(mark & (_FINISHED | _OVER_LINKED))
 
 
 def is_claimed(mark: int) -> bool:
-    """Return whether a packed record has claims."""
+    """Return whether a serialized item's flag byte (*mark*) shows that it was ever claimed."""
     return bool(mark & _CLAIMED)

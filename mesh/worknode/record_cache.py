@@ -46,7 +46,11 @@ _SHORT_PAGES_MAX: Final = 8
 
 
 class RecordCache(Generic[Record]):
-    """A mapping from Worknode to record, which *pack* and *unpack* convert to and from bytes."""
+    """
+    A mapping from item id to record that keeps only recently changed records as objects.
+
+    To save memory, all others are kept serialized; *pack* and *unpack* convert them.
+    """
 
     __slots__ = ("_hot", "_loose", "_pack", "_paged", "_pages", "_recent", "_unpack", "finished")
 
@@ -68,7 +72,7 @@ class RecordCache(Generic[Record]):
         return record
 
     def get(self, node: WorknodeId) -> Record | None:
-        """Return a record for reading. Changes to it may be lost."""
+        """Return an item's record for reading, or None. Changes to the object may be lost."""
         record = self.seen(node)
         if record is None:
             packed = self.packed(node)
@@ -81,11 +85,15 @@ class RecordCache(Generic[Record]):
         return record
 
     def seen(self, node: WorknodeId) -> Record | None:
-        """Return a record for reading, if it is already unpacked."""
+        """Return an item's record for reading if it is already deserialized; otherwise None."""
         return self._hot.get(node) or self._recent.get(node)
 
     def warm(self, node: WorknodeId) -> Record | None:
-        """Return a record that may be changed until the next `cool`; None if there is none."""
+        """
+        Return an item's record as a mutable object; None if the item has no record.
+
+        The object may be changed until `cool` next serializes older records.
+        """
         record = self._hot.get(node)
         if record is None:
             packed = self.packed(node)
@@ -97,7 +105,11 @@ class RecordCache(Generic[Record]):
         return record
 
     def peek(self, node: WorknodeId, part: Callable[[bytes], Part]) -> Part | None:
-        """Return what *part* decodes from a packed record; None if it is not packed."""
+        """
+        Decode part of an item's serialized record with the function *part*.
+
+        Returns None if the cache has no serialized record of the item.
+        """
         packed = self.packed(node)
         return None if packed is None else self._read(node, packed, part)
 
@@ -108,10 +120,10 @@ class RecordCache(Generic[Record]):
         try:
             return read(packed)
         except _DECODE_ERRORS as error:
-            raise DamagedRecord.of(f"the Worknode {node.hex()}", error) from error
+            raise DamagedRecord.of(f"the item {node.hex()}", error) from error
 
     def packed(self, node: WorknodeId) -> bytes | None:
-        """Return a record's bytes; None if it is not packed."""
+        """Return an item's serialized record; None if it is absent or kept only as an object."""
         packed = self._loose.get(node)
         if packed is not None or node in self._hot:
             return packed
@@ -119,7 +131,11 @@ class RecordCache(Generic[Record]):
         return None if page is None else self._read(node, page, Page.records)[node]
 
     def mark(self, node: WorknodeId) -> int | None:
-        """Return a packed record's first byte without opening its page, else None."""
+        """
+        Return the flag byte of an item's serialized record, without decoding anything.
+
+        Returns None if the cache has no serialized record of the item.
+        """
         if (page := self._paged.get(node)) is not None:
             return page.mark(node)
         if (packed := self._loose.get(node)) is not None:
@@ -138,7 +154,7 @@ class RecordCache(Generic[Record]):
         self._hot[node] = record
 
     def evict(self, leaves: Mapping[WorknodeId, bytes], latest_hlc: int) -> None:
-        """Move the records with these leaf hashes into one page of finished tasks."""
+        """Move finished tasks from memory to one disk page; *leaves* maps their ids to hashes."""
         self.finished.add(self._take_rows(leaves), leaves, latest_hlc)
 
     def __contains__(self, node: object) -> bool:
@@ -155,15 +171,19 @@ class RecordCache(Generic[Record]):
         return iter(self)
 
     def items(self) -> Iterator[tuple[WorknodeId, Record]]:
-        """Yield all records for reading, unpacking one at a time."""
+        """Yield all (item id, record) pairs for reading, deserializing one record at a time."""
         return ((node, self[node]) for node in self)
 
     def hot(self) -> Mapping[WorknodeId, Record]:
-        """Return the unpacked records. Do not change the cache while iterating."""
+        """Return the records kept as mutable objects. Do not change the cache while iterating."""
         return self._hot
 
     def packed_matching(self, is_wanted: Callable[[int], bool]) -> list[WorknodeId]:
-        """Return the packed records in memory whose first byte *is_wanted*. Cost: 20 ns each."""
+        """
+        Return the ids of the serialized records in memory whose flag byte passes *is_wanted*.
+
+        Cost: 20 ns per record.
+        """
         wanted = bytes(map(is_wanted, range(256)))
         found = [node for node, packed in self._loose.items() if wanted[packed[0]]]
         for page in self._pages:
@@ -172,24 +192,28 @@ class RecordCache(Generic[Record]):
         return found
 
     def restore(self, pages: Iterable[Page]) -> None:
-        """Load the pages of a snapshot."""
+        """Add a snapshot's batches (pages) of serialized records, without decoding them."""
         for page in pages:
             self._pages[page] = None
             self._paged.update(dict.fromkeys(page.nodes, page))
 
     def put_packed(self, node: WorknodeId, packed: bytes) -> None:
-        """Replace the bytes of a packed record."""
+        """Replace the serialized record of an item."""
         self._discard_packed(node)
         self._loose[node] = packed
 
     def unpaged(self) -> list[WorknodeId]:
-        """Return the records in memory that are outside pages, or in a page that has changed."""
+        """Return the ids of the records in memory that no up-to-date snapshot page contains."""
         torn = (page for page in self._pages if page.is_stale)
         left = [node for page in torn for node in page.nodes if self._paged.get(node) is page]
         return [*left, *self._loose, *self._hot]
 
     def add_page(self, nodes: Iterable[WorknodeId], leaves: Mapping[WorknodeId, bytes]) -> None:
-        """Move these records into a new page. No record from `warm` may be in use."""
+        """
+        Serialize the records of these items into one new snapshot page.
+
+        No caller may still be changing a record that it got from `warm`.
+        """
         if rows := self._take_rows(node for node in nodes if node not in self.finished):
             self.restore([Page.of(rows, leaves)])
 
@@ -202,10 +226,10 @@ class RecordCache(Generic[Record]):
 
     def pages(self, leaves: Mapping[WorknodeId, bytes]) -> Iterator[Page]:
         """
-        Yield all records in memory as pages, with their hashes from *leaves*.
+        Yield all records in memory as snapshot pages, with their hashes from *leaves*.
 
-        Unpacked records are packed if they fill a page, so no record from `warm` may be in use.
-        Cost: that of the pages that have changed since the last call.
+        Records kept as objects may be serialized and dropped, so no caller may still be changing
+        one. Cost: O(pages that have changed since the last call).
         """
         if len(self._hot) >= PAGE_RECORDS:
             self._rest(len(self._hot))
@@ -224,7 +248,11 @@ class RecordCache(Generic[Record]):
         yield from paged(((n, self._pack(r)) for n, r in self._hot.items()), leaves, is_kept=False)
 
     def cool(self) -> None:
-        """Pack the oldest records beyond the limit. No record from `warm` may be in use."""
+        """
+        Serialize the oldest records kept as objects, if there are more than `HOT_MAX`.
+
+        No caller may still be changing a record that it got from `warm`.
+        """
         over = len(self._hot) - HOT_MAX
         if over > 0:
             self._rest(min(over, COOLED_AT_ONCE))

@@ -32,7 +32,11 @@ _STRUCTURAL: Final = frozenset({"id", "short", "parent", "entry", "kind", "statu
 
 
 def redactions(replica: Readable) -> dict[bytes, str]:
-    """Return the redacted secrets by pointer, except those whose entry has not arrived."""
+    """
+    Return the secrets to hide from output, keyed by their encoded location in the log.
+
+    A secret is left out if the log entry that contains it has not arrived yet.
+    """
     store = replica.store
     cell = store.cell(store.root, REDACTIONS)
     if not isinstance(cell, DotCell):
@@ -48,19 +52,19 @@ def redactions(replica: Readable) -> dict[bytes, str]:
 
 
 def secrets_of(replica: Readable) -> list[str]:
-    """Return the redacted secrets, longest first, since one may contain another."""
+    """Return the secrets to hide from output, longest first, since one may contain another."""
     return sorted(redactions(replica).values(), key=len, reverse=True)
 
 
 def redacted(replica: Readable, value: _Document) -> _Document:
-    """Return a JSON or field value with all redacted secrets replaced."""
+    """Return a JSON or field value with each redacted secret replaced by a placeholder."""
     secrets = secrets_of(replica)
     result: _Document = replace_secrets(value, secrets) if secrets else value
     return result
 
 
 def replace_secrets(value: Any, secrets: Sequence[str]) -> Any:
-    """Return *value* with each of *secrets* replaced in all its strings."""
+    """Return *value* with each of *secrets* replaced by a placeholder in all nested strings."""
     match value:
         case str():
             for secret in secrets:

@@ -47,13 +47,13 @@ _HINT: Final = (
 
 def resolve(replica: Readable, text: str) -> WorknodeId:
     """
-    Return the existing Worknode that *text* names; `.` and `/` are the root.
+    Return the id of the tree item that *text* names by id, id prefix or path.
 
-    Cost: O(log n) for ids, and at most O(siblings) per component for paths.
+    `.` and `/` are the root. Cost: O(log n) for ids, and at most O(siblings) per path component.
 
     Raises:
         NotFound: Nothing matches.
-        UsageError: Several Worknodes match; the message lists them.
+        UsageError: Several items match; the message lists them.
     """
     text = text.strip()
     store = replica.store
@@ -72,14 +72,14 @@ def resolve(replica: Readable, text: str) -> WorknodeId:
 
 
 def by_prefix(store: Store, text: str) -> list[WorknodeId]:
-    """Return the existing Worknodes whose ids start with *text*."""
+    """Return the existing tree items whose ids start with *text*."""
     if not _PREFIX.fullmatch(text):
         return []
     return [node for node in prefixed(store, text) if store.exists(node)]
 
 
 def _by_path(replica: Readable, parts: list[str], normalize: Normalizer) -> list[WorknodeId]:
-    """Return the Worknodes with this path, comparing names after applying *normalize*."""
+    """Return the tree items with the path *parts*, comparing names after applying *normalize*."""
     store = replica.store
     if not parts:
         return []
@@ -95,7 +95,7 @@ def _by_path(replica: Readable, parts: list[str], normalize: Normalizer) -> list
 def _descend(
     replica: Readable, start: WorknodeId, parts: list[str], normalize: Normalizer
 ) -> list[WorknodeId]:
-    """Return all Worknodes at the end of a path, since names need not be unique."""
+    """Return all items at the path *parts* below *start*; siblings may share a name."""
     level = [start] if parts else []
     for part in parts:
         level = [
@@ -108,7 +108,7 @@ def _descend(
 
 
 def _candidates(store: Store, parent: WorknodeId, name: str) -> list[WorknodeId]:
-    """Return the children of *parent* that may have this name, in order."""
+    """Return the children of *parent* that may be called *name*, in sibling order."""
     is_large = len(store.tree.family(parent)) > SIBLINGS_READ_MAX
     named = store.finder.named(parent, name) if store.finder and is_large else None
     return (
@@ -117,7 +117,7 @@ def _candidates(store: Store, parent: WorknodeId, name: str) -> list[WorknodeId]
 
 
 def _has_name(replica: Readable, node: WorknodeId, name: str, normalize: Normalizer) -> bool:
-    """Return whether *name* is the Worknode's title, sanitized title or short id."""
+    """Return whether *name* is an item's title or sanitized title, or its short id if untitled."""
     title = composed(title_of(replica, node))
     return normalize(name) in {
         normalize(title),

@@ -25,7 +25,7 @@ ROLE_PREFIX: Final = "role:"
 
 @frozen
 class Role:
-    """A set of permission bits, with a description."""
+    """A named set of permission bits that can be granted to a member, with a description."""
 
     name: str
     perms: int
@@ -35,14 +35,14 @@ class Role:
     model: str = ""
 
     def to_value(self) -> Value:
-        """Encode the role as the value of a `role:NAME` register."""
+        """Encode the role for storage in the root item's `role:NAME` configuration field."""
         allows = ",".join(p.names(self.perms)).lower()
         model = (("model", self.model),) if self.model else ()
         return (TAG_PAIRS, ("allows", allows), ("help", self.help), *model)
 
     @classmethod
     def from_value(cls, name: str, value: Value) -> Role | None:
-        """Decode a role; None if this version cannot read it."""
+        """Decode a stored role definition; None if this version cannot read it."""
         if not isinstance(value, tuple) or value[:1] != (TAG_PAIRS,):
             return None
         pairs = {pair[0]: pair[1] for pair in value[1:] if isinstance(pair, tuple)}
@@ -85,7 +85,7 @@ BUILT_IN_ROLES: Final[Mapping[str, Role]] = {
 
 
 def roles_of(store: Store) -> dict[str, Role]:
-    """Return the built-in roles, with this mesh's changes and additions."""
+    """Return all permission roles by name: the built-in ones and this mesh's custom ones."""
     roles = dict(BUILT_IN_ROLES)
     record = store.worknodes.get(store.root)
     for (ns, name, type_code), cell in sorted((record.cells if record else {}).items()):
@@ -98,7 +98,7 @@ def roles_of(store: Store) -> dict[str, Role]:
 
 
 def role_of(store: Store, name: str) -> Role:
-    """Return the role of that name, ignoring case. Raises UsageError."""
+    """Return the permission role *name*, ignoring case. Raises UsageError if it is unknown."""
     roles = roles_of(store)
     role = roles.get(name) or roles.get(as_choice(name))
     if role is None:

@@ -55,17 +55,17 @@ CHOICES_MAX: Final = 64
 
 
 class SchemaError(ValueError):
-    """A kind's definition is invalid."""
+    """The definition of an item type (kind) or of one of its fields is invalid."""
 
 
 @frozen
 class Field:
     """
-    One field of a kind.
+    The definition of one field of an item type: its name, CRDT type and allowed values.
 
     `least` and `most` limit integers. `help` explains values that are not obvious. `default` is
-    shown while the field is unset, and is never stored. A `renamed` field keeps its cell, so
-    no data is rewritten, and nodes that do not know of the new name still share the value.
+    shown while the field is unset, and is never stored. A `renamed` field is still stored under its
+    old name, so no data is rewritten, and nodes that do not know the new name share the value.
     """
 
     name: str
@@ -81,11 +81,11 @@ class Field:
 
     @property
     def cell(self) -> CellKey:
-        """The key of its cell: (namespace, name, type code)."""
+        """The key under which an item stores this field: (namespace, name, CRDT type code)."""
         return self.ns, self.name, CELL_TYPES[self.type]
 
     def to_value(self) -> Value:
-        """Encode the definition as a value, omitting defaults."""
+        """Encode this field definition for storage, omitting attributes that are unset."""
         pairs: dict[str, Value] = {
             "choices": (TAG_LIST, *self.choices) if self.choices else None,
             "default": self.default,
@@ -103,10 +103,10 @@ class Field:
     @classmethod
     def from_value(cls, value: Value) -> Field:
         """
-        Decode a definition, ignoring keys that a later version may have added.
+        Decode a stored field definition, ignoring keys that a later version may have added.
 
         Raises:
-            SchemaError: It is invalid.
+            SchemaError: The definition is invalid.
         """
         pairs = _mapping(value, "a field")
         name = _text(pairs.get("name"), "a field's name")
@@ -114,12 +114,14 @@ class Field:
         kind = pairs.get("type", "register")
         form = pairs.get("value", "text")
         if kind not in CELL_TYPES:
-            raise SchemaError(f"{location}: type {kind!r} is none of {', '.join(CELL_TYPES)}")
+            raise SchemaError(f"{location}: type {kind!r} is not one of {', '.join(CELL_TYPES)}")
         if form not in get_args(ValueType):
-            raise SchemaError(f"{location}: value {form!r} is not known")
+            raise SchemaError(f"{location}: the value type {form!r} is not known")
         choices = _list(pairs.get("choices", (TAG_LIST,)), f"{location}: choices")
         if len(choices) > CHOICES_MAX:
-            raise SchemaError(f"{location}: {len(choices)} choices, at most {CHOICES_MAX}")
+            raise SchemaError(
+                f"{location}: {len(choices)} choices exceed the limit of {CHOICES_MAX}"
+            )
         return cls(
             name=name,
             type=cast("FieldType", kind),
@@ -137,9 +139,10 @@ class Field:
 @frozen
 class Kind:
     """
-    A named set of fields, in addition to `mesh.worknode.kinds.COMMON`.
+    An item type, such as task or project: a named, versioned set of field definitions.
 
-    An *open* kind also accepts undeclared fields, as plain registers.
+    Every type also has the fields in `mesh.worknode.kinds.COMMON`. An *open* type accepts
+    undeclared fields too.
     """
 
     name: str
@@ -155,7 +158,7 @@ class Kind:
         )
 
     def to_value(self) -> Value:
-        """Encode the definition as the value of a `kind:NAME` register."""
+        """Encode this item type for storage in the root's `kind:NAME` configuration field."""
         return _pairs(
             {
                 "fields": (TAG_LIST, *(field.to_value() for field in self.fields)),
@@ -168,25 +171,29 @@ class Kind:
     @classmethod
     def from_value(cls, name: str, value: Value) -> Kind:
         """
-        Decode the definition of the kind *name*.
+        Decode the stored definition of the item type *name*.
 
         Raises:
-            SchemaError: It is invalid.
+            SchemaError: The definition is invalid.
         """
         pairs = _mapping(value, f"kind {name!r}")
         version = pairs.get("version", 1)
         if type(version) is not int or version < 1:
-            raise SchemaError(f"kind {name!r}: version {version!r} is not an integer from 1 on")
+            raise SchemaError(f"item kind {name!r}: version {version!r} is not a positive integer")
         is_open = pairs.get("open", True)
         if type(is_open) is not bool:
-            raise SchemaError(f"kind {name!r}: open is {is_open!r}, not true or false")
+            raise SchemaError(
+                f"item kind {name!r}: the setting `open` must be true or false, not {is_open!r}"
+            )
         rows = _list(pairs.get("fields", (TAG_LIST,)), f"kind {name!r}: fields")
         if len(rows) > FIELDS_MAX:
-            raise SchemaError(f"kind {name!r}: {len(rows)} fields, at most {FIELDS_MAX}")
+            raise SchemaError(
+                f"item kind {name!r}: {len(rows)} fields exceed the limit of {FIELDS_MAX}"
+            )
         fields = tuple(Field.from_value(row) for row in rows)
         names = [field.name for field in fields]
         if len(set(names)) != len(names):
-            raise SchemaError(f"kind {name!r} names a field twice")
+            raise SchemaError(f"item kind {name!r} defines the same field twice")
         text = _text(pairs.get("help", ""), f"kind {name!r}: help", length_min=0)
         return cls(name, version, fields, is_open, text)
 
@@ -197,7 +204,7 @@ def _pairs(mapping: Mapping[str, Value]) -> Value:
 
 def _mapping(value: Value, label: str) -> dict[str, Value]:
     if not isinstance(value, tuple) or not value or value[0] != TAG_PAIRS:
-        raise SchemaError(f"{label}: {value!r:.80} is not a record of named values")
+        raise SchemaError(f"{label}: {value!r:.80} is not a mapping from names to values")
     mapping: dict[str, Value] = {}
     for pair in value[1:]:
         assert isinstance(pair, tuple) and isinstance(pair[0], str), "the codec checked pairs"
@@ -213,13 +220,13 @@ def _list(value: Value, label: str) -> tuple[Value, ...]:
 
 def _text(value: Value, label: str, *, length_min: int = 1) -> str:
     if not isinstance(value, str) or len(value) < length_min:
-        raise SchemaError(f"{label}: {value!r:.80} is not a text")
+        raise SchemaError(f"{label}: {value!r:.80} is empty or is not text")
     return value
 
 
 def _bound(value: Value, location: str) -> int | None:
     if value is not None and type(value) is not int:
-        raise SchemaError(f"{location}: the bound {value!r:.80} is not an integer")
+        raise SchemaError(f"{location}: the minimum or maximum {value!r:.80} is not an integer")
     return value
 
 
@@ -228,4 +235,4 @@ def _namespace(value: Value, location: str) -> int:
         return NAMESPACES[value]
     if type(value) is int and value >= 0:
         return value
-    raise SchemaError(f"{location}: namespace {value!r:.80} is none of {', '.join(NAMESPACES)}")
+    raise SchemaError(f"{location}: namespace {value!r:.80} is not one of {', '.join(NAMESPACES)}")

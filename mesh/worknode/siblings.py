@@ -28,9 +28,10 @@ SortKey = Callable[[WorknodeId], Any]
 @define
 class Siblings:
     """
-    The sorted children of each parent, a pure function of the store.
+    A cache of each tree item's children in sorted order.
 
-    The store must `touch` each child that gets a new parent or position. Removals need no call.
+    The store must call `touch` for each child that gets a new parent or position. Removals need no
+    call.
     """
 
     _orders: dict[WorknodeId, list[WorknodeId]] = field(factory=dict)
@@ -49,11 +50,11 @@ class Siblings:
         presort: Callable[[Iterable[WorknodeId]], list[WorknodeId]] = list,
     ) -> list[WorknodeId]:
         """
-        Return all *children* of *parent*, sorted by *place*. Do not modify the list.
+        Return the *children* of *parent*, sorted by the key function *place*.
 
-        *presort* gives the order in which the children are cheapest to read.
-
-        Cost: O(1); after changes O(children), but *place* is called only for touched ones.
+        Do not modify the list. *presort* gives the order in which the children are cheapest to
+        read. Cost: O(1); after changes O(children), but *place* is called only for changed
+        children.
         """
         if len(children) < KEPT_MIN:
             self._orders.pop(parent, None)

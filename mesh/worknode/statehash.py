@@ -51,7 +51,7 @@ def _cells(store: Store, record: Worknode) -> Value:
 
 
 def leaf(store: Store, node: WorknodeId) -> bytes | None:
-    """Return the hash of one Worknode; None if it has no state."""
+    """Return the hash of one tree item's state, a term of the replica's hash; None if empty."""
     record = store.worknodes.get(node)
     if record is None:
         return None
@@ -71,7 +71,12 @@ def leaf(store: Store, node: WorknodeId) -> bytes | None:
 
 @define
 class StateHash:
-    """The running sum of the leaves in memory. Those from a snapshot are added on first use."""
+    """
+    The incrementally updated hash of a replica's whole state, which peers compare.
+
+    It is based on the sum of all items' hashes (leaves). Hashes from a snapshot are added on first
+    use.
+    """
 
     _total: int = 0
     #: The sum of the leaves of evicted tasks, as of the last `update`.
@@ -81,7 +86,7 @@ class StateHash:
 
     @property
     def leaves(self) -> dict[WorknodeId, bytes]:
-        """The leaf hash of each Worknode in memory that has one."""
+        """The hash of each non-empty tree item that is in memory, by item id."""
         self._add_found()
         return self._leaves
 
@@ -95,13 +100,13 @@ class StateHash:
             self._total += sum(map(int.from_bytes, leaves))
 
     def find(self, nodes: Sequence[WorknodeId], leaves: bytes) -> None:
-        """Load the leaf hashes of *nodes* from a snapshot page."""
+        """Load the concatenated hashes of the items *nodes* from a snapshot."""
         self._found.append((nodes, leaves))
 
     def update(
         self, store: Store, *, most: int | None = None, only: Iterable[WorknodeId] | None = None
     ) -> None:
-        """Hash the Worknodes that have changed: all, at *most* so many, or *only* these."""
+        """Rehash the changed tree items: all, up to *most* of them, or those in *only*."""
         tree = store.tree  # Applies queued moves, which may mark more Worknodes as dirty.
         assert tree is not None
         leaves, dirty, finished = self.leaves, store.dirty, store.worknodes.finished
@@ -122,13 +127,17 @@ class StateHash:
             dirty.clear()  # An emptied set keeps its memory until it is cleared.
 
     def remove(self, node: WorknodeId) -> bytes:
-        """Take a Worknode's leaf hash out of the sum, and return it."""
+        """Subtract one item's hash from the sum of all items' hashes, and return that hash."""
         removed = self.leaves.pop(node)
         self._total -= int.from_bytes(removed, "big")
         return removed
 
     def value(self, rules: int) -> bytes:
-        """Return the state hash for this rules version. Call `update` first."""
+        """
+        Return the hash of the whole state, combined with the replication rules' version.
+
+        Call `update` first, to rehash the changed items.
+        """
         self._add_found()
         total = (self._total + self._evicted) % _MODULUS
         return digest(DOMAIN_STATE, encode(rules) + total.to_bytes(32, "big"))

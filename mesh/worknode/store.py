@@ -70,13 +70,14 @@ Reported: TypeAlias = dict[WorknodeId, tuple[int, int]]
 
 class Finder(Protocol):
     """
-    Lookups in an index outside the store, which spare reading every finished task.
+    Lookups of items by name or label in an external index, to avoid reading every task.
 
-    A result may include others, so the caller verifies it. None means that the index cannot tell.
+    A result may include false positives, so the caller verifies it. None means that the index is
+    unable to answer.
     """
 
     def named(self, parent: WorknodeId, name: str) -> set[WorknodeId] | None:
-        """Return the children of *parent* that have this name in a path."""
+        """Return the children of *parent* whose path component (title) is *name*."""
 
     def labelled(self, label: str) -> Iterator[WorknodeId] | None:
         """Return the tasks that have this label."""
@@ -84,7 +85,12 @@ class Finder(Protocol):
 
 @define
 class Store:
-    """The state of one replica. `order` and `dot_id` translate local dots for ties and hashes."""
+    """
+    The current state of all tree items on one replica, built by applying valid operations.
+
+    Operations are identified by replica-local numbers (dots). `order` and `dot_id` convert those to
+    values that all replicas agree on, for breaking ties and for hashing.
+    """
 
     root: WorknodeId
     order: EntryOrder
@@ -118,16 +124,16 @@ class Store:
 
     @property
     def pages(self) -> PageStore:
-        """The parts of the state that are kept on disk."""
+        """The immutable blocks (pages) of older state that are kept on disk and read on demand."""
         return self.worknodes.finished.pages
 
     @property
     def tree(self) -> MovableTree[WorknodeId]:
         """
-        The tree, with all queued moves applied. Worknodes that this moves become `dirty`.
+        The item tree, with all queued moves applied. Moved items are marked as changed.
 
         A move with an old timestamp undoes and redoes all later ones, and any member can write one.
-        Moves are therefore queued until the tree is read, and cost one redo together.
+        Moves are therefore queued until the tree is read, so that one redo serves them all.
         """
         if self._queued_origins or self._queued_moves:
             births, self._queued_origins = self._queued_origins, []
@@ -136,19 +142,23 @@ class Store:
         return self._tree
 
     def _moved(self, nodes: Iterable[WorknodeId]) -> None:
-        """Record that the tree has changed the parents of *nodes*."""
+        """Mark items as changed after their parent in the tree has changed."""
         for node in nodes:
             self.touch(node)
             self._siblings.touch(self._tree.parent(node), node)
 
     def _limit_tree_queue(self) -> None:
         if len(self._queued_origins) + len(self._queued_moves) >= _TREE_WAITING_MAX:
-            self.tree  # noqa: B018 - looking at it is what brings it up to date
+            self.tree  # noqa: B018 - reading it applies the queued changes
 
-    # -- births ---------------------------------------------------------------------------------
+    # -- origins --------------------------------------------------------------------------------
 
     def birth(self, node: WorknodeId, birth: Origin) -> bool:
-        """Learn an origin and return whether it was new. The caller has verified the id."""
+        """
+        Record the parent and key with which an item was created; return whether it was new.
+
+        The caller must have verified that the item's id is derived from them.
+        """
         if node in self.births:
             return False
         # Share one copy of a parent's id among its children.
@@ -162,10 +172,11 @@ class Store:
 
     def forget_origins(self, gone: set[WorknodeId]) -> set[WorknodeId]:
         """
-        Forget origins, and return the Worknodes whose operations may have relied on them.
+        Delete the creation records of the items *gone*; return the items that this affects.
 
-        These are the ones created below them or ever moved below them. Cost: O(these + moves), and
-        the next reader rebuilds the index of ids.
+        Those are the items created or ever moved below them, whose operations may have been
+        authorized through the deleted records. Cost: O(those + moves), and the next reader rebuilds
+        the index of ids.
         """
         below = self.tree.born_below(gone)
         for node in gone:
@@ -175,13 +186,17 @@ class Store:
         return below | {move.child for move in self._tree.moves() if move.parent in below}
 
     def authorization_origins(self, ahead: Mapping[WorknodeId, Origin] | None = None) -> Origins:
-        """Return the origins for authorization, including those of planned creates (*ahead*)."""
+        """
+        Return each item's parent and key at creation, for checking the scope of grants.
+
+        *ahead* adds items that are about to be created.
+        """
         return Origins(self.root, self.births, ahead or {})
 
     # -- joins ----------------------------------------------------------------------------------
 
     def touch(self, node: WorknodeId) -> Worknode:
-        """Return a Worknode's record, created if absent, and mark it as changed."""
+        """Return an item's mutable record, creating it if absent, and mark it as changed."""
         record = self.worknodes.warm(node)
         if record is None:
             record = self.worknodes[node] = Worknode()
@@ -191,17 +206,25 @@ class Store:
         return record
 
     def follow(self) -> set[WorknodeId]:
-        """Return a set that collects every Worknode changed from now on. Its reader empties it."""
+        """
+        Return a set to which the store adds the id of every item changed from now on.
+
+        The caller removes the ids that it has processed.
+        """
         self._followers.append(set())
         return self._followers[-1]
 
     def follow_evictions(self) -> set[WorknodeId]:
-        """Return a set that collects every task evicted from now on. Its reader empties it."""
+        """
+        Return a set to which the store adds the id of every task it evicts to disk from now on.
+
+        The caller removes the ids that it has processed.
+        """
         self._eviction_followers.append(set())
         return self._eviction_followers[-1]
 
     def evict(self, leaves: Mapping[WorknodeId, bytes], latest_hlc: int) -> None:
-        """Move finished tasks, given with their leaf hashes, out of memory."""
+        """Move finished tasks from memory to disk; *leaves* maps their ids to their hashes."""
         self.worknodes.evict(leaves, latest_hlc)
         for evicted in self._eviction_followers:
             evicted.update(leaves)
@@ -212,13 +235,13 @@ class Store:
         return record
 
     def create(self, node: WorknodeId, at: Dot, creation: Creation) -> None:
-        """Apply a valid create operation."""
+        """Apply a validated operation that creates the tree item *node*."""
         self._stamp(node, creation.hlc, at).creates[at] = creation
         # The order of siblings also depends on their creation.
         self._siblings.touch(self._tree.parent(node), node)
 
     def cell(self, node: WorknodeId, key: CellKey) -> Cell | None:
-        """Return a cell for reading; None if nothing was written to it."""
+        """Return the CRDT state of one field of an item, for reading; None if never written."""
         record = self.worknodes.get(node)
         return None if record is None else record.cells.get(key)
 
@@ -229,7 +252,7 @@ class Store:
         return cell
 
     def put(self, node: WorknodeId, key: CellKey, hlc: int, at: Dot, value: Value) -> None:
-        """Apply a register write."""
+        """Apply a write to a last-writer-wins field (register) of an item."""
         cell = self._cell(self._stamp(node, hlc, at), key)
         assert isinstance(cell, RegisterCell)
         cell.put(hlc, at, value, self.order)
@@ -243,14 +266,14 @@ class Store:
         columns: Registers,
     ) -> None:
         """
-        Apply the register writes of one entry, like `put` for each but faster.
+        Apply all last-writer-wins field writes of one log entry, faster than one at a time.
 
         Args:
-            n: The entry's local number.
-            hlc: Its timestamp; each write is older by its age.
-            nodes: The table that the Worknode column indexes.
-            names: The table that the name column indexes.
-            columns: The writes.
+            n: The entry's number on this replica.
+            hlc: The entry's timestamp; each write stores how much older it is.
+            nodes: The item ids, which the writes refer to by index.
+            names: The field names, which the writes refer to by index.
+            columns: The writes, in columnar form.
         """
         records = {at: self.touch(nodes[at]) for at in dict.fromkeys(columns.nodes)}
         pairs = set(zip(columns.spaces, columns.names, strict=True))
@@ -281,22 +304,26 @@ class Store:
                 record.step(Step(stamp, dot, OP_REGISTER, b"", 0, value, ()))
 
     def step(self, node: WorknodeId, step: Step) -> None:
-        """Apply a task operation."""
+        """Apply a task operation: a claim, release, result or manual status change."""
         self._stamp(node, step.hlc, step.at).step(step)
 
     def task_state(self, node: WorknodeId) -> TaskState:
-        """Return a task's state for reading. While `top` is 0, the status register alone counts."""
+        """
+        Return a task's current claim, result and status, for reading only.
+
+        If the task was never claimed, its `status` field applies instead of the status here.
+        """
         record = self.worknodes.get(node)
         return TaskState(self.order) if record is None else record.task_state(self.order)
 
     def key(self, key: CellKey) -> CellKey:
-        """Intern a cell key: a million fields share about a hundred keys."""
+        """Intern a field's (namespace, name, type) key: a million fields share about 100 keys."""
         if len(self._keys) >= _KEYS_MAX:
             self._keys.clear()
         return self._keys.setdefault(key, key)
 
     def add(self, node: WorknodeId, key: CellKey, hlc: int, at: Dot, value: Value) -> None:
-        """Apply an addition to a multi-value register, a set or a log."""
+        """Apply an operation that adds a value to a set, multi-value or append-only field."""
         cell = self._cell(self._stamp(node, hlc, at), key)
         assert isinstance(cell, DotCell)
         cell.add(hlc, at, value, self.dot_id)
@@ -309,34 +336,42 @@ class Store:
         at: Dot,
         killed: Iterable[tuple[Dot | None, bytes]],
     ) -> None:
-        """Apply the removals made by operation *at*, each a (local dot if known, global id)."""
+        """
+        Remove values from a set or multi-value field, as the operation *at* requests.
+
+        *killed* identifies the operations that added them, each as (local id if known, global id).
+        """
         cell = self._cell(self._stamp(node, hlc, at), key)
         assert isinstance(cell, DotCell)
         for target, target_id in killed:
             cell.kill(target, target_id)
 
     def increment(self, node: WorknodeId, key: CellKey, hlc: int, at: Dot, amount: int) -> None:
-        """Apply an increment, which may be negative."""
+        """Apply an increment, which may be negative, to a counter field of an item."""
         cell = self._cell(self._stamp(node, hlc, at), key)
         assert isinstance(cell, CounterCell)
         cell.put(amount)
 
     def move(self, moves: Iterable[tuple[Move[WorknodeId], int, Dot]]) -> None:
-        """Apply moves, each with its timestamp and dot."""
+        """Apply operations that move items in the tree, each with its timestamp and id."""
         for item, hlc, at in moves:
             self._stamp(item.child, hlc, at).moves[item.key] = item
             self._queued_moves.append(item)
             self._joined.append(item)
         self._limit_tree_queue()
 
-    # -- folding again --------------------------------------------------------------------------
+    # -- reapplying -----------------------------------------------------------------------------
 
     def clear(self, node: WorknodeId) -> None:
-        """Discard a Worknode's state, so that its operations can be applied again."""
+        """Discard a tree item's state, so that its operations can be applied again."""
         self.clear_all((node,))
 
     def clear_all(self, nodes: Iterable[WorknodeId]) -> None:
-        """Clear several Worknodes, with a single undo and redo of moves."""
+        """
+        Discard the state of several items, so that their operations can be applied again.
+
+        Their moves are retracted together, which costs a single undo and redo of the tree.
+        """
         moves: list[tuple[object, ...]] = []
         for node in nodes:
             record = self.worknodes.get(node)
@@ -351,7 +386,7 @@ class Store:
     def replace_moves(
         self, renamed: Iterable[tuple[tuple[object, ...], Move[WorknodeId], int, Dot]]
     ) -> None:
-        """Give provisional moves their final keys, once their entry has an id."""
+        """Give tree moves their final sort keys, once their log entry is signed and has an id."""
         items = list(renamed)
         if not items:
             return
@@ -365,7 +400,7 @@ class Store:
     # -- reading --------------------------------------------------------------------------------
 
     def exists(self, node: WorknodeId) -> bool:
-        """Return whether the Worknode has a valid create operation, or is the root."""
+        """Return whether a tree item has a valid create operation, or is the root."""
         mark = self.worknodes.mark(node)
         if mark is not None:
             return node == self.root or is_created(mark)
@@ -373,7 +408,11 @@ class Store:
         return node == self.root or (record is not None and bool(record.creates))
 
     def creation(self, node: WorknodeId) -> tuple[Dot, Creation] | None:
-        """Return the create that decides the kind: of several, the one with the least id."""
+        """
+        Return the id and data of the operation that created an item; None if there is none.
+
+        If several nodes created the same item, the operation with the lowest id decides its type.
+        """
         creates = self._creates(node)
         if len(creates) < 2:
             return next(iter(creates.items()), None)
@@ -386,25 +425,25 @@ class Store:
         return self.worknodes.peek(node, unpack_creates) or {}
 
     def parent(self, node: WorknodeId) -> WorknodeId | None:
-        """Return the current parent; None for the root and for an unknown Worknode."""
+        """Return an item's current parent; None for the root and for an unknown item."""
         return self.tree.parent(node)
 
     @property
     def may_displace(self) -> bool:
-        """Whether `displaced` has work to do, regardless of who has read the tree."""
+        """Whether any tree move has been applied since the last call of `displaced`."""
         return bool(self._joined)
 
     @property
     def move_count(self) -> int:
-        """How many moves the next read of the tree may have to redo."""
+        """The number of applied and queued tree moves: the most that a read may have to redo."""
         return self._tree.move_count + len(self._queued_moves)
 
     def displaced(self) -> list[WorknodeId]:
         """
-        Return the Worknodes that are not where the moves since the last call put them.
+        Return the items whose move was undone or skipped because of moves since the last call.
 
-        Of moves that would form a cycle, only the older ones take effect. A late arrival can thus
-        undo another move, or be skipped itself. Cost: that of `tree`.
+        Of moves that would form a cycle, only the older ones take effect. A move that arrives late
+        can thus undo another, or be skipped itself. Queued moves are applied first.
         """
         standing = self.tree.effective_move_key
         joined, self._joined = self._joined, []
@@ -414,7 +453,7 @@ class Store:
         return sorted(found)
 
     def position(self, node: WorknodeId) -> bytes:
-        """Return a Worknode's fractional position among its siblings."""
+        """Return the sort key (fractional index) that orders an item among its siblings."""
         moved = self.tree.position(node)
         if moved is not None:
             return moved
@@ -425,12 +464,12 @@ class Store:
         """
         Return the children of *parent*, by position and then by creation. Do not modify the list.
 
-        It includes Worknodes without a valid create, so that their descendants can be found.
+        It includes items without a valid create operation, so that their descendants can be found.
         """
         return self._siblings.of(parent, self.tree.family(parent), self._place, self.in_page_order)
 
     def in_page_order(self, nodes: Iterable[WorknodeId]) -> list[WorknodeId]:
-        """Sort Worknodes so that reading all of them opens each page on disk only once."""
+        """Sort item ids so that reading the items in this order loads each disk page only once."""
         page_number = self.worknodes.finished.page_number
         return sorted(nodes, key=lambda node: page_number(node) or 0)
 
@@ -443,16 +482,16 @@ class Store:
         return self.position(node), created.hlc, order, dot_index(at), node
 
     def unfinished(self) -> list[WorknodeId]:
-        """Return all Worknodes except tasks flagged as finished, without unpacking any."""
+        """Return the ids of all items except tasks flagged as finished, without decoding any."""
         packed = self.worknodes.packed_matching(lambda mark: not is_over(mark))
         return list(dict.fromkeys((*packed, *self.worknodes.hot(), *sorted(self.maybe_unapproved))))
 
     def is_flagged_finished(self, node: WorknodeId) -> bool:
-        """Return whether a Worknode is a packed or evicted task that is known to be finished."""
+        """Return whether an item is stored serialized and flagged as a finished task."""
         return is_over(self.worknodes.mark(node) or 0)
 
     def flag_if_finished(self, node: WorknodeId) -> None:
-        """Flag a packed record that was just read, if its task is finished."""
+        """Set the finished flag on a just-read item's serialized record, if it now applies."""
         if self.is_flagged_finished(node):
             return
         packed, record = self.worknodes.packed(node), self.worknodes.seen(node)
@@ -462,6 +501,6 @@ class Store:
                 self.worknodes.put_packed(node, known)
 
     def count(self) -> int:
-        """Count the Worknodes besides the root. Cost: O(those in memory), without unpacking any."""
+        """Count the tree items besides the root. Cost: O(items in memory); none is decoded."""
         warm = sum(bool(record.creates) for record in self.worknodes.hot().values())
         return len(self.worknodes.packed_matching(is_created)) + warm + len(self.worknodes.finished)

@@ -71,8 +71,8 @@ _NO_TEXTS: Final[frozenset[str]] = frozenset()
 
 
 def _no_order(_n: int) -> tuple[NodeKey, int, bytes]:
-    """Stand in for the entry order of a task without operations, which never asks for it."""
-    raise AssertionError("a task state without steps refers to no entry")
+    """Always raise; a placeholder callback that a task without operations never calls."""
+    raise AssertionError("the log entry order was requested for a task that has no operations")
 
 
 #: The state of every Worknode without task operations. Never modified.
@@ -81,7 +81,7 @@ _INITIAL_STATE: Final = TaskState(_no_order)
 
 @frozen
 class Row:
-    """The backlog's snapshot of one Worknode."""
+    """The scheduling data of one tree item: what decides whether and when it is offered as work."""
 
     is_task: bool
     status: str
@@ -121,26 +121,30 @@ class Row:
 
     @property
     def is_open(self) -> bool:
-        """Whether its dependants must keep waiting."""
+        """Whether this item is unfinished, so that tasks that depend on it must keep waiting."""
         if self.is_task:
             return self.status not in CLOSED or self.parked is not None
         return bool(self.status) and self.status not in SETTLED
 
     @property
     def slots(self) -> int | None:
-        """How many tasks below it may be claimed at once; None for no limit."""
+        """How many tasks below this item may be claimed at once; None for no limit."""
         if self.capacity is None or self.claims_max is None:
             return self.claims_max if self.capacity is None else self.capacity
         return min(self.capacity, self.claims_max)
 
     def urgency(self, now_ms: int) -> int:
-        """Return its own sort key, in `ORDER_BITS` bits: the urgency, then the order in the log."""
+        """
+        Return this task's backlog sort key, ignoring dependants; smaller is more urgent.
+
+        The key has `ORDER_BITS` bits: the urgency, then the order of creation.
+        """
         urgency = urgency_of(self.since_ms, self.priority, self.due_ms, now_ms)
         return urgency << _CREATION_BITS | self.creation
 
 
 def row_of(store: Store, node: WorknodeId) -> Row | None:
-    """Return the row of *node*; None if it does not exist."""
+    """Read the scheduling data (`Row`) of a tree item; None if the item does not exist."""
     record, creation = store.worknodes.get(node), store.creation(node)
     if record is None or (creation is None and node != store.root):
         return None
@@ -186,7 +190,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
 
 
 def _state(record: Worknode, task_state: TaskState) -> tuple[str, Stage | None]:
-    """Return the status, and the stage if the task awaits review, merging or an answer."""
+    """Return a task's status, and its lifecycle stage if it awaits review, merging or an answer."""
     status = status_of(record, task_state)
     if status == "blocked" and _register(record.cells, QUESTION) is not None:
         return status, Stage.NEEDS_ANSWER
@@ -202,7 +206,7 @@ def _state(record: Worknode, task_state: TaskState) -> tuple[str, Stage | None]:
 
 
 def _pause(cells: dict[CellKey, Cell], status: str) -> tuple[bool, int | None]:
-    """Return whether the subtree is paused, and its limit of concurrent claims."""
+    """Return whether an item's subtree is paused, and its limit of concurrently claimed tasks."""
     held_max = _number(cells, "agents_max")
     pause = to_json(_register(cells, PAUSE))
     if not isinstance(pause, dict):
@@ -215,14 +219,18 @@ def _pause(cells: dict[CellKey, Cell], status: str) -> tuple[bool, int | None]:
 
 
 def retry_ms(task_state: TaskState) -> int:
-    """Return when the backoff after the last failure ends; 0 if there was none."""
+    """Return the time in ms at which a failed task's retry backoff ends; 0 if it has not failed."""
     if not task_state.failures:
         return 0
     return milliseconds(task_state.failed_hlc) + min(1000 * task_state.failures**4, RETRY_MS_MAX)
 
 
 def _in_transit_ms(status: Cell | None, task_state: TaskState) -> int:
-    """Return until when to wait for the entry that explains *status*; 0 if none is missing."""
+    """
+    Return until when (ms) to withhold a task whose status arrived before its claim or result.
+
+    Returns 0 if the status field agrees with the claims and results that have been replicated here.
+    """
     is_free = task_state.top > 0 and task_state.holder is None and task_state.status in FREE
     if not is_free or not isinstance(status, RegisterCell) or not isinstance(status.value, str):
         return 0
@@ -253,7 +261,11 @@ def _number(cells: dict[CellKey, Cell], name: str) -> int | None:
 
 
 def _duration(cells: dict[CellKey, Cell], name: str) -> int | None:
-    """Return seconds. Version 0.1.0 stores the text of a field that the kind does not declare."""
+    """
+    Return a duration field in seconds; None if it is unset or invalid.
+
+    Text such as `2h` is parsed, because version 0.1.0 stores undeclared fields as text.
+    """
     value = _register(cells, name)
     try:
         return parse_duration(value) if isinstance(value, str) else _number(cells, name)

@@ -50,12 +50,12 @@ EntryOrder = Callable[[int], tuple[NodeKey, int, bytes]]
 
 class Step(NamedTuple):
     """
-    One operation on a task's state.
+    One operation on a task's state: a claim, release, result or manual status change.
 
-    `code` is the operation code; a manual status change is a register write. `attempt` is set for
-    claims and results. `cites` are the steps that it undoes, by local dot or, if their entry has
-    not arrived, by global id. `value` is a claim's lease in ms, whether a release may end another
-    node's claim, a result's (ok, value), or the new status.
+    `code` is the operation code; a status change is a register write. `attempt` is set for claims
+    and results. `cites` are the operations that this one undoes, by local id or, if their log entry
+    has not arrived, by global id. `value` is a claim's lease in ms, whether a release may end
+    another node's claim, a result's (ok, value), or the new status.
     """
 
     hlc: int
@@ -69,7 +69,7 @@ class Step(NamedTuple):
 
 @define
 class TaskState:
-    """The state of a task; `take` is its transition function."""
+    """A task's status, current claim and result, derived by replaying its operations in order."""
 
     order: EntryOrder
     skipped_max: int = ATTEMPTS_SKIPPED_MAX
@@ -97,7 +97,7 @@ class TaskState:
     def replay(
         cls, steps: Iterable[Step], order: EntryOrder, *, skipped_max: int = ATTEMPTS_SKIPPED_MAX
     ) -> TaskState:
-        """Return the state that *steps* lead to, whatever their order."""
+        """Return the task state after applying the operations *steps*, given in any order."""
         state, steps = cls(order, skipped_max), list(steps)
         if len(steps) > 1:
             steps.sort(key=lambda step: sort_key(step, order))
@@ -110,11 +110,11 @@ class TaskState:
         return self.status in ENDED
 
     def follows(self, step: Step) -> bool:
-        """Return whether *step* sorts after all applied steps, so that no replay is needed."""
+        """Return whether a task operation sorts after all applied ones, so needs no replay."""
         return sort_key(step, self.order) > self.last
 
     def take(self, step: Step) -> None:
-        """Apply the next step in the total order."""
+        """Apply the next claim, release, result or status change, in timestamp order."""
         self.last = sort_key(step, self.order)
         self.outcomes[step.at] = COUNTS
         if step.code == OP_CLAIM:
@@ -130,7 +130,7 @@ class TaskState:
         return self.order(dot_entry(step.at))[0]
 
     def _end_claim(self, outcome: str) -> None:
-        """End the current claim, if any, with the outcome *outcome*."""
+        """End the task's current claim, if any, and record *outcome* as the reason."""
         if self.holder is not None:
             self.outcomes[self.holder.at] = outcome
             self.holder = None
@@ -198,12 +198,12 @@ class TaskState:
         self.status = status or "pending"
 
     def _is_new(self, result: Step) -> bool:
-        """Return whether a result's work was claimed after the task was last reopened."""
+        """Return whether the claim behind *result* was made after the task was last reopened."""
         claim = self.claims[self._author(result), result.attempt]
         return sort_key(claim, self.order) > self.reopened
 
     def _cites(self, step: Step, targets: Sequence[Step]) -> bool:
-        """Return whether *step* cites one of *targets*."""
+        """Return whether the task operation *step* refers by id to one of *targets*."""
         return any(
             target.at in step.cites or ((name := self._name(target)) in step.cites and name != b"")
             for target in targets
@@ -215,26 +215,26 @@ class TaskState:
 
 
 def sort_key(step: Step, order: EntryOrder) -> tuple[object, ...]:
-    """Return a step's position in the total order."""
+    """Return the key by which every replica orders a task's operations: timestamp, then author."""
     return step.hlc, *order(dot_entry(step.at)), dot_index(step.at)
 
 
 def is_ok(step: Step) -> bool:
-    """Return whether a result reports success."""
+    """Return whether a task's result operation reports success rather than failure."""
     return isinstance(step.value, tuple) and step.value[0] is True
 
 
 def is_status_change(step: Step) -> bool:
-    """Return whether a step is a manual status change."""
+    """Return whether a task operation is a direct write to the `status` field."""
     return step.code == OP_REGISTER
 
 
 def token_of(claim: Step, order: EntryOrder) -> str:
     """
-    Return a claim's fencing token: 40 hex digits that sort as text, for external systems.
+    Return the fencing token of a claim on a task: 40 hex digits that can be compared as text.
 
-    The holder's token is the greatest of all claims on the task. Tokens compare by attempt, then by
-    the earlier timestamp, then by the lesser author.
+    The winning claim has the greatest token, so an external system can reject former holders. A
+    higher attempt number wins, then the earlier timestamp, then the lower author key.
     """
     author = int.from_bytes(order(dot_entry(claim.at))[0][:4], "big")
     return f"{claim.attempt:016x}{2**64 - 1 - claim.hlc:016x}{2**32 - 1 - author:08x}"

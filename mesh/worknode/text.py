@@ -51,7 +51,7 @@ _JSON_DEPTH_MAX: Final = 12
 
 
 def id_text(node: WorknodeId) -> str:
-    """Return a Worknode's whole id: 26 characters of lower-case base32."""
+    """Format a tree item's full id as 26 characters of lower-case base32."""
     if len(node) != WORKNODE_BYTES:
         return base64.b32encode(node).decode().rstrip("=").lower()
     # A view has half a dozen ids, and the standard library takes three times as long.
@@ -60,7 +60,7 @@ def id_text(node: WorknodeId) -> str:
 
 
 def id_bytes(text: str) -> WorknodeId | None:
-    """Parse a whole id; None if *text* is not one."""
+    """Parse a tree item's full 26-character id into bytes; None if *text* is not one."""
     if len(text) != ID_CHARACTERS:
         return None
     try:
@@ -74,7 +74,7 @@ def id_bytes(text: str) -> WorknodeId | None:
 
 
 def iso(ms: int) -> str:
-    """Format an instant as ISO-8601 in UTC, or as milliseconds beyond the year 9999."""
+    """Format a Unix time in ms as ISO-8601 in UTC; beyond the year 9999, as a count of ms."""
     try:
         return (_EPOCH + timedelta(milliseconds=ms)).isoformat(timespec="milliseconds")[:-6] + "Z"
     except OverflowError:
@@ -91,7 +91,7 @@ def parse_nanoseconds(text: str) -> int:
     fraction = _FRACTION.search(text)
     moment = datetime.fromisoformat(_FRACTION.sub("", text, count=1))
     if moment.tzinfo is None:
-        raise ValueError("it has no time zone")
+        raise ValueError("the timestamp has no time zone")
     span = moment - _EPOCH
     digits = fraction[1][:9].ljust(9, "0") if fraction else "0"
     return (span.days * 86_400 + span.seconds) * 1_000_000_000 + int(digits)
@@ -116,7 +116,7 @@ def parse_duration(text: str) -> int:
 
 def parse_decimal(text: str) -> Value:
     """
-    Parse a number into a decimal value with a canonical spelling.
+    Parse a number into the stored form of a decimal, with canonical digits.
 
     Raises:
         UsageError: It is not a finite number of at most 64 characters.
@@ -132,7 +132,7 @@ def parse_decimal(text: str) -> Value:
         digits = digits.rstrip("0").rstrip(".")
     digits = "0" if digits in {"-0", ""} else digits
     if len(digits) > 64:
-        raise UsageError(f"{text!r:.80} has more than 64 characters")
+        raise UsageError(f"the number {text!r:.80} has more than 64 characters")
     return (TAG_DECIMAL, digits)
 
 
@@ -141,10 +141,10 @@ def parse_decimal(text: str) -> Value:
 
 def to_json(value: Value) -> Json:
     """
-    Convert a stored value to JSON.
+    Convert a stored field value to JSON.
 
-    A reference becomes an id, an instant ISO-8601 text, and a decimal its digits as text. Bytes and
-    attachments become objects that name their type.
+    A reference to an item becomes its id, a timestamp becomes ISO-8601 text, and a decimal becomes
+    its digits as text. Bytes and attachments become objects that name their type.
     """
     if isinstance(value, bytes):
         return {"bytes": base64.b64encode(value).decode()}
@@ -175,7 +175,7 @@ def from_json(document: Json, *, depth: int = _JSON_DEPTH_MAX) -> Value:
         UsageError: It is nested too deeply, or has a key that is not text.
     """
     if isinstance(document, list | tuple | Mapping) and depth == 0:
-        raise UsageError(f"a value nests deeper than {_JSON_DEPTH_MAX}")
+        raise UsageError(f"a JSON value nests deeper than {_JSON_DEPTH_MAX} levels")
     match document:
         case None | bool() | int() | str():
             return document
@@ -189,16 +189,19 @@ def from_json(document: Json, *, depth: int = _JSON_DEPTH_MAX) -> Value:
             )
         case list() | tuple():
             return (TAG_LIST, *(from_json(item, depth=depth - 1) for item in document))
-    raise UsageError(f"{document!r:.80} is not a value", hint="use text, numbers, lists or objects")
+    raise UsageError(
+        f"{document!r:.80} is not a value that a field can store",
+        hint="use text, numbers, lists or objects",
+    )
 
 
 def node_value(node: WorknodeId) -> Value:
-    """Return the value that refers to a Worknode."""
+    """Return the stored field value that is a reference to the tree item *node*."""
     return (TAG_NODE, node)
 
 
 def node_of(value: object) -> WorknodeId | None:
-    """Return the Worknode that a value refers to; None if it is not a reference."""
+    """Return the id of the tree item that a field value refers to; None if not a reference."""
     match value:
         case (tag, bytes(node)) if tag == TAG_NODE:
             return WorknodeId(node)
@@ -207,7 +210,7 @@ def node_of(value: object) -> WorknodeId | None:
 
 
 def instant_value(ms: int) -> Value:
-    """Return the value for an instant."""
+    """Return the stored field value for a point in time, given in ms since 1970."""
     return (TAG_INSTANT, ms)
 
 

@@ -45,13 +45,17 @@ def _parents(version: bytes) -> list[bytes]:
 
 
 def is_version(operation: ops.Op) -> bool:
-    """Return whether *operation* only records the version of a text."""
+    """Return whether *operation* only records the edit ancestry of a text field, for merging."""
     payload = operation.payload
     return isinstance(payload, ops.MultiValue) and payload.name.startswith(_PREFIX)
 
 
 def live_versions(cells: Mapping[CellKey, Cell], name: str, stored: Value) -> list[bytes]:
-    """Return a field's live versions, oldest first; none if *stored* was written without one."""
+    """
+    Return the latest versions of a text field, oldest first; several mean concurrent edits.
+
+    Returns an empty list if the current text, *stored*, was written without version tracking.
+    """
     cell = cells.get(VERSION_CELLS[name])
     if not isinstance(cell, DotCell):
         return []
@@ -68,7 +72,7 @@ def live_versions(cells: Mapping[CellKey, Cell], name: str, stored: Value) -> li
 def new_version(
     node: WorknodeId, name: str, text: Value, cells: Mapping[CellKey, Cell], stored: Value
 ) -> SetMulti:
-    """Return the write that records *text* as an edit of the field's current content."""
+    """Return the write that records *text* as an edit of a text field's current versions."""
     # A text without a version counts as a version without parents.
     parents = live_versions(cells, name, stored) or [_digest(stored or None)]
     version = _digest(text or None) + b"".join(map(_digest, parents))
@@ -76,7 +80,7 @@ def new_version(
 
 
 class TextHistory:
-    """All texts and versions of one field, from the operations in the log."""
+    """The edit history of one text field, rebuilt from the log to merge concurrent edits."""
 
     def __init__(self, name: str, operations: Iterable[ops.Op]) -> None:
         self._texts = {_digest(None): ""}
@@ -90,7 +94,7 @@ class TextHistory:
         self._versions = {_digest(version): version for version in (*self._texts, *versions)}
 
     def merged(self, versions: Sequence[bytes], depth: int = 0) -> str:
-        """Return the merge of concurrent *versions*, as git's recursive strategy computes it."""
+        """Return the three-way merge of concurrent text *versions*, like git's recursive merge."""
         text, ancestors = self._text(versions[0]), self._ancestors(versions[0])
         for version in versions[1:] if depth < _DEPTH_MAX else ():
             own = self._ancestors(version)
@@ -107,7 +111,7 @@ class TextHistory:
         return self._texts.get(version[:_DIGEST_BYTES], "")
 
     def _ancestors(self, version: bytes) -> set[bytes]:
-        """Return the ids of *version* and of those of its ancestors that have arrived."""
+        """Return the ids of a text version and of those of its ancestors that this replica has."""
         known: set[bytes] = set()
         waiting = [_digest(version)]
         while waiting:

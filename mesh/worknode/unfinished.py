@@ -14,7 +14,7 @@ def unfinished_below(store: Store, root: WorknodeId) -> Iterator[WorknodeId]:
     """
     Yield the descendants of *root* in no particular order; finished tasks may be left out.
 
-    Cost: O(unfinished Worknodes of the mesh).
+    Cost: O(all unfinished items in the tree).
     """
     return (n for n in store.unfinished() if root in ancestors_of(store, n) and store.exists(n))
 
@@ -22,7 +22,11 @@ def unfinished_below(store: Store, root: WorknodeId) -> Iterator[WorknodeId]:
 def find_below(
     store: Store, root: WorknodeId, is_wanted: Callable[[WorknodeId], bool]
 ) -> list[WorknodeId]:
-    """Return those of `unfinished_below` that are wanted, in the order of `walk`."""
+    """
+    Return the descendants of *root* that pass *is_wanted*, in depth-first order.
+
+    Finished tasks may be left out.
+    """
 
     def path(node: WorknodeId) -> list[bytes]:
         return [sibling_key(store, step) for step in (node, *ancestors_of(store, node))][::-1]
@@ -31,7 +35,7 @@ def find_below(
 
 
 def sibling_key(store: Store, node: WorknodeId) -> bytes:
-    """Return a key that sorts like `Store.siblings`."""
+    """Return bytes that sort an item among its siblings: by position, then by creation."""
     position = store.position(node).replace(b"\0", b"\0\1") + b"\0\0"
     if (creation := store.creation(node)) is None:
         return position + bytes(8) + node

@@ -20,7 +20,11 @@ URGENCY_BITS: Final = _TIME_BITS + 4
 
 
 def urgency_of(since_ms: int, priority: int, due_ms: int | None, now_ms: int) -> int:
-    """Return the sort key at *now_ms* of a task created at *since_ms*; less is more urgent."""
+    """
+    Return a task's sort key from its priority, age and due date; smaller is more urgent.
+
+    *since_ms* is the task's creation time.
+    """
     # Ranks are half steps: a waiting task of priority 1 passes one that has risen to 1.
     rank = 2 * min(max(priority, 0), _PRIORITY_MAX)
     if rank and since_ms + DAY_MS <= now_ms:
@@ -31,6 +35,6 @@ def urgency_of(since_ms: int, priority: int, due_ms: int | None, now_ms: int) ->
 
 
 def rises_at(since_ms: int, due_ms: int | None) -> set[int]:
-    """Return the times at which `urgency_of` may change."""
+    """Return the times in ms at which a task's age or due date may raise its priority."""
     days = range(1, _PRIORITY_MAX + 1)
     return {since_ms + DAY_MS, *(() if due_ms is None else (due_ms - n * DAY_MS for n in days))}

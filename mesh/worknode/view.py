@@ -44,7 +44,7 @@ class Authorship(TypedDict):
 
 
 class WorknodeSummary(TypedDict):
-    """The keys that identify a Worknode in a response."""
+    """The JSON keys that identify a tree item in a response: ids, type, title and status."""
 
     id: str
     short: str
@@ -54,7 +54,7 @@ class WorknodeSummary(TypedDict):
 
 
 class WorknodeView(WorknodeSummary):
-    """The whole JSON document of a Worknode."""
+    """The full JSON document of a tree item, as the API returns it."""
 
     parent: str | None
     path: str
@@ -68,7 +68,7 @@ class WorknodeView(WorknodeSummary):
 
 
 def kind_of(store: Store, node: WorknodeId) -> str:
-    """Return a Worknode's kind; empty if it has no valid create operation."""
+    """Return a tree item's type (kind), such as `task`; empty if it was not validly created."""
     creation = store.creation(node)
     if creation is not None:
         return creation[1].kind
@@ -76,7 +76,7 @@ def kind_of(store: Store, node: WorknodeId) -> str:
 
 
 def status_of(reader: FieldReader, kind: Kind) -> Json:
-    """Return a Worknode's status, or its kind's default if none is set."""
+    """Return a tree item's status, or the default status of its type if none is set."""
     known = kind.field("status")
     if known is None:
         return None
@@ -98,13 +98,13 @@ def worknode_view(
     label: Label | None = None,
 ) -> WorknodeView:
     """
-    Return one Worknode as a JSON document.
+    Return one tree item as the JSON document that the API shows.
 
     Args:
-        replica: Is only read.
-        node: Any Worknode. For an unknown one, the view has only the id.
-        registry: The kinds that name the fields; by default the replica's.
-        label: Names the authors; by default as the replica does.
+        replica: The replica to read.
+        node: Any item id. For an unknown item, the document has only the id.
+        registry: The item types that define the fields; by default the replica's.
+        label: Maps an author's key to a name; by default the replica's member names.
     """
     return Views(replica, registry=registry, label=label).view(node)
 
@@ -112,9 +112,9 @@ def worknode_view(
 @define
 class Views:
     """
-    Builds many views of one replica, and caches what they share.
+    Builds the JSON documents (views) of many tree items, and caches what they share.
 
-    It caches paths, so it is valid only until the next operation is applied.
+    It caches paths, so it is valid only until the replica applies its next operation.
     """
 
     replica: Readable
@@ -135,11 +135,11 @@ class Views:
         self._secrets = secrets_of(self.replica)
 
     def view(self, node: WorknodeId) -> WorknodeView:
-        """Return the whole document of one Worknode."""
+        """Return the full JSON document of one tree item."""
         return LazyView(self, node).as_dict()
 
     def brief(self, node: WorknodeId) -> WorknodeSummary:
-        """Return the keys that identify a Worknode, for a fifth of the cost of a view."""
+        """Return an item's ids, type, title and status, at a fifth of the full document's cost."""
         reader = read_fields(self.replica, node)
         name = kind_of(self.replica.store, node)
         return {
@@ -151,7 +151,7 @@ class Views:
         }
 
     def place(self, node: WorknodeId, name: str) -> PathInfo:
-        """Return the path of *node*. Each ancestor is looked up only once."""
+        """Return the tree path of the item *node*, called *name*. Ancestors' paths are cached."""
         parent = self.replica.store.parent(node)
         if parent is None:
             # The trash itself is not archived.
@@ -165,7 +165,7 @@ class Views:
     # -- fields ---------------------------------------------------------------------------------
 
     def fields(self, node: WorknodeId, reader: FieldReader, kind: Kind) -> dict[str, Json]:
-        """Return all non-empty fields, by name."""
+        """Return all non-empty, non-internal fields of an item as JSON values, by name."""
         fields_by_name: dict[str, Json] = {}
         renamed = self._renamed.get(kind.name)
         if renamed is None:
@@ -196,7 +196,7 @@ class Views:
         return [key for key in keys if key in declared] + others
 
     def _cell(self, node: WorknodeId, reader: FieldReader, key: CellKey) -> Json:
-        """Return one cell's value: a register, a counter's total, or all items of the others."""
+        """Return one field as JSON: its single value, a counter's total, or a list of values."""
         ns, name, type_code = key
         if type_code == REGISTER:
             return to_json(reader.register(ns, name))
@@ -208,7 +208,11 @@ class Views:
         return sorted(values, key=str)
 
     def _log(self, items: list[tuple[int, NodeKey, Value]]) -> list[Json]:
-        """Return a log's records, each with its author and time unless it states its own."""
+        """
+        Return the records of an append-only field, such as comments, as JSON.
+
+        Each gets the author and time of its write, unless it already has its own.
+        """
         records: list[Json] = []
         seen: dict[bytes, tuple[NodeKey, Value]] = {}
         for hlc, author, value in items:
@@ -229,7 +233,7 @@ class Views:
     # -- who and when ---------------------------------------------------------------------------
 
     def who(self, author: NodeKey) -> str:
-        """Return a member's name and key prefix, or only the prefix if it has no name."""
+        """Format a member for display as `name (key prefix)`, or the prefix alone if unnamed."""
         known = self._author_names.get(author)
         if known is None:
             name = (self.label or self.replica.label)(author)
@@ -264,9 +268,10 @@ class Views:
 
 class LazyView(Mapping[str, Json]):
     """
-    A lazy view of one Worknode: each key is computed on first use.
+    A tree item's JSON document as a mapping in which each key is computed on first use.
 
-    It is valid as long as its `Views`. Reading one or two keys costs a quarter of a whole view.
+    It is valid until the replica applies its next operation. Reading one or two keys costs a
+    quarter of building the whole document.
     """
 
     __slots__ = ("_computed", "_place", "kind", "node", "reader", "views")
@@ -290,12 +295,12 @@ class LazyView(Mapping[str, Json]):
         return sum(1 for _ in self)
 
     def as_dict(self) -> WorknodeView:
-        """Return all keys, as a plain document."""
+        """Compute all keys of the item's JSON document, and return them as a plain dict."""
         return cast("WorknodeView", {name: self[name] for name in self})
 
     @property
     def place(self) -> PathInfo:
-        """The Worknode's path."""
+        """The item's path in the tree, and whether it is archived."""
         if self._place is None:
             name = name_of(self.views.replica, self.node, self.reader)
             self._place = self.views.place(self.node, name)
@@ -332,7 +337,7 @@ _STORED_PARTS: Final = tuple(name for name in _PARTS if name != "stage")
 
 
 def comment_key(comment: Value) -> bytes:
-    """Return a comment's identity: its author and text, without its time."""
+    """Return a key for detecting duplicate comments: the author and text, without the time."""
     if not isinstance(comment, tuple) or comment[0] != TAG_PAIRS:
         return encode(comment)
     pairs = (pair for pair in comment[1:] if isinstance(pair, tuple) and pair[0] != "at")

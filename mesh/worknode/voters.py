@@ -16,7 +16,11 @@ _CELL: Final[CellKey] = (NS_CONFIG, FIELD, REGISTER)
 
 
 def nearest_voters(store: Store, node: WorknodeId) -> tuple[WorknodeId, tuple[NodeKey, ...]]:
-    """Return the nearest Worknode at or above *node* that lists voters, and their keys."""
+    """
+    Return the nearest item at or above *node* that lists voting nodes, and their keys.
+
+    A majority of those nodes decides exclusive claims and consensus writes in that subtree.
+    """
     ancestor: WorknodeId | None = node
     while ancestor is not None:
         keys = voters_at(store, ancestor)
@@ -27,13 +31,13 @@ def nearest_voters(store: Store, node: WorknodeId) -> tuple[WorknodeId, tuple[No
 
 
 def voters_at(store: Store, node: WorknodeId) -> tuple[NodeKey, ...]:
-    """Return the voters that *node* itself lists."""
+    """Return the keys of the voting nodes that an item itself lists, ignoring its ancestors."""
     record = store.worknodes.get(node)
     cell = None if record is None else record.cells.get(_CELL)
     return keys_of(cell.value) if isinstance(cell, RegisterCell) else ()
 
 
 def keys_of(value: Value) -> tuple[NodeKey, ...]:
-    """Decode the keys in the register."""
+    """Decode a stored list of voting nodes into their sorted public keys."""
     items = value[1:] if isinstance(value, tuple) and value[0] == TAG_LIST else ()
     return tuple(sorted(NodeKey(key) for key in items if isinstance(key, bytes)))

@@ -24,7 +24,7 @@ from mesh.worknode.text import id_text
 
 
 def claim_state(context: Context, task: WorknodeId, attempt: int) -> ClaimState:
-    """Return the state of the caller's claim for *attempt*."""
+    """Return whether the caller's claim on a task for *attempt* is active, or how it ended."""
     replica, caller = context.node.replica, Caller.of(context)
     state = replica.store.task_state(task)
     claim = state.claims.get((caller.author, attempt))
@@ -68,13 +68,13 @@ def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
 
 
 def deadline_ms(replica: Replica, task: WorknodeId, claim: Step) -> int | None:
-    """Return when *claim* exceeds the task's `max_duration`, if it has one."""
+    """Return the time in ms at which a claim exceeds the task's `max_duration`; None if unset."""
     duration_s = read_fields(replica, task).register(NS_PLAIN, "max_duration")
     return milliseconds(claim.hlc) + 1_000 * duration_s if type(duration_s) is int else None
 
 
 def release_count(replica: Replica, task: WorknodeId) -> int:
-    """Count the claims that were released since a user last set the task's status directly."""
+    """Count a task's claims that were released since a user last set its status directly."""
     state, steps = replica.store.task_state(task), replica.store.worknodes[task].steps
     since = max((step.hlc for step in steps if task_state.is_status_change(step)), default=0)
     return sum(
@@ -98,10 +98,10 @@ async def abandon(context: Context, args: WorkerAbandonArgs) -> WorkView:
 
 async def end_unfinished(context: Context, task: WorknodeId, *, failure: str | None = None) -> None:
     """
-    End the caller's claim on a task whose outcome is unknown.
+    End the caller's claim on a task whose run was interrupted, so its outcome is unknown.
 
-    An exclusive task waits for a person. Any other is released, or fails its attempt with the
-    reason *failure*.
+    An exclusive task, which must not run twice, waits for a person to decide. Any other task is
+    released, or recorded as a failed attempt if a *failure* reason is given.
     """
     replica = context.node.replica
     # A claim on a delivery is a review or a landing. It has not run the task.

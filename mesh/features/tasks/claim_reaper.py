@@ -55,7 +55,7 @@ TIDY_MAX: Final = 200
 
 
 async def run_reaper(node: Node) -> None:
-    """Run the reaper, and the node's other periodic upkeep, until cancelled."""
+    """Periodically end the claims of dead local agents and clean up, until cancelled."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_repeat, node, _reap, REAP_S)
         nursery.start_soon(_repeat, node, _clean_up, TIDY_S)
@@ -100,10 +100,10 @@ async def _forget_departed_peers(node: Node) -> None:
 
 async def archive_ended_agents(node: Node) -> None:
     """
-    Archive this node's agents whose process ended long ago.
+    Archive the records of this node's agents whose process has ended, once a week old.
 
-    Every shell that claims a task is an agent, so a month leaves thousands. Their results keep
-    their names.
+    Every shell that claims a task gets such a record, so a month leaves thousands. Task results
+    still show the archived agents' names.
     """
     replica, before_ms = node.replica, node.now().wall_ms - 1_000 * ENDED_S
     moves: list[Write] = []
@@ -130,7 +130,11 @@ def _clean_up_files(home: Path, now_s: float) -> None:
 
 
 async def release_dead_claims(node: Node) -> None:
-    """End this node's claims that are overdue or whose process has died. Cost: O(its claims)."""
+    """
+    End this node's task claims that exceed `max_duration` or whose OS process has died.
+
+    Cost: O(this node's claims).
+    """
     held = [
         (task, claim)
         for task in node.tasks.claimed([node.node_key])
@@ -194,7 +198,11 @@ async def _end_overdue(node: Node, task: WorknodeId, claim: Step) -> None:
 
 
 async def _deliver_spool(node: Node) -> None:
-    """Deliver what dead workers have spooled. Raises if that has to be tried again."""
+    """
+    Submit the task results that dead workers had saved to disk but not yet reported.
+
+    Raises on a temporary error, and leaves the file for the next try.
+    """
     for worker, path in spool.files(node.home.path):
         if is_running(worker):
             continue

@@ -67,7 +67,7 @@ _ATTEMPTS_MAX: Final = 16
 @frozen(kw_only=True)
 class ClaimOptions:
     """
-    The caller's options for a new claim.
+    The caller's options for a new claim on a task.
 
     Attributes:
         offline: How long the claim survives without heartbeats, such as "8h".
@@ -104,10 +104,10 @@ async def claim_best(
     on_selected: Callable[[WorknodeId], None] | None = None,
 ) -> WorkView | None:
     """
-    Claim the best available task, or return None if there is none.
+    Claim the most urgent task available to the caller, or return None if there is none.
 
     *will_retry* means that the caller polls again if it gets nothing. With *is_stealing*, only
-    tasks of other regions are considered.
+    tasks meant for other regions (locations) are considered.
     """
     node, session = context.node, context.session
     if not has_anywhere(context, CLAIM) and not node.beats.region:
@@ -149,7 +149,7 @@ async def claim_best(
 
 
 async def _confirm(context: Context) -> None:
-    """Wait until connected nodes have seen the claim, and their competing claims have arrived."""
+    """Wait until peers have received our task claim, and their competing claims have arrived."""
     # The claim is durable, so the caller must learn of it even if the node is too busy to ask.
     with suppress(MeshError):
         await context.node.request(Confirm)
@@ -158,7 +158,7 @@ async def _confirm(context: Context) -> None:
 def _select(
     context: Context, task_filter: TaskFilter, *, will_retry: bool, is_stealing: bool
 ) -> Choice:
-    """Choose the task to try next, and how long to pause before claiming it."""
+    """Choose the task to try to claim next, and the seconds to wait before claiming it."""
     node, available = context.node, offers(context, task_filter)
     if is_stealing:
         return available.elsewhere()
@@ -167,20 +167,26 @@ def _select(
 
 
 def _is_in_other_region(context: Context, task_id: WorknodeId) -> bool:
-    """Whether the task belongs to a region other than this node's."""
+    """Whether the task is labelled to run in a region (location) other than this node's."""
     region = context.node.beats.region
     return bool(region) and context.node.tasks.region(task_id) not in {"", region}
 
 
 async def steal(context: Context, args: StealArgs) -> WorkView | OptIn | None:
-    """Claim a task of another region, or set whether a swarm accepts helpers."""
+    """
+    Claim a task meant for another region (location), as in work stealing.
+
+    With `--allow` or `--deny`, instead set whether nodes of other regions can obtain access to a
+    task group.
+    """
     if args["allow"] is not None and args["deny"] is not None:
         raise UsageError("--allow and --deny cannot be combined", hint="omit one of them")
     if (swarm := args["deny"] if args["allow"] is None else args["allow"]) is not None:
         return await set_opt_in(context, swarm, allowed=args["deny"] is None)
     if not context.node.beats.region:
         raise Precondition(
-            "this node is in no region, so there is no other region to take tasks from",
+            "this node is in no region (location label), so there is no other region to take "
+            "tasks from",
             hint="set its region: mesh up --region us-east",
         )
     task_filter = TaskFilter.of(args)
@@ -195,7 +201,11 @@ async def claim(context: Context, args: ClaimArgs) -> WorkView:
 
 
 def lease_ms(context: Context, offline: str | None) -> int:
-    """Return the lease of a new claim. A person's claim has none, and never expires."""
+    """
+    Return how long a new claim survives without heartbeats, in ms; 0 means forever.
+
+    *offline* is a duration that overrides the default. By default, a person's claim never expires.
+    """
     if offline:
         return 1_000 * parse_duration(offline)
     return 0 if context.is_person else LEASE_BEATS * context.node.beats.beat_ms
@@ -217,7 +227,11 @@ async def _claim(context: Context, task_id: WorknodeId, options: ClaimOptions) -
 async def submit_claim(
     context: Context, claim: ClaimTask, *more: Write, branch: str | None = None
 ) -> None:
-    """Claim a task and write *more* atomically, with a quorum certificate if it is exclusive."""
+    """
+    Write a claim on a task, atomically with the writes in *more*.
+
+    For an exclusive task, first obtain the approval of a majority of the voting nodes.
+    """
     taking = context.node.tasks.claiming
     taking.append(claim.node)
     try:
@@ -253,8 +267,11 @@ def prepare_claim(context: Context, task_id: WorknodeId, offline: str | None) ->
         and (holder is None or obstacle.reason is WaitReason.DELIVERED)
     ):
         error = BackPressure if obstacle.reason is WaitReason.SWARM_FULL else Precondition
-        message = f"{short_id(replica, task_id)} {describe_obstacle(replica, obstacle)}"
-        raise error(message, hint=_next_step(context, task_id, obstacle))
+        why = describe_obstacle(replica, obstacle)
+        raise error(
+            f"the task cannot be claimed: {short_id(replica, task_id)} {why}",
+            hint=_next_step(context, task_id, obstacle),
+        )
     return ClaimTask(task_id, lease, over=None if holder is None else holder.at)
 
 
@@ -279,13 +296,18 @@ def _check_budget(context: Context, task_id: WorknodeId) -> None:
     is_own = holder is not None and Caller.of(context).has_made(replica, holder)
     if not is_own and (obstacle := over_budget(context, task_id)):
         raise BackPressure(
-            f"{short_id(replica, task_id)} {describe_obstacle(replica, obstacle)}",
+            f"a spending budget is used up: {short_id(replica, task_id)} "
+            f"{describe_obstacle(replica, obstacle)}",
             hint=f"wait, or raise the budget: mesh budget set {short_id(replica, obstacle.on[0])}",
         )
 
 
 def _reject_manually_started(context: Context, task_id: WorknodeId) -> None:
-    """Refuse a task that was marked as started by hand and is assigned to someone else."""
+    """
+    Raise Conflict if a task's status was set to started by hand, and it is someone else's.
+
+    Such a task has no claim, so its assignees show who is working on it.
+    """
     replica = context.node.replica
     obstacle = context.node.tasks.waits(task_id, context.node.now().wall_ms)
     names = assignees(replica, task_id)
@@ -298,7 +320,7 @@ def _reject_manually_started(context: Context, task_id: WorknodeId) -> None:
         return
     short = short_id(replica, task_id)
     raise Conflict(
-        f"{short} {obstacle.why}, by {', '.join(names)}",
+        f"someone else has started this task: {short} {obstacle.why}, by {', '.join(names)}",
         hint=f"to let another agent take it: mesh release {short}",
     )
 
@@ -310,7 +332,8 @@ def already_claimed_error(
     task_state, short = replica.store.task_state(task_id), short_id(replica, task_id)
     if task_state.holder is None:
         return Conflict(
-            f"{short} is {task_state.status}", hint="take another task: mesh ready --claim"
+            f"the task cannot be claimed: {short} is {task_state.status}",
+            hint="take another task: mesh ready --claim",
         )
     hint = "take another task: mesh ready --claim"
     if suggest_force:
@@ -326,7 +349,11 @@ def already_claimed_error(
 async def submit_as_agent(
     context: Context, task_id: WorknodeId, writes: list[Write], *, branch: str | None = None
 ) -> None:
-    """Submit *writes* together with the caller's agent record and branch."""
+    """
+    Submit *writes* on a task, and also register the calling agent and record its git branch.
+
+    If the caller may not write those additions, *writes* are submitted alone.
+    """
     session, node = context.session, context.node
     process, region = context.process, node.beats.region
     registration = agent_writes(node.replica, session, process, node_name=node.name, region=region)
@@ -350,7 +377,11 @@ async def submit_as_agent(
 
 
 async def renew(context: Context, args: RenewArgs) -> WorkView:
-    """Check that the caller's claim is still valid. The node's heartbeats renew it."""
+    """
+    Check that the caller has not lost its claim on a task; raise Conflict if it has.
+
+    Nothing is written, because the node's heartbeats renew the lease.
+    """
     task_id = resolve(context.node.replica, args["node"])
     require_claim_not_lost(context, task_id)
     return work_view(context, task_id)
@@ -376,12 +407,16 @@ def require_claim_not_lost(context: Context, task_id: WorknodeId) -> None:
 
 
 def note_writes(context: Context, task_id: WorknodeId, note: str | None) -> list[Write]:
-    """Return the write of a comment, if there is a note."""
+    """Return the write that adds *note* as a comment on a task; none if there is no note."""
     return [comment_on(context, task_id, note)] if note else []
 
 
 def branch_writes(context: Context, task_id: WorknodeId, branch: str | None) -> list[Write]:
-    """Return the write that records the branch, so that another agent can continue it."""
+    """
+    Return the write that records a task's git branch, so another agent can continue there.
+
+    Returns no write if *branch* is None or already recorded.
+    """
     stored = read_fields(context.node.replica, task_id).register(NS_PLAIN, "branch")
     return (
         [SetRegister(task_id, NS_PLAIN, "branch", branch)] if branch not in (None, stored) else []
@@ -389,7 +424,7 @@ def branch_writes(context: Context, task_id: WorknodeId, branch: str | None) -> 
 
 
 async def release(context: Context, args: ReleaseArgs) -> WorkView:
-    """Release a claim, so that the task is offered again."""
+    """Release the claim on a task, so that the task is offered to agents again."""
     task_id = resolve(context.node.replica, args["node"])
     replica = context.node.replica
     holder = replica.store.task_state(task_id).holder

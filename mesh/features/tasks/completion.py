@@ -53,11 +53,16 @@ class _FollowUp(TypedDict, total=False):
 
 
 class DoneResult(WorkView, _FollowUp):
-    """A delivered task, with `checked_by` if it has gates and `next` if one was requested."""
+    """
+    The response of `mesh done`: the task that was completed or submitted for review.
+
+    `checked_by` is the subtask that will validate the work, if any, and `next` is the task that
+    `--claim-next` claimed.
+    """
 
 
 class FailResult(WorkView):
-    """A failed task, with the recorded fixes for similar errors."""
+    """The response of `mesh fail`: the task, and the recorded fixes for similar errors."""
 
     known: list[RememberedView]
 
@@ -94,7 +99,11 @@ async def done(context: Context, args: DoneArgs) -> DoneResult:
 
 
 def _reject_blocked(context: Context, task_id: WorknodeId) -> None:
-    """Refuse to finish a task that its agent has marked as blocked, even if it exited normally."""
+    """
+    Raise Precondition if an agent, rather than a person, tries to finish a blocked task.
+
+    An agent may mark its task as blocked and still exit normally; that must not complete the task.
+    """
     replica = context.node.replica
     if replica.store.task_state(task_id).status == "blocked" and not context.is_person:
         short = short_id(replica, task_id)
@@ -117,7 +126,7 @@ async def _complete(
 
 
 async def _override(context: Context, task_id: WorknodeId, reason: str, text: str | None) -> None:
-    """Complete a task regardless of its gates, plan and landing, with a record of who did."""
+    """Complete a task without its required checks, file rules or merge, and record who did so."""
     replica = context.node.replica
     record = override_write(context, task_id, reason)
     if read_fields(replica, task_id).register(*STATUS) == COMPLETED:
@@ -143,7 +152,12 @@ async def _deliver(context: Context, task_id: WorknodeId, args: DoneArgs) -> Wor
 
 
 def _claim_to_deliver(context: Context, task_id: WorknodeId) -> Step:
-    """Return the caller's claim. One that has ended will do, as long as the task is still free."""
+    """
+    Return the caller's claim under which its work on a task is submitted for review.
+
+    A claim that has ended is accepted if nobody else has claimed the task, unless it failed or was
+    already used for a submission. Raises Precondition or Conflict if there is no such claim.
+    """
     replica = context.node.replica
     task_state, short = replica.store.task_state(task_id), short_id(replica, task_id)
     claim = Caller.of(context).last_claim(replica, task_state)
@@ -168,7 +182,7 @@ def _claim_to_deliver(context: Context, task_id: WorknodeId) -> Step:
 
 
 def _may_deliver(context: Context, task_id: WorknodeId) -> bool:
-    """Whether the caller has a claim on the task, even a lost one, with no result yet."""
+    """Whether the caller has claimed the task, even if it lost the claim, and has no result yet."""
     replica = context.node.replica
     task_state, caller = replica.store.task_state(task_id), Caller.of(context)
     own = caller.last_claim(replica, task_state)
@@ -182,7 +196,7 @@ def _may_deliver(context: Context, task_id: WorknodeId) -> bool:
 
 
 async def fail(context: Context, args: FailArgs) -> FailResult:
-    """Record a failed attempt. The task is offered again after a backoff."""
+    """Record that the caller's attempt at a task failed; it is retried after a backoff."""
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
     require_claim_not_lost(context, task_id)

@@ -48,14 +48,14 @@ _MARGIN_MS: Final = 60_000
 
 
 class OptIn(TypedDict):
-    """A swarm, and whether it now accepts helpers."""
+    """A task group (swarm), and whether idle nodes of other regions may get access to it."""
 
     swarm: WorknodeRef
     allowed: bool
 
 
 def rights_of(node: Node) -> Permissions:
-    """Return a snapshot of all members' permissions."""
+    """Return an object for querying the grants that the mesh's members have right now."""
     return Permissions(node.replica.store, node.replica.entry_store.ledger, node.now().wall_ms)
 
 
@@ -67,7 +67,7 @@ def _controller(node: Node) -> Delegation:
 
 
 async def set_opt_in(context: Context, reference: str, *, allowed: bool) -> OptIn:
-    """Allow or forbid nodes of other regions to obtain a grant for a swarm's tasks."""
+    """Set whether idle nodes of other regions may get temporary access to a task group."""
     node, replica = context.node, context.node.replica
     swarm = resolve(replica, reference)
     short = short_id(replica, swarm)
@@ -78,7 +78,7 @@ async def set_opt_in(context: Context, reference: str, *, allowed: bool) -> OptI
         )
     if context.token is not None and "all" not in context.token.may:
         raise Denied(
-            "this API token may not change who can work in a swarm",
+            "this API token may not change who can work in a swarm (a group of tasks)",
             hint="create one that may: mesh token create --may all",
         )
     if not rights_of(node).on(node.node_key, swarm, DELEGATE):
@@ -93,9 +93,10 @@ async def set_opt_in(context: Context, reference: str, *, allowed: bool) -> OptI
 
 def grant_lasts(node: Node) -> Callable[[WorknodeId], bool]:
     """
-    Return a test that is false for tasks which this node, as a helper, should not start.
+    Return a predicate for whether this node's access to a task will last until it is done.
 
-    That is so if the swarm has opted out, or if the grant may end before the result is written.
+    It matters only for temporary work-stealing grants. It is false if the task's group no longer
+    accepts outside help, or if the grant may expire before the result is written.
     """
     rights = rights_of(node)
     if not any(map(is_helper_grant, rights.of(node.node_key))):
@@ -114,10 +115,10 @@ def grant_lasts(node: Node) -> Callable[[WorknodeId], bool]:
 
 async def wait_for_grant(context: Context, reference: str | None) -> bool:
     """
-    Wait for a grant that the caller's idleness has requested. Return whether one was expected.
+    Wait for a peer to grant this idle node temporary access to another region's tasks.
 
-    The wait ends `GRANT_WAIT_MS` after the session became idle, so an unanswered request delays
-    only the first of its calls.
+    Returns whether such a grant was expected. The wait ends `GRANT_WAIT_MS` after the calling agent
+    became idle, so a grant that never comes delays only the first of its calls.
     """
     node = context.node
     under = resolve(node.replica, reference) if reference else None
@@ -142,7 +143,7 @@ async def wait_for_grant(context: Context, reference: str | None) -> bool:
 
 
 async def serve(node: Node) -> None:
-    """Answer the requests of idle helpers for as long as the node runs."""
+    """Issue and revoke temporary work-stealing grants for idle peers, until cancelled."""
     while True:
         await trio.sleep(STEP_S)
         await node.settled()

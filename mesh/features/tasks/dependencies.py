@@ -31,7 +31,7 @@ TEXT_CHARACTERS_MAX: Final = 65_536
 
 
 class DependencyView(WorknodeSummary):
-    """One row of a dependency tree."""
+    """One item in the output of `mesh dep tree`; a `waived` dependency no longer blocks."""
 
     depth: int
     is_open: bool
@@ -59,7 +59,7 @@ class Artifact(_ArtifactSource):
 
 
 async def add(context: Context, args: DepAddArgs) -> WorknodeSummary:
-    """Add a dependency, or restore one that was waived."""
+    """Make one task depend on another, or re-enable a dependency that was waived (ignored)."""
     task_id, other = _resolve_pair(context, args["node"], args["on"])
     row = context.node.tasks.row(task_id)
     if row is not None and other in row.waived:
@@ -128,7 +128,7 @@ async def tree(context: Context, args: DepTreeArgs) -> list[DependencyView]:
 
 
 async def artifacts(context: Context, args: ArtifactsArgs) -> list[Artifact]:
-    """List the artifacts of a task's dependencies, which an agent reads first, and then its own."""
+    """List the results, documents and files of a task's dependencies, and then its own."""
     folder = None if args["save"] is None else local_path(context, args["save"])
     task_id = resolve(context.node.replica, args["node"])
     needs = sorted(context.node.tasks.needs(task_id), key=context.node.tasks.urgency)
@@ -188,7 +188,7 @@ def _artifacts_of(context: Context, task: WorknodeId) -> Iterator[Artifact]:
 
 
 def _text(fields: dict[str, Json]) -> str:
-    """Join the parts of a document's body, up to `TEXT_CHARACTERS_MAX`."""
+    """Join a long document's text from its fields `body`, `body_2`, …, truncated to a limit."""
     names = [BODY, *(f"{BODY}_{number}" for number in range(2, 6))]
     parts = [fields[name] for name in names if isinstance(fields.get(name), str)]
     return "".join(parts)[:TEXT_CHARACTERS_MAX]

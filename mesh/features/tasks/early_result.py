@@ -26,14 +26,23 @@ RESULT_CHARACTERS_MAX: Final = 15_000
 
 
 def expect_commit(task_id: WorknodeId, claim: Step, result: str | None = None) -> Write:
-    """Return the write by which a worker announces that it will deliver *claim* with a commit."""
+    """
+    Return the write that defers a task's completion until its worker has made a git commit.
+
+    It applies to the given *claim*. *result* is the text that the agent has reported so far, if
+    any.
+    """
     return SetRegister(
         task_id, NS_PLAIN, _PENDING, from_json({"claim": claim.hlc, "result": result})
     )
 
 
 async def hold(context: Context, task_id: WorknodeId, result: str | None) -> bool:
-    """Store *result* if the caller's worker is still to commit; return whether it is."""
+    """
+    Save an agent's *result* for later if its worker process has yet to commit the work.
+
+    Returns True in that case; the task then stays claimed until the worker reports the git commit.
+    """
     replica = context.node.replica
     claim = replica.store.task_state(task_id).holder
     if claim is None or not Caller.of(context).has_made(replica, claim):
@@ -48,7 +57,7 @@ async def hold(context: Context, task_id: WorknodeId, result: str | None) -> boo
 
 
 def held_result(context: Context, task_id: WorknodeId) -> str | None:
-    """Return the result that the caller's agent has stored, if any."""
+    """Return the result text that the agent saved before its work was committed, if any."""
     replica = context.node.replica
     claim = Caller.of(context).last_claim(replica, replica.store.task_state(task_id))
     return (claim and _stored(context, task_id, claim)) or None
@@ -57,7 +66,11 @@ def held_result(context: Context, task_id: WorknodeId) -> str | None:
 def notes_writes(
     context: Context, task_id: WorknodeId, claim: Step, notes: str | None
 ) -> list[Write]:
-    """Return the writes that append a worker's *notes* to a stored result, once."""
+    """
+    Return the write that appends a worker's *notes* to the result that its agent saved.
+
+    Returns no write if there is no saved result, or if it already ends with these notes.
+    """
     result = _stored(context, task_id, claim)
     if not result or not notes or result.endswith(notes):
         return []
@@ -66,7 +79,11 @@ def notes_writes(
 
 
 def _stored(context: Context, task_id: WorknodeId, claim: Step) -> str | None:
-    """Return the stored result, empty if there is none yet; None if no commit is expected."""
+    """
+    Return the result text saved for *claim* while its work awaits a git commit.
+
+    Returns an empty string if none is saved yet, and None if no commit is expected.
+    """
     stored = to_json(read_fields(context.node.replica, task_id).register(NS_PLAIN, _PENDING))
     if not isinstance(stored, dict) or stored.get("claim") != claim.hlc:
         return None

@@ -34,13 +34,14 @@ from mesh.worknode.resolve import resolve
 @frozen(kw_only=True)
 class TaskFilter:
     """
-    The tasks that a caller wants to be offered.
+    A caller's criteria for the tasks that it wants to be offered.
 
     Attributes:
-        under: A reference to the root of a subtree; None for the whole mesh.
+        under: The id or path of the root of a subtree; None for the whole tree.
         skills: The caller's skills, separated by commas; None to ignore required skills.
-        checks: Whether the caller is a validator that takes nothing but checks.
-        respect_assignees: Whether to skip tasks assigned to others, where no subtree says so.
+        checks: Whether the caller takes only validation tasks, which verify others' work.
+        respect_assignees: Whether to skip tasks assigned to others, unless their subtree has its
+            own setting for this.
         repository: The first commit of the caller's git repository, if it is in one.
         accept: A further condition on the task's id.
     """
@@ -54,7 +55,7 @@ class TaskFilter:
 
     @classmethod
     def of(cls, args: Mapping[str, object]) -> TaskFilter:
-        """Build the filter from whichever of its options an operation has."""
+        """Build a task filter from a command's arguments; absent options get their defaults."""
         under, skills, repository = args.get("under"), args.get("skills"), args.get("repository")
         return cls(
             under=under if isinstance(under, str) else None,
@@ -72,7 +73,11 @@ _TaskPredicate = Callable[[WorknodeId], bool]
 
 
 def over_budget(context: Context, task_id: WorknodeId) -> Obstacle | None:
-    """Return the obstacle of a spent budget. Checks are exempt: their work is paid for."""
+    """
+    Return why a task cannot start if a spending budget that covers it is used up; else None.
+
+    Validation subtasks are exempt, since the work that they verify has already been paid for.
+    """
     if checked_task(context.node.replica.store, task_id) is not None:
         return None
     spent = tuple(
@@ -113,7 +118,7 @@ class Eligibility:
         return self._for_caller(task_id)
 
     def accepts(self, task_id: WorknodeId) -> bool:
-        """Return whether to offer a task that is free, or whose holder is unresponsive."""
+        """Return whether the caller may be offered an unclaimed or abandoned task."""
         accept = self.task_filter.accept
         if not self.selects(task_id) or (accept is not None and not accept(task_id)):
             return False
@@ -124,7 +129,7 @@ class Eligibility:
         return self._for_caller(task_id) is None
 
     def selects(self, task_id: WorknodeId) -> bool:
-        """Return whether the task is in the subtree that the caller asks for, with its skills."""
+        """Return whether a task is visible to the caller and matches its subtree and skills."""
         node, skills = self.context.node, self._skills
         if skills is not None and (row := node.tasks.row(task_id)) is not None:
             extra = {VALIDATE} if self.task_filter.checks else set()

@@ -21,13 +21,13 @@ _LIMIT = "agents_max"
 
 
 class Paused(WorknodeSummary):
-    """A paused Worknode, and how many tasks in its subtree are still claimed."""
+    """The response of `mesh pause`: the item, and how many of its tasks are still claimed."""
 
     running: int
 
 
 async def pause(context: Context, args: PauseArgs) -> Paused:
-    """Stop offering the tasks at and below a Worknode."""
+    """Stop offering the tasks at and below a tree item to agents; running tasks continue."""
     replica = context.node.replica
     store, target = replica.store, resolve(replica, args["node"])
     kind = kind_of(store, target)
@@ -59,7 +59,7 @@ async def pause(context: Context, args: PauseArgs) -> Paused:
 
 
 async def resume(context: Context, args: ResumeArgs) -> WorknodeSummary:
-    """Undo `pause`, or the status `paused`."""
+    """Offer the tasks of a paused subtree again, restoring its status and its claim limit."""
     replica = context.node.replica
     target = resolve(replica, args["node"])
     fields = read_fields(replica, target)

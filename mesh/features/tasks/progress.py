@@ -49,7 +49,7 @@ class AgentView(TypedDict):
 
 
 async def progress(context: Context, args: ProgressArgs) -> WorkView:
-    """Record a percentage and a note, or raise Conflict if the caller has lost the task."""
+    """Record a task's percent complete and a note; raise Conflict if the caller lost its claim."""
     task_id = resolve(context.node.replica, args["node"])
     require_claim_not_lost(context, task_id)
     writes: list[Write] = [SetRegister(task_id, NS_WORK, "progress", args["percent"])]
@@ -67,7 +67,7 @@ async def progress(context: Context, args: ProgressArgs) -> WorkView:
 
 
 async def agents(context: Context, _: AgentsArgs) -> list[AgentView]:
-    """List the agents that hold tasks, one row per task."""
+    """List the agents that currently have claimed tasks, one row per task."""
     backlog = context.node.tasks
     nobody = Caller(NodeKey(b""), session_id(""))
     views: list[AgentView] = []

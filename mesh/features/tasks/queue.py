@@ -42,7 +42,7 @@ _ENDS: Final = frozenset({"completed", "failed", "cancelled", "expired"})
 
 
 class WaitResult(WorknodeSummary):
-    """A Worknode, and whether it reached the status before the call timed out."""
+    """The response of `mesh wait`: the item, and whether it reached the awaited status in time."""
 
     reached: bool
 
@@ -67,7 +67,11 @@ async def assign(context: Context, args: AssignArgs) -> WorknodeSummary:
 
 
 async def handoff(context: Context, args: HandoffArgs) -> WorkView:
-    """Hand a task over. The message is sent first, so a bad recipient changes nothing."""
+    """
+    Hand a task to another agent: notify it, release the caller's claim, and assign it.
+
+    The message is sent first, so an invalid recipient changes nothing.
+    """
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
     holder = replica.store.task_state(task_id).holder
@@ -92,7 +96,7 @@ async def handoff(context: Context, args: HandoffArgs) -> WorkView:
 
 
 async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
-    """Requeue the failed or expired tasks at and below a Worknode."""
+    """Requeue the failed or expired tasks at and below a tree item."""
     replica, backlog = context.node.replica, context.node.tasks
     root = resolve(replica, args["node"]) if args["node"] else replica.store.root
     now_ms = context.node.now().wall_ms
@@ -120,7 +124,7 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
 
 
 async def wait(context: Context, args: WaitArgs) -> WaitResult:
-    """Wait until a Worknode has the status, or until this call's time limit."""
+    """Wait until a tree item has the requested status, or until the timeout."""
     worknode_id = resolve(context.node.replica, args["node"])
     wanted = _parse_status(context, worknode_id, args["for"])
     reached = _has_reached(context, worknode_id, wanted)
@@ -147,7 +151,11 @@ def _parse_status(context: Context, worknode_id: WorknodeId, word: str) -> str:
 
 
 def _has_reached(context: Context, worknode_id: WorknodeId, wanted: str) -> bool:
-    """Return whether it has the status. Raises Precondition if it has ended with another."""
+    """
+    Return whether an item has the status *wanted*; `ready` means that it can be started.
+
+    Raises Precondition if the item has ended with another status, and so will not reach it.
+    """
     replica, backlog = context.node.replica, context.node.tasks
     status = context.view(worknode_id)["status"]
     now_ms = context.node.now().wall_ms

@@ -40,7 +40,7 @@ class ExplainedTask(WorknodeSummary):
 
 
 class BacklogCounts(TypedDict):
-    """The number of open tasks in each state; see `count`."""
+    """The numbers of unfinished tasks that are ready, claimed, deferred, waiting or stuck."""
 
     ready: int
     claimed: int
@@ -50,7 +50,7 @@ class BacklogCounts(TypedDict):
 
 
 def offers(context: Context, task_filter: TaskFilter) -> Offers:
-    """Return the offers to the caller at this moment."""
+    """Return an `Offers` object, which lists and picks the tasks the caller can claim now."""
     node, accepts = context.node, Eligibility(context, task_filter).accepts
     return Offers(node.beats, node.tasks, node.now(), SystemRandom(), accepts, node.distances())
 
@@ -63,14 +63,14 @@ def offered(context: Context, task_filter: TaskFilter = ALL_TASKS) -> Iterator[W
 async def list_ready(
     context: Context, task_filter: TaskFilter, limit: int
 ) -> list[WorknodeSummary]:
-    """Return views of the offered tasks."""
+    """Return the JSON documents of up to *limit* tasks that the caller can claim now."""
     tasks = [(0, task_id) for task_id in islice(offered(context, task_filter), limit)]
     build_view = short_line if context.is_short else Views.view
     return [view async for _, view in each_view(context, tasks, make=build_view)]
 
 
 async def explain(context: Context, task_filter: TaskFilter, limit: int) -> list[ExplainedTask]:
-    """List the offered tasks, then every other open task with its obstacle."""
+    """List the tasks that the caller can claim, then the other open ones and what blocks each."""
     backlog, eligibility = context.node.tasks, Eligibility(context, task_filter)
     free = list(offered(context, task_filter))
     rest = sorted(
@@ -99,15 +99,15 @@ async def explain(context: Context, task_filter: TaskFilter, limit: int) -> list
 
 
 async def backlog_counts(context: Context, args: BacklogArgs) -> BacklogCounts:
-    """Count the open tasks by state, for the caller."""
+    """Count the unfinished tasks that match the caller's filter, by state such as ready."""
     return count(context, TaskFilter.of(args))
 
 
 def count(context: Context, task_filter: TaskFilter | None = None) -> BacklogCounts:
     """
-    Count the open tasks by their `Column`.
+    Count the unfinished tasks by state: ready, claimed, later (deferred), waiting or stuck.
 
-    With a filter, a ready task that this caller is not offered counts as `waiting`.
+    With a filter, a ready task that this caller may not claim is counted as `waiting`.
     """
     backlog, now_ms = context.node.tasks, context.node.now().wall_ms
     eligibility = Eligibility(context, task_filter or ALL_TASKS)

@@ -12,7 +12,11 @@ from mesh.swarm.regions import Region, survey
 
 
 class RegionView(TypedDict):
-    """The load of a region. `helped` counts the tasks completed for each other region."""
+    """
+    The numbers of nodes, agents and ready tasks in one region (location).
+
+    `helped` counts the tasks that its agents completed on behalf of each other region.
+    """
 
     region: str
     nodes: int
@@ -25,7 +29,7 @@ class RegionView(TypedDict):
 
 
 async def regions(context: Context, _: RegionsArgs) -> list[RegionView]:
-    """List every region that has a node or a ready task."""
+    """List the nodes, agents and ready tasks of each region (location) that has any."""
     done_for = cross_region_counts(context.node.replica)
     node, backlog = context.node, context.node.tasks
     now = node.now()

@@ -29,7 +29,9 @@ _PROGRESS: Final = re.compile(r"\s*(?:progress:?\s+)?\d{1,3}\s?%", re.IGNORECASE
 
 async def store_result(context: Context, task_id: WorknodeId, text: str | None) -> Value:
     """
-    Return the value to store as a result: *text*, or a reference to a new document that holds it.
+    Return the value to store as a task's result: *text*, or a reference to a document.
+
+    A long or multi-line text is first written to a new document below the task.
 
     Raises:
         UsageError: The text is longer than `RESULT_BYTES_MAX`; nothing was written.
@@ -37,7 +39,7 @@ async def store_result(context: Context, task_id: WorknodeId, text: str | None) 
     size = len((text or "").encode())
     if size > RESULT_BYTES_MAX:
         raise UsageError(
-            f"a result of {size} bytes is longer than {RESULT_BYTES_MAX}",
+            f"a result of {size} bytes is longer than the limit of {RESULT_BYTES_MAX} bytes",
             hint="attach it as a file: mesh attach TASK FILE",
         )
     if not text or (size <= LINE_BYTES_MAX and "\n" not in text.strip()):

@@ -86,7 +86,7 @@ _AWAITS: Final[Mapping[Verdict, str]] = {ATTESTED: "validator", REVIEWED: "perso
 
 
 class GateCheck(TypedDict):
-    """The gates of a task, and the commit and files to measure."""
+    """What a validator needs to check a task: the required checks (gates), commit and files."""
 
     id: str
     title: str
@@ -97,7 +97,11 @@ class GateCheck(TypedDict):
 
 
 class ReviewItem(WorknodeRef):
-    """A task in review. `by` is None for a result that bypassed the gates."""
+    """
+    A task that awaits review, as `mesh review` lists it.
+
+    `by` is who submitted the work; None if the task was completed without its required checks.
+    """
 
     stage: Stage | None
     awaits: list[str]
@@ -131,7 +135,11 @@ async def deliver(
     commit: str | None,
     files: Sequence[str],
 ) -> WorknodeId | None:
-    """Submit a result for review or merging; return the id of its check task, if it needs one."""
+    """
+    Submit a task's result for review or merging, and release the claim.
+
+    If automated checks are required, this creates a validation subtask and returns its id.
+    """
     replica, required = context.node.replica, required_verdicts(gates_of(context, task_id))
     document = {
         "attempt": claim.attempt,
@@ -170,14 +178,18 @@ async def deliver(
 
 
 async def claim_delivery(context: Context, task_id: WorknodeId, *more: Write) -> Delivery:
-    """Claim a task with a submitted result in order to merge it. Its stage does not change."""
+    """
+    Claim a task whose work was submitted, in order to merge that work; return the submission.
+
+    The task is still shown as awaiting review or merging.
+    """
     delivery = _pending_delivery(context, task_id)
     await submit_claim(context, _claim(context, task_id), *more)
     return delivery
 
 
 async def release_delivery(context: Context, task_id: WorknodeId, *more: Write) -> None:
-    """Release a reviewer's or lander's claim without a decision. This costs no attempt."""
+    """Release a claim made to review or merge submitted work, without counting a failure."""
     writes: list[Write] = [ReleaseTask(task_id), *more]
     if permission_filter(context, WRITE)(task_id):
         writes.append(SetRegister(task_id, *STATUS, "in_progress"))
@@ -187,7 +199,7 @@ async def release_delivery(context: Context, task_id: WorknodeId, *more: Write) 
 async def accept_delivery(
     context: Context, task_id: WorknodeId, *more: Write, landed: Json = None
 ) -> None:
-    """Complete the task with its delivered result. *landed* records the merge, if it had one."""
+    """Complete a task with its submitted result. *landed* describes the git merge, if any."""
     if landed is not None:
         more = (*more, SetRegister(task_id, NS_PLAIN, LANDED, from_json(landed)))
     result = read_fields(context.node.replica, task_id).register(NS_PLAIN, RESULT)
@@ -195,7 +207,7 @@ async def accept_delivery(
 
 
 async def reject_delivery(context: Context, task_id: WorknodeId, reason: str, *more: Write) -> None:
-    """Return the task to the queue as a failed attempt, with *reason* for the next one."""
+    """Reject a task's submitted work as a failed attempt; the next attempt is shown *reason*."""
     _pending_delivery(context, task_id)
     await _finish(context, FinishTask(task_id, ok=False, account=reason), more)
 
@@ -206,7 +218,11 @@ async def _finish(context: Context, finish: FinishTask, more: Sequence[Write]) -
 
 
 def _closing_checks(context: Context, task_id: WorknodeId) -> Iterator[Write]:
-    """Close the unclaimed check tasks of a decided result, since they would block its task."""
+    """
+    Yield writes that close a task's unclaimed validation subtasks, which would block it.
+
+    They are obsolete once the submitted work has been accepted or rejected.
+    """
     store, backlog = context.node.replica.store, context.node.tasks
     for child in store.tree.family(task_id):
         row = backlog.row(child)
@@ -240,7 +256,12 @@ def _pending_delivery(context: Context, task_id: WorknodeId) -> Delivery:
 async def _record(
     context: Context, task_id: WorknodeId, name: Verdict, findings: Sequence[str]
 ) -> None:
-    """Record a review verdict, then reject the task, complete it or leave it in review."""
+    """
+    Record a reviewer's or validator's decision on a task's submitted work.
+
+    Any *findings* reject the work. Otherwise the task is completed, unless it still needs another
+    approval or a merge.
+    """
     delivery = _pending_delivery(context, task_id)
     verdict = _verdict(context, task_id, name, findings)
     if findings:
@@ -276,7 +297,7 @@ def _comment(task_id: WorknodeId, text: str) -> Write:
 
 
 def _shortened(findings: Sequence[str]) -> list[str]:
-    """Return as many findings as fit, and a count of the rest."""
+    """Truncate review findings to fit the size limit, ending with a count of those omitted."""
     lines: list[str] = []
     for finding in findings:
         if sum(map(len, lines)) > FINDINGS_CHARACTERS_MAX - _FINDING_CHARACTERS:
@@ -288,7 +309,11 @@ def _shortened(findings: Sequence[str]) -> list[str]:
 
 
 def override_write(context: Context, task_id: WorknodeId, reason: str) -> Write:
-    """Return the record that lets a task complete without its gates. Raises Denied."""
+    """
+    Return the write that lets a task complete without its required checks or reviews.
+
+    Raises Denied if the caller may not review the task, and UsageError if *reason* is empty.
+    """
     if not reason.strip():
         raise UsageError(
             "--override needs a reason", hint="for example: --override 'why it is acceptable'"
@@ -314,7 +339,11 @@ def _require_reviewer(context: Context, task_id: WorknodeId, action: str) -> Non
 
 
 async def gate_check(context: Context, args: GateCheckArgs) -> GateCheck:
-    """Return what to measure for a task, or for the task that a check verifies."""
+    """
+    Return the checks (gates), commit and files that a validator must test for a task.
+
+    The argument may name the task itself or its validation subtask.
+    """
     replica = context.node.replica
     target = resolve(replica, args["node"] or "")
     task_id = checked_task(replica.store, target) or target
@@ -334,7 +363,7 @@ async def gate_check(context: Context, args: GateCheckArgs) -> GateCheck:
 
 
 def _is_due(context: Context, check: WorknodeId, task_id: WorknodeId) -> bool:
-    """Return whether the task's submitted result still needs this check task's verdict."""
+    """Return whether the validation subtask *check* must still judge a task's submitted work."""
     replica = context.node.replica
     delivery = current_delivery(replica, task_id)
     if delivery is None or replica.store.task_state(task_id).is_ended:
@@ -344,7 +373,11 @@ def _is_due(context: Context, check: WorknodeId, task_id: WorknodeId) -> bool:
 
 
 async def gate_verdict(context: Context, args: GateVerdictArgs) -> WorknodeSummary:
-    """Record a validator's findings. The validator finishes the check itself afterwards."""
+    """
+    Record the findings of automated checks on a task's submitted work; none means it passed.
+
+    The validation subtask stays open, and the validator finishes it afterwards.
+    """
     replica = context.node.replica
     check = resolve(replica, args["node"])
     task_id = checked_task(replica.store, check)
@@ -417,7 +450,7 @@ async def review(context: Context, args: ReviewArgs) -> list[ReviewItem] | WorkV
 
 
 async def _decide_bypassed(context: Context, task_id: WorknodeId, findings: Sequence[str]) -> None:
-    """Accept or reopen a result that was signed without passing the gates."""
+    """Accept a task that was completed without its required checks, or reopen it if rejected."""
     if findings:
         reopen = SetRegister(task_id, *STATUS, "pending")
         await context.submit([reopen, _comment(task_id, _rejection(context, findings))])

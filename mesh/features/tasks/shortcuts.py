@@ -53,7 +53,11 @@ _REASON: Final = "close_reason"
 
 
 class Cause(WorknodeRef):
-    """A task and its obstacle; *depth* is its distance from the task that was asked about."""
+    """
+    One line of `mesh why`: a task, and the reason why it is not ready.
+
+    *depth* is its distance, through blocking tasks, from the task that was asked about.
+    """
 
     stage: Stage | None
     why: str | None
@@ -67,7 +71,8 @@ def _status_write(context: Context, item: WorknodeId, wanted: Collection[str]) -
     status = next((status for status in wanted if status in statuses or not statuses), None)
     if status is None:
         raise Precondition(
-            f"{short_id(replica, item)} is a {kind}, which has no such status",
+            f"{short_id(replica, item)} is a {kind}, and that kind of item has no status "
+            "that this command could set",
             hint=f"set one of {', '.join(statuses)} with `mesh update --status`",
         )
     return SetRegister(item, *STATUS, status)
@@ -78,7 +83,7 @@ def _reason_writes(item: WorknodeId, reason: str | None) -> list[Write]:
 
 
 async def close(context: Context, args: CloseArgs) -> WorknodeSummary:
-    """Complete a task by the rules of `done`, or give another item its closing status."""
+    """Close an item: finish a task as `mesh done` does, or set another item's final status."""
     replica = context.node.replica
     item, reason = resolve(replica, args["node"]), args["reason"]
     if args["duplicate_of"]:

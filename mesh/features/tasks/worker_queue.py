@@ -49,7 +49,12 @@ _RUNNING_S: Final = 12.0
 
 
 class WorkerClaim(TypedDict):
-    """A claimed task, or why there is none: the backlog is `empty`, or the wait has ended."""
+    """
+    The response to a worker's request for work: the task claimed for it, if any.
+
+    Without a task, `empty` is true if no work remains, and false if the wait timed out or was
+    ended.
+    """
 
     task: WorkView | None
     empty: bool
@@ -58,20 +63,20 @@ class WorkerClaim(TypedDict):
 
 
 class WorkerStatus(TypedDict):
-    """The result of `worker_status`."""
+    """The response that tells a worker whether its claim on a task is active, or how it ended."""
 
     state: ClaimState
 
 
 class Recalled(TypedDict):
-    """The number of waiting calls that were ended."""
+    """The number of a worker's pending requests for a task that were told to stop waiting."""
 
     recalled: int
 
 
 @define(eq=False)
 class WorkerQueue:
-    """The waiting workers of one node."""
+    """The idle workers of one node, whose requests wait in FIFO order for a task to claim."""
 
     lines: WeakValueDictionary[str, trio.StrictFIFOLock] = field(factory=WeakValueDictionary)
     waiters: set[_Waiter] = field(factory=set)
@@ -88,7 +93,7 @@ class WorkerQueue:
 
 @define(eq=False)
 class _Waiter:
-    """One `worker_claim` call."""
+    """One idle worker's request for a task, which waits until it claims one or times out."""
 
     context: Context
     args: WorkerClaimArgs
@@ -114,7 +119,7 @@ class _Waiter:
         return _claimed(self.context, task)
 
     def recall(self) -> None:
-        """End the wait. A claim that is being written is still returned."""
+        """Stop waiting for a task. A claim that is already being written is still returned."""
         self.deadline_s = trio.current_time()
         self._sleep.cancel()
 
@@ -155,7 +160,11 @@ class _Waiter:
         self._turn.close()
 
     async def _wait(self, line: trio.StrictFIFOLock) -> None:
-        """Wait for an event, the head of the line or the polling interval."""
+        """
+        Sleep until this worker is first in line, or, if it is, until the next change event.
+
+        The polling interval and the request's deadline also end the sleep.
+        """
         period_s = _FOLLOWER_POLL_S if self._events is None else _POLL_S
         self._sleep = trio.move_on_at(min(self.deadline_s, trio.current_time() + period_s))
         with self._sleep:
@@ -189,7 +198,11 @@ def _claimed(context: Context, task: WorknodeId) -> WorkerClaim:
 
 
 def _held_by(context: Context) -> WorknodeId | None:
-    """Return a task that the caller already holds; the response to its claim may have been lost."""
+    """
+    Return a task that the calling worker has already claimed, if any.
+
+    This happens when the response to its earlier request was lost.
+    """
     node, caller = context.node, Caller.of(context)
     node.tasks.refresh()
     if caller.session not in node.tasks.held.sessions(caller.author):

@@ -31,7 +31,7 @@ _STRUCTURE: Final = frozenset({"title", "kind", "ref", "after", "depends_on", "s
 
 
 class Planned(WorknodeRef):
-    """A created task, with its `ref` and its depth in the plan."""
+    """A task that `mesh batch` created, with its `ref` label and nesting depth from the input."""
 
     ref: str | None
     depth: int
@@ -39,7 +39,7 @@ class Planned(WorknodeRef):
 
 @frozen
 class Step:
-    """One task of a plan; *parent* is the index of its parent step."""
+    """One task parsed from the input of `mesh batch`; *parent* is the index of its parent task."""
 
     title: str
     kind: str
@@ -51,7 +51,7 @@ class Step:
 
 
 def parse_plan(text: str) -> list[Step]:
-    """Return the steps of a JSON plan, parents first. Raises UsageError."""
+    """Parse the JSON input of `mesh batch` into tasks, parents first. Raises UsageError."""
     try:
         document = json.loads(text.removeprefix("\ufeff"))
     except (ValueError, RecursionError) as error:

@@ -54,17 +54,17 @@ _Assignments = tuple[tuple[str, str], ...]
 
 
 class Created(WorknodeSummary):
-    """A new Worknode, or the existing one with the same parent and key."""
+    """The response of `mesh create`: the new item, or the existing one with that parent and key."""
 
     existed: bool
 
 
 class WorknodeDetails(WorknodeSummary, Levels, Costs):
-    """The result of `show` for a Worknode that is not a task."""
+    """The response of `mesh show` for a tree item that is not a task."""
 
 
 class TaskDetails(WorkView, Levels, Costs, TaskHistory):
-    """The result of `show` for a task."""
+    """The response of `mesh show` for a task: its fields, blockers, attempts and costs."""
 
     why: str | None
     waits_for: list[str]
@@ -121,7 +121,11 @@ async def create(context: Context, args: CreateArgs) -> Created:
 def reject_dependency_cycles(
     context: Context, writes: Sequence[Write], parent: WorknodeId | None = None
 ) -> None:
-    """Refuse dependencies that would form a cycle. *parent* is that of a Worknode being created."""
+    """
+    Raise Precondition if the dependencies that *writes* add would form a cycle.
+
+    If the writes create a new item, *parent* is its parent.
+    """
     backlog, replica = context.node.tasks, context.node.replica
     for write in writes:
         if not isinstance(write, AddToSet) or write.name not in {"depends_on", "blocks"}:
@@ -139,7 +143,7 @@ def reject_dependency_cycles(
         if path:
             names = " → ".join(short_id(replica, worknode_id) for worknode_id in path)
             raise Precondition(
-                f"the task would wait for itself: {names} waits for it",
+                f"the task would wait for itself, in a dependency cycle: {names} waits for it",
                 hint="remove one of these dependencies first: mesh dep remove",
             )
 
@@ -221,7 +225,7 @@ def _warn_of_conflicts(context: Context, worknode_id: WorknodeId) -> None:
 
 
 def _warn_if_hidden(context: Context, worknode_id: WorknodeId) -> None:
-    """Warn about a new or edited item that nobody will see or be offered."""
+    """Warn the caller if a new or edited item is archived, or a new task cannot be offered."""
     replica, backlog = context.node.replica, context.node.tasks
     short = short_id(replica, worknode_id)
     if is_archived(replica.store, worknode_id):
@@ -256,7 +260,7 @@ async def update_sets(
     add: _Assignments = (),
     remove: _Assignments = (),
 ) -> None:
-    """Run `update` on behalf of another operation."""
+    """Change an item's fields as `mesh update` would, for use by other command handlers."""
     default_args: UpdateArgs = defaults(OPERATIONS["update"].arguments)
     await update(
         context,

@@ -22,7 +22,7 @@ _COMMON: Final = {field.name: field for field in COMMON}
 
 
 class FieldView(TypedDict):
-    """The definition of one field."""
+    """The definition of one field of an item type, as `mesh kind list` returns it."""
 
     name: str
     type: FieldType
@@ -31,7 +31,7 @@ class FieldView(TypedDict):
 
 
 class KindView(TypedDict):
-    """A kind, without the fields that all kinds share."""
+    """An item type (kind) as `mesh kind list` returns it, without the fields all types share."""
 
     name: str
     version: int
@@ -99,7 +99,12 @@ def _renamed(kind: Kind, old_name: str, new_name: str) -> Field:
 
 
 def _field(text: str) -> Field:
-    """Parse `name`, `name:type:value` or `name=choice,choice`. Type and value may be swapped."""
+    """
+    Parse a field definition: `name`, `name:type:value` or `name=choice,choice`.
+
+    *type* is the CRDT type, such as `set`, and *value* the value type, such as `int`, in either
+    order.
+    """
     head, _, choices = text.partition("=")
     name, *words = (part.strip() for part in head.split(":"))
     type_: FieldType = "register"

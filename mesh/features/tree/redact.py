@@ -26,7 +26,7 @@ from mesh.worknode.view import HIDDEN, WorknodeSummary
 
 
 class Redaction(WorknodeSummary):
-    """The item, whether the secret is now hidden, and the fields that were overwritten."""
+    """The response of `mesh redact`: whether the secret is hidden, and the fields rewritten."""
 
     redacted: bool
     overwritten: list[str]
@@ -40,7 +40,7 @@ async def redact(context: Context, args: RedactArgs) -> Redaction:
             "are needed",
             hint="include some of the text around it, and pass it on standard input with --file -",
         )
-    # A LOCAL write is in no entry until it is sealed.
+    # A buffered write is in no log entry until the buffer is flushed.
     await context.node.seal()
     replica = context.node.replica
     item = resolve(replica, args["node"])
@@ -85,7 +85,11 @@ def _pointer(replica: Replica, item: WorknodeId, secret: str) -> bytes:
 
 
 def _overwrites(replica: Replica, item: WorknodeId, secret: str) -> list[SetRegister]:
-    """Return writes that remove the secret from the item's fields, which 0.1.0 nodes also apply."""
+    """
+    Return writes that replace a secret in an item's text fields with a placeholder.
+
+    Nodes of version 0.1.0 do not support redaction, but they apply these ordinary writes.
+    """
     fields = read_fields(replica, item)
     return [
         SetRegister(item, ns, name, text.replace(secret, REDACTED))

@@ -22,14 +22,18 @@ SUMMED_WORKNODES_MAX: Final = 2_000
 
 
 class Costs(TypedDict):
-    """The usage of a subtree (None if it is too large to add up), and the budgets that apply."""
+    """
+    The tokens and money that agents spent on a subtree, and the budgets that apply to it.
+
+    `usage` is None if the subtree is too large to add up.
+    """
 
     usage: Usage | None
     budgets: list[BudgetView]
 
 
 class TaskHistory(TypedDict):
-    """A task's attempts and questions; `failure` is the reason of its latest failed attempt."""
+    """A task's attempts and its agents' questions; `failure` is why the last failed one failed."""
 
     attempts: list[Attempt]
     failure: str | None
@@ -38,7 +42,7 @@ class TaskHistory(TypedDict):
 
 
 def costs_of(context: Context, worknode_id: WorknodeId) -> Costs:
-    """Return the usage at and below a Worknode, and its budgets."""
+    """Return the tokens and money that agents spent at and below an item, and its budgets."""
     replica = context.node.replica
     subtree = [worknode_id]
     for member in subtree:

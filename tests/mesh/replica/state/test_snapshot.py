@@ -252,9 +252,9 @@ def test_old_layout_snapshot_is_rebuilt_from_the_log() -> None:
     [
         ("ab", (("b", 1), ("a", 1)), "birth ancestor"),
         ("a", (("a", 1),), "birth ancestor"),
-        ("aa", (("b", 2),), "once each"),
-        ("ab", (("c", 1),), "1 parents of 2"),
-        ("ab", (("c", 3), ("d", -1)), "-1 children"),
+        ("aa", (("b", 2),), "have a duplicate item"),
+        ("ab", (("c", 1),), "parents for 1 items, but has 2"),
+        ("ab", (("c", 3), ("d", -1)), "invalid child count: -1"),
     ],
 )
 def test_origins_that_do_not_form_a_tree_are_refused(
