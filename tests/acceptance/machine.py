@@ -57,7 +57,7 @@ class Outcome:
 
 
 class CallFailed(Exception):
-    """The node answered with an error."""
+    """The node responded with an error."""
 
     def __init__(self, status: int, error: Mapping[str, Any]) -> None:
         super().__init__(f"{status}: {dict(error)}")

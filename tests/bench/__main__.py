@@ -11,7 +11,7 @@ from importlib import import_module
 from pathlib import Path
 
 from tests.bench.commands import REPOSITORY
-from tests.bench.measure import Answer, Curve, Row, machine, table, version_of
+from tests.bench.measure import Curve, Results, Row, machine, table, version_of
 from tests.bench.plot import svg
 
 BENCHMARKS = (
@@ -43,21 +43,21 @@ PLOTS = {"backends": "agents"}
 REPORTS = REPOSITORY / "reports"
 
 
-def _run_isolated(name: str) -> Answer:
+def _run_isolated(name: str) -> Results:
     """Run a benchmark in its own process, so that it inherits no other benchmark's memory."""
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
-        path = Path(folder) / "answer.json"
-        command = [sys.executable, "-m", "tests.bench", "--answer", name, str(path)]
+        path = Path(folder) / "results.json"
+        command = [sys.executable, "-m", "tests.bench", "--results", name, str(path)]
         subprocess.run(command, cwd=REPOSITORY, check=True)
         rows, curves = json.loads(path.read_text())
-    return Answer(
+    return Results(
         tuple(Row(**row) for row in rows),
         tuple(Curve(what, tuple(map(tuple, points)), bound) for what, points, bound in curves),
     )
 
 
 def _run_and_save(name: str, path: Path) -> None:
-    found: Answer = import_module(f"tests.bench.{name}").answer()
+    found: Results = import_module(f"tests.bench.{name}").run_benchmark()
     rows = [{key: getattr(row, key) for key in Row.__match_args__} for row in found.rows]
     curves = [(curve.what, curve.points, curve.bound) for curve in found.curves]
     path.write_text(json.dumps((rows, curves)))
@@ -82,7 +82,7 @@ def _document(rows: list[Row], curves: list[Curve]) -> str:
 
 def main(arguments: list[str]) -> None:
     """Run the named benchmarks, or all of them."""
-    if arguments[:1] == ["--answer"]:
+    if arguments[:1] == ["--results"]:
         _run_and_save(arguments[1], Path(arguments[2]))
         return
     write = "--write" in arguments

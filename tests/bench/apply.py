@@ -15,7 +15,7 @@ from functools import partial
 from cli.daemon.main import COLLECT_AFTER
 from crdt.cells import REGISTER, RegisterCell
 from tests.bench.corpus import KEYS, UPDATES, Writer, disk, state_of, tasks, updates
-from tests.bench.measure import RUNS, Answer, Curve, Row, Timing, best, timed
+from tests.bench.measure import RUNS, Curve, Results, Row, Timing, best, timed
 
 GROUPS = (1, 10, 100)
 
@@ -45,7 +45,7 @@ def check(count: int = 1_000) -> None:
         assert isinstance(cell, RegisterCell) and cell.value == state_of(count - 1)
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     """Measure the rate and the bytes per update for each group size, and how the time grows."""
     check()
     gc.set_threshold(*COLLECT_AFTER)
@@ -66,4 +66,4 @@ def answer() -> Answer:
     for count in (1_000, 10_000, 100_000):
         made = entries_of(100, count, KEYS)
         points.append((count, best(partial(apply_once, *made), runs=3).wall_s))
-    return Answer(tuple(rows), (Curve("apply updates, signed per 100", tuple(points), "O(n)"),))
+    return Results(tuple(rows), (Curve("apply updates, signed per 100", tuple(points), "O(n)"),))

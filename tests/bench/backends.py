@@ -27,7 +27,7 @@ from attrs import frozen
 
 from mesh.core.errors import MeshError
 from tests.bench.commands import REPOSITORY, run_python
-from tests.bench.measure import SEED, Answer, Curve, Row, percentile, rss_bytes
+from tests.bench.measure import SEED, Curve, Results, Row, percentile, rss_bytes
 
 #: The number of agents, and the seconds between each agent's claims. Small groups claim more often,
 #: to get enough samples.
@@ -187,7 +187,7 @@ def _measure(backend: Backend, agents: int, pace_s: float) -> tuple[list[float],
     return [seconds for taken, _ in found for seconds in taken], sum(lost for _, lost in found)
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     """Measure the waits, memory and traffic of each backend."""
     backends = {
         "one SQLite file": on_a_file,
@@ -217,7 +217,7 @@ def answer() -> Answer:
             ]
             print(*rows[-5:], os.getloadavg(), sep="\n", file=sys.stderr, flush=True)
     curves = (Curve(name, tuple(found), part) for (name, part), found in points.items())
-    return Answer(tuple(rows), tuple(curves))
+    return Results(tuple(rows), tuple(curves))
 
 
 if __name__ == "__main__":

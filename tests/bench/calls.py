@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.bench.commands import run_python
-from tests.bench.measure import Answer, Row
+from tests.bench.measure import Results, Row
 
 CLIENTS = 16
 SECONDS = 3.0
@@ -134,7 +134,7 @@ def compare_protocols(path: Path, node: int, call: str) -> Iterator[Row]:
             yield Row(name, what, f"{CLIENTS} clients", figure, unit, beside)
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     """Measure the calls per second, and the node's CPU time per call."""
     mesh = ("-m", "cli")
     rows: list[Row] = []
@@ -150,7 +150,7 @@ def answer() -> Answer:
                 rows += compare_protocols(path, node, call)
         finally:
             run_python(home, (*mesh, "down"))
-    return Answer(tuple(rows))
+    return Results(tuple(rows))
 
 
 if __name__ == "__main__":

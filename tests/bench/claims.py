@@ -22,7 +22,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from tests.bench.commands import run_python
-from tests.bench.measure import Answer, Row, percentile
+from tests.bench.measure import Results, Row, percentile
 
 AGENTS = (1, 10, 100)
 SECONDS = 5.0
@@ -185,7 +185,7 @@ def race(
     return taken
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     """Measure latency, throughput, and how evenly the agents are served."""
     rows = []
     stores = {"mesh": mesh, "SQLite, UPDATE … WHERE": sqlite}
@@ -212,4 +212,4 @@ def answer() -> Answer:
                             Row("claims", name, size, len(every) / SECONDS, "/s"),
                             Row("least ÷ most served agent", name, size, share, "", "≥ 0.5"),
                         ]
-    return Answer(tuple(rows))
+    return Results(tuple(rows))

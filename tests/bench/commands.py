@@ -17,7 +17,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from tests.bench.measure import Answer, Row
+from tests.bench.measure import Results, Row
 
 RUNS = 30
 REPOSITORY = Path(__file__).resolve().parents[2]
@@ -60,7 +60,7 @@ def _children_cpu_s() -> float:
     return used.ru_utime + used.ru_stime
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     """Measure the most common commands."""
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         home = Path(folder) / "home"
@@ -76,4 +76,4 @@ def answer() -> Answer:
             rows += _rows(home, "mesh create, with a node", (*MESH, "create", "another"), "≤ 50")
         finally:
             run_python(home, (*MESH, "down"))
-    return Answer(tuple(rows))
+    return Results(tuple(rows))

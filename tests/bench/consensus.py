@@ -24,7 +24,7 @@ from pathlib import Path
 from mesh.node.clock import wall_ms
 from mesh.node.setup import init_mesh
 from tests.bench import etcd
-from tests.bench.measure import Answer, Row, percentile
+from tests.bench.measure import Results, Row, percentile
 from tests.bench.voter import PAUSE_S, Voter
 
 DECISIONS = 200
@@ -180,7 +180,7 @@ def _baselines(folder: Path) -> Iterator[Row]:
             yield from _rows("a decision", f"etcd, asked at {name}", taken)
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     """Measure decisions, claims and failover."""
     with tempfile.TemporaryDirectory(prefix="bench-") as name:
         folder = Path(name)
@@ -188,4 +188,4 @@ def answer() -> Answer:
         voters = _voters(folder)
         rows += _decisions(voters)
         rows += _failures(voters)
-    return Answer(tuple(rows))
+    return Results(tuple(rows))

@@ -15,7 +15,7 @@ from importlib.util import find_spec
 from typing import Any
 
 from tests.bench.corpus import KEYS, UPDATES, state_of
-from tests.bench.measure import Answer, Row, best, rss_bytes, timed, version_of
+from tests.bench.measure import Results, Row, best, rss_bytes, timed, version_of
 
 Prepare = Callable[[int], tuple[Callable[[], None], list[bytes]]]
 
@@ -56,7 +56,7 @@ def loro(count: int) -> tuple[Callable[[], None], list[bytes]]:
 LIBRARIES: dict[str, Prepare] = {"pycrdt": pycrdt, "loro": loro}
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     """Measure the rate, bytes per update and memory of each installed library."""
     rows: list[Row] = []
     for name, prepare in LIBRARIES.items():
@@ -76,4 +76,4 @@ def answer() -> Answer:
             Row("bytes of an update on the wire", who, size, sum(map(len, sent)) / UPDATES, "B")
         )
         rows.append(Row("memory of both documents", who, size, grown / 2**20, "MiB"))
-    return Answer(tuple(rows))
+    return Results(tuple(rows))

@@ -30,7 +30,7 @@ from mesh.node.clock import wall_ms
 from mesh.node.setup import init_mesh
 from mesh.replica.replica import Replica
 from mesh.storage import Home, SqliteStore
-from tests.bench.measure import Answer, Row, rss_bytes, table
+from tests.bench.measure import Results, Row, rss_bytes, table
 from tests.bench.months import cpu_s, mesh, wait_until_idle
 
 SIZES = (20_000, 200_000)
@@ -119,7 +119,7 @@ def measure(home: Path, count: int) -> dict[tuple[str, str], float]:
     return figures
 
 
-def answer(kept: Path | None = None) -> Answer:
+def run_benchmark(kept: Path | None = None) -> Results:
     """Measure both sizes, in homes below *kept* or in temporary ones."""
     folder, figures = kept or Path(tempfile.mkdtemp(prefix="bench-")), {}
     try:
@@ -137,8 +137,8 @@ def answer(kept: Path | None = None) -> Answer:
     ]
     small, large = (figures[count]["memory after a start", "MiB"] for count in SIZES)
     per_task = (large - small) * 2**20 / (SIZES[1] - SIZES[0])
-    return Answer((*rows, Row("memory per finished task", "mesh", "", per_task, "B", "≤ 300 B")))
+    return Results((*rows, Row("memory per finished task", "mesh", "", per_task, "B", "≤ 300 B")))
 
 
 if __name__ == "__main__":
-    print(table(answer(Path(sys.argv[1]) if sys.argv[1:] else None).rows))
+    print(table(run_benchmark(Path(sys.argv[1]) if sys.argv[1:] else None).rows))

@@ -21,7 +21,7 @@ import trio
 from mesh.node.clock import wall_ms
 from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
-from tests.bench.measure import Answer, Row
+from tests.bench.measure import Results, Row
 from tests.bench.members import LOOPBACK, founded, ticket_of
 
 PEERS = 11
@@ -64,12 +64,12 @@ async def _peers(folder: Path, tickets: list[str]) -> None:
         await trio.sleep_forever()
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     """Measure the share of a core, and the wake-ups per second."""
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         share, wakes = trio.run(_measure, Path(folder))
     size = f"{PEERS} peers, no writes"
-    return Answer(
+    return Results(
         (
             Row("an idle node", "mesh", size, 100 * share, "% of a core", "≤ 0.5"),
             Row("… wake-ups", "mesh", size, wakes, "/s"),

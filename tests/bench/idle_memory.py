@@ -17,7 +17,7 @@ import trio
 
 from mesh.node.node import open_node
 from tests.bench.commands import REPOSITORY
-from tests.bench.measure import Answer, Row, rss_bytes
+from tests.bench.measure import Results, Row, rss_bytes
 from tests.bench.members import LOOPBACK, founded
 
 IDLE_S = 1.0
@@ -35,7 +35,7 @@ def _mesh(home: Path, *arguments: str) -> None:
     subprocess.run(command, env=env, cwd=REPOSITORY, stdout=subprocess.DEVNULL, check=True)
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     """Measure both kinds of node."""
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         home = founded(Path(folder) / "a")
@@ -48,7 +48,7 @@ def answer() -> Answer:
         finally:
             _mesh(home, "down")
     what = "resident memory when idle"
-    return Answer(
+    return Results(
         (
             Row(what, "embedded, no socket, no mDNS", "-", embedded / 2**20, "MiB", "≤ 30"),
             Row(what, "mesh up: socket and mDNS", "-", daemon / 2**20, "MiB", "≤ 45"),

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import trio
 
-from tests.bench.measure import Answer, Row
+from tests.bench.measure import Results, Row
 from tests.mesh.features.imports.importing import import_text, offline_member
 
 SIZES = (2_000, 20_000)
@@ -42,7 +42,7 @@ async def _measure(count: int, home: Path) -> list[Row]:
     return figures
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         runs = [trio.run(_measure, count, Path(folder) / str(count)) for count in SIZES]
-    return Answer(tuple(row for rows in runs for row in rows))
+    return Results(tuple(row for rows in runs for row in rows))

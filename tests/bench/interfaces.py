@@ -20,7 +20,7 @@ from typing import Any
 
 import mesh
 from tests.bench.commands import MESH, REPOSITORY, run_python
-from tests.bench.measure import Answer, Row, percentile
+from tests.bench.measure import Results, Row, percentile
 
 CALLS = 300
 COMMANDS = 20
@@ -70,7 +70,7 @@ def _by_http(address: str, token: str) -> list[Row]:
         connection.close()
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     """Measure each interface."""
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         home = Path(folder) / "home"
@@ -93,4 +93,4 @@ def answer() -> Answer:
             rows += _rows("command line", COMMANDS, actions)
         finally:
             run_python(home, (*MESH, "down"))
-    return Answer(tuple(rows))
+    return Results(tuple(rows))

@@ -15,7 +15,7 @@ from cli.git.shell import Shell
 from cli.worker.connection import Connection
 from mesh.observe.processes import identity
 from mesh.storage.home import Home
-from tests.bench.measure import Answer, Row, timed
+from tests.bench.measure import Results, Row, timed
 from tests.cli.git.projects import ENVIRONMENT, Worker, clone, make_origin, sh
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 
@@ -34,7 +34,7 @@ git worktree remove ../private
 CHANGE: Final = "git pull -q; echo x >> hand; git add .; git commit -qm h; git push origin @:change"
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     os.environ.update(ENVIRONMENT)
     rows = []
     for files in FILES:
@@ -43,7 +43,7 @@ def answer() -> Answer:
                 target = "at most twice git" if system == "mesh" else ""
                 median_ms = 1_000 * statistics.median(times)
                 rows.append(Row("land one task", system, f"{files} files", median_ms, "ms", target))
-    return Answer(tuple(rows))
+    return Results(tuple(rows))
 
 
 def measure(folder: Path, files: int, landings: int = LANDINGS) -> dict[str, list[float]]:

@@ -25,7 +25,7 @@ from mesh.replica.replica import Replica
 from mesh.storage import SqliteStore
 from mesh.worknode.view import LazyView, Views, walk, worknode_view
 from tests.bench.corpus import Disk, Writer, filled, tasks
-from tests.bench.measure import Answer, Curve, Row, best, rss_bytes, timed
+from tests.bench.measure import Curve, Results, Row, best, rss_bytes, timed
 from tests.mesh.replica.world import TODAY_MS, seed
 
 SIZES = (1_000, 10_000, 100_000)
@@ -138,7 +138,7 @@ CURVES = (
 )
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     """Report figures for the largest size, and curves for all sizes."""
     found = {count: _measured(count) for count in SIZES}
     count, most = SIZES[-1], found[SIZES[-1]]
@@ -158,7 +158,7 @@ def answer() -> Answer:
         Curve(what, tuple((n, found[n][name]) for n in SIZES), bound)
         for name, what, bound in CURVES
     )
-    return Answer(rows, curves)
+    return Results(rows, curves)
 
 
 if __name__ == "__main__":

@@ -20,7 +20,7 @@ from typing import Any, Final
 from mesh.storage import Home
 from tests.bench.capacity.sqlite_file import TaskTable
 from tests.bench.capacity.workload import RESULT_BYTES, TITLE_BYTES, session, text
-from tests.bench.measure import Answer, Row, cpu_s, timed
+from tests.bench.measure import Results, Row, cpu_s, timed
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 AGENTS: Final = 50
@@ -101,7 +101,7 @@ def measure(rounds: int = ROUNDS) -> tuple[float, float, float]:
         return origin_s, replica_s, baseline_s / rounds
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     names, size = ("origin", "replica", "SQLite"), f"{ROUNDS * AGENTS:,} tasks"
     figures = zip(names, measure(), strict=True)
-    return Answer(tuple(Row("CPU per task", name, size, s * 1e3, "ms") for name, s in figures))
+    return Results(tuple(Row("CPU per task", name, size, s * 1e3, "ms") for name, s in figures))

@@ -19,7 +19,7 @@ import mesh
 from mesh import Session
 from mesh.core.errors import MeshError
 from tests.bench.interfaces import run_json
-from tests.bench.measure import Answer, Row, percentile
+from tests.bench.measure import Results, Row, percentile
 
 #: Agents, requests per second, seconds, the latency target in ms, and the error target in percent.
 LOADS = ((10, 5, 60, 100, 1), (50, 20, 300, 500, 5))
@@ -91,7 +91,7 @@ async def _loaded(home: Path, agents: int, rate: int, lasts_s: int) -> Load:
     return load
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     """Measure the latency percentiles and the error rate of each load."""
     rows = []
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
@@ -111,4 +111,4 @@ def answer() -> Answer:
                 rows.append(Row("requests that failed", "mesh", size, wrong, "%", f"≤ {errors} %"))
         finally:
             run_json(home, "down")
-    return Answer(tuple(rows))
+    return Results(tuple(rows))

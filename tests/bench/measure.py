@@ -42,7 +42,7 @@ class Curve:
 
 
 @frozen
-class Answer:
+class Results:
     """The results of one benchmark."""
 
     rows: tuple[Row, ...] = ()

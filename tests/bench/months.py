@@ -23,7 +23,7 @@ from typing import Any
 
 from mesh.features.backup.snapshots import TAIL_ENTRIES_MAX
 from tests.bench.aged import add_tail, aged
-from tests.bench.measure import Answer, Curve, Row, table
+from tests.bench.measure import Curve, Results, Row, table
 
 SIZES = (10_000, 100_000)
 RUNS = 7
@@ -130,7 +130,7 @@ def measured(entries: int) -> dict[str, float]:
         return disk | starts(home) | joins(home, Path(name) / "other")
 
 
-def answer(sizes: tuple[int, ...] = SIZES) -> Answer:
+def run_benchmark(sizes: tuple[int, ...] = SIZES) -> Results:
     """Return the table for the largest size, and curves over all sizes."""
     found = {count: measured(count) for count in sizes}
     rows = tuple(
@@ -141,8 +141,8 @@ def answer(sizes: tuple[int, ...] = SIZES) -> Answer:
         Curve(FIGURES[name][0], tuple((n, found[n][name]) for n in sizes), "O(n)")
         for name in ("start", "join")
     )
-    return Answer(rows, curves)
+    return Results(rows, curves)
 
 
 if __name__ == "__main__":
-    print(table(answer((int(sys.argv[1]),)).rows))
+    print(table(run_benchmark((int(sys.argv[1]),)).rows))

@@ -15,7 +15,7 @@ from capability.entry import LANE_DATA
 from capability.ops import NS_PLAIN, OP_REGISTER
 from mesh.replica.replica import Replica
 from tests.bench.corpus import Writer, disk, filled, tasks
-from tests.bench.measure import SEED, Answer, Curve, Row, Timing, timed
+from tests.bench.measure import SEED, Curve, Results, Row, Timing, timed
 from tests.mesh.replica.raw_writer import put, raw_writer
 
 #: The operations of the agent, and of all authors.
@@ -51,7 +51,7 @@ def _defaced(replica: Replica, nodes: list[bytes]) -> int:
     return sum(getattr(cell, "value", None) == "defaced" for cell in cells)
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     """Measure the full size, and how the time grows with the other authors' writes."""
     points = [(total, revoke_once(total, WRITTEN)) for total in (TOTAL // 10, TOTAL)]
     size = f"{WRITTEN:,} among {TOTAL:,} operations"
@@ -59,4 +59,4 @@ def answer() -> Answer:
     curve = Curve(
         "revoke an agent, by what others wrote", tuple((n, t.wall_s) for n, t in points), "O(1)"
     )
-    return Answer((row,), (curve,))
+    return Results((row,), (curve,))

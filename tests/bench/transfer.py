@@ -16,7 +16,7 @@ from typing import Any
 
 from cli.client import socket as client
 from mesh.storage.home import Home
-from tests.bench.measure import Answer, Row, percentile, rss_bytes
+from tests.bench.measure import Results, Row, percentile, rss_bytes
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 MEGABYTES = 200
@@ -67,7 +67,7 @@ def _claim_without_transfer(latencies: Latencies) -> None:
     _claim_until(lambda: time.monotonic() > until, latencies)
 
 
-def _measure(sender: Machine, receiver: Machine) -> Answer:
+def _measure(sender: Machine, receiver: Machine) -> Results:
     idle: Latencies = {sender: [], receiver: []}
     busy: Latencies = {sender: [], receiver: []}
     _claim_without_transfer({sender: [], receiver: []})
@@ -86,10 +86,10 @@ def _measure(sender: Machine, receiver: Machine) -> Answer:
             calm, loaded = (percentile(each[machine], part) * 1e3 for each in (idle, busy))
             rows.append(Row(f"claim, {name}", system, "no transfer", calm, "ms"))
             rows.append(Row(f"claim, {name}", system, size, loaded, "ms", f"≤ {2 * calm:.3g}"))
-    return Answer(tuple(rows))
+    return Results(tuple(rows))
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         sender, receiver = (Machine(Path(folder) / name) for name in ("sender", "receiver"))
         try:

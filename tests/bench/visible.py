@@ -23,7 +23,7 @@ from mesh.node.clock import wall_ms
 from mesh.node.node import open_node
 from mesh.node.setup import prepare_join
 from mesh.node.subscriptions import Reset
-from tests.bench.measure import Answer, Row, percentile
+from tests.bench.measure import Results, Row, percentile
 from tests.bench.members import LOOPBACK, founded, ticket_of
 
 WRITES = 300
@@ -77,13 +77,13 @@ async def _listen(home: Path, ticket: str) -> None:
                     break
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     """Measure the median and the 99th percentile."""
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         taken = trio.run(latencies_ms, Path(folder))
     size = f"{WRITES} writes, two processes, loopback"
     what = "written on A until seen on B"
-    return Answer(
+    return Results(
         (
             Row(f"{what}, p50", "mesh", size, percentile(taken, 0.5), "ms", "≤ 1.5 ms"),
             Row(f"{what}, p99", "mesh", size, percentile(taken, 0.99), "ms", "≤ 10 ms"),

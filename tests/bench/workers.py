@@ -20,7 +20,7 @@ from pathlib import Path
 from mesh.observe.processes import usage
 from mesh.storage import Home
 from tests.acceptance.machine import Caller
-from tests.bench.measure import Answer, Row
+from tests.bench.measure import Results, Row
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 from tests.released.release import RELEASE, ReleasedMachine, release_environment
 
@@ -86,7 +86,7 @@ def _measure(machine: Machine, name: str) -> Iterator[Row]:
         yield Row("peak memory of a worker", name, size, _peak_mib(machine, megabytes), "MiB")
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     rows: list[Row] = []
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
         for name, kind in (("mesh", Machine), (f"mesh {RELEASE}", ReleasedMachine)):
@@ -95,4 +95,4 @@ def answer() -> Answer:
                 rows += _measure(machine, name)
             finally:
                 machine.end()
-    return Answer(tuple(rows))
+    return Results(tuple(rows))

@@ -21,7 +21,7 @@ from capability.ids import root_worknode
 from mesh.core.inputs import EVENTUAL, LOCAL
 from mesh.core.writes import Create, SetRegister
 from mesh.node.node import Node, open_node
-from tests.bench.measure import Answer, Row, percentile
+from tests.bench.measure import Results, Row, percentile
 from tests.bench.members import LOOPBACK, founded
 
 SEQUENTIAL = 1_000
@@ -96,6 +96,6 @@ def _load(node: Node, nodes: list[bytes], tasks: int, batch: int) -> Callable[[]
     return partial(_loaded, node, nodes, tasks=tasks, batch=batch, count=count)
 
 
-def answer() -> Answer:
+def run_benchmark() -> Results:
     """Measure latency and throughput."""
-    return Answer(tuple(trio.run(_rows)))
+    return Results(tuple(trio.run(_rows)))

@@ -86,7 +86,7 @@ def rotate_of(entry: Entry) -> Rotate | None:
 
 def rotations(held: Iterable[Entry], kept: Collection[bytes]) -> list[Entry]:
     """Return the well-formed key rotations signed by one of the keys *kept*, by seq."""
-    said = [
+    signed = [
         entry
         for entry in held
         if (body := rotate_of(entry)) is not None
@@ -94,7 +94,7 @@ def rotations(held: Iterable[Entry], kept: Collection[bytes]) -> list[Entry]:
         and not entry.header.leaf
         and entry.header.author in kept
     ]
-    return sorted(said, key=lambda entry: entry.header.seq)
+    return sorted(signed, key=lambda entry: entry.header.seq)
 
 
 def adopt_of(entry: Entry) -> Adopt | None:
@@ -209,7 +209,7 @@ def acts_barred(grants: Iterable[Grant]) -> bool:
 
 
 def follows(mesh_id: bytes, header: Header, held: dict[bytes, Entry]) -> bool:
-    """Whether an entry's predecessor in its author's log is among the *held* entries."""
+    """Whether an entry's predecessor in its author's log is among the stored entries, *held*."""
     genesis = held[mesh_id].header
     if header.seq == 1:
         founding = (header.author, header.lane) == (genesis.author, genesis.lane)

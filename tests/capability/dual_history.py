@@ -80,7 +80,7 @@ class DualHistory:
 
     mesh: Mesh
     entries: list[Entry] = field(factory=list)
-    said: list[Any] = field(factory=list)
+    spec_entries: list[Any] = field(factory=list)
     #: By mesh entry: the first and last of the specification entries that it maps to.
     _first: dict[bytes, Any] = field(factory=dict)
     _last: dict[bytes, Any] = field(factory=dict)
@@ -89,7 +89,9 @@ class DualHistory:
         """Return the ids of the entries that the specification considers valid."""
         limit = sys.getrecursionlimit()
         try:
-            valid = specification().evaluate(self.said, (self.mesh.root.author, LANE_AUTHORITY))
+            valid = specification().evaluate(
+                self.spec_entries, (self.mesh.root.author, LANE_AUTHORITY)
+            )
         finally:
             # The specification raises the recursion limit.
             sys.setrecursionlimit(limit)
@@ -109,7 +111,7 @@ class DualHistory:
             self._first.setdefault(entry.id, before)
             created.append(before)
         self._last[entry.id] = before
-        self.said += created
+        self.spec_entries += created
         self.entries.append(entry)
         return [each.id for each in created]
 
@@ -181,8 +183,8 @@ class _Generator:
         target, links = self.random.choice(own if own and self.chance(60) else self.granted)
         tips = self.tips(right)
         entry = writer.cut(target, *tips, leaf=right.leaf)
-        said = [("R", (link, self.story.rows(tips))) for link in links]
-        self.story.record(entry, right.chain, *said, self.pinned(tips))
+        revocations = [("R", (link, self.story.rows(tips))) for link in links]
+        self.story.record(entry, right.chain, *revocations, self.pinned(tips))
 
     def pinned(self, tips: Iterable[Entry]) -> tuple[str, object]:
         return "P", self.story.rows(tips)

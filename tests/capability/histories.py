@@ -234,7 +234,7 @@ def history(seed: int, *, steps: int, is_calm: bool = False) -> History:
     With *is_calm*, almost all authors are honest and most entries are valid.
     """
     random = Random(seed)
-    # In every third mesh, data lanes end after a few dead entries.
+    # In every third mesh, data logs end after a few unauthorized entries.
     limits = ((LIMIT_VOID_SUFFIX, 1 + seed % 4),) if seed % 3 == 0 else ()
     # In every fourth one there is a recovery key.
     recovery_key = key("paper") if seed % 4 == 1 else b""

@@ -60,7 +60,7 @@ def key(name: str) -> bytes:
 
 @define
 class Log:
-    """Writes one author's entries, at the end of its logs unless told otherwise."""
+    """Writes one author's entries, by default at the end of its logs."""
 
     mesh: Mesh
     author: bytes

@@ -2,7 +2,7 @@
 A model of what a write workload was promised, and checks that a replica keeps those promises.
 
 Each cell has one writer, which waits for each reply. So after a kill a cell has the last
-acknowledged value, or one that was submitted later and not answered; never an older one.
+acknowledged value, or one that was submitted later and not acknowledged; never an older one.
 """
 
 from __future__ import annotations

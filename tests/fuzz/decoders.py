@@ -176,7 +176,9 @@ def _check_columns(data: Data, parsed: list[Op | None]) -> None:
     columns = data.registers
     assert columns is not None
     if columns.are_all != (len(columns.indexes) == len(parsed)):
-        raise InvariantError(f"{len(columns.indexes)} of {len(parsed)} ops are said to be all")
+        raise InvariantError(
+            f"`are_all` is wrong: {len(columns.indexes)} of {len(parsed)} ops are register writes"
+        )
     for at, index in enumerate(columns.indexes):
         op = parsed[index]
         if op is None:

@@ -180,7 +180,7 @@ def _script(*steps: list[Any], keys: int = 0) -> bytes:
     return pack([keys, *steps])
 
 
-def _said(message: Message) -> Any:
+def _as_value(message: Message) -> Any:
     return unpack(encode_message(message))
 
 
@@ -243,7 +243,7 @@ def _fork(one: Entry, two: Entry) -> ForkProof:
 
 
 def _engine_seeds() -> Iterator[bytes]:
-    messages = [_said(message) for message in _messages()]
+    messages = [_as_value(message) for message in _messages()]
     wait: list[Any] = [3, 7_000]
     for keys in (0, 1):
         for message in messages:
@@ -258,7 +258,7 @@ def _engine_seeds() -> Iterator[bytes]:
         yield _script(wait, [2, link, reply], *asked, wait, [2, link, reply], *asked[::-1])
     here = scene()
     hello = Stage().hello(Join(here.chain, proof_of(here.join_key, KEYS[NEW].public)))
-    yield _script([1, NEW, _said(hello)], [1, NEW, messages[0]], wait, keys=1)
+    yield _script([1, NEW, _as_value(hello)], [1, NEW, messages[0]], wait, keys=1)
     yield _script([0, MAD, b"\x90"], [4, MAD], *([5, n] for n in range(12)), wait)
 
 

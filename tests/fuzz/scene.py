@@ -79,7 +79,7 @@ def scene() -> Scene:
     home = joiner_store(ticket, "new", ann.now.wall_ms)
     chain = home.meta("join_chain")
     assert chain is not None
-    entries, forks = _said(world.mesh, leaves, node)
+    entries, forks = _unseen_entries(world.mesh, leaves, node)
     return Scene(
         mesh=world.mesh,
         store=ann.store,
@@ -106,7 +106,7 @@ def _member(ann: Host, key: bytes, perms: int) -> bytes:
     return leaf
 
 
-def _said(
+def _unseen_entries(
     mesh: Mesh, leaves: tuple[bytes, bytes], node: bytes
 ) -> tuple[tuple[Entry, ...], tuple[tuple[Entry, Entry], ...]]:
     """Build unseen entries that cover every kind of entry and operation, and two forks."""

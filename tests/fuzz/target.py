@@ -55,12 +55,12 @@ class Target:
     One decoder under fuzzing.
 
     Attributes:
-        run: Takes any bytes. Named errors of the decoder end inside; all else is a finding.
+        run: Takes any bytes. It catches the decoder's documented errors; any other is a bug.
         seeds: Inputs to begin with, made by the project's own encoders.
-        size_max: Of an input, in bytes.
+        size_max: The largest input, in bytes.
         memory: Bytes that one input may allocate at most, and bytes more for each of its bytes.
         is_packed: Whether inputs are MessagePack, whose shape the mutator then keeps.
-        prefix: Bytes before the MessagePack that say how it is to be taken.
+        prefix: Bytes before the MessagePack that select how it is interpreted.
     """
 
     name: str

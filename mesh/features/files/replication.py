@@ -114,11 +114,11 @@ class Replicator:
                 await storage.run(storage.blobs.remove, digest)
             for record in live:
                 if node.node_key not in record.holders:
-                    self._plan(record, is_stored=is_stored)
+                    self._schedule_copy(record, is_stored=is_stored)
                 elif not is_stored:
                     await node.submit([RemoveFromSet(record.id, NS_COMMENT, COPIES, node.node_key)])
 
-    def _plan(self, record: FileRecord, *, is_stored: bool) -> None:
+    def _schedule_copy(self, record: FileRecord, *, is_stored: bool) -> None:
         delay_s = self._delay_s(record)
         if delay_s is None or not self._may_confirm(record):
             self._pending.pop(record.id, None)

@@ -140,7 +140,9 @@ async def accept(context: Context, args: LandingAcceptArgs) -> WorkView:
     if target["branch"] != branch:
         writes.append(SetRegister(task_id, NS_PLAIN, LAND, from_json({**target, "branch": branch})))
     if target["via"] == role.VIA_MESH:
-        landing["term"], write = role.count_landing(context, target["repository"] or "", branch)
+        landing["term"], write = role.term_and_merge_write(
+            context, target["repository"] or "", branch
+        )
         writes.append(write)
     await accept_delivery(context, task_id, *writes, landed=landing)
     return work_view(context, task_id)

@@ -181,7 +181,7 @@ def _term(epoch: int, node: str) -> str:
     return f"{epoch}.{node[:16]}"
 
 
-def count_landing(context: Context, repository: str, branch: str) -> tuple[str, Write]:
+def term_and_merge_write(context: Context, repository: str, branch: str) -> tuple[str, Write]:
     """
     Return this node's term as the branch's sole merger, and a write to submit with a merge.
 

@@ -278,7 +278,7 @@ async def error_find(context: Context, args: ErrorFindArgs) -> list[SimilarError
     text = _message(args["text"])
     memory = await memory_index(context.node)
     await context.node.settled()
-    matches = memory.alike(context.node.replica, text, args["limit"], context.can_see)
+    matches = memory.similar_errors(context.node.replica, text, args["limit"], context.can_see)
     return [
         {**remembered_view(context, node), "likeness": round(score, 2)} for score, node in matches
     ]
@@ -325,7 +325,7 @@ async def _matching(context: Context, pattern: str, limit: int) -> list[SimilarE
 async def known_fixes(context: Context, text: str, *, but: bytes = b"") -> list[RememberedView]:
     """Return the recorded errors that match the error message *text* and have a fix."""
     memory = await memory_index(context.node)
-    matches = memory.alike(context.node.replica, text, 3, context.can_see)
+    matches = memory.similar_errors(context.node.replica, text, 3, context.can_see)
     views = [
         remembered_view(context, node) for score, node in matches if score >= SAME and node != but
     ]

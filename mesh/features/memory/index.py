@@ -90,7 +90,7 @@ class MemoryIndex:
         matches = self._matching("{title text}", map(spaced, _WORD.findall(text)), prefix="*")
         return [node for node, kind in matches if kind in wanted and visible(node)][:limit]
 
-    def alike(
+    def similar_errors(
         self, replica: Replica, text: str, limit: int, visible: Visible
     ) -> list[tuple[float, WorknodeId]]:
         """Return errors similar to *text* with their scores, most similar first."""

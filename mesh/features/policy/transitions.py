@@ -71,8 +71,8 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     for target, batch in by_target.items():
         if kind_of(store, target) in CLAIMABLE:
             _check_task(context, target, batch, ended)
-        if escaped := _escaped(context, target, batch):
-            records.append(_exemption(context, target, escaped))
+        if lifted := _lifted_rules(context, target, batch):
+            records.append(_exemption(context, target, lifted))
     return records
 
 
@@ -221,7 +221,7 @@ def _check_holder(context: Context, task_id: WorknodeId) -> None:
         )
 
 
-def _escaped(context: Context, target: WorknodeId, batch: Sequence[Write]) -> list[str]:
+def _lifted_rules(context: Context, target: WorknodeId, batch: Sequence[Write]) -> list[str]:
     """
     Name the required checks and file rules that *batch* would lift from open tasks.
 
@@ -238,10 +238,10 @@ def _escaped(context: Context, target: WorknodeId, batch: Sequence[Write]) -> li
     former_ancestors = (
         set(lineage(store, target)[1:]) - set(lineage(store, moves[-1].parent)) if moves else ()
     )
-    escaped: set[str] = set()
+    lifted: set[str] = set()
     if _is_open(context, target) and checked_task(store, target) is None:
         remaining = matching(context, gates, _edited(context, target, edits))
-        escaped = {
+        lifted = {
             f"gate {gate.name}" for gate in gates_of(context, target) if gate not in remaining
         }
     plans = [
@@ -251,11 +251,11 @@ def _escaped(context: Context, target: WorknodeId, batch: Sequence[Write]) -> li
         for task_id in (target, *unfinished_below(store, target)):
             if _is_open(context, task_id):
                 applying = gates_of(context, task_id)
-                escaped |= {
+                lifted |= {
                     f"gate {gate.name}" for gate in applying if gate.defined_on in former_ancestors
                 }
-                escaped |= {"its plan"} if plans else set()
-    return sorted(escaped)
+                lifted |= {"its plan"} if plans else set()
+    return sorted(lifted)
 
 
 def _is_open(context: Context, task_id: WorknodeId) -> bool:
@@ -285,7 +285,7 @@ def _edited(
     return {**view, "fields": fields, "title": fields.get("title") or ""}
 
 
-def _exemption(context: Context, target: WorknodeId, escaped: Sequence[str]) -> Write:
+def _exemption(context: Context, target: WorknodeId, lifted: Sequence[str]) -> Write:
     """
     Return the write that records who exempted a task from required checks or file rules.
 
@@ -295,7 +295,7 @@ def _exemption(context: Context, target: WorknodeId, escaped: Sequence[str]) -> 
     namespace = next(
         (ns for ns, perms in namespaces.items() if permission_filter(context, perms)(target)), None
     )
-    short, names = short_id(context.node.replica, target), ", ".join(escaped)
+    short, names = short_id(context.node.replica, target), ", ".join(lifted)
     if namespace is None or is_agent(context):
         raise Denied(
             f"this change would exempt task {short} from {names}",

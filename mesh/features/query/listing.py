@@ -197,7 +197,7 @@ async def _walk(
     context: Context, query: Query, kinds: KindRegistry, limit: int | None
 ) -> Iterator[tuple[int, WorknodeId]]:
     """Return the items that may match *query*, with their depths; the caller filters further."""
-    node, hint = context.node, _hint(query, kinds)
+    node, hint = context.node, _index_condition(query, kinds)
     past = resolve(node.replica, query.past) if query.past else None
     if past is not None:
         hint, limit = hint | Where("id = ?", (past,)), None
@@ -227,7 +227,7 @@ async def _walk(
     return candidates if past is None else _after(candidates, past, query.past or "")
 
 
-def _hint(query: Query, kinds: KindRegistry) -> Where:
+def _index_condition(query: Query, kinds: KindRegistry) -> Where:
     """Return an SQL condition that every match of *query* meets, to skip other items cheaply."""
     hint = EVERYTHING
     if query.kind:

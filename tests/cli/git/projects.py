@@ -70,7 +70,7 @@ def clone(origin: Path, name: str) -> Path:
 
 
 def landed_titles(repository: Path, branch: str = "main") -> list[str]:
-    """Return the titles of the landings on *branch*, oldest first."""
+    """Return the titles of the tasks merged into *branch*, oldest first."""
     log = Git(repository)("log", "--first-parent", "--merges", "--reverse", "--format=%s", branch)
     return [line.removeprefix("Merge: ") for line in log.splitlines()]
 

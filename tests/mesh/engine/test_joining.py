@@ -150,7 +150,7 @@ def test_second_use_at_the_same_node_is_refused(world: World) -> None:
         assert stranger not in {peer["node_id"] for peer in host.status()["peers"]}
     assert eve.status()["peers"], "a non-member shows the peers it dials"
     assert create(eve) is None
-    assert 4 <= len(world.hosts["bob"].said("peer.refused")) <= 20, "it backs off"
+    assert 4 <= len(world.hosts["bob"].logged("peer.refused")) <= 20, "it backs off"
 
 
 def test_an_expired_ticket_admits_nobody(world: World) -> None:

@@ -29,7 +29,7 @@ def test_entries_an_hour_ahead_are_parked_and_woken_by_the_deadline() -> None:
     assert ann.status()["parked"] == 1
     assert register(ann.engine.replica, node, 0, "a") is None
     assert ann.engine.replica.port.roots() == bob.engine.replica.port.roots()
-    assert not ann.said("clock.differs"), "measured only at hello, which was earlier"
+    assert not ann.logged("clock.differs"), "measured only at hello, which was earlier"
     for end in world.links_of("ann"):
         world.cut(end)
     # Without links nothing but the parked entry has a deadline.
@@ -64,7 +64,7 @@ def test_clock_skew_is_reported_and_not_corrected() -> None:
     world.skew_ms["bob"] = HOUR_MS
     world.cut(world.links_of("ann")[0])
     world.run(30_000)
-    assert ann.said("clock.differs")
+    assert ann.logged("clock.differs")
     clock = ann.status()["clock"]
     assert clock == {"skew_ms": pytest.approx(HOUR_MS, abs=100), "ahead_ms": 0}
     assert bob.status()["clock"]["ahead_ms"] < 1_000, "by its own clock it is not"

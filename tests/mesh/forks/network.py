@@ -45,7 +45,7 @@ QUIET_MS = 180_000
 
 
 def founded(*, dead_max: int | None = None) -> Mesh:
-    """Return a mesh whose root is no host, and whose logs end after *dead_max* invalid entries."""
+    """Return a mesh with an offline root key, whose logs end after *dead_max* invalid entries."""
     root = SeedSigner(seed("root"))
     limits = () if dead_max is None else ((LIMIT_VOID_SUFFIX, dead_max),)
     body = Genesis(

@@ -38,7 +38,7 @@ def chain(
     after: Sequence[Entry] = (),
     mark: bytes = b"x",
 ) -> list[Entry]:
-    """Extend the log *after* by *length* entries. Another *mark* gives another branch."""
+    """Extend the log *after* by *length* entries. A different *mark* forks the log."""
     entries = list(after)
     for seq in range(len(entries) + 1, len(entries) + length + 1):
         entries.append(

@@ -227,7 +227,7 @@ class _Generator:
 
 
 def history(seed: int, *, steps: int = 30) -> History:
-    """One history, the same for the same seed."""
+    """Generate a random history; the same seed gives the same one."""
     mesh = new_mesh()
     generator = _Generator(Random(seed), History(mesh), root_writer(mesh))
     generator.begin()

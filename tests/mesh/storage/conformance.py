@@ -1,4 +1,4 @@
-"""The contract of every store; `test_memory.py` and `test_sqlite.py` run it on theirs."""
+"""The contract of every store; `test_memory.py` and `test_sqlite.py` run it on each one."""
 
 from __future__ import annotations
 

@@ -138,5 +138,5 @@ class Host:
     def status(self) -> dict[str, object]:
         return self.engine.status(self.now)
 
-    def said(self, event: str) -> list[Log]:
+    def logged(self, event: str) -> list[Log]:
         return [line for line in self.logs if line.event == event]

@@ -118,7 +118,7 @@ class Scenario:
             if host.current is None:
                 host.start()
         check.converges(self.world)
-        # LOCAL rows are sealed within ten seconds of being written.
+        # Buffered writes enter the signed log within ten seconds.
         self.world.run(15_000)
         check.converges(self.world)
         check.nothing_lost(self.world)
