@@ -21,7 +21,12 @@ from mesh.core.limits import REPAIR_INTERVAL_MS
 from mesh.core.ports import Peer
 from mesh.engine.hello import is_member, why_not_member
 from mesh.engine.status import LinkState
-from mesh.gossip.limits import ANNOUNCE_INTERVAL_MS, PEERS_ANNOUNCED_MAX, SETTLE_MS
+from mesh.gossip.limits import (
+    ANNOUNCE_INTERVAL_MS,
+    PEERS_ANNOUNCED_MAX,
+    REASON_BYTES_MAX,
+    SETTLE_MS,
+)
 from mesh.gossip.membership import Membership
 from mesh.gossip.messages import Goodbye, GoodbyeCode, Message, PeerAddresses, Peers, Push
 from mesh.gossip.tree import put
@@ -35,13 +40,13 @@ REVOCATION_BYTES_MAX: Final = 256 * 1024
 
 @define
 class ExchangeState:
-    """The peer exchange state of one link."""
+    """One connection's state for sharing peer addresses: its rate limit and deferred addresses."""
 
     peer: Peer
     #: Number of members that the peer has announced since `window_start_ms`.
     announced: int = 0
     window_start_ms: int = 0
-    #: Addresses of nodes not yet known as members, or over the rate limit; ≤ PEERS_TOLD_MAX.
+    #: Addresses of nodes not yet known as members, or over the rate limit; ≤ PEERS_ANNOUNCED_MAX.
     deferred: dict[NodeKey, tuple[Address, ...]] = field(factory=dict)
     #: When to check those nodes again.
     retry_ms: int = 0
@@ -49,7 +54,7 @@ class ExchangeState:
 
 @define
 class PeerExchange:
-    """Announces peers to each other and receives their announcements."""
+    """Tells connected peers each other's addresses, and learns addresses from them in turn."""
 
     membership: Membership
     replica: Replica
@@ -61,7 +66,7 @@ class PeerExchange:
     deadline: int | None = None
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:  # noqa: ARG002 - as declared
-        """Announce the other peers to the new one, and the new one to them."""
+        """Send a newly connected peer the other peers' addresses, and send its address to them."""
         others = {
             other: state.peer
             for other, state in sorted(self.links.items())
@@ -86,9 +91,10 @@ class PeerExchange:
 
     def handle(self, link: int, message: Peers, now: Now) -> list[Effect]:
         """
-        Accept announced members as dial targets, subject to a rate limit.
+        Learn the addresses of other members that a peer has sent, subject to a rate limit.
 
-        A node that has just joined knows no members and is known to none; `tick` handles that.
+        Addresses of nodes not yet known as members, as is common just after joining, are kept and
+        checked again later.
         """
         state = self.links[link]
         for item in message.peers:
@@ -97,7 +103,7 @@ class PeerExchange:
         return self._learn(state, now)
 
     def tick(self, now: Now) -> list[Effect]:
-        """Retry announcements that arrived too early or exceeded the rate limit."""
+        """Recheck received peer addresses that were over the rate limit or of unknown members."""
         effects: list[Effect] = []
         for state in self.links.values():
             if state.deferred and now.mono_ms >= state.retry_ms:
@@ -127,9 +133,9 @@ def goodbye(
     text: str,
 ) -> list[Effect]:
     """
-    Close a link with a reason, first sending a revoked peer its revocation.
+    Close a peer connection with a reason, first sending a revoked peer its revocation.
 
-    No other node will sync with that peer again, and its operator needs the entry in its log.
+    No other node will sync with that peer again, and its operator needs to see the revocation.
     """
     effects: list[Effect] = []
     if state is not None and code == GoodbyeCode.NOT_A_MEMBER:
@@ -145,10 +151,11 @@ def goodbye(
         ("code", int(code)),
         ("reason", text),
     )
+    shortened = text.encode(errors="replace")[:REASON_BYTES_MAX].decode(errors="ignore")
     return [
         *effects,
-        Send(link, encode(Goodbye(code, text[:200]))),
-        Disconnect(link, text[:200]),
+        Send(link, encode(Goodbye(code, shortened))),
+        Disconnect(link, shortened),
         Log("warning", "peer.refused", fields),
     ]
 
@@ -157,10 +164,11 @@ def former_members(
     links: Mapping[int, LinkState], replica: Replica, settled: Collection[LaneKey], now: Now
 ) -> list[tuple[int, str]]:
     """
-    Return the links whose peer is no longer a member, with the reason, ascending.
+    Return the connections whose peer is no longer a member, sorted, each with the reason.
 
-    Grants expire silently, so each link is checked every `REPAIR_INTERVAL_MS`. All links are
-    checked at once after a revocation, or when a fork of an authority log is *settled* again.
+    Grants expire without notice, so each connection is checked every `REPAIR_INTERVAL_MS`. All are
+    checked at once after a revocation, or when *settled* (the logs whose fork was just resolved)
+    includes a permission log.
     """
     check_all = replica.entry_store.take_revocation_flag() or any(
         lane == LANE_AUTHORITY for _, lane in settled

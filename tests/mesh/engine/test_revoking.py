@@ -93,6 +93,14 @@ def test_revoked_member_learns_the_revoker_and_reason() -> None:
     assert ann.status()["revoked"] == bob.status()["revoked"] == ""
 
 
+def test_long_non_ascii_reason_is_shortened_to_fit_the_goodbye() -> None:
+    world, ann, _, cec = mesh_of_three()
+    assert revoke(ann, cec, reason="盗" * 80) is None
+    world.run(1_000)
+    goodbyes: Any = cec.status()["goodbyes"]
+    assert goodbyes and all(each["text"].endswith("盗") for each in goodbyes)
+
+
 def test_revocation_cascades_to_invitees_and_keeps_their_work() -> None:
     world, ann, bob, cec = mesh_of_three()
     dan = world.join("dan", by="cec")
