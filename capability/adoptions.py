@@ -24,7 +24,11 @@ __all__ = ["AdoptedRange", "Adoptions"]
 
 @frozen(eq=False)
 class AdoptedRange:
-    """A range of an author's log entries that another member has adopted to make them valid."""
+    """
+    A range of an author's invalid log entries that another member has made valid again.
+
+    That member "adopts" the entries: they are checked against its permissions, not the author's.
+    """
 
     by: AuthorityEntry
     first: int
@@ -33,14 +37,19 @@ class AdoptedRange:
 
     @property
     def authority(self) -> Authority:
-        """The adopter's authority, against which the range is validated."""
+        """The permissions of the member that took over these log entries, used to validate them."""
         assert self.by.under is not None, "a valid entry has an authority"
         return self.by.under
 
 
 @define(eq=False)
 class Adoptions:
-    """The index of adoptions, which make invalid entries valid again, by the entries' author."""
+    """
+    An index of adoptions, by the author whose log entries they restore.
+
+    An adoption is a signed record in which a member takes responsibility for another author's
+    invalid (for example, revoked) entries, which makes them valid again.
+    """
 
     links: Links
     _rows: dict[NodeKey, list[AdoptedRange]] = field(factory=dict)
@@ -54,14 +63,18 @@ class Adoptions:
         return bool(self._rows)
 
     def add(self, act: AuthorityEntry) -> None:
-        """Add an adoption entry to the index, whether or not it is valid."""
+        """Index a record that restores another author's invalid log entries, even if invalid."""
         for row in act.adopt.ranges if act.adopt is not None else ():
             adopted = AdoptedRange(act, row.first_seq, row.last_seq, row.tip)
             self._rows.setdefault(row.author, []).append(adopted)
             self._tips.add(row.tip)
 
     def on_change(self, act: AuthorityEntry) -> None:
-        """Invalidate cached ranges after an adoption, or a grant that enables one, has changed."""
+        """
+        Drop the cached ranges of restored log entries that depend on the changed entry *act*.
+
+        *act* is an adoption (the record that restores them) or a grant to their author.
+        """
         if act.adopt is not None:
             for row in act.adopt.ranges:
                 self.invalidate(row.author)
@@ -69,17 +82,21 @@ class Adoptions:
             self.invalidate(act.grant.audience)
 
     def invalidate(self, author: NodeKey) -> None:
-        """Invalidate the cached ranges of *author*."""
+        """Drop the cached list of which of *author*'s invalid log entries have been restored."""
         if author in self._rows:
             self._binding.pop(author, None)
             self.changed.add(author)
 
     def is_tip(self, entry_id: bytes) -> bool:
-        """Whether this entry is the last of some adopted range."""
+        """Whether this log entry ends a range that some member has asked to make valid again."""
         return entry_id in self._tips
 
     def of(self, author: NodeKey) -> list[AdoptedRange]:
-        """Return the validly adopted ranges of an author's log. Cost: O(ranges), then cached."""
+        """
+        Return the ranges of *author*'s log that an authorized member has made valid again.
+
+        Cost: O(ranges), then cached.
+        """
         if author not in self._rows:
             return []
         ranges = self._binding.get(author)
@@ -97,15 +114,19 @@ class Adoptions:
         return ranges
 
     def covering(self, author: NodeKey, seq: int) -> Iterator[AdoptedRange]:
-        """Yield the validly adopted ranges that contain entry *seq* of the author's data log."""
+        """Yield the restored (adopted) ranges of *author*'s log that contain position *seq*."""
         return (row for row in self.of(author) if row.first <= seq <= row.last)
 
     def span(self, author: NodeKey) -> tuple[int, int]:
-        """Return the seq before the first and the last seq in any range of *author*."""
+        """
+        Return the span of *author*'s log that members have asked to restore, as positions.
+
+        The first position is exclusive and the second is inclusive.
+        """
         rows = self._rows[author]
         return min(row.first for row in rows) - 1, max(row.last for row in rows)
 
     def take_changed(self) -> set[NodeKey]:
-        """Return the authors whose adopted ranges may have changed since the last call."""
+        """Return the authors whose restored log entries may have changed since the last call."""
         changed, self.changed = self.changed, set()
         return changed

@@ -46,11 +46,12 @@ _NUMBERS: Final = _NOT_INHERITED | {CAVEAT_SEQ, CAVEAT_DEPTH}
 @frozen(eq=False)
 class Authority:
     """
-    What *audience* may do under the grant *leaf*, or any root key if *leaf* is empty.
+    The effective permissions that the key *audience* has through a chain of delegated grants.
 
-    `caveats` collects the per-operation caveats of every link; all of them must hold. `denied`
-    names an unknown, reserved or malformed caveat, which denies everything under its link. `chain`
-    lists the grants from the root to the leaf.
+    `chain` lists the ids of the grants from the root to the last one, `leaf`, which is empty for a
+    root key. `caveats` collects the per-operation conditions of every grant in the chain; all must
+    be met. `denied` names an unknown, reserved or malformed condition, which forbids everything
+    under its grant.
     """
 
     leaf: bytes
@@ -69,18 +70,18 @@ class Authority:
 
     @property
     def rank(self) -> int:
-        """The rank of entries written under this authority; 0 for a root key."""
+        """The number of grants in this delegation chain; 0 for a root key."""
         return len(self.chain)
 
     def denies(self, *, op_code: int, field: str | None, session: bytes, seq: int) -> Reason | None:
         """
-        Return the grant condition (caveat) that forbids an operation, or None. Cost: O(caveats).
+        Return the grant condition (caveat) that forbids a write, or None. Cost: O(caveats).
 
         Args:
-            op_code: The op's code.
+            op_code: The type of the write operation.
             field: The name of the field or event that it writes, if any.
-            session: The session of its entry; empty for the default session.
-            seq: The seq of its entry in the data lane.
+            session: The id of the agent that writes; empty for the node itself.
+            seq: The position of the write's entry in its author's data log.
         """
         if self.denied is not None:
             return self.denied
@@ -124,7 +125,7 @@ def _satisfies(key: int, value: Value, actual: Value) -> bool:
 
 
 def root_authority(mesh_id: bytes, *, depth_max: int = CHAIN_DEPTH_MAX) -> Authority:
-    """Return the authority of a root key: all permissions on the whole tree, permanently."""
+    """Return the permissions of a network's root key: everything, on all items, with no expiry."""
     return Authority(
         leaf=b"",
         audience=NodeKey(b""),
@@ -145,7 +146,11 @@ def root_authority(mesh_id: bytes, *, depth_max: int = CHAIN_DEPTH_MAX) -> Autho
 def derive(
     parent: Authority, grant: Grant, *, header: Header, grant_id: bytes
 ) -> Authority | Reason:
-    """Return the authority that a grant confers, or why it confers none. Cost: O(bytes)."""
+    """
+    Return the effective permissions of a grant delegated from *parent*, or why it is invalid.
+
+    Cost: O(size of the grant).
+    """
     if (reason := widens(parent, grant, header)) is not None:
         return reason
     malformed = [key for key, value in grant.caveats if not _is_well_formed(key, value)]
@@ -172,8 +177,8 @@ def widens(parent: Authority, child: Grant, header: Header) -> Reason | None:
     """
     Return why the grant *child* allows more than its *parent*, or None if it does not.
 
-    *header* belongs to the entry that issued *child*. The caller must check that the issuer is the
-    parent's audience.
+    *header* belongs to the log entry that issued *child*. The caller must check that the issuer is
+    the key to which the parent was granted.
     """
     if not parent.perms & DELEGATE:
         return Reason.NO_DELEGATE
@@ -210,7 +215,7 @@ def _wider(parent: Authority, child: Grant) -> Reason | None:
 
 
 def _breaks_issuing(parent: Authority, child: Grant, header: Header) -> Reason | None:
-    """Return the parent grant's condition on issuing that *child* violates, if any."""
+    """Return the parent grant's restriction on delegating that *child* violates, if any."""
     for key, value in parent.grant.caveats if parent.grant is not None else ():
         if key not in _NOT_INHERITED:
             continue
@@ -236,10 +241,10 @@ def _breaks_session(child: Grant, header: Header) -> Reason | None:
 
 def covers(over: Authority, target: Authority) -> bool:
     """
-    Whether every scope of *target* is at or below a scope of *over*.
+    Whether every subtree that the grant *target* applies to lies within one of *over*'s.
 
-    The chain's steps contain each scope's origin path, so no Worknode has to be known. Cost:
-    O(steps in the chain of *target*).
+    Each grant carries the path to its subtrees, so the item tree is not read. Cost: O(path steps in
+    *target* and the grants that it derives from).
     """
     ancestors = frozenset(over.scopes)
     return all(_is_under(ancestors, target, index) for index in range(len(target.scopes)))

@@ -82,10 +82,10 @@ Tip: TypeAlias = tuple[int, bytes]
 @frozen
 class Genesis:
     """
-    The first entry of a mesh; its id is the mesh id.
+    The first signed log entry of a network (mesh). Its hash is the network's id.
 
-    An entry of rank 0 needs the signatures of `m` of the `roots`. `next_roots` and `recovery` are
-    commitments to keys that are kept offline, or zero if there are none.
+    Acting with root permissions needs the signatures of `m` of the keys in `roots`. `next_roots`
+    and `recovery` are hashes of keys that are kept offline, or zero if there are none.
     """
 
     name: str
@@ -99,7 +99,7 @@ class Genesis:
     limits: tuple[tuple[int, int], ...]
 
     def encode(self) -> bytes:
-        """Return the canonical body. Raises FormError if a field is out of range."""
+        """Serialize the network's founding record. Raises FormError if a field is out of range."""
         value = (
             GENESIS_FORMAT,
             self.name,
@@ -116,13 +116,13 @@ class Genesis:
         return close_body(value, "genesis")
 
     def is_root(self, key: NodeKey) -> bool:
-        """Whether *key* is a root key or the recovery key."""
+        """Whether *key* is one of the network's root keys or its offline recovery key."""
         if key in self.roots:
             return True
         return self.recovery != ZERO_ID and digest(DOMAIN_RECOVERY, key) == self.recovery
 
     def limit(self, key: int, default: int) -> int:
-        """Return the mesh's value for a limit, or *default* if it sets none."""
+        """Return the value that the network's founding record sets for a limit, or *default*."""
         return next((value for known, value in self.limits if known == key), default)
 
 
@@ -151,12 +151,12 @@ def _genesis(value: tuple[Value, ...]) -> Genesis:
 
 
 def decode_genesis(body: bytes) -> Genesis:
-    """Decode the body of a mesh's first entry, the genesis (kind 0)."""
+    """Decode the body of a network's first log entry, which names its root keys."""
     return _genesis(open_body(body, 10, "genesis"))
 
 
 def read_roots(value: Value, m: Value, what: str) -> tuple[NodeKey, ...]:
-    """Decode strictly ascending root keys, of which *m* must sign."""
+    """Decode a sorted list of root public keys, and check the signature threshold *m*."""
     keys = array(value, f"{what} roots", least=1, most=ROOTS_MAX)
     roots = tuple(NodeKey(fixed(key, PUBLIC_BYTES, f"{what} root")) for key in keys)
     ascending(roots, f"{what} roots")
@@ -167,11 +167,12 @@ def read_roots(value: Value, m: Value, what: str) -> tuple[NodeKey, ...]:
 @frozen
 class Scope:
     """
-    One subtree that a grant covers: the Worknode *id* and everything created under it.
+    One subtree that a grant applies to: the tree item *id* and everything created under it.
 
-    *steps* are the origin keys (class, key) that lead from the parent link's scope number
-    *parent_scope* to *id*, so attenuation can be checked without any data lane. A root key has one
-    scope, number 0, which is the root Worknode.
+    An item's id is a hash of its parent's id and a creation key. *steps* lists the (class, key)
+    pairs that lead down to *id* from subtree number *parent_scope* of the parent grant, so
+    containment can be checked without reading the tree. A root key has one subtree, number 0: the
+    whole tree.
     """
 
     parent_scope: int
@@ -179,14 +180,14 @@ class Scope:
     id: WorknodeId
 
     def reached_from(self, start: WorknodeId) -> bool:
-        """Whether following the creation keys in *steps* leads from *start* down to *id*."""
+        """Whether the path in `steps` leads from the tree item *start* down to this subtree."""
         current = start
         for key_class, key in self.steps:
             current = worknode_id(current, key_class, key)
         return current == self.id
 
     def value(self) -> tuple[Value, ...]:
-        """The wire form: [parent_scope, [[class, key]…], id]."""
+        """Return this subtree of a grant as serialized: [parent_scope, [[class, key]…], id]."""
         return (self.parent_scope, self.steps, self.id)
 
 
@@ -209,10 +210,11 @@ def _scope(value: Value) -> Scope:
 @frozen
 class Grant:
     """
-    A signed permission: the part of its own authority that an author gives to *audience*.
+    A signed permission: the part of its own access that an issuer delegates to *audience*.
 
-    Scopes are strictly ascending by id. The parent link is the entry's own leaf. *caveats* narrow
-    the grant: each must hold for an op, and an unknown one denies it.
+    *scopes* are the subtrees it applies to, strictly ascending by id. The parent grant is the one
+    cited in the log entry's header. *caveats* are extra conditions: a write must meet all of them,
+    and an unknown one forbids it.
     """
 
     audience: NodeKey
@@ -226,7 +228,7 @@ class Grant:
     label: str
 
     def encode(self) -> bytes:
-        """Return the canonical body. Raises FormError if a field is out of range."""
+        """Serialize the grant for signing. Raises FormError if a field is out of range."""
         value = (
             self.audience,
             self.akind,
@@ -271,16 +273,17 @@ def _grant(value: tuple[Value, ...]) -> Grant:
 
 
 def decode_grant(body: bytes) -> Grant:
-    """Decode a grant's body (kind 1), preserving unknown conditions and permission bits."""
+    """Decode a grant from a log entry's body, preserving unknown conditions and permission bits."""
     return _grant(open_body(body, 9, "grant"))
 
 
 @frozen
 class PinRow:
     """
-    The last entries of one author's authority log and data log, as seen by the issuer.
+    The last entries of one author's two logs, as seen by the node that signs this record.
 
-    None makes no statement in a pin, and means a cutoff at 0 in a revocation or seal.
+    *auth* refers to the log of grants and revocations, and *data* to the log of item changes. In a
+    confirmation (`Pin`), None makes no statement. In a revocation, it leaves no entry valid.
     """
 
     author: NodeKey
@@ -288,12 +291,16 @@ class PinRow:
     data: Tip | None
 
     def value(self) -> tuple[Value, ...]:
-        """The wire form: [author, auth, data]."""
+        """Return the author's key and last log entries as serialized: [author, auth, data]."""
         return (self.author, self.auth, self.data)
 
 
 def read_rows(value: Value, what: str) -> tuple[PinRow, ...]:
-    """Decode the log heads listed in a pin or revocation, strictly ascending by author."""
+    """
+    Decode the last log entry of each author, as listed in a revocation or a confirmation.
+
+    Raises FormError unless the list is strictly ascending by author.
+    """
     rows = tuple(_row(row, what) for row in array(value, f"{what} rows", most=PIN_ROWS_MAX))
     ascending((row.author for row in rows), f"{what} rows")
     return rows
@@ -315,13 +322,17 @@ def _tip(value: Value, what: str) -> Tip | None:
 
 @frozen
 class Pin:
-    """A confirmation of other authors' log heads, which selects a branch if such a log forks."""
+    """
+    A signed confirmation of the latest entries in other authors' hash-chained logs.
+
+    If such a log forks into two conflicting histories, the confirmed one is the valid one.
+    """
 
     rows: tuple[PinRow, ...]
     flags: int
 
     def encode(self) -> bytes:
-        """Return the canonical body. Raises FormError if a row is out of order or range."""
+        """Serialize the confirmed log positions. Raises FormError if one is unsorted or invalid."""
         value = (tuple(row.value() for row in self.rows), self.flags)
         _pin(value)
         return close_body(value, "pin")
@@ -332,5 +343,5 @@ def _pin(value: tuple[Value, ...]) -> Pin:
 
 
 def decode_pin(body: bytes) -> Pin:
-    """Decode the body of a pin (kind 3), which confirms other authors' log heads."""
+    """Decode a pin: a signed confirmation of the latest entries in other authors' logs."""
     return _pin(open_body(body, 2, "pin"))

@@ -12,16 +12,17 @@ __all__ = ["NOTHING", "Change"]
 @frozen
 class Change:
     """
-    The entries to revalidate after an entry or proof was added. All fields are sorted.
+    Which log entries need revalidation after a new entry or evidence of a fork was stored.
 
-    The new entry and its lane's frontier row always change and are not listed.
+    All fields are sorted. The new entry and the end of its own log always change and are not
+    listed.
 
-    - `leaves`: grants; revalidate every entry that cites one.
-    - `lanes`: forked lanes; revalidate their frontier rows and their entries from `fork_seq` on.
-    - `ended`: data lanes whose end moved. The matching pair in `between` gives the affected seqs,
-      excluding the first and including the second.
+    - `leaves`: ids of grants; revalidate every entry written under one.
+    - `lanes`: forked logs; recompute their last valid entry, and revalidate from `fork_seq` on.
+    - `ended`: data logs whose last accepted position moved. The matching pair in `between` gives
+      the affected positions, excluding the first and including the second.
     - `introduced`, `dropped`: authors whose entries are now accepted, or no longer accepted.
-    - `forked`: lanes for which a fork, or an earlier one, has just been proved.
+    - `forked`: logs for which a fork, or an earlier one, has just been proved.
     """
 
     leaves: tuple[bytes, ...] = ()

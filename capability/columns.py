@@ -26,10 +26,11 @@ _SCALARS: Final = frozenset({type(None), bool, int, str, bytes})
 @frozen
 class Registers:
     """
-    Register writes as columns of table indexes and values.
+    A log entry's last-writer-wins field writes, stored as parallel columns for speed.
 
-    Op indexes[i] writes values[i] to field (spaces[i], names[i]) of nodes[i]. *are_all* is true if
-    the body has no other ops.
+    Operation indexes[i] writes values[i] to the field (spaces[i], names[i]) of the item nodes[i].
+    Names and items are indexes into the entry's lookup tables. *are_all* is true if the entry has
+    no other operations.
     """
 
     are_all: bool
@@ -50,18 +51,18 @@ def _within(column: tuple[Value, ...], most: int) -> bool:
 
 def registers(ops: tuple[Value, ...], *, nodes: int, names: int) -> Registers | None:
     """
-    Validate the plain register writes among *ops* and return them as columns.
+    Validate a log entry's simple last-writer-wins field writes, and return them as columns.
 
     Args:
-        ops: The unvalidated rows of a body.
-        nodes: Length of the body's table of Worknodes.
-        names: Length of its table of names.
+        ops: The entry's unvalidated operations.
+        nodes: Length of the entry's lookup table of item ids.
+        names: Length of its lookup table of field names.
 
     Returns:
-        None if there are no such writes or one is malformed. If `are_all` is set, every item of
-        every row has a valid type and range, and no row contains a nested value.
+        None if there are no such writes or one is malformed. If `are_all` is set, every part of
+        every operation has a valid type and range, and none contains a nested value.
 
-    Cost: 0.3 µs per op.
+    Cost: 0.3 µs per operation.
     """
     if set(map(type, ops)) != {tuple}:
         return None

@@ -29,7 +29,7 @@ __all__ = ["Cuts", "may_cut"]
 
 
 def may_cut(by: Authority, target: Authority) -> bool:
-    """Whether the holder of *by* may revoke the grant *target*. Cost: O(scope steps)."""
+    """Whether the holder of the grant *by* may revoke the grant *target*. Cost: O(path lengths)."""
     # A ticket's key only admits a member; its bearer must not be able to revoke others.
     return by.akind != JOIN and is_above(by, target)
 
@@ -57,7 +57,7 @@ class Cuts:
             self._by_target.setdefault(act.cut.target, []).append(act)
 
     def on_change(self, act: AuthorityEntry) -> bool:
-        """Handle a changed revocation or grant; return whether those in force have changed."""
+        """Process a changed revocation or grant; return whether those in force have changed."""
         if act.cut is not None:
             return self._update_binding(act.cut.target, act)
         cuts = self._by_target.get(act.id, ()) if act.grant is not None else ()
@@ -97,7 +97,7 @@ class Cuts:
         return binding
 
     def members(self) -> Iterator[NodeKey]:
-        """Yield the keys that have a valid, unrevoked member grant. Cost: O(grants)."""
+        """Yield the node keys that have a valid, unrevoked membership grant. Cost: O(grants)."""
         for author in self.links.audiences():
             grants = self.links.held_by(author)
             if any(
@@ -107,7 +107,7 @@ class Cuts:
                 yield author
 
     def is_beyond(self, authority: Authority, seq: int) -> bool:
-        """Whether entry *seq* of the grantee's data log is after a revocation's cutoff."""
+        """Whether position *seq* of the grantee's data log is past what a revocation left valid."""
         if not (cuts := self.of(authority)):
             return False
         last = self._last.get(authority.leaf)
@@ -117,5 +117,5 @@ class Cuts:
         return seq > last
 
     def binds(self, act: AuthorityEntry) -> bool:
-        """Whether this entry is a revocation that is currently in force."""
+        """Whether this log entry is a revocation that is currently in force."""
         return act.cut is not None and act.id in self._binding.get(act.cut.target, {})

@@ -72,11 +72,12 @@ _Id = TypeVar("_Id", bound=bytes)
 @frozen
 class Data:
     """
-    The tables of a data body and its unparsed *ops*.
+    The payload of a log entry that changes tree items: lookup tables and unparsed operations.
 
-    The first *nheads* of *refs* are log heads that the author has seen; they are evidence, not
-    citations. *session* is empty for the author's default session. *frontier* is empty or the
-    author's frontier root when it signed the entry.
+    *refs* lists ids of other log entries. The first *nheads* are the latest entries that the author
+    had seen, and serve only as evidence. *session* identifies the writing agent, and is empty for
+    the node itself. *frontier* is empty, or a hash of how much of each log the author had when it
+    signed.
     """
 
     session: bytes
@@ -92,7 +93,7 @@ class Data:
     parsed: tuple[Op | None, ...] | None = field(default=None, eq=False, repr=False)
 
     def others(self) -> list[int]:
-        """Return the indexes of the ops that are not in `registers`."""
+        """Return the indexes of the operations that are not simple last-writer-wins writes."""
         if self.registers is None:
             return list(range(len(self.ops)))
         plain = frozenset(self.registers.indexes)
@@ -101,10 +102,13 @@ class Data:
 
 def decode_data(body: bytes) -> Data:
     """
-    Decode a data entry's body without parsing its operations. Cost: one msgpack decode.
+    Decode the payload of a log entry that changes items, leaving its operations unparsed.
+
+    Cost: one msgpack decode.
 
     Raises:
-        FormError: The body is not canonical or a table is invalid. The entry has no effect.
+        FormError: The encoding is not canonical or a lookup table is invalid. The entry then has
+            no effect.
     """
     try:
         value = unpack(body, size_max=BODY_BYTES_MAX, depth_max=DEPTH_MAX)
@@ -114,7 +118,7 @@ def decode_data(body: bytes) -> Data:
         rest = cast("tuple[Value, ...]", value)[:_OPS_AT] if proved else value
         check(rest, body, depth_max=DEPTH_MAX)
     except CodecError as error:
-        raise FormError(f"data: {error}") from error
+        raise FormError(f"cannot decode the log entry's data: {error}") from error
     return _data(record(value, 7, "data"), columns)
 
 
@@ -128,7 +132,7 @@ def _columns(value: Value) -> Registers | None:
 
 
 def encode_data(data: Data) -> bytes:
-    """Return the canonical body. Raises FormError if it or a table exceeds a limit."""
+    """Serialize a log entry's operations and lookup tables. Raises FormError if over a limit."""
     value = (
         data.session,
         data.refs,
@@ -167,9 +171,9 @@ def _ids(value: Value, size: int, most: int, what: str) -> tuple[_Id, ...]:
     if not table:
         return ()
     if set(map(type, table)) != {bytes} or set(map(len, cast("tuple[bytes]", table))) != {size}:
-        raise FormError(f"{what}: expected items of {size} bytes each")
+        raise FormError(f"malformed {what}: expected items of {size} bytes each")
     if len(set(table)) != len(table):
-        raise FormError(f"{what}: duplicate item")
+        raise FormError(f"malformed {what}: duplicate item in the list of ids")
     return cast("tuple[_Id, ...]", table)
 
 
@@ -177,17 +181,18 @@ def _names(value: Value) -> tuple[str, ...]:
     table = array(value, "data names", most=NAMES_MAX)
     names = tuple(text(name, "data name", most=NAME_BYTES_MAX) for name in table)
     if len(set(names)) != len(names):
-        raise FormError("data names: duplicate item")
+        raise FormError("malformed log entry: duplicate item in its table of names")
     return names
 
 
 def parse_op(data: Data, index: int) -> Op | None:
     """
-    Return op number *index* of *data*, or None if it is malformed or from a later version.
+    Return a log entry's operation number *index*, or None if it is malformed or too new.
 
-    Checks everything that needs no other entry: codes, tables, limits, values, dots within this
-    entry, and that a created Worknode's id is the hash of its origin. The caller, which has the
-    header, must check that `age` and negative dots refer to the past.
+    Checks everything that needs no other entry: operation codes, table indexes, limits, values,
+    references to operations of the same entry, and that a created item's id is the hash of its
+    parent and key. The caller, which has the entry's header, must check that `age` and references
+    to the author's earlier entries point to the past.
     """
     if data.parsed is not None:
         return data.parsed[index]
@@ -213,7 +218,7 @@ def parse_op(data: Data, index: int) -> Op | None:
 
 
 def parsed(data: Data) -> Data:
-    """Return the body with all ops parsed, which triples its memory but speeds up rereading."""
+    """Return a log entry's payload with its operations parsed: faster to reread, 3× the memory."""
     return evolve(data, parsed=tuple(parse_op(data, index) for index in range(len(data.ops))))
 
 
@@ -223,15 +228,15 @@ def _dots(value: Value, data: Data, index: int, most: int) -> tuple[WireDot, ...
     before: WireDot | None = None
     for dot in dots:
         if not isinstance(dot, tuple) or len(dot) != 2:
-            raise FormError("dot: expected [r, index]")
+            raise FormError("malformed operation id: expected [entry reference, operation index]")
         r, op = dot
         if type(r) is not int or not -INT_MAX <= r <= refs:
-            raise FormError(f"dot: {r!r:.80} is not a valid reference")
+            raise FormError(f"malformed operation id: {r!r:.80} does not refer to a log entry")
         # A dot within the same entry can only refer to an earlier op.
         if type(op) is not int or not 0 <= op < (index if r == 0 else OPS_MAX):
-            raise FormError(f"dot: index {op!r:.80} is not a valid op")
+            raise FormError(f"malformed operation id: the index {op!r:.80} is out of range")
         if before is not None and not before < (r, op):
-            raise FormError("dots: not strictly ascending")
+            raise FormError("malformed list of operation ids: not strictly ascending")
         before = (r, op)
     return cast("tuple[WireDot, ...]", dots)
 
@@ -256,9 +261,13 @@ def _create(rest: tuple[Value, ...], data: Data, node: WorknodeId) -> Create:
         pos=binary(rest[6], "create pos", most=POSITION_BYTES_MAX),
     )
     if create.key_class == CLASS_OWN and len(create.key) != PUBLIC_BYTES + NONCE_BYTES:
-        raise FormError("create: a key of class own is author ‖ nonce")
+        raise FormError(
+            "cannot create the item: its key must be the author's key followed by a nonce"
+        )
     if worknode_id(create.parent, create.key_class, create.key) != node:
-        raise FormError("create: the id is not the hash of the origin")
+        raise FormError(
+            "cannot create the item: its id is not the hash of its parent's id and its key"
+        )
     return create
 
 
@@ -271,7 +280,7 @@ def _move(rest: tuple[Value, ...]) -> Move:
 
 def _integer(value: Value) -> int:
     if type(value) is not int:
-        raise FormError(f"op: {value!r:.80} is not an integer")
+        raise FormError(f"malformed counter increment: {value!r:.80} is not an integer")
     return value
 
 
@@ -303,7 +312,7 @@ def _task_payload(code: int, rest: tuple[Value, ...], data: Data, index: int) ->
         case ops.OP_RESULT:
             attempt, ok = unsigned(rest[0], "result attempt", least=1), rest[1]
             if type(ok) is not bool:
-                raise FormError("result: ok is not a bool")
+                raise FormError("malformed task result: the success flag `ok` is not a boolean")
             return ops.Result(attempt, ok, _value(rest[2]))
         case _:
             unsigned(rest[0], "attest verdict")
@@ -353,9 +362,10 @@ def build_data(
     frontier: bytes = b"",
 ) -> Data:
     """
-    Build the body that contains the ops *listed*, in order: the inverse of `parse_op`.
+    Build the payload of a log entry from the operations *listed*: the inverse of `parse_op`.
 
-    The tables of nodes and names are sorted. Dots must already index *refs*, in ascending order.
+    The lookup tables of item ids and names are sorted. References to other operations must already
+    be indexes into *refs*, in ascending order.
     """
     listed = tuple(listed)
     nodes = tuple(sorted({op.node for op in listed}))

@@ -39,7 +39,11 @@ _CHECKED_MAX: Final = 4_096
 
 @frozen
 class Decision:
-    """The voters' signed decision number *index*, which sets a Worknode's field to *value*."""
+    """
+    A value for a tree item's field, agreed by consensus and signed by the voting nodes.
+
+    *index* is the decision's position in their consensus log.
+    """
 
     ns: int
     name: str
@@ -48,12 +52,12 @@ class Decision:
     signatures: tuple[tuple[NodeKey, bytes], ...]
 
     def encode(self) -> bytes:
-        """Return the bytes stored in the Worknode's set of decisions."""
+        """Serialize the agreed field value and its signatures, for storage on the tree item."""
         return close_body((self.ns, self.name, self.value, self.index, self.signatures), "decision")
 
     @classmethod
     def decode(cls, data: bytes) -> Decision:
-        """Decode the output of `encode`. Raises FormError."""
+        """Deserialize a field value and the voters' signatures on it. Raises FormError."""
         ns, name, value, index, pairs = open_body(data, 5, "decision")
         check_value(value)
         return cls(
@@ -66,19 +70,29 @@ class Decision:
 
 
 def register_id(lot: bytes, node: WorknodeId, ns: int, name: str) -> bytes:
-    """Return the id of one Worknode's field within the group of voters keyed by *lot*."""
+    """
+    Return the key under which the consensus group stores one field of a tree item.
+
+    *lot* is the random id that ties the group of voting nodes to the item.
+    """
     return digest(DOMAIN_REGISTER, lot + node + bytes((ns,)) + name.encode(), WORKNODE_BYTES)
 
 
 def statement(register: bytes, index: int, value: bytes) -> bytes:
-    """Return the bytes that voters sign: decision *index* sets *register* to *value*."""
+    """
+    Return the bytes that voting nodes sign to certify that a field was set to *value*.
+
+    *register* identifies the field, and *index* is the decision's position in the consensus log.
+    """
     return DOMAIN_DECISION + register + index.to_bytes(8, "big") + value
 
 
 @lru_cache(maxsize=_CHECKED_MAX)
 def verify_decision(voters: bytes, node: WorknodeId, data: bytes) -> Decision | None:
     """
-    Decode *data* if a majority of *voters* signed it for *node*; else return None.
+    Decode a field value agreed by consensus; None unless a majority of *voters* signed it.
+
+    The signatures must be for the tree item *node*.
 
     Never raises. Cost: 55 µs per signature, then cached.
     """

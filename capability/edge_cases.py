@@ -18,7 +18,7 @@ __all__ = ["EDGE_CASES", "EdgeCase"]
 
 
 class EdgeCase(NamedTuple):
-    """One crafted signature; the three byte strings are hexadecimal."""
+    """An Ed25519 edge-case test vector and whether it must verify. Bytes are in hexadecimal."""
 
     description: str
     message: str

@@ -53,7 +53,7 @@ KIND_FIRST_DATA: Final = 16
 
 @frozen
 class Header:
-    """The signed part of an entry. `leaf` is the cited grant's id, or empty for a root key."""
+    """The signed part of a log entry. `leaf` is the id of its grant, or empty for a root key."""
 
     author: NodeKey
     lane: int
@@ -66,7 +66,7 @@ class Header:
     body_hash: bytes
 
     def encode(self) -> bytes:
-        """Return the canonical bytes that are hashed and signed."""
+        """Serialize the log entry's header to the canonical bytes that are hashed and signed."""
         return encode(
             (
                 FORMAT_VERSION,
@@ -93,13 +93,17 @@ class SignedHeader:
     signature: bytes
 
     def value(self) -> tuple[bytes, bytes]:
-        """The wire form: [header, sig]."""
+        """Return the log entry's header as it is sent to peers: [header bytes, signature]."""
         return (self.header_bytes, self.signature)
 
 
 @frozen
 class Entry:
-    """A complete entry. It keeps the signed bytes, so they are never re-encoded."""
+    """
+    One signed record of an author's hash-chained log: header, signature and body.
+
+    It keeps the original signed bytes, so they are never re-encoded.
+    """
 
     id: bytes
     header: Header
@@ -112,26 +116,29 @@ class Entry:
         return SignedHeader(self.id, self.header, self.header_bytes, self.signature)
 
     def encode(self) -> bytes:
-        """The wire form: [header, sig, body]."""
+        """Serialize the log entry for storage or sending, as [header, signature, body]."""
         return encode_bytes(self.header_bytes, self.signature, self.body)
 
 
 def decode_header(data: bytes) -> Header:
     """
-    Decode a header and run every check that needs no other data.
+    Decode a log entry's header and run every check that needs no other data.
 
     Raises:
-        FormError: It is not canonical, a field is invalid, or its kind is in the wrong lane.
+        FormError: The encoding is not canonical, a field is invalid, or the entry's type does not
+            belong in the log (permissions or data) that it names.
     """
     try:
         value = decode(data, size_max=HEADER_BYTES_MAX, depth_max=1)
     except CodecError as error:
-        raise FormError(f"header: {error}") from error
+        raise FormError(f"cannot decode the log entry's header: {error}") from error
     if not isinstance(value, tuple) or len(value) != 10:
-        raise FormError("header: expected an array of 10 fields")
+        raise FormError("malformed log entry header: expected an array of 10 fields")
     version, author, lane, seq, prev, hlc, kind, leaf, body_len, hashed = value
     if version != FORMAT_VERSION or type(version) is not int:
-        raise FormError(f"header: version {version!r}, this node reads {FORMAT_VERSION}")
+        raise FormError(
+            f"the log entry has format version {version!r}, but this node reads {FORMAT_VERSION}"
+        )
     header = Header(
         author=NodeKey(fixed(author, PUBLIC_BYTES, "header: author")),
         lane=unsigned(lane, "header: lane", most=LANE_DATA),
@@ -144,11 +151,20 @@ def decode_header(data: bytes) -> Header:
         body_hash=fixed(hashed, ID_BYTES, "header: body_hash"),
     )
     if (header.kind >= KIND_FIRST_DATA) != (header.lane == LANE_DATA):
-        raise FormError(f"header: kind {header.kind} does not belong in lane {header.lane}")
+        raise FormError(
+            f"malformed log entry header: type {header.kind} does not belong in log {header.lane} "
+            "(log 0 is for permission changes, log 1 for data)"
+        )
     if header.kind == KIND_GENESIS and (seq != 1 or prev != ZERO_ID or leaf != b""):
-        raise FormError("header: a genesis has seq 1, and neither prev nor leaf")
+        raise FormError(
+            "malformed log entry header: a mesh's first entry (genesis) must have sequence "
+            "number 1, no previous entry and no grant"
+        )
     if header.lane == LANE_AUTHORITY and header.seq > AUTHORITY_SEQ_MAX:
-        raise FormError(f"header: authority seq {header.seq} exceeds {AUTHORITY_SEQ_MAX}")
+        raise FormError(
+            f"the author's log of permission changes is too long: entry number {header.seq} "
+            f"exceeds the limit of {AUTHORITY_SEQ_MAX}"
+        )
     return header
 
 
@@ -156,10 +172,10 @@ def _split(data: bytes) -> tuple[bytes, bytes, bytes]:
     try:
         value = unpack(data, size_max=ENTRY_BYTES_MAX, depth_max=1)
     except CodecError as error:
-        raise FormError(f"entry: {error}") from error
+        raise FormError(f"cannot decode the log entry: {error}") from error
     # This replaces the codec's `check`, which would traverse the value again.
     if not isinstance(value, tuple) or set(map(type, value)) != {bytes}:
-        raise FormError("entry: expected an array of binaries")
+        raise FormError("malformed log entry: expected an array of byte strings")
     header, signature, body = record(value, 3, "entry")
     return (
         binary(header, "entry: header", most=HEADER_BYTES_MAX),
@@ -170,22 +186,22 @@ def _split(data: bytes) -> tuple[bytes, bytes, bytes]:
 
 def decode_entry(data: bytes) -> Entry:
     """
-    Decode an entry and check its format, sizes and body hash.
+    Decode a signed log entry and check its format, sizes and body hash.
 
     The signature is the most expensive check and is left to `verify_entry`.
 
     Raises:
-        FormError: The bytes are not an entry. The caller should disconnect the sender.
+        FormError: The bytes are not a log entry. The caller should disconnect the sender.
     """
     header_bytes, signature, body = _split(data)
     header = decode_header(header_bytes)
     if header.body_len != len(body) or header.body_hash != body_hash(body):
-        raise FormError(f"entry: the body of {len(body)} bytes is not the one that was signed")
+        raise FormError(f"the log entry's body of {len(body)} bytes is not the one that was signed")
     return Entry(entry_id(header_bytes), header, header_bytes, signature, body)
 
 
 def decode_signed_header(value: Value) -> SignedHeader:
-    """Decode an unpacked [header, sig] without verifying it. Raises FormError."""
+    """Decode a log entry's [header, signature] pair without verifying it. Raises FormError."""
     first, second = record(value, 2, "signed header")
     header_bytes = binary(first, "signed header: header", most=HEADER_BYTES_MAX)
     signature = fixed(second, SIGNATURE_BYTES, "signed header: signature")
@@ -194,24 +210,31 @@ def decode_signed_header(value: Value) -> SignedHeader:
 
 
 def signing_mesh(header: Header, mesh_id: bytes) -> bytes:
-    """Return the mesh id that the signature covers; a genesis cannot cover its own hash."""
+    """
+    Return the network (mesh) id to include in a log entry's signature.
+
+    It is zero for the network's first entry, because the id is that entry's own hash.
+    """
     return ZERO_ID if header.kind == KIND_GENESIS else mesh_id
 
 
 def verify_entry(entry: Entry | SignedHeader, mesh_id: bytes, *, by: Verify = verify) -> None:
     """
-    Raise SignatureRefused unless the author signed this header for this mesh.
+    Raise SignatureRefused unless the log entry's author signed it for the network *mesh_id*.
 
-    A genesis is accepted only in the mesh with its id. Its signature covers no mesh id, so without
-    this check a key that founded two meshes would appear to have forked in both. Cost: 55 µs.
+    A network's first entry (genesis) is accepted only if its hash is *mesh_id*. Its signature
+    covers no network id, so without this check a key that founded two networks would appear to have
+    signed two conflicting first entries in each. Cost: 55 µs.
     """
     if entry.header.kind == KIND_GENESIS and entry.id != mesh_id:
-        raise SignatureRefused(f"genesis {entry.id.hex()[:8]} belongs to another mesh")
+        raise SignatureRefused(
+            f"the founding log entry {entry.id.hex()[:8]} belongs to another mesh"
+        )
     signed = DOMAIN_ENTRY + signing_mesh(entry.header, mesh_id) + entry.header_bytes
     if not by(entry.header.author, signed, entry.signature):
         raise SignatureRefused(
-            f"entry {entry.id.hex()[:8]} of {entry.header.author.hex()[:8]} is not signed by its "
-            "author in this mesh"
+            f"log entry {entry.id.hex()[:8]} of {entry.header.author.hex()[:8]} is not signed by "
+            "its author in this mesh"
         )
 
 
@@ -227,7 +250,12 @@ def make_entry(
     leaf: bytes,
     body: bytes,
 ) -> Entry:
-    """Sign a new entry. The caller must supply the right *seq* and *prev* and a fresh *hlc*."""
+    """
+    Build and sign a new entry of the signer's hash-chained log.
+
+    The caller supplies the next position *seq*, the previous entry's id *prev*, and a new timestamp
+    *hlc*.
+    """
     header = Header(signer.public, lane, seq, prev, hlc, kind, leaf, len(body), body_hash(body))
     header_bytes = header.encode()
     decode_header(header_bytes)

@@ -2,16 +2,16 @@
 
 
 class CapabilityError(Exception):
-    """Base class of this package's exceptions."""
+    """Base class of errors about keys, signed log entries, grants and invitation tickets."""
 
 
 class FormError(CapabilityError):
-    """The bytes do not follow docs/internals/formats/log.md; nothing was applied."""
+    """Signed data is malformed, and was not applied. See docs/internals/formats/log.md."""
 
 
 class SignatureRefused(CapabilityError):
-    """A signature is not valid for the key that it claims."""
+    """A signature does not verify against the public key of its supposed signer."""
 
 
 class TicketError(CapabilityError):
-    """A ticket is mistyped, truncated, of another version, or has an invalid grant chain."""
+    """An invitation ticket is mistyped, truncated, of another version, or has invalid grants."""

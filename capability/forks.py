@@ -51,7 +51,11 @@ __all__ = [
 
 @frozen(eq=False)
 class Statement:
-    """One pin's confirmation that an author's log (lane) has the entry *tip* at *seq*."""
+    """
+    A signed confirmation that an author's log has the entry *tip* at position *seq*.
+
+    *pin* is the log entry that makes the confirmation.
+    """
 
     pin: AuthorityEntry
     seq: int
@@ -59,7 +63,11 @@ class Statement:
 
 
 class Pins:
-    """The index of pins, the entries that confirm other authors' log heads, by confirmed log."""
+    """
+    An index of pins: signed confirmations of the latest entry in another author's log.
+
+    If that log forks into conflicting histories, its pins decide which one is valid.
+    """
 
     __slots__ = ("_rows", "_tips")
 
@@ -69,31 +77,35 @@ class Pins:
         self._tips: dict[bytes, list[AuthorityEntry]] = {}
 
     def add(self, act: AuthorityEntry) -> None:
-        """Index the log heads that a pin confirms. Cost: O(heads)."""
+        """Index each log position that the signed confirmation *act* lists. Cost: O(positions)."""
         for key, seq, tip in lanes_named(act.pin):
             statements = self._rows.setdefault(key, {}).setdefault(act.header.author, [])
             statements.append(Statement(act, seq, tip))
             self._tips.setdefault(tip, []).append(act)
 
     def naming(self, entry_id: bytes) -> Sequence[AuthorityEntry]:
-        """Return the pins, valid or not, that confirm this entry as the head of its log."""
+        """Return the signed confirmations, valid or not, that name this as a log's last entry."""
         return self._tips.get(entry_id, ())
 
     def of(self, key: LaneKey) -> Iterable[Statement]:
-        """Return all confirmations of the head of one author's log, valid or not."""
+        """Return all signed confirmations, valid or not, of the latest entry in the log *key*."""
         return chain.from_iterable(self._rows.get(key, {}).values())
 
     def by(self, author: NodeKey, key: LaneKey) -> Sequence[Statement]:
-        """Return *author*'s confirmations of the head of the log *key*. Cost: O(1)."""
+        """Return *author*'s signed confirmations of the last entry in the log *key*. Cost: O(1)."""
         return self._rows.get(key, {}).get(author, ())
 
     def valid_after_fork(self, key: LaneKey, fork_seq: int) -> list[Statement]:
-        """Return the valid confirmations of a log's head at or after its fork, stored or not."""
+        """
+        Return the valid signed confirmations of a forked log's entries from *fork_seq* on.
+
+        The confirmed entries need not be stored on this node.
+        """
         return [row for row in self.of(key) if row.seq >= fork_seq and row.pin.counts]
 
 
 def lanes_named(pin: Pin | None) -> list[tuple[LaneKey, int, bytes]]:
-    """Return (log, seq, entry id) for each log head that a pin confirms."""
+    """Return (log, position, entry id) for each log entry that the confirmation *pin* lists."""
     tips = []
     for row in pin.rows if pin is not None else ():
         for lane, tip in ((LANE_AUTHORITY, row.auth), (LANE_DATA, row.data)):
@@ -103,12 +115,21 @@ def lanes_named(pin: Pin | None) -> list[tuple[LaneKey, int, bytes]]:
 
 
 def is_effective(pin: AuthorityEntry, target: Authority) -> bool:
-    """Whether a pin's author may resolve forks for entries written under the grant *target*."""
+    """
+    Whether the signer of *pin* may pick the valid branch of a forked log.
+
+    The answer applies to the log's entries that were written under the grant *target*.
+    """
     return pin.under is not None and is_above(pin.under, target)
 
 
 def is_above(by: Authority, target: Authority) -> bool:
-    """Whether the grant *by* outranks *target*: it is an ancestor, or has REVOKE over it."""
+    """
+    Whether the grant *by* has authority over the grant *target*.
+
+    It does if its delegation chain is shorter, and it either is an ancestor of *target* or has the
+    REVOKE permission on all of *target*'s subtrees.
+    """
     if by.rank >= target.rank:
         return False
     if target.chain[: by.rank] == by.chain:
@@ -117,7 +138,11 @@ def is_above(by: Authority, target: Authority) -> bool:
 
 
 def binds(pin: AuthorityEntry, links: Links, author: NodeKey) -> bool:
-    """Whether a pin's author outranks some grant to *author*, and so can resolve its forks."""
+    """
+    Whether the signer of *pin* has authority over some grant to *author*.
+
+    Only such a signer may pick the valid branch when *author*'s log forks.
+    """
     if pin.under is None:
         return False
     # Anyone can sign grants to a key, so avoid scanning them for each pin.
@@ -128,9 +153,9 @@ def binds(pin: AuthorityEntry, links: Links, author: NodeKey) -> bool:
 
 def any_binds(pins: Iterable[AuthorityEntry], links: Links, author: NodeKey) -> bool:
     """
-    Whether any of *pins* can select a branch of *author*'s forked log.
+    Whether any of the confirmations *pins* may pick the valid branch of *author*'s forked log.
 
-    Anyone can sign a pin, so ineffective pins must not trigger a full revalidation.
+    Anyone can sign a confirmation, so unauthorized ones must not trigger a full revalidation.
     """
     # A pin's effect depends only on the grant under which it was issued.
     return any(
@@ -141,7 +166,7 @@ def any_binds(pins: Iterable[AuthorityEntry], links: Links, author: NodeKey) -> 
 
 @define
 class BranchChoice:
-    """The resolution of a forked log: the selected branch and the pins that confirm it."""
+    """The branch chosen as valid in a forked log, and the signed confirmations that chose it."""
 
     path: Path | None = None
     #: Statements that name a tip on the path.
@@ -155,9 +180,10 @@ class BranchChoice:
 
     def last_valid_seq(self, authority: Authority) -> int:
         """
-        Return the last valid seq on the selected branch for entries under a grant, or 0.
+        Return the last position on a forked log's chosen branch that is valid under a grant.
 
-        Cost: O(pins) on the first call, then O(chain + grants with REVOKE that issued pins).
+        Returns 0 if there is none. Cost: O(confirmations) on the first call, then O(length of the
+        grant's chain + grants with REVOKE that issued confirmations).
         """
         last = self._last_valid.get(authority.leaf)
         if last is None:
@@ -183,11 +209,13 @@ def _has_revoke(pin: AuthorityEntry) -> bool:
 
 def levels(grants: Sequence[Authority]) -> Callable[[AuthorityEntry], int | None]:
     """
-    Return a function that gives the lowest rank among *grants* that a pin affects, or None.
+    Return a function that computes the priority of a signed confirmation (pin) of a log entry.
 
-    A pin's effect depends on the grant under which it was issued, and both those grants and
-    *grants* may number thousands. Cost: O(grants) once, and again for each scope and rank of pins
-    issued with REVOKE.
+    The priority is the length of the shortest delegation chain among those *grants* over which the
+    signer has authority, or None if there is none. Lower values win when a fork is resolved.
+
+    Both *grants* and the signers' grants may number thousands. Cost: O(grants) once, and again for
+    each distinct set of subtrees and chain length among signers with the REVOKE permission.
     """
     above: dict[bytes, int] = {}
     for grant in grants:
@@ -217,16 +245,16 @@ def choose(
     covers: Callable[[Path], bool],
 ) -> BranchChoice:
     """
-    Select the valid branch of an author's forked log (lane).
+    Select the valid branch of an author's forked log, using other members' confirmations.
 
-    Cost: O(pins + grants + their branches), plus O(grants) for each scope and rank of pins issued
-    with REVOKE.
+    Cost: O(confirmations + grants + their branches), plus O(grants) for each distinct set of
+    subtrees and chain length among signers with the REVOKE permission.
 
     Args:
-        lane: The forked lane.
-        rows: The result of `Pins.valid_after_fork` for it.
+        lane: The forked log.
+        rows: The valid confirmations of its entries at or after the fork.
         grants: The valid grants to its author.
-        covers: Whether the tip of a path is within the lane's limit.
+        covers: Whether a branch is within the log's limit on unauthorized entries.
     """
     level_by, ranked = levels(grants), []
     for row in rows:
@@ -253,7 +281,7 @@ def choose(
 
 
 def is_covered(act: AuthorityEntry, lane: Lane, statements: Iterable[Statement]) -> bool:
-    """Whether an authorized pin confirms this entry, or a later one on the same branch."""
+    """Whether an authorized member has confirmed this log entry, or a later one on its branch."""
     for statement in statements:
         if statement.seq < act.header.seq or not statement.pin.counts or act.under is None:
             continue

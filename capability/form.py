@@ -34,71 +34,78 @@ _Key = TypeVar("_Key", bytes, int, str, tuple[bytes, int])
 
 
 def open_body(body: bytes, count: int | None, what: str) -> tuple[Value, ...]:
-    """Unpack a body into *count* unvalidated fields, or any number if *count* is None."""
+    """Decode a log entry's body into *count* unvalidated fields; any number if *count* is None."""
     try:
         value = decode(body, size_max=BODY_BYTES_MAX, depth_max=DEPTH_MAX)
     except CodecError as error:
-        raise FormError(f"{what}: {error}") from error
+        raise FormError(f"cannot decode the log entry's {what} record: {error}") from error
     if count is None:
         return array(value, what, most=BODY_BYTES_MAX)
     return record(value, count, what)
 
 
 def close_body(value: tuple[Value, ...], what: str) -> bytes:
-    """Encode a body of validated fields. Raises FormError if it is too large."""
+    """Serialize validated fields as a log entry's body. Raises FormError if it is too large."""
     try:
         body = encode(value)
     except CodecError as error:
-        raise FormError(f"{what}: {error}") from error
+        raise FormError(f"cannot encode the log entry's {what} record: {error}") from error
     if len(body) > BODY_BYTES_MAX:
-        raise FormError(f"{what}: a body of {len(body)} bytes, at most {BODY_BYTES_MAX}")
+        raise FormError(
+            f"the {what} record is too large for a log entry: {len(body)} bytes, "
+            f"at most {BODY_BYTES_MAX}"
+        )
     return body
 
 
 def record(value: Value, count: int, what: str) -> tuple[Value, ...]:
-    """Require an array of exactly *count* fields."""
+    """Return *value* if it is an array of exactly *count* fields; otherwise raise FormError."""
     if not isinstance(value, tuple) or len(value) != count:
-        raise FormError(f"{what}: expected an array of {count} fields, got {value!r:.80}")
+        raise FormError(f"malformed {what}: expected an array of {count} fields, got {value!r:.80}")
     return value
 
 
 def array(value: Value, what: str, *, most: int, least: int = 0) -> tuple[Value, ...]:
-    """Require an array of *least* to *most* items."""
+    """Return *value* if it is an array of *least* to *most* items; otherwise raise FormError."""
     if not isinstance(value, tuple) or not least <= len(value) <= most:
-        raise FormError(f"{what}: expected an array of {least} to {most} items")
+        raise FormError(f"malformed {what}: expected an array of {least} to {most} items")
     return value
 
 
 def unsigned(value: Value, what: str, *, most: int = INT_MAX, least: int = 0) -> int:
-    """Require an integer from *least* to *most*; bools are rejected."""
+    """Return *value* if it is an int (not a bool) from *least* to *most*; else raise FormError."""
     if type(value) is not int or not least <= value <= most:
-        raise FormError(f"{what}: expected an integer {least} to {most}, got {value!r:.80}")
+        raise FormError(
+            f"malformed {what}: expected an integer {least} to {most}, got {value!r:.80}"
+        )
     return value
 
 
 def fixed(value: Value, size: int, what: str) -> bytes:
-    """Require exactly *size* bytes."""
+    """Return *value* if it is a byte string of exactly *size* bytes; otherwise raise FormError."""
     if not isinstance(value, bytes) or len(value) != size:
-        raise FormError(f"{what}: expected {size} bytes, got {value!r:.80}")
+        raise FormError(f"malformed {what}: expected {size} bytes, got {value!r:.80}")
     return value
 
 
 def binary(value: Value, what: str, *, most: int) -> bytes:
-    """Require at most *most* bytes."""
+    """Return *value* if it is a byte string of at most *most* bytes; otherwise raise FormError."""
     if not isinstance(value, bytes) or len(value) > most:
-        raise FormError(f"{what}: expected at most {most} bytes, got {value!r:.80}")
+        raise FormError(f"malformed {what}: expected at most {most} bytes, got {value!r:.80}")
     return value
 
 
 def text(value: Value, what: str, *, most: int) -> str:
-    """Require a string of at most *most* bytes of UTF-8."""
+    """Return *value* if it is text of at most *most* UTF-8 bytes; otherwise raise FormError."""
     if not isinstance(value, str) or len(value) > most or len(value.encode()) > most:
-        raise FormError(f"{what}: expected at most {most} bytes of text, got {value!r:.80}")
+        raise FormError(
+            f"malformed {what}: expected at most {most} bytes of text, got {value!r:.80}"
+        )
     return value
 
 
 def ascending(keys: Iterable[_Key], what: str) -> None:
-    """Require strictly ascending keys, so that a set of rows has only one encoding."""
+    """Raise FormError unless *keys* strictly ascend, so that a set has only one encoding."""
     for before, after in pairwise(keys):
         if not before < after:
-            raise FormError(f"{what}: rows are not strictly ascending")
+            raise FormError(f"malformed {what}: the list is not strictly ascending")

@@ -32,9 +32,10 @@ RowValue: TypeAlias = tuple[NodeKey, int, bytes, bytes]
 @frozen
 class FrontierRow:
     """
-    The head of one author's log (lane): its *seq*, entry id, and fork evidence if any.
+    The last stored entry of one author's log: its position, its id, and any fork evidence.
 
-    A forked lane is covered up to the pinned tip, or else up to the last entry before the fork.
+    For a forked log this is the last entry of the chosen branch, or, if none has been chosen, the
+    last entry before the fork.
     """
 
     author: NodeKey
@@ -44,17 +45,17 @@ class FrontierRow:
     proof: bytes
 
     def value(self) -> RowValue:
-        """The wire form: [author, seq, head, proof]."""
+        """Return the log's last entry as sent to peers: [author, position, id, fork evidence]."""
         return (self.author, self.seq, self.head, self.proof)
 
     @property
     def is_empty(self) -> bool:
-        """Whether the log has nothing to replicate. Such rows are left out of the root hash."""
+        """Whether the author's log has nothing to replicate; the Merkle root omits such logs."""
         return not self.seq and not self.proof
 
 
 def proof_digest(proof: tuple[bytes, ...]) -> bytes:
-    """Return a 32-byte hash of the two entry ids that prove a fork, or b"" if there are none."""
+    """Hash the ids of the two conflicting entries that prove a log has forked; b"" if none."""
     if not proof:
         return b""
     assert len(proof) == 2, "a proof has two halves"
@@ -63,7 +64,11 @@ def proof_digest(proof: tuple[bytes, ...]) -> bytes:
 
 
 def row_of(ledger: Ledger, author: NodeKey, lane: int) -> FrontierRow:
-    """Return the head of one author's log; empty if there is nothing to replicate. Cost: O(1)."""
+    """
+    Return the last entry of an author's log that peers must replicate. Cost: O(1).
+
+    The result has position 0 if there is nothing to replicate.
+    """
     covered = ledger.covered(author, lane)
     if covered is None:
         return FrontierRow(author, lane, 0, ledger.mesh_id, b"")
@@ -72,7 +77,7 @@ def row_of(ledger: Ledger, author: NodeKey, lane: int) -> FrontierRow:
 
 
 class _Tree:
-    """A Merkle tree over the heads of all authority logs, or of all data logs."""
+    """A Merkle tree over the last entry of each author's permission log, or of each data log."""
 
     __slots__ = ("_buckets", "_dirty", "_hashes", "_root")
 
@@ -115,9 +120,10 @@ class _Tree:
 
 class Frontier:
     """
-    The heads of all stored logs, their two Merkle roots, and when each head last changed.
+    A version vector: the last stored entry of every author's logs, with Merkle roots.
 
-    `version` counts local changes and is meaningless to a peer.
+    There is one root for the permission logs and one for the data logs. `version` counts local
+    changes, records when each log last changed, and is meaningless to a peer.
     """
 
     __slots__ = ("_changed_at", "_removed", "_trees", "version")
@@ -134,7 +140,7 @@ class Frontier:
         return len(self._changed_at) - len(self._removed)
 
     def update(self, row: FrontierRow) -> bool:
-        """Replace the head of one author's log, and return whether it changed. Cost: O(1)."""
+        """Record the last entry of one author's log, and return whether it changed. Cost: O(1)."""
         before = self.row(row.author, row.lane)
         if before == row or (before is None and row.is_empty):
             return False
@@ -150,18 +156,18 @@ class Frontier:
         return True
 
     def row(self, author: NodeKey, lane: int) -> FrontierRow | None:
-        """Return the head of one author's log (lane), or None if it is empty."""
+        """Return the last entry of *author*'s permission log (*lane* 0) or data log (1), if any."""
         return self._trees[lane].get(author)
 
     def rows(self, lane: int) -> Iterator[FrontierRow]:
-        """Yield the heads of all authority logs (*lane* 0) or data logs (1), by author."""
+        """Yield the last entry of each permission log (*lane* 0) or data log (1), by author."""
         return self._trees[lane].rows()
 
     def rows_since(self, version: int) -> list[FrontierRow]:
         """
-        Return the log heads changed after *version*, newest first; removed ones are empty.
+        Return the last entry of each log that changed after the local counter *version*.
 
-        Cost: O(rows returned).
+        The newest change comes first, and a removed log appears as empty. Cost: O(logs returned).
         """
         rows = []
         for (author, lane), changed_at in reversed(self._changed_at.items()):
@@ -173,15 +179,15 @@ class Frontier:
         return rows
 
     def bucket_hashes(self, lane: int) -> tuple[bytes, ...]:
-        """Return the 256 hashes below a root, to locate where two frontiers differ."""
+        """Return the Merkle tree's 256 bucket hashes, to find which logs differ from a peer's."""
         return self._trees[lane].bucket_hashes()
 
     @property
     def auth_root(self) -> bytes:
-        """The Merkle root over the heads of all authority logs (grants and revocations)."""
+        """The Merkle root over the last entry of each author's log of grants and revocations."""
         return self._trees[LANE_AUTHORITY].root()
 
     @property
     def data_root(self) -> bytes:
-        """The Merkle root over the heads of all data logs (writes to Worknodes)."""
+        """The Merkle root over the last entry of each author's log of changes to tree items."""
         return self._trees[LANE_DATA].root()

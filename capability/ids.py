@@ -51,39 +51,39 @@ def digest(domain: bytes, data: bytes, size: int = ID_BYTES) -> bytes:
 
 
 def entry_id(header: bytes) -> bytes:
-    """Return the id of the entry with this encoded header; it excludes the signature."""
+    """Return a log entry's id: the hash of its encoded header, without the signature."""
     return digest(DOMAIN_ENTRY, header)
 
 
 def body_hash(body: bytes) -> bytes:
-    """Return the hash of a body, as stored in its header."""
+    """Return the hash of a log entry's body, as stored in the entry's header."""
     return digest(DOMAIN_BODY, body)
 
 
 def worknode_id(parent: WorknodeId, key_class: int, key: bytes) -> WorknodeId:
-    """Return the 16-byte id of the Worknode created under *parent* with this key."""
+    """Return the 16-byte id of the tree item created under *parent* with this creation key."""
     return WorknodeId(digest(DOMAIN_WORKNODE, parent + bytes((key_class,)) + key, WORKNODE_BYTES))
 
 
 def root_worknode(mesh_id: bytes) -> WorknodeId:
-    """Return the id of the mesh's root Worknode, which exists without a create op."""
+    """Return the id of the root of the item tree, which is derived from the network's id."""
     # The root needs its own domain. In that of other Worknodes, one mesh id in 128 would parse as
     # parent ‖ class ‖ key, and its root could be created as a child.
     return WorknodeId(digest(DOMAIN_ROOT, mesh_id, WORKNODE_BYTES))
 
 
 def own_key(author: NodeKey, nonce: bytes) -> bytes:
-    """Return a key that only *author* can create a Worknode with: author ‖ nonce."""
+    """Return a key for creating a tree item that only *author* may use: author ‖ nonce."""
     if len(nonce) != NONCE_BYTES:
-        raise ValueError(f"a nonce has {NONCE_BYTES} bytes, got {len(nonce)}")
+        raise ValueError(f"the nonce must have {NONCE_BYTES} bytes, got {len(nonce)}")
     return author + nonce
 
 
 def names_author(key_class: int, key: bytes, author: NodeKey) -> bool:
-    """Whether a Worknode's creation key contains *author*, so only that node can use it."""
+    """Whether a tree item's creation key contains *author*, so only that node may create it."""
     return key_class == CLASS_OWN and len(key) == 32 + NONCE_BYTES and key.startswith(author)
 
 
 def session_id(name: str) -> bytes:
-    """Hash a local agent's name to 16 bytes. The empty name, the node itself, gives b""."""
+    """Hash a local agent's name to its 16-byte id. The empty name (the node itself) gives b""."""
     return digest(DOMAIN_SESSION, name.encode(), WORKNODE_BYTES) if name else b""

@@ -20,7 +20,7 @@ __all__ = ["JoinKeys"]
 
 @frozen
 class JoinKeys:
-    """Queries about invitation tickets' keys, and whether their use has been confirmed."""
+    """Queries about the signing keys in invitation tickets, and the nodes that joined with them."""
 
     links: Links
     pins: Pins
@@ -28,11 +28,11 @@ class JoinKeys:
 
     def pins_wanted(self, me: NodeKey) -> tuple[PinRow, ...]:
         """
-        Return the uses of its own tickets that *me* should confirm, as the keys' log heads.
+        Return the uses of *me*'s invitation tickets that *me* has yet to confirm.
 
-        For a forked lane this is the branch that arrived first. Tips that *me* has already pinned
-        are omitted, as are tips beyond the ticket's number of uses: a join key that keeps writing
-        must not force its inviter to write. Cost: O(invited keys + own pins).
+        Each use is the last entry in the log of a ticket's key; for a forked log, of the branch
+        that arrived first. Uses beyond the ticket's limit are omitted: a ticket key that keeps
+        writing must not force its inviter to write. Cost: O(ticket keys + own confirmations).
         """
         rows = []
         for audience, grants in self.links.invited_by(me):
@@ -47,18 +47,19 @@ class JoinKeys:
 
     def invited_under(self, me: NodeKey, key: NodeKey) -> bytes:
         """
-        Return the id of the grant under which *me* issued the ticket with this key.
+        Return the id of the grant under which *me* issued the invitation ticket with this key.
 
-        Others may have issued grants to the same key, but a pin by *me* has no effect on those.
+        Others may have issued grants to the same key, but *me* cannot confirm uses of those.
         """
         grants = self.links.invitations(me, key)
         return next(act.header.leaf for act in grants if act.counts)
 
     def provisional(self, author: NodeKey) -> bool:
         """
-        Whether *author* joined with a ticket whose use is not yet confirmed.
+        Whether *author* joined with an invitation ticket whose use is not yet confirmed.
 
-        Until a pin covers the join key's entry, another use of the ticket can invalidate it.
+        Until the inviter signs a confirmation, a second use of the same ticket can invalidate the
+        membership.
         """
         if author in self.links.roots:
             return False
@@ -73,7 +74,7 @@ class JoinKeys:
         return has_unconfirmed
 
     def confirmation(self, grant_id: bytes) -> bytes | None:
-        """Return the id of the entry (pin) that confirms a grant issued with a ticket, if any."""
+        """Return the id of the log entry that confirms an invited node's membership, if any."""
         act = self.links.acts.get(grant_id)
         if act is None or act.under is None or act.under.akind != JOIN:
             return None

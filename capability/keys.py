@@ -38,11 +38,11 @@ Verify: TypeAlias = Callable[[bytes, bytes, bytes], bool]
 
 
 class Signer(Protocol):
-    """An identity that can sign. The simulator has a faster fake implementation."""
+    """An object that holds a private key and signs with it. The simulator uses a faster fake."""
 
     @property
     def public(self) -> NodeKey:
-        """The 32-byte public key, which is the identity."""
+        """The signer's 32-byte Ed25519 public key, which also serves as its identity."""
 
     def sign(self, data: bytes) -> bytes:
         """Return a 64-byte signature of *data*."""
@@ -57,7 +57,7 @@ class SeedSigner:
 
     def __init__(self, seed: bytes) -> None:
         if len(seed) != SEED_BYTES:
-            raise CapabilityError(f"an Ed25519 seed has {SEED_BYTES} bytes, got {len(seed)}")
+            raise CapabilityError(f"an Ed25519 seed must have {SEED_BYTES} bytes, got {len(seed)}")
         public, self._secret = crypto_sign_seed_keypair(seed)
         self.public = NodeKey(public)
 

@@ -46,7 +46,7 @@ _BEFORE_ALL: Final = -1
 
 
 class Placement(Enum):
-    """How a new entry relates to the stored part of its author's log (lane)."""
+    """Where a received entry fits in its author's hash-chained log: next, duplicate, fork, etc."""
 
     #: It continues the main chain.
     NEXT = auto()
@@ -69,7 +69,11 @@ class Placement(Enum):
 
 @frozen
 class Path:
-    """The chain ending at the tip (*seq*, *id*): the main chain up to *trunk*, then *branch*."""
+    """
+    One branch of a hash-chained log, from its start to the entry *id* at position *seq*.
+
+    It follows the first-received chain up to position *trunk*, then the entries in *branch*.
+    """
 
     seq: int
     id: bytes
@@ -79,22 +83,26 @@ class Path:
     off_main: frozenset[bytes]
 
     def beyond_trunk(self, seq: int) -> bytes | None:
-        """Return the branch's id at *seq*; None if that is on the trunk or past the tip."""
+        """Return the entry id at position *seq* in the forked-off part of this branch, or None."""
         return self.branch[seq - self.trunk - 1] if self.trunk < seq <= self.seq else None
 
 
 class LanePrefix(Protocol):
-    """Access to the earlier entries of an author's log, which are stored elsewhere."""
+    """Read access to the older entries of an author's log, which are not kept in memory."""
 
     def entry(self, seq: int) -> tuple[bytes, int, bytes]:
-        """Return the id, timestamp and cited grant of the log entry at *seq*."""
+        """Return the id, timestamp and authorizing grant of the log entry at position *seq*."""
 
     def citing(self, leaf: bytes) -> Iterable[int]:
-        """Return the seqs of the entries that cite a grant, ascending."""
+        """Return the positions of the log entries written under the grant *leaf*, ascending."""
 
 
 class Lane:
-    """The stored entries of one author's log, which must be added in chain order."""
+    """
+    One author's hash-chained log, with any forked branches. Add entries in chain order.
+
+    The branch that this node received first is called the main chain.
+    """
 
     __slots__ = (
         "_base",
@@ -126,7 +134,7 @@ class Lane:
     height: int
 
     def __init__(self, base: bytes) -> None:
-        """*base* is the prev of the entry at seq 1: the mesh id."""
+        """Start an empty log. *base*, the network's id, is what its first entry links back to."""
         self._base = base
         self._earlier: LanePrefix | None = None
         # The length of the main chain, and how many of its entries precede the columns below.
@@ -148,7 +156,7 @@ class Lane:
 
     @classmethod
     def of_genesis(cls, mesh_id: bytes, hlc: int) -> Lane:
-        """Return the founder's log, whose first entry can only be the mesh's genesis."""
+        """Return the log of the node that created the network, holding only the founding entry."""
         # No prev is empty, so the same key's genesis for another mesh is not a fork.
         lane = cls(b"")
         lane._append(mesh_id, hlc, b"")
@@ -164,7 +172,11 @@ class Lane:
         return lane
 
     def page_out(self, seq: int, earlier: LanePrefix) -> None:
-        """Free the main chain up to *seq*, which *earlier* now covers. The tip stays in memory."""
+        """
+        Drop the log's entries up to *seq* from memory; they are then read from *earlier*.
+
+        The last entry always stays in memory.
+        """
         count = min(seq, self._length - 1) - self._before
         if count > 0:
             del self._ids[: count * ID_BYTES], self._hlcs[:count], self._leaves[:count]
@@ -176,25 +188,33 @@ class Lane:
         return self.fork_seq is None and not self.branches and not self._waiting
 
     def cited_earlier(self, leaf: bytes) -> Iterable[int]:
-        """Return the seqs of the restored (not re-added) entries that cite the grant *leaf*."""
+        """Return the positions of log entries, no longer in memory, that use the grant *leaf*."""
         return () if self._earlier is None else self._earlier.citing(leaf)
 
     def __len__(self) -> int:
-        """Return the number of entries on the main chain."""
+        """Return the number of entries in the log; if it forked, in the branch received first."""
         return self._length
 
     @property
     def tip(self) -> tuple[int, bytes]:
-        """The last (seq, id) of the main chain; seq 0 with the mesh id while it is empty."""
+        """
+        The (position, id) of the last entry in the log's first-received branch.
+
+        For an empty log, this is 0 and the network's id.
+        """
         return self._length, self._tip
 
     @property
     def stamp(self) -> int:
-        """The timestamp of the last entry on the main chain."""
+        """The timestamp of the log's last entry; if it forked, of the branch received first."""
         return self._tip_hlc
 
     def at(self, seq: int) -> bytes:
-        """Return the main chain's id at *seq*, or the base for seq 0."""
+        """
+        Return the id of the entry at position *seq* in the log's first-received branch.
+
+        For position 0, return the id that the first entry links back to.
+        """
         if seq == 0:
             return self._base
         assert 0 < seq <= self._length, f"seq {seq} of {self._length}"
@@ -204,21 +224,25 @@ class Lane:
         return self._earlier.entry(seq)[0]
 
     def facts(self, seq: int) -> tuple[int, bytes]:
-        """Return the timestamp and cited grant of the main chain's entry at *seq*."""
+        """Return the timestamp and grant id of entry *seq* in the log's first-received branch."""
         if (at := seq - self._before) > 0:
             return self._hlcs[at - 1], self._leaves_known[self._leaves[at - 1]]
         assert self._earlier is not None
         return self._earlier.entry(seq)[1:]
 
     def holds(self, seq: int, entry_id: bytes) -> bool:
-        """Whether this exact entry is stored. Cost: O(1)."""
+        """Whether any branch of this log has the entry *entry_id* at position *seq*. Cost: O(1)."""
         if 0 < seq <= self._length and self.at(seq) == entry_id:
             return True
         branch = self.branches.get(entry_id)
         return branch is not None and branch[0] == seq
 
     def stored_from(self, seq: int) -> Iterator[tuple[int, bytes]]:
-        """Yield every stored (seq, id) from *seq* on, ascending. Cost: O(entries yielded)."""
+        """
+        Yield (position, id) of the log's entries from *seq* on, on all branches, ascending.
+
+        Cost: O(entries yielded).
+        """
         off_main: dict[int, list[bytes]] = {}
         for entry_id, (branch_seq, *_) in self.branches.items():
             off_main.setdefault(branch_seq, []).append(entry_id)
@@ -247,11 +271,15 @@ class Lane:
         return stored if path is None else stored - (path.seq - self.fork_seq + 1)
 
     def lacks(self, seq: int) -> bool:
-        """Whether this author's log is stored only up to some entry before *seq*."""
+        """Whether position *seq* is beyond the last stored entry of this author's log."""
         return seq > self.height
 
     def add(self, header: Header, entry_id: bytes) -> None:
-        """Store an entry that `place` classified as NEXT or BRANCH. Cost: O(1)."""
+        """
+        Store an entry that extends this log or one of its forked branches. Cost: O(1).
+
+        `place` must have classified it as NEXT or BRANCH.
+        """
         if header.prev == self._tip and header.seq == self._length + 1:
             self._append(entry_id, header.hlc, header.leaf)
             if header.seq == self.fork_seq:
@@ -268,12 +296,14 @@ class Lane:
 
     def add_proof(self, first: SignedHeader, second: SignedHeader) -> bool:
         """
-        Store evidence that this log has forked: two different headers with one seq and prev.
+        Store evidence that this log has forked: two signed headers with the same predecessor.
 
-        The entries themselves need not be stored. If their prev is missing, the proof waits for it.
+        The entries themselves need not be stored. If the predecessor is missing, the evidence is
+        buffered until it arrives.
 
         Returns:
-            Whether the proof was stored. False if it waits or a header is not later than its prev.
+            Whether the fork was recorded. False if the evidence was buffered, or if a header's
+            timestamp is not later than the predecessor's.
         """
         before = self._stamp(first.header.seq - 1, first.header.prev)
         if before is None:
@@ -291,11 +321,11 @@ class Lane:
         return True
 
     def witness(self, entry_id: bytes) -> SignedHeader | None:
-        """Return a header that proves this log's fork, if its entry is not itself stored."""
+        """Return a signed header that proves this log forked, if its full entry is not stored."""
         return self._witnesses.get(entry_id)
 
     def path(self, seq: int, entry_id: bytes) -> Path | None:
-        """Return the chain that ends with this entry; None if unknown. Cost: O(branch)."""
+        """Return the branch of this log that ends with an entry, or None. Cost: O(branch)."""
         if not self.holds(seq, entry_id):
             return None
         off_main = []
@@ -306,13 +336,13 @@ class Lane:
         return Path(seq, entry_id, position, tuple(reversed(off_main)), frozenset(off_main))
 
     def is_on(self, path: Path, seq: int, entry_id: bytes) -> bool:
-        """Whether a stored entry is the path's tip or an ancestor of it. Cost: O(1)."""
+        """Whether a stored log entry lies on the branch *path* of this log. Cost: O(1)."""
         if entry_id in path.off_main:
             return True
         return 0 < seq <= path.trunk and self.at(seq) == entry_id
 
     def along(self, path: Path, first: int, last: int) -> Iterator[bytes]:
-        """Yield the ids on *path* from seq *first* to *last*. Cost: O(ids + branch)."""
+        """Yield the ids of entries *first* to *last* on a log's branch. Cost: O(ids + branch)."""
         for seq in range(max(first, 1), min(last, path.trunk) + 1):
             yield self.at(seq)
         for entry_id in path.off_main:
@@ -337,14 +367,14 @@ class Lane:
         self.height = max(self.height, self._length)
 
     def _stamp(self, seq: int, entry_id: bytes) -> int | None:
-        """Return the timestamp of the stored entry that another names as its prev."""
+        """Return the timestamp of the log entry with this position and id; None if not stored."""
         if seq <= self._length and self.at(seq) == entry_id:
             return self.facts(seq)[0] if seq else _BEFORE_ALL
         branch = self.branches.get(entry_id)
         return branch[2] if branch is not None and branch[0] == seq else None
 
     def _note_fork(self, seq: int, ids: tuple[bytes, ...]) -> None:
-        """Record that two or more chained *ids* exist at *seq*."""
+        """Record that this log forks at position *seq*, where *ids* conflict with other entries."""
         if self.fork_seq is not None and seq > self.fork_seq:
             return
         known = set(ids)

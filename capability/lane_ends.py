@@ -29,7 +29,11 @@ IsDead: TypeAlias = Callable[[NodeKey, int, bytes, int], bool]
 
 @define
 class _Tally:
-    """The unauthorized (dead) entries of one data log, scanned at least up to the log's end."""
+    """
+    Which entries of one author's data log are unauthorized ("dead"), as far as scanned.
+
+    The scan reaches at least the point where the log stops accepting entries.
+    """
 
     seen: int = 0
     dead: list[int] = field(factory=list)
@@ -41,7 +45,7 @@ class _Tally:
     listed: set[bytes] = field(factory=set)
 
     def take_alive(self, lane: Lane, leaf: bytes) -> set[int]:
-        """Remove and return the seqs of possibly valid entries that cite the grant *leaf*."""
+        """Remove and return the positions of possibly valid log entries under the grant *leaf*."""
         seqs = set(self.alive_by.pop(leaf, ()))
         if leaf not in self.listed:
             seqs.update(seq for seq in lane.cited_earlier(leaf) if seq <= self.seen)
@@ -51,21 +55,29 @@ class _Tally:
 
 @define
 class LaneEnds:
-    """Finds where each data log ends after too many unauthorized entries, checking each once."""
+    """
+    Finds where an author's data log is closed for having too many unauthorized entries.
+
+    Each entry is checked once, and the result is cached.
+    """
 
     is_dead: IsDead
     dead_max: int
     _tallies: dict[NodeKey, _Tally] = field(factory=dict)
 
     def of(self, author: NodeKey, lane: Lane) -> int | None:
-        """Return the seq at which an author's data log has ended, or None if it is open."""
+        """Return where *author*'s log was closed for too many unauthorized entries, or None."""
         # Most lanes take this fast path.
         if len(lane) < self.dead_max:
             return None
         return self._end(self._tally(author, lane))
 
     def cached_end(self, author: NodeKey) -> int | None:
-        """Return the last computed end of an author's data log, without scanning new entries."""
+        """
+        Return the cached position where *author*'s log was closed for unauthorized entries.
+
+        Returns None if the log was open when last scanned. New entries are not scanned.
+        """
         tally = self._tallies.get(author)
         return None if tally is None else self._end(tally)
 
@@ -78,20 +90,19 @@ class LaneEnds:
         self, author: NodeKey, lane: Lane, leaves: Mapping[bytes, bool | None]
     ) -> bool:
         """
-        Recheck the entries that cite grants whose validity has changed.
+        Recheck the log entries written under grants whose validity has changed.
 
-        Only those entries are visited: a newly valid grant revives dead entries, and a newly
-        invalid one kills live entries. This matters because anyone can issue a grant to a key with
-        a long log, a key can cite grants before they arrive, and a forked issuer can invalidate its
-        grants one by one. Cost: O(entries that cite these grants).
+        Only those entries are visited. This matters because anyone can issue a grant to a key with
+        a long log, a key can use grants before they arrive, and an issuer whose log forked can
+        invalidate its grants one by one. Cost: O(entries written under these grants).
 
         Args:
-            author: The lane's author, and the audience of the grants.
-            lane: The data lane.
-            leaves: Whether each grant is now valid; None if its cuts may have changed too.
+            author: The log's author, to whom the grants were issued.
+            lane: The author's data log.
+            leaves: Whether each grant is now valid; None if its revocations may have changed too.
 
         Returns:
-            Whether the lane's end moved.
+            Whether the position at which the log is closed for unauthorized entries has moved.
         """
         old_end = self.cached_end(author)
         if (tally := self._tallies.get(author)) is not None:
@@ -105,7 +116,7 @@ class LaneEnds:
         return self.of(author, lane) != old_end
 
     def restore(self, author: NodeKey, lane: Lane, suspect: Sequence[int]) -> None:
-        """Restore a data log whose entries are all known to be authorized, except *suspect*."""
+        """Rebuild a reloaded log's list of unauthorized entries, checking only *suspect* ones."""
         dead = [seq for seq in suspect if self.is_dead(author, *lane.facts(seq), seq)]
         if len(dead) >= self.dead_max:
             return  # It is scanned up to its end on demand.
@@ -114,7 +125,7 @@ class LaneEnds:
             tally.dead_by.setdefault(lane.facts(seq)[1], array("I")).append(seq)
 
     def refresh(self, author: NodeKey, lane: Lane, first: int, last: int) -> None:
-        """Recheck whether the entries *first* to *last* are authorized. Cost: O(entries)."""
+        """Recheck whether the log entries *first* to *last* are authorized. Cost: O(entries)."""
         if (tally := self._tallies.get(author)) is not None:
             self._recheck(author, lane, tally, range(first, min(last, tally.seen) + 1))
 
@@ -129,7 +140,7 @@ class LaneEnds:
                 del tally.dead[at]
 
     def covers(self, author: NodeKey, lane: Lane, path: Path) -> bool:
-        """Whether a branch has few enough unauthorized entries to be valid. Cost: O(branch)."""
+        """Whether a log's branch is within the limit on unauthorized entries. Cost: O(branch)."""
         if path.seq <= self.dead_max:
             return True
         tally = self._tally(author, lane)
@@ -148,7 +159,7 @@ class LaneEnds:
         return tally
 
     def _check(self, author: NodeKey, lane: Lane, tally: _Tally, seq: int) -> bool:
-        """Return whether an entry is unauthorized, and index it by the grant that it cites."""
+        """Return whether a log entry is unauthorized, and index it by the grant that it uses."""
         hlc, leaf = lane.facts(seq)
         is_dead = self.is_dead(author, hlc, leaf, seq)
         cited = tally.dead_by if is_dead else tally.alive_by

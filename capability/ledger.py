@@ -73,7 +73,11 @@ class Ledger:
     # Stored entries.
 
     def place(self, header: Header, entry_id: bytes) -> Placement:
-        """Return how a verified entry fits its author's log, without storing it. Cost: O(1)."""
+        """
+        Return how a verified entry fits its author's log (next, duplicate, fork, gap, etc.).
+
+        The entry is not stored. Cost: O(1).
+        """
         if header.kind == KIND_GENESIS:
             if entry_id != self.mesh_id or header.prev != ZERO_ID or header.seq != 1:
                 return Placement.FOREIGN
@@ -88,12 +92,16 @@ class Ledger:
         return place
 
     def continues(self, header: Header, entry_id: bytes) -> Placement:
-        """Return how an entry fits its author's log, ignoring permissions and size limits."""
+        """
+        Return whether an entry extends, forks or repeats its author's log, or leaves a gap.
+
+        Unlike `place`, this ignores permissions and size limits.
+        """
         lane = self._lanes.get((header.author, header.lane))
         return (self._new_lane() if lane is None else lane).place(header, entry_id)
 
     def _is_beyond(self, header: Header, place: Placement) -> bool:
-        """Whether an author's log ended before this entry, or has too many forked entries."""
+        """Whether an author's log was closed before this entry, or has too many forked entries."""
         if header.lane == LANE_AUTHORITY and header.seq > self.authority_seq_max:
             return True
         key = (header.author, header.lane)
@@ -110,10 +118,12 @@ class Ledger:
 
     def add(self, entry: Entry) -> Change:
         """
-        Store an entry that `continues` classified as NEXT or BRANCH.
+        Store a signed log entry, and return which other entries need revalidation.
+
+        The entry must extend or fork its author's log: `continues` returned NEXT or BRANCH.
 
         Raises:
-            FormError: The genesis of this mesh is malformed. Nothing was changed.
+            FormError: It is the network's founding entry and is malformed. Nothing was changed.
         """
         if entry.header.kind == KIND_GENESIS:
             return self._add_genesis(entry)
@@ -123,19 +133,21 @@ class Ledger:
         self, first: SignedHeader, second: SignedHeader, *, was_held: bool = False
     ) -> Change | None:
         """
-        Store evidence that a log has forked: two headers whose signatures are verified.
+        Store evidence that a log has forked: two conflicting headers with verified signatures.
 
         Args:
             first: One header.
             second: The other header.
-            was_held: The proof was stored before a restart; its author may be introduced again.
+            was_held: The evidence was stored before a restart, so accept it even if its author has
+                no valid grant at present.
 
         Returns:
-            The change, or None if the proof was not stored: its author is not introduced, its prev
-            is missing (then it waits in the lane, up to a limit), or the headers are not chained.
+            The entries to revalidate, or None if the fork was not recorded: the author has no valid
+            grant, the preceding entry is missing (the evidence is then buffered, up to a limit), or
+            the headers are not later than that entry.
 
         Raises:
-            FormError: The headers are not at the same position of one lane.
+            FormError: The headers are not at the same position of one log.
         """
         low, high = sorted((first, second), key=lambda half: half.id)
         left, right = low.header, high.header
@@ -145,7 +157,10 @@ class Ledger:
             right.prev,
         )
         if low.id == high.id or not is_same_position:
-            raise FormError(f"fork proof: {low.id.hex()[:8]} and {high.id.hex()[:8]} do not fork")
+            raise FormError(
+                f"invalid fork proof: {low.id.hex()[:8]} and {high.id.hex()[:8]} are not two "
+                "different entries at the same position of one log"
+            )
         is_known = was_held or self.introduced(left.author)
         if KIND_GENESIS in (left.kind, right.kind) or not is_known:
             return None
@@ -160,23 +175,23 @@ class Ledger:
         return self._validator.introduced(author)
 
     def lane(self, author: NodeKey, lane: int) -> Lane | None:
-        """Return an author's authority log (*lane* 0) or data log (1); None if it is empty."""
+        """Return *author*'s log of permission changes (*lane* 0) or of data (1); None if empty."""
         stored = self._lanes.get((author, lane))
         return None if stored is None or stored.is_empty else stored
 
     def lanes(self) -> tuple[LaneKey, ...]:
-        """Return (author, lane number) of every non-empty log, sorted."""
+        """Return (author, type) of every non-empty log, sorted. Type 0 is permissions, 1 data."""
         return tuple(sorted(key for key, lane in self._lanes.items() if not lane.is_empty))
 
     # Validity.
 
     @property
     def genesis(self) -> Genesis | None:
-        """The body of the genesis, or None until it is stored."""
+        """The network's founding record, which names its root keys; None until it is stored."""
         return self.links.genesis
 
     def judge(self, header: Header, entry_id: bytes) -> tuple[Verdict, Reason]:
-        """Return whether a stored entry is valid, and why. Cost: O(1) unless its log forked."""
+        """Return whether a stored log entry is valid, and why. Cost: O(1) unless its log forked."""
         lane = self._lanes.get((header.author, header.lane))
         if lane is None or not lane.holds(header.seq, entry_id):
             return Verdict.UNDECIDED, Reason.NOT_HELD
@@ -196,18 +211,23 @@ class Ledger:
         return act.passes if act.passes.audience == author else None
 
     def adopter(self, header: Header, entry_id: bytes) -> Authority | None:
-        """Return the authority against which an adopted entry's operations are checked."""
+        """
+        Return the permissions of the member that made this invalid log entry valid again.
+
+        The entry's operations are checked against them. Returns None if the entry is valid by
+        itself, or if no member has restored (adopted) it.
+        """
         lane = self._lanes[header.author, header.lane]
         is_own = self._validator.validate_own_authority(header, entry_id, lane) == _COUNTS
         return None if is_own else self._validator.adopter(header, entry_id, lane)
 
     def grant(self, grant_id: bytes) -> Grant | None:
-        """Return a stored grant, valid or not."""
+        """Return the stored permission grant with this id, valid or not; None if there is none."""
         act = self.links.acts.get(grant_id)
         return act.grant if act is not None else None
 
     def grants_to(self, author: NodeKey) -> tuple[tuple[bytes, Authority], ...]:
-        """Return the valid grants to *author*, sorted by (rank, id)."""
+        """Return the valid grants to *author*, sorted by delegation depth and then by id."""
         return self._validator.grants_to(author)
 
     def member_until(self, author: NodeKey) -> int:
@@ -223,21 +243,21 @@ class Ledger:
         return self.links.granted_to(author)
 
     def members(self) -> tuple[NodeKey, ...]:
-        """Return the sorted keys of the founders and all unrevoked members. Cost: O(grants)."""
+        """Return the sorted root keys and public keys of unrevoked members. Cost: O(grants)."""
         roots = filter(self.leads, self.links.roots)
         return tuple(sorted({*roots, *self._validator.cuts.members()}))
 
     def leads(self, author: NodeKey) -> bool:
-        """Whether *author* is a root key that the recovery key has not replaced."""
+        """Whether *author* is a root key of the network that no key rotation has replaced."""
         return self.authority(b"", author) is not None and not self.retires(author)
 
     def retires(self, author: NodeKey) -> bool:
-        """Whether *author* is a replaced root key, whose later entries are invalid."""
+        """Whether *author* is a root key retired by key rotation; its later writes are invalid."""
         return self._validator.rotation.retires(author)
 
     @property
     def rotation(self) -> AuthorityEntry | None:
-        """The entry by which the recovery key replaced the founder's keys, if any."""
+        """The log entry in which the offline recovery key replaced the root keys, if any."""
         return self._validator.rotation.act
 
     def cuts_of(self, leaf: bytes) -> tuple[AuthorityEntry, ...]:
@@ -248,14 +268,15 @@ class Ledger:
     # The required part of each lane.
 
     def pinned(self, author: NodeKey, lane: int) -> Path | None:
-        """Return the selected branch of an author's forked log; None if there is none."""
+        """Return the branch chosen as valid in an author's forked log; None if there is none."""
         return self._validator.pinned((author, lane))
 
     def covered(self, author: NodeKey, lane: int) -> tuple[int, bytes, tuple[bytes, ...]] | None:
         """
-        Return the seq, id and fork evidence up to which a log must be replicated, or None.
+        Return the last entry of an author's log that every replica must store, or None.
 
-        Cost: O(1); O(pins) on the first call for a forked lane.
+        The result is its position, its id, and any evidence that the log forked. Cost: O(1); the
+        first call for a forked log is linear in the confirmations that choose its branch.
         """
         return self._validator.covered((author, lane))
 
@@ -264,22 +285,30 @@ class Ledger:
         return self._validator.requires(header, entry_id)
 
     def end(self, author: NodeKey, lane: int) -> int | None:
-        """Return the seq at which a log stopped accepting entries; None if open or forked."""
+        """
+        Return where an author's log was closed for having too many unauthorized entries.
+
+        Returns None if the log is open or forked.
+        """
         return self._validator.ended((author, lane))
 
     def awaits(self, author: NodeKey, lane: int, seq: int, tip: bytes) -> bool:
-        """Whether a pin selects this head of a forked log, but the entry is not stored yet."""
+        """Whether entry *tip* was chosen as a forked log's valid branch but is not stored yet."""
         return self._validator.awaits((author, lane), seq, tip)
 
     @property
     def join_keys(self) -> JoinKeys:
-        """Queries about tickets' keys and the members that joined with them."""
+        """Queries about the keys in invitation tickets and the members that joined with them."""
         return JoinKeys(self.links, self._pins, self._lanes)
 
     # Internal bookkeeping.
 
     def restore(self, author: NodeKey, lane: Lane, suspect: Sequence[int]) -> None:
-        """Restore a data log after all authority entries; only *suspect* may be invalid."""
+        """
+        Install an author's data log reloaded from disk, once all grants have been loaded.
+
+        Only the positions in *suspect* may hold unauthorized entries.
+        """
         self._lanes[author, LANE_DATA] = lane
         self._validator.cutoffs.clear()
         self._validator.ends.restore(author, lane, suspect)
@@ -371,7 +400,7 @@ class Ledger:
         )
 
     def _forks_touched(self, act: AuthorityEntry) -> list[LaneKey]:
-        """Return the forked logs whose selected branch a revalidated entry may change."""
+        """Return the forked logs whose valid branch may change because of the entry *act*."""
         if not act.counts:
             return []
         if act.passes is not None:
@@ -381,7 +410,7 @@ class Ledger:
         return [key for key in named if any_binds((act,), self.links, key[0])]
 
     def _resolution_changed(self, key: LaneKey) -> bool:
-        """Whether the pins or position that decide a forked log's branch have changed."""
+        """Whether a log's fork position or chosen branch has changed since it was last checked."""
         lane = self._lanes[key]
         fork_seq = self._validator.fork(key, lane)
         inputs: tuple[object, ...] = (None,)

@@ -63,11 +63,11 @@ USES_UNBOUNDED_MAX: Final = 1_000
 @define(eq=False)
 class AuthorityEntry:
     """
-    A stored entry that changes authority: a grant, revocation, pin, adoption or rotation.
+    A stored log entry that changes permissions, such as a grant, revocation or key rotation.
 
-    `under` is the authority under which it was written; None if it has none or a link is missing.
-    `passes` is the authority that a grant confers, judging by its bytes alone, and `flaw` is why it
-    can never confer any. The ledger sets the verdict.
+    `under` is the permissions with which it was written; None if it has none or a parent grant is
+    missing. `passes` is the permissions that a grant confers, ignoring revocations and forks, and
+    `flaw` is why the entry can never be valid. `Ledger` sets the validation result, `verdict`.
     """
 
     id: bytes
@@ -89,7 +89,7 @@ class AuthorityEntry:
 
     @property
     def rank(self) -> int:
-        """The length of the entry's grant chain. Entries without a valid chain rank last."""
+        """The length of the delegation chain that authorizes this log entry; huge if none does."""
         if self.rotates:
             return ROTATION_RANK
         return self.under.rank if self.under is not None else _LAST
@@ -101,34 +101,38 @@ class AuthorityEntry:
 
     @property
     def uses(self) -> int:
-        """How many members the ticket with this grant may admit."""
+        """How many new members may join with the invitation ticket that this grant belongs to."""
         limit = self.grant.caveat(CAVEAT_GRANTS) if self.grant is not None else None
         return limit if type(limit) is int else USES_UNBOUNDED_MAX
 
     @property
     def is_settled(self) -> bool:
-        """Whether the entry's grant chain is complete or known to be invalid."""
+        """Whether all grants that authorize this log entry have arrived, or it is known invalid."""
         return self.under is not None or self.flaw is not None
 
     @property
     def counts(self) -> bool:
-        """Whether the ledger has found this entry valid."""
+        """Whether this log entry passed validation, as of the last check."""
         return self.verdict is Verdict.COUNTS
 
 
 def note_above(least: dict[bytes, int], grant: Authority) -> None:
-    """Record the ancestors of *grant*, including a root's empty leaf. Cost: O(chain)."""
+    """
+    Update *least*, which maps each ancestor grant to the least depth of a grant below it.
+
+    The empty id stands for the root keys. Cost: O(length of *grant*'s delegation chain).
+    """
     for leaf in (b"", *grant.chain[:-1]):
         least[leaf] = min(least.get(leaf, grant.rank), grant.rank)
 
 
 def is_missing(reason: Reason) -> bool:
-    """Whether this reason means only that a grant in the chain has not arrived yet."""
+    """Whether validation failed only because a grant in the delegation chain has not arrived."""
     return reason is Reason.NO_SUCH_GRANT or reason is Reason.LINK_MISSING
 
 
 class Links:
-    """The authority entries of one mesh, by id and by audience."""
+    """An index of all grants and other permission-changing log entries, by id and by grantee."""
 
     __slots__ = (
         "_above",
@@ -161,7 +165,11 @@ class Links:
         self._missing: dict[bytes, list[AuthorityEntry]] = {}
 
     def begin(self, entry: Entry, mesh_id: bytes) -> Genesis:
-        """Read the root keys from the genesis. Raises FormError without changing anything."""
+        """
+        Read the root keys from the network's founding log entry (genesis).
+
+        Raises FormError, without changing anything, if the entry is malformed.
+        """
         self.genesis = decode_genesis(entry.body)
         depth_max = self.genesis.limit(LIMIT_CHAIN_DEPTH, CHAIN_DEPTH_MAX)
         self.root = root_authority(mesh_id, depth_max=depth_max)
@@ -170,10 +178,12 @@ class Links:
 
     def add(self, entry: Entry) -> tuple[AuthorityEntry, list[AuthorityEntry]]:
         """
-        Store an authority entry. A malformed one is stored as void, so its lane continues.
+        Store a permission-changing log entry, such as a grant or revocation.
+
+        A malformed one is stored as invalid, so that its author's log can continue.
 
         Returns:
-            The new `AuthorityEntry`, and those that need validation or revalidation, parents first.
+            The stored entry, and the entries that need validation or revalidation, parents first.
             Cost: O(bytes of each).
         """
         act = _read(entry)
@@ -194,7 +204,7 @@ class Links:
         return act, queue
 
     def is_root(self, author: NodeKey) -> bool:
-        """Whether *author* is a root key or the recovery key."""
+        """Whether *author* is one of the network's root keys or its offline recovery key."""
         return author in self.roots or (self.genesis is not None and self.genesis.is_root(author))
 
     def granted_to(self, author: NodeKey) -> Sequence[AuthorityEntry]:
@@ -202,13 +212,13 @@ class Links:
         return self._by_audience.get(author, ())
 
     def held_by(self, author: NodeKey) -> list[tuple[AuthorityEntry, Authority]]:
-        """Return the grants to *author*, valid or not, with the authority they confer."""
+        """Return the grants to *author*, valid or not, with the permissions that each confers."""
         return [
             (act, act.passes) for act in self._by_audience.get(author, ()) if act.passes is not None
         ]
 
     def above(self, author: NodeKey) -> Mapping[bytes, int]:
-        """Map each ancestor of a grant to *author* to the lowest rank of such a grant."""
+        """Map each grant from which *author*'s grants derive to the least depth of those grants."""
         return self._above.get(author, {})
 
     def ranks_of(self, author: NodeKey) -> list[int]:
@@ -219,27 +229,27 @@ class Links:
         return sorted({ROTATION_RANK, 0, *ranks} if self.is_root(author) else ranks)
 
     def cuts(self) -> list[AuthorityEntry]:
-        """Return the valid revocations and seals in arrival order."""
+        """Return the valid log entries that revoke or close a grant, in arrival order."""
         return [act for act in self._cuts if act.counts]
 
     def made_by(self, grant_id: bytes) -> Sequence[AuthorityEntry]:
-        """Return the stored grants, pins and revocations that were issued under this grant."""
+        """Return the stored permission changes, such as delegations, made under this grant."""
         return self._by_leaf.get(grant_id, ())
 
     def invited_by(self, author: NodeKey) -> list[tuple[NodeKey, list[AuthorityEntry]]]:
-        """Return the join keys that *author* invited, sorted, each with its grants."""
+        """Return the keys of the invitation tickets *author* issued, sorted, with their grants."""
         return sorted(self._invited.get(author, {}).items())
 
     def invitations(self, author: NodeKey, audience: NodeKey) -> Sequence[AuthorityEntry]:
-        """Return the grants with which *author* invited one join key."""
+        """Return the grants that *author* issued to the invitation whose key is *audience*."""
         return self._invited[author][audience]
 
     def audiences(self) -> tuple[NodeKey, ...]:
-        """Return the audiences of all stored grants, sorted."""
+        """Return the sorted public keys to which any stored grant was issued."""
         return tuple(sorted(self._by_audience))
 
     def authority_of(self, author: NodeKey, leaf: bytes) -> Authority | Reason:
-        """Return what the grant *leaf* allows *author*, ignoring revocation, or why nothing."""
+        """Return what the grant *leaf* allows *author*, ignoring revocation, or why it fails."""
         if not leaf:
             if not self.is_root(author):
                 return Reason.NOT_A_ROOT
@@ -255,7 +265,7 @@ class Links:
 
     @property
     def needs_quorum(self) -> bool:
-        """Whether the mesh requires several root keys to sign, so one alone has no authority."""
+        """Whether the network needs several root keys to sign, so one alone has no permissions."""
         return self.genesis is not None and self.genesis.m > 1
 
     def _resolve(self, act: AuthorityEntry) -> None:

@@ -99,7 +99,7 @@ WireDot: TypeAlias = tuple[int, int]
 
 @frozen
 class Create:
-    """Creates the op's node, whose id is the hash of *parent*, *key_class* and *key*."""
+    """An operation that creates a tree item, whose id hashes *parent*, *key_class* and *key*."""
 
     parent: WorknodeId
     key_class: int
@@ -112,7 +112,11 @@ class Create:
 
 @frozen
 class Move:
-    """Moves the op's node to position *pos* under *parent*. Moving to the trash archives it."""
+    """
+    An operation that moves a tree item to position *pos* under *parent*.
+
+    Moving an item under the special trash parent archives it.
+    """
 
     parent: WorknodeId
     pos: bytes
@@ -120,7 +124,7 @@ class Move:
 
 @frozen
 class Register:
-    """Sets a field. Of several writes, the last in the format's total order wins."""
+    """An operation that sets a last-writer-wins field of a tree item."""
 
     ns: int
     name: str
@@ -129,7 +133,11 @@ class Register:
 
 @frozen
 class MultiValue:
-    """Sets a field that keeps all concurrent values, replacing the values *kills*."""
+    """
+    An operation that sets a field that keeps all concurrently written values.
+
+    *kills* identifies the earlier writes that it replaces.
+    """
 
     ns: int
     name: str
@@ -139,7 +147,11 @@ class MultiValue:
 
 @frozen
 class SetAdd:
-    """Adds *value* to a set, replacing *kills*, the earlier adds that the author saw."""
+    """
+    An operation that adds *value* to an observed-remove set.
+
+    *kills* identifies the earlier additions that the author saw and that this one replaces.
+    """
 
     ns: int
     name: str
@@ -149,7 +161,11 @@ class SetAdd:
 
 @frozen
 class SetRemove:
-    """Removes the adds *kills* from a set. Adds that the author has not seen survive."""
+    """
+    An operation that removes a value from an observed-remove set.
+
+    *kills* identifies the additions to undo. Additions that the author has not seen survive.
+    """
 
     ns: int
     name: str
@@ -158,7 +174,7 @@ class SetRemove:
 
 @frozen
 class Increment:
-    """Adds *amount*, of either sign, to a counter."""
+    """An operation that adds *amount*, positive or negative, to a counter field."""
 
     ns: int
     name: str
@@ -167,7 +183,7 @@ class Increment:
 
 @frozen
 class Append:
-    """Appends *value* to a log."""
+    """An operation that appends *value* to an append-only list field, such as comments."""
 
     ns: int
     name: str
@@ -176,7 +192,7 @@ class Append:
 
 @frozen
 class EmitEvent:
-    """Emits an application event without changing any field."""
+    """An operation that publishes an application event without changing any field."""
 
     type: str
     value: Value
@@ -185,7 +201,7 @@ class EmitEvent:
 @frozen
 class Claim:
     """
-    Claims the op's node for the author's session, as attempt number *attempt*.
+    An operation that claims a task for the writing agent, as attempt number *attempt*.
 
     After *lease_ms* without a heartbeat the task is offered to others; 0 means never.
     """
@@ -196,14 +212,14 @@ class Claim:
 
 @frozen
 class Release:
-    """Releases the claims *kills*."""
+    """An operation that gives up claims on a task. *kills* identifies the claim operations."""
 
     kills: tuple[WireDot, ...]
 
 
 @frozen
 class Result:
-    """Records the outcome of the author's attempt; *value* is empty or a short result."""
+    """An operation that records whether an attempt at a task succeeded, with an optional result."""
 
     attempt: int
     ok: bool
@@ -212,7 +228,7 @@ class Result:
 
 @frozen
 class Reserved:
-    """The op attest (verdict, value), reserved for a later version. Its format is frozen."""
+    """An attestation operation (verdict, value), reserved for later use. Its format is frozen."""
 
     code: int
     fields: tuple[Value, ...]
@@ -238,9 +254,10 @@ Payload: TypeAlias = (
 @frozen
 class Op:
     """
-    A well-formed operation with resolved names. Its dots are still in wire form.
+    One validated operation of a log entry: a single change to the tree item *node*.
 
-    Its timestamp is the entry's hlc − *age*. An age greater than that hlc gives it no effect.
+    References to other operations are still relative to the entry. The operation's timestamp is the
+    entry's minus *age*; if that is negative, the operation has no effect.
     """
 
     code: int

@@ -75,7 +75,7 @@ def decrypt_stream(source: BinaryIO, passphrase: bytes) -> Iterator[bytes]:
     """
     head = source.read(len(ENCRYPTED_MAGIC) + SALT_BYTES)
     if len(head) < len(ENCRYPTED_MAGIC) + SALT_BYTES or not head.startswith(ENCRYPTED_MAGIC):
-        raise WrongPassphrase("it is not encrypted")
+        raise WrongPassphrase("the file is not encrypted")
     key = _key(passphrase, head[len(ENCRYPTED_MAGIC) :])
     number, chunk = 0, source.read(CHUNK_BYTES + _TAG_BYTES)
     while True:
@@ -84,10 +84,11 @@ def decrypt_stream(source: BinaryIO, passphrase: bytes) -> Iterator[bytes]:
         try:
             yield crypto_aead_xchacha20poly1305_ietf_decrypt(chunk, ENCRYPTED_MAGIC, nonce, key)
         except (CryptoError, ValueError) as error:
-            what = (
-                "another passphrase was used, or it is damaged" if number == 0 else "it is damaged"
-            )
-            raise WrongPassphrase(what) from error
+            if number == 0:
+                raise WrongPassphrase(
+                    "another passphrase was used, or the encrypted file is damaged"
+                ) from error
+            raise WrongPassphrase("the encrypted file is damaged") from error
         if not next_chunk:
             return
         number, chunk = number + 1, next_chunk

@@ -48,7 +48,7 @@ _NAMES: Final = (
 
 
 def names(perms: int) -> tuple[str, ...]:
-    """Return the names of the known bits in *perms*, lowest first."""
+    """Return the names of the known permissions in the bit mask *perms*, lowest bit first."""
     return tuple(name for bit, name in enumerate(_NAMES) if perms >> bit & 1)
 
 
@@ -69,5 +69,5 @@ def parse(text: str) -> int:
 
 
 def attenuates(child: int, parent: int) -> bool:
-    """Whether *child* is a subset of *parent*, including unknown bits."""
+    """Whether the permission mask *child* is a subset of *parent*, including unknown bits."""
     return child & ~parent == 0

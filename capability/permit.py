@@ -37,13 +37,21 @@ _CHECKED_MAX: Final = 4_096
 
 @frozen
 class Voters:
-    """The voters of one task."""
+    """
+    The nodes whose majority decides who may claim a task, by public key.
+
+    *lot* is a random id that ties their signatures to this one task.
+    """
 
     lot: bytes
     keys: tuple[NodeKey, ...]
 
     def have_signed(self, signed: bytes, signatures: tuple[tuple[NodeKey, bytes], ...]) -> bool:
-        """Whether a majority has signed *signed*. Cost: 55 µs per relevant signature."""
+        """
+        Whether a majority of the voting nodes has validly signed the bytes *signed*.
+
+        Cost: 55 µs per signature checked.
+        """
         needed = len(self.keys) // 2 + 1
         own = [pair for pair in signatures if pair[0] in self.keys]
         for remaining, (key, signature) in zip(range(len(own), 0, -1), own, strict=True):
@@ -53,20 +61,23 @@ class Voters:
         return needed == 0
 
     def encode(self) -> bytes:
-        """Serialize it for storage in a field of the exclusive task."""
+        """Serialize the voting nodes' keys and their group id, for storage in a task's field."""
         return self.lot + b"".join(self.keys)
 
     @classmethod
     def decode(cls, data: bytes) -> Voters:
         """
-        Decode the output of `encode`.
+        Deserialize the group of nodes that vote on a task's claims.
 
         Raises:
-            FormError: It is malformed, or names no voter, too many, or one twice.
+            FormError: The data is malformed, or lists no node, too many, or one twice.
         """
         count, rest = divmod(len(data) - WORKNODE_BYTES, PUBLIC_BYTES)
         if rest or not 1 <= count <= VOTERS_MAX:
-            raise FormError(f"voters: {len(data)} bytes")
+            raise FormError(
+                f"malformed list of voting nodes: {len(data)} bytes is not the size of an id "
+                f"and 1 to {VOTERS_MAX} public keys"
+            )
         keys = tuple(
             NodeKey(data[at : at + PUBLIC_BYTES])
             for at in range(WORKNODE_BYTES, len(data), PUBLIC_BYTES)
@@ -77,24 +88,24 @@ class Voters:
 
 @frozen
 class Permit:
-    """A quorum certificate: the voters' signatures on who gets an exclusive task."""
+    """A quorum certificate: the voting nodes' signatures on which agent may claim a task."""
 
     index: int
     signatures: tuple[tuple[NodeKey, bytes], ...]
 
     def encode(self) -> bytes:
-        """Serialize it for storage in a field of the exclusive task."""
+        """Serialize the quorum certificate, for storage in a field of the claimed task."""
         return close_body((self.index, self.signatures), "permit")
 
     @classmethod
     def decode(cls, data: bytes) -> Permit:
-        """Decode the output of `encode`. Raises FormError."""
+        """Deserialize a quorum certificate for a task's claim. Raises FormError."""
         index, pairs = open_body(data, 2, "permit")
         return cls(unsigned(index, "permit index", least=1), read_signatures(pairs))
 
 
 def read_signatures(pairs: Value) -> tuple[tuple[NodeKey, bytes], ...]:
-    """Decode the (key, signature) pairs of one decision. Raises FormError."""
+    """Decode the (public key, signature) pairs of a quorum certificate. Raises FormError."""
     signatures = []
     for pair in array(pairs, "permit signatures", least=1, most=VOTERS_MAX):
         key, signature = record(pair, 2, "permit signature")
@@ -109,16 +120,23 @@ def read_signatures(pairs: Value) -> tuple[tuple[NodeKey, bytes], ...]:
 
 
 def statement(lot: bytes, holder: NodeKey, session: bytes, index: int) -> bytes:
-    """Return the bytes that voters sign: decision *index* gives the task to one agent."""
+    """
+    Return the bytes that voting nodes sign to award a task to one agent.
+
+    *lot* identifies the task, *holder* the agent's node and *session* the agent. *index* is the
+    decision's position in the consensus log.
+    """
     return DOMAIN_PERMIT + lot + holder + session + index.to_bytes(8, "big")
 
 
 @lru_cache(maxsize=_CHECKED_MAX)
 def verify_permit(voters: bytes, permit: bytes, holder: NodeKey, session: bytes) -> int | None:
     """
-    Return the index of a certificate that a majority signed for *holder*, else None.
+    Verify that a majority of *voters* signed a certificate awarding a task to an agent.
 
-    Never raises. Cost: 55 µs per signature, then cached.
+    The agent is *session* on the node *holder*. Returns the decision's position in the consensus
+    log, or None if the certificate is invalid. Never raises. Cost: 55 µs per signature, then
+    cached.
     """
     try:
         group, certificate = Voters.decode(voters), Permit.decode(permit)

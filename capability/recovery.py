@@ -24,7 +24,7 @@ _GROUP: Final = 4
 
 
 def recovery_code(secret: bytes) -> str:
-    """Return the code for *secret*, which is 16 random bytes."""
+    """Format 16 random bytes as a recovery code, with a checksum, for a person to write down."""
     assert len(secret) == SECRET_BYTES
     text = base64.b32encode(secret + _check(secret)).decode().lower()
     return "-".join(text[at : at + _GROUP] for at in range(0, len(text), _GROUP))
@@ -32,7 +32,7 @@ def recovery_code(secret: bytes) -> str:
 
 def recovery_key(code: str) -> SeedSigner:
     """
-    Derive the key from a code, ignoring whitespace, hyphens and case.
+    Derive the recovery signing key from a written-down code, ignoring spaces, hyphens and case.
 
     Raises:
         TicketError: The code is mistyped.
@@ -49,7 +49,7 @@ def recovery_key(code: str) -> SeedSigner:
 
 
 def recovery_of(public: bytes) -> bytes:
-    """Return the commitment to the recovery key that a genesis stores."""
+    """Return the hash of the recovery public key, as stored in the network's founding log entry."""
     return digest(DOMAIN_RECOVERY, public)
 
 

@@ -69,9 +69,10 @@ __all__ = [
 @frozen
 class Cut:
     """
-    The body of a revocation: the last entry of each log that stays valid under *target*.
+    A revocation of the grant *target*, with the last entry of each log that stays valid.
 
-    *rows* supplement the rows of the pins *base_pins*. An author named in neither is cut off at 0.
+    *rows* lists those entries, in addition to the ones listed by the earlier confirmations in
+    *base_pins*. For an author in neither list, no entry written under the grant stays valid.
     """
 
     target: bytes
@@ -103,13 +104,13 @@ def _cut(value: tuple[Value, ...]) -> Cut:
 
 
 def decode_cut(body: bytes) -> Cut:
-    """Decode the body of a revocation (kind 2) or of a seal (kind 4), which has the same format."""
+    """Decode a log entry that revokes or closes a grant; both types have the same format."""
     return _cut(open_body(body, 5, "cut"))
 
 
 @frozen
 class Adoption:
-    """A range of *author*'s data log to make valid again, on the branch that ends at *tip*."""
+    """A range of *author*'s invalid log entries to make valid again. *tip* is the last one's id."""
 
     author: NodeKey
     first_seq: int
@@ -119,7 +120,7 @@ class Adoption:
 
 @frozen
 class Adopt:
-    """The body of an adoption: ranges of invalid entries to validate under the adopter's grant."""
+    """A record that makes other authors' invalid log entries valid under its signer's grant."""
 
     ranges: tuple[Adoption, ...]
 
@@ -147,13 +148,17 @@ def _adopt(value: Value) -> Adopt:
 
 
 def decode_adopt(body: bytes) -> Adopt:
-    """Decode the body of an adoption (kind 5), which makes invalid entries valid again."""
+    """Decode a record that makes other authors' invalid log entries valid again (an adoption)."""
     return _adopt(open_body(body, None, "adopt"))
 
 
 @frozen
 class Rotate:
-    """New root keys, revealed by the key that the genesis or the last rotation committed to."""
+    """
+    A record that replaces the network's root keys, signed by a key that was kept offline.
+
+    That key's hash was published in the network's founding entry or in the previous rotation.
+    """
 
     roots: tuple[NodeKey, ...]
     m: int
@@ -177,13 +182,13 @@ def _rotate(value: tuple[Value, ...]) -> Rotate:
 
 
 def decode_rotate(body: bytes) -> Rotate:
-    """Decode the body of a rotation (kind 6), which replaces the mesh's root keys."""
+    """Decode a key rotation: the log entry that replaces the network's root keys."""
     return _rotate(open_body(body, 4, "rotate"))
 
 
 @frozen
 class Rules:
-    """Reserved for announcing a rules version. No release acts on it."""
+    """A log entry that announces a version of the validation rules. Reserved; not acted on."""
 
     version: int
 
@@ -192,13 +197,17 @@ class Rules:
 
 
 def decode_rules(body: bytes) -> Rules:
-    """Decode the body of an entry that announces a rules version (kind 7, reserved)."""
+    """Decode a log entry that announces a version of the validation rules (a reserved type)."""
     return Rules(unsigned(open_body(body, 1, "rules")[0], "rules version"))
 
 
 @frozen
 class Quorum:
-    """An authority entry signed by several root keys. If m > 1, only these have rank 0."""
+    """
+    A permission change signed by several root keys. Reserved; no release issues it.
+
+    In a network that requires several root signatures, only such an entry has root permissions.
+    """
 
     inner_kind: int
     inner_body: bytes
@@ -231,13 +240,17 @@ def _quorum(value: tuple[Value, ...]) -> Quorum:
 
 
 def decode_quorum(body: bytes) -> Quorum:
-    """Decode an entry signed by several root keys (kind 8), except for its inner body."""
+    """Decode a log entry signed by several root keys, leaving the record inside it undecoded."""
     return _quorum(open_body(body, 3, "quorum"))
 
 
 @frozen
 class Checkpoint:
-    """Reserved: a signed state hash at the log heads *rows*, computed by version *fold*."""
+    """
+    A signed hash of the replicated state at the log positions *rows*. Reserved for later use.
+
+    *fold* is the version of the algorithm that computed the state from the logs.
+    """
 
     rows: tuple[PinRow, ...]
     state_hash: bytes
@@ -258,7 +271,7 @@ def _checkpoint(value: tuple[Value, ...]) -> Checkpoint:
 
 
 def decode_checkpoint(body: bytes) -> Checkpoint:
-    """Decode the body of a checkpoint (kind 9, reserved), a signed hash of the state."""
+    """Decode a checkpoint, a reserved type of log entry with a signed hash of the state."""
     return _checkpoint(open_body(body, 3, "checkpoint"))
 
 
@@ -266,10 +279,14 @@ ReservedBody: TypeAlias = Cut | Adopt | Rotate | Rules | Quorum | Checkpoint
 
 
 def decode_reserved(kind: int, body: bytes) -> ReservedBody:
-    """Decode a body of any kind in this module. Raises FormError, also for other kinds."""
+    """
+    Decode an administrative log entry, such as a revocation or key rotation, by its type.
+
+    Raises FormError if the body is malformed or *kind* is not an administrative type.
+    """
     decode = _DECODERS.get(kind)
     if decode is None:
-        raise FormError(f"kind {kind} has no reserved body")
+        raise FormError(f"cannot decode log entry type {kind}: it is not an administrative type")
     return decode(body)
 
 

@@ -27,7 +27,11 @@ __all__ = ["Revalidation", "find_ends"]
 
 @define
 class Revalidation:
-    """One revalidation pass. The ledger creates one per change and runs it once."""
+    """
+    One pass that rechecks log entries after a revocation or a fork's valid branch changed.
+
+    `Ledger` creates one per change and runs it once.
+    """
 
     validator: Validator
     forked: Iterable[LaneKey]
@@ -43,10 +47,11 @@ class Revalidation:
 
     def run(self, keys: Iterable[LaneKey], acts: Iterable[AuthorityEntry]) -> None:
         """
-        Revalidate the entries that depend on these forked logs, and the entries *acts*.
+        Revalidate the log entries *acts*, and those that depend on the forked logs *keys*.
 
-        Also revalidates the entries under grants whose cuts have changed since the last pass. Cost:
-        O(entries after a re-resolved fork + entries under those grants + their dependents).
+        Also revalidates the entries under grants whose revocations have changed since the last
+        pass. Cost: O(entries after a re-resolved fork + entries under those grants + their
+        dependents).
         """
         self._apply_rotation()
         self._apply_revocations()
@@ -70,7 +75,7 @@ class Revalidation:
             heappush(self._due, (rank, isinstance(item, bytes), item))
 
     def _touch(self, key: LaneKey, *, above: int) -> None:
-        """Schedule a forked log's branch to be selected again for longer grant chains."""
+        """Schedule a new choice of a forked log's valid branch, for grants deeper than *above*."""
         self.touched.add(key)
         self.validator.forget_beyond(key, above)
         # How far a cut extends past a fork depends on the selected branch.
@@ -100,7 +105,7 @@ class Revalidation:
                 self._touch(key, above=act.rank)
 
     def _apply_rotation(self) -> None:
-        """Revalidate all entries of the root keys if their replacement has changed."""
+        """Schedule the root keys' log entries for revalidation if the key rotation has changed."""
         validator = self.validator
         if not validator.rotation.take_changed():
             return
@@ -119,7 +124,11 @@ class Revalidation:
                 validator.ends.refresh(root, log, 1, log.height)
 
     def _apply_revocations(self) -> None:
-        """Revalidate the entries under grants whose revocations changed, and their children."""
+        """
+        Schedule revalidation of log entries under grants whose revocations changed.
+
+        Grants delegated from those grants are included.
+        """
         acts = self.validator.links.acts
         queue = [acts[target] for target in sorted(self.validator.cuts.take_changed())]
         for act in queue:
@@ -129,7 +138,7 @@ class Revalidation:
             queue += [b for b in self.validator.links.made_by(act.id) if b.passes is not None]
 
     def _schedule_under(self, grant: AuthorityEntry) -> None:
-        """Schedule every entry that cites this grant."""
+        """Schedule revalidation of every log entry that was written under this grant."""
         self.leaves.add(grant.id)
         for child in self.validator.links.made_by(grant.id):
             self._push(child.rank, child.id)
@@ -139,7 +148,11 @@ class Revalidation:
             self._touch(key, above=rank)
 
     def _affected_entries(self, key: LaneKey, rank: int) -> Iterator[AuthorityEntry]:
-        """Yield the entries of this rank after the fork whose validity may have changed."""
+        """
+        Yield a forked log's entries whose validity may have changed with the chosen branch.
+
+        Only entries whose delegation chain has the length *rank* are yielded.
+        """
         validator = self.validator
         lane = validator.lanes[key]
         fork_seq = lane.fork_seq
@@ -160,7 +173,11 @@ class Revalidation:
     def _between(
         self, key: LaneKey, lane: Lane, old: BranchChoice, new: BranchChoice, rank: int
     ) -> Iterator[bytes]:
-        """Yield the entries that only the old or new branch validates. Cost: O(ids + branch)."""
+        """
+        Yield ids of a forked log's entries that may be valid on only the old or the new branch.
+
+        Cost: O(ids + branch).
+        """
         assert lane.fork_seq is not None
         common = _common(lane, old, new, lane.fork_seq - 1)
         low, high = common, 0
@@ -178,11 +195,11 @@ def find_ends(
     validator: Validator, leaves: Iterable[bytes], settled: Iterable[LaneKey]
 ) -> dict[LaneKey, tuple[int, int]]:
     """
-    Return the data logs whose last accepted entry moved because these grants changed.
+    Return the data logs whose last accepted entry moved because the grants *leaves* changed.
 
-    Each comes with the seqs of the earlier and the later end; entries outside that range keep their
-    verdict. Also includes lanes with newly adopted entries, and lanes with adopted entries whose
-    fork was *settled* again.
+    Each log comes with the earlier and the later of the two positions; entries outside that range
+    keep their validity. Also includes logs in which another member has newly restored invalid
+    entries, and logs in *settled* (forks resolved again) that have such restored entries.
     """
     by_author: dict[NodeKey, dict[bytes, bool | None]] = {}
     for act in map(validator.links.acts.__getitem__, leaves):
@@ -214,7 +231,7 @@ def find_ends(
 
 
 def _common(lane: Lane, old: BranchChoice, new: BranchChoice, child: int) -> int:
-    """Return a seq up to which two branches of a forked log agree; at least *child*."""
+    """Return a position up to which two branches of a forked log agree; *child* if unknown."""
     shorter, longer = old.path, new.path
     if shorter is None or longer is None:
         return child

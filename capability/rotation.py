@@ -26,7 +26,7 @@ __all__ = ["Rotation"]
 
 @define(eq=False)
 class Rotation:
-    """Tracks whether the recovery key has replaced the mesh's root keys, and by which entry."""
+    """Tracks whether, and in which log entry, the offline recovery key replaced the root keys."""
 
     links: Links
     act: AuthorityEntry | None = None
@@ -36,7 +36,7 @@ class Rotation:
     _tips: set[bytes] = field(factory=set)
 
     def add(self, act: AuthorityEntry) -> None:
-        """Index an entry that replaces the root keys, whether or not it is valid."""
+        """Index a log entry that replaces the network's root keys, whether or not it is valid."""
         if act.rotate is not None:
             self._entries.append(act)
             ends = (tip for row in act.rows.values() for tip in (row.auth, row.data))
@@ -57,7 +57,7 @@ class Rotation:
         return has_changed
 
     def retires(self, author: NodeKey) -> bool:
-        """Whether *author* is a root key that was replaced."""
+        """Whether *author* is one of the network's root keys and was replaced by a key rotation."""
         return self.act is not None and author in self.links.roots
 
     def is_tip(self, entry_id: bytes) -> bool:
@@ -78,7 +78,7 @@ class Rotation:
     def choice(
         self, key: LaneKey, lane: Lane, fork_seq: int, covers: Callable[[Path], bool]
     ) -> BranchChoice:
-        """Resolve a replaced root key's fork to the branch that the rotation names."""
+        """Choose the valid branch of a retired root key's forked log, as its rotation specifies."""
         tip = self.tip(key)
         if tip is None or tip[0] < fork_seq or not lane.holds(*tip):
             return BranchChoice()

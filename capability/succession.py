@@ -29,19 +29,23 @@ _SEATS_MAX: Final = 4_096
 
 @frozen
 class Succession:
-    """The voters' signed decision, number *index*, to hand a task over to the voters *keys*."""
+    """
+    A signed handover of the vote on a task's claims, from its voting nodes to the nodes *keys*.
+
+    *index* is the handover's position in the old group's consensus log.
+    """
 
     index: int
     keys: tuple[NodeKey, ...]
     signatures: tuple[tuple[NodeKey, bytes], ...]
 
     def encode(self) -> bytes:
-        """Serialize it for storage in a field of the exclusive task."""
+        """Serialize the signed handover to new voting nodes, for storage in a field of the task."""
         return close_body((self.index, self.keys, self.signatures), "succession")
 
     @classmethod
     def decode(cls, data: bytes) -> Succession:
-        """Decode the output of `encode`. Raises FormError."""
+        """Deserialize a signed handover of a task to new voting nodes. Raises FormError."""
         index, keys, pairs = open_body(data, 3, "succession")
         return cls(
             unsigned(index, "succession index", least=1),
@@ -51,7 +55,7 @@ class Succession:
 
 
 def read_voters(value: Value) -> tuple[NodeKey, ...]:
-    """Decode the keys of a group of voters. Raises FormError."""
+    """Decode the sorted public keys of a consensus group's voting nodes. Raises FormError."""
     listed = array(value, "voters", least=1, most=VOTERS_MAX)
     keys = tuple(NodeKey(fixed(key, PUBLIC_BYTES, "voter")) for key in listed)
     ascending(keys, "voters")
@@ -59,7 +63,11 @@ def read_voters(value: Value) -> tuple[NodeKey, ...]:
 
 
 def statement(lot: bytes, index: int, keys: Iterable[NodeKey]) -> bytes:
-    """Return the bytes that voters sign to hand a task (keyed by *lot*) over to *keys*."""
+    """
+    Return the bytes that a task's voting nodes sign to hand over to the new voters *keys*.
+
+    *lot* identifies the task, and *index* is the handover's position in the consensus log.
+    """
     return DOMAIN_SUCCESSION + _change(lot, index, keys)
 
 
@@ -69,26 +77,30 @@ def _change(lot: bytes, index: int, keys: Iterable[NodeKey]) -> bytes:
 
 @frozen
 class Seat:
-    """One group of a task's voters, and the highest decision index of its predecessors."""
+    """
+    One of the successive groups of nodes that have voted on a task's claims.
+
+    *base* is the number of decisions made by the earlier groups; this group's numbers follow it.
+    """
 
     voters: bytes
     base: int = 0
 
     @property
     def lot(self) -> bytes:
-        """The id under which these voters know the task."""
+        """The id under which this group of voting nodes tracks the task in its consensus log."""
         return self.voters[:WORKNODE_BYTES]
 
     @property
     def keys(self) -> tuple[NodeKey, ...]:
-        """The voters' keys; empty if the task's list of voters is malformed."""
+        """The public keys of the task's voting nodes; empty if the stored list is malformed."""
         try:
             return Voters.decode(self.voters).keys
         except FormError:
             return ()
 
     def allows(self, permit: bytes, holder: NodeKey, session: bytes) -> int | None:
-        """Return the attempt number that a quorum certificate gives *holder*; None if invalid."""
+        """Return the task attempt number that a quorum certificate awards; None if invalid."""
         index = verify_permit(self.voters, permit, holder, session)
         return None if index is None else self.base + index
 
@@ -96,13 +108,13 @@ class Seat:
 @lru_cache(maxsize=_SEATS_MAX)
 def seats(voters: bytes, successions: tuple[bytes, ...]) -> tuple[Seat, ...]:
     """
-    Return a task's successive groups of voters, ending with the current one. Never raises.
+    Return the successive groups of nodes that vote on a task's claims, the current one last.
 
     Args:
-        voters: The voters named when the task was created.
-        successions: The stored successions, from any author.
+        voters: The voting nodes named when the task was created.
+        successions: The stored handovers from one group to the next, from any author.
 
-    Cost: 55 µs per signature, then cached.
+    Never raises. Cost: 55 µs per signature, then cached.
     """
     groups, remaining = [Seat(voters)], {*successions}
     while remaining and len(groups) <= SUCCESSIONS_MAX:
@@ -117,7 +129,7 @@ def seats(voters: bytes, successions: tuple[bytes, ...]) -> tuple[Seat, ...]:
 
 
 def _next(seat: Seat, data: bytes) -> Seat | None:
-    """Return the next group of voters, if *data* is a handover that this group has signed."""
+    """Return a task's next group of voting nodes, if *data* is a handover that *seat* signed."""
     try:
         group, succession = Voters.decode(seat.voters), Succession.decode(data)
     except FormError:

@@ -68,10 +68,11 @@ _ASK_FOR_NEW: Final = "ask your inviter for a new ticket"
 @frozen
 class Ticket:
     """
-    The contents of an invitation.
+    An invitation that lets a new node join the network.
 
-    `exp_ms` and `addresses` are unsigned hints; only the join *grant* is binding. *chain* holds
-    encoded entries: the genesis, the links of the *inviter*, and the join grant.
+    `exp_ms` and `addresses` are unsigned hints; only the signed *grant* is binding. *chain* holds
+    encoded log entries: the network's founding entry, the grants that lead to *inviter*, and the
+    grant to the invitation's own key.
     """
 
     mesh: bytes
@@ -84,7 +85,7 @@ class Ticket:
     chain: tuple[bytes, ...] = field(repr=False)
 
     def encode(self) -> str:
-        """Return the ticket's text. Raises TicketError if a field exceeds its limit."""
+        """Return the invitation as pasteable text. Raises TicketError if a field is too large."""
         value = (
             _VERSION,
             self.mesh,
@@ -100,20 +101,24 @@ class Ticket:
         data = encode(value)
         if len(data) > TICKET_BYTES_MAX:
             raise TicketError(
-                f"the ticket would have {len(data)} bytes, at most {TICKET_BYTES_MAX}; "
-                "invite from a member closer to the founder, or with fewer scopes"
+                f"the invitation ticket would have {len(data)} bytes, at most {TICKET_BYTES_MAX}; "
+                "invite from a member with a shorter chain of grants, or for fewer subtrees"
             )
         coded = base64.b32encode(data + digest(DOMAIN_TICKET, data, _CHECK_BYTES))
         return TICKET_PREFIX + coded.decode().rstrip("=").lower()
 
     def signer(self) -> SeedSigner:
-        """The join key, which signs the new member's grant and the join proof."""
+        """
+        Return the invitation's signing key, which grants the new node its membership.
+
+        The key also signs the proof that the node possesses the invitation.
+        """
         return SeedSigner(self.seed)
 
 
 def decode_ticket(words: str) -> Ticket:
     """
-    Decode a ticket without verifying it, ignoring whitespace and case.
+    Decode an invitation ticket's text without verifying it, ignoring whitespace and case.
 
     Raises:
         TicketError: The text is invalid. The message says why and what to do.
@@ -207,14 +212,14 @@ def _fields(value: tuple[Value, ...]) -> Ticket:
 @frozen
 class TicketFacts:
     """
-    The facts that a verified ticket proves by itself: who issued what.
+    What a verified invitation ticket proves by itself: who issued which grants.
 
-    The admitting node's ledger decides whether a link was revoked or widens its parent.
+    The admitting node must still check that no grant was revoked or exceeds its parent.
 
     Attributes:
-        entries: The decoded chain: genesis, links, join grant.
-        exp_ms: No member grant may be issued at or after this time.
-        uses: How many members the join key may admit; None if unlimited.
+        entries: The network's founding log entry, the inviter's grants, and the ticket's grant.
+        exp_ms: The ticket admits no member at or after this time.
+        uses: How many members the ticket may admit; None if unlimited.
     """
 
     genesis: Genesis
@@ -227,20 +232,22 @@ class TicketFacts:
 
 def verify_ticket(ticket: Ticket, *, by: Verify = verify) -> TicketFacts:
     """
-    Check that the ticket's chain leads from the genesis to a join grant for its seed.
+    Check that an invitation's signed grants lead from the network's root key to its own key.
 
-    Cost: 55 µs per entry.
+    Cost: 55 µs per log entry in the ticket.
 
     Raises:
-        TicketError: The chain belongs to another mesh, has a gap, or does not end at this seed.
-        SignatureRefused: An entry of the chain is not signed by its author.
+        TicketError: The grants belong to another network, have a gap, or end at another key.
+        SignatureRefused: One of the log entries is not signed by its author.
     """
     try:
         entries = tuple(decode_entry(data) for data in ticket.chain)
         genesis = _check_genesis(ticket, entries[0], by)
         grants = [decode_grant(entry.body) for entry in entries[1:]]
     except FormError:
-        raise TicketError(f"the ticket's chain is damaged; {_ASK_FOR_NEW}") from None
+        raise TicketError(
+            f"the ticket's chain of signed grants is damaged; {_ASK_FOR_NEW}"
+        ) from None
     _check_links(ticket, entries, grants, genesis, by)
     grant = grants[-1]
     before = _unsigned_or_none(grant.caveat(CAVEAT_ISSUE_BEFORE))
@@ -259,7 +266,8 @@ def _check_genesis(ticket: Ticket, first: Entry, by: Verify) -> Genesis:
     in_place = header.seq == 1 and header.prev == ZERO_ID and header.leaf == b""
     if header.kind != KIND_GENESIS or not in_place or first.id != ticket.mesh:
         raise TicketError(
-            f"the ticket's chain does not begin with its mesh's genesis; {_ASK_FOR_NEW}"
+            "the ticket's chain of signed grants does not begin with its mesh's founding "
+            f"record; {_ASK_FOR_NEW}"
         )
     verify_entry(first, ticket.mesh, by=by)
     genesis = decode_genesis(first.body)
@@ -287,12 +295,14 @@ def _check_links(
         header = entry.header
         is_right_issuer = header.author == author if leaf else genesis.is_root(header.author)
         if header.kind != KIND_GRANT or header.leaf != leaf or not is_right_issuer:
-            raise TicketError(f"the ticket's chain has a gap; {_ASK_FOR_NEW}")
+            raise TicketError(f"the ticket's chain of signed grants has a gap; {_ASK_FOR_NEW}")
         verify_entry(entry, ticket.mesh, by=by)
         leaf, author = entry.id, grant.audience
     last = entries[-1]
     if last.id != ticket.grant or last.header.author != ticket.inviter:
-        raise TicketError(f"the ticket's chain does not end at its inviter's grant; {_ASK_FOR_NEW}")
+        raise TicketError(
+            f"the ticket's chain of grants does not end at its inviter's grant; {_ASK_FOR_NEW}"
+        )
     if grants[-1].akind != JOIN or grants[-1].audience != ticket.signer().public:
         raise TicketError(f"the ticket's grant does not match its key; {_ASK_FOR_NEW}")
 
@@ -312,7 +322,7 @@ def _proof(mesh_id: bytes, handshake_hash: bytes, node_key: NodeKey) -> bytes:
 def join_proof(
     signer: Signer, *, mesh_id: bytes, handshake_hash: bytes, node_key: NodeKey
 ) -> bytes:
-    """Return the join key's signature that *node_key* has the ticket on this channel."""
+    """Sign a proof that the node *node_key* possesses an invitation, bound to one connection."""
     return signer.sign(_proof(mesh_id, handshake_hash, node_key))
 
 
@@ -325,9 +335,13 @@ def verify_join_proof(
     node_key: NodeKey,
     by: Verify = verify,
 ) -> None:
-    """Raise SignatureRefused unless *signature* is the join key's proof for this channel."""
+    """
+    Raise SignatureRefused unless *signature* proves possession of an invitation's key.
+
+    The proof must be for the node *node_key* and the connection with this handshake hash.
+    """
     if not by(join_key, _proof(mesh_id, handshake_hash, node_key), signature):
         raise SignatureRefused(
-            f"the node {node_key.hex()[:8]} does not show that it holds the ticket of "
-            f"{join_key.hex()[:8]}"
+            f"the node {node_key.hex()[:8]} did not prove that it has the invitation ticket "
+            f"with the key {join_key.hex()[:8]}"
         )

@@ -70,7 +70,7 @@ class Validator:
         self.rotation = Rotation(self.links)
 
     def introduced(self, author: NodeKey) -> bool:
-        """Whether *author* is a root key or has a valid grant."""
+        """Whether *author* is a root key or has a valid grant, so its log entries are accepted."""
         return author in self.valid_grant_counts or self.links.is_root(author)
 
     def take_changed_authors(self) -> tuple[set[NodeKey], set[NodeKey]]:
@@ -80,14 +80,14 @@ class Validator:
         return changed
 
     def fork(self, key: LaneKey, lane: Lane) -> int | None:
-        """Return the seq at which an author's log forks; None if it does not, or ended earlier."""
+        """Return where an author's log forks; None if it does not, or was closed before that."""
         if lane.fork_seq is None:
             return None
         end = self.end(key, lane)
         return lane.fork_seq if end is None or lane.fork_seq <= end else None
 
     def end(self, key: LaneKey, lane: Lane) -> int | None:
-        """Return the seq at which a data log ended after too many invalid entries, or None."""
+        """Return where a data log was closed for too many unauthorized entries; None if open."""
         return self.ends.of(key[0], lane) if key[1] == LANE_DATA else None
 
     def _is_dead(self, author: NodeKey, hlc: int, leaf: bytes, seq: int) -> bool:
@@ -110,14 +110,18 @@ class Validator:
         return (Verdict.VOID, Reason.EXPIRED) if stamp_ms >= authority.exp_ms else authority
 
     def validate(self, header: Header, entry_id: bytes, lane: Lane) -> tuple[Verdict, Reason]:
-        """Validate a stored entry of an author's log, unless its result is already cached."""
+        """
+        Return whether a stored log entry is valid, and why.
+
+        An otherwise invalid entry is valid if an authorized member has restored (adopted) it.
+        """
         result = self.validate_own_authority(header, entry_id, lane)
         if result[0] is Verdict.COUNTS or not self.adopter(header, entry_id, lane):
             return result
         return Verdict.COUNTS, Reason.ADOPTED
 
     def adopter(self, header: Header, entry_id: bytes, lane: Lane) -> Authority | None:
-        """Return the adopter's authority for a data entry that is otherwise invalid."""
+        """Return the permissions of the member, if any, that made an invalid log entry valid."""
         key = (header.author, header.lane)
         if not self.adoptions or header.lane != LANE_DATA or not self.requires(header, entry_id):
             return None
@@ -129,7 +133,11 @@ class Validator:
     def validate_own_authority(
         self, header: Header, entry_id: bytes, lane: Lane
     ) -> tuple[Verdict, Reason]:
-        """Validate an entry against its author's own authority."""
+        """
+        Validate a log entry against its author's own grant, revocations and any fork.
+
+        Ignores whether another member has restored (adopted) the entry.
+        """
         if entry_id == self.mesh_id:
             return _COUNTS
         authority = self.granted(header.author, header.hlc, header.leaf)
@@ -160,7 +168,7 @@ class Validator:
     def _cutoff(
         self, cuts: Iterable[AuthorityEntry], authority: Authority, key: LaneKey, lane: Lane
     ) -> int:
-        """Return the last valid seq of an author's log for entries under a revoked grant."""
+        """Return the last position in an author's log that is still valid under a revoked grant."""
         at = authority.leaf, key[1]
         if (cutoff := self.cutoffs.get(at)) is None:
             tips = (cut.tip(*key) for cut in cuts)
@@ -170,10 +178,10 @@ class Validator:
 
     def _up_to(self, tip: Tip, key: LaneKey, lane: Lane, rank: int) -> int:
         """
-        Return the last seq that an author's log shares with the branch that ends at *tip*.
+        Return the last position that an author's log shares with the branch that ends at *tip*.
 
-        Only the required part of the lane is used, so a replica that stores more gets the same
-        result.
+        Only the part of the log that every replica must have is used, so a replica that stores more
+        gets the same result.
         """
         seq, entry_id = tip
         fork_seq = self.fork(key, lane)
@@ -188,7 +196,11 @@ class Validator:
         return seq if is_on else fork_seq - 1
 
     def choice(self, key: LaneKey, lane: Lane, rank: int = CHAIN_DEPTH_MAX) -> BranchChoice:
-        """Return a forked log's selected branch, using only pins and grants below *rank*."""
+        """
+        Return the branch of a forked log that is valid for grants of delegation depth *rank*.
+
+        Only confirmations signed under shallower grants take part in the choice.
+        """
         memo = self.choices.setdefault(key, {})
         selected = memo.get(rank)
         if selected is None and self.rotation.retires(key[0]):
@@ -214,18 +226,18 @@ class Validator:
         return selected
 
     def forget(self, keys: Iterable[LaneKey]) -> None:
-        """Invalidate the cached resolutions of these forks."""
+        """Drop the cached choice of valid branch for the forked logs *keys*."""
         self.cutoffs.clear()
         for key in keys:
             self.choices.pop(key, None)
 
     def forget_beyond(self, key: LaneKey, rank: int) -> None:
         """
-        Invalidate a fork's cached resolutions for ranks above *rank*.
+        Drop a forked log's cached choices of valid branch for grants deeper than *rank*.
 
-        For an authority lane the resolutions up to *rank* are kept, because they depend only on
-        lower ranks. Thousands of pins of one rank then share a single resolution for their own
-        validation.
+        For a permission log the choices up to that delegation depth are kept, because they depend
+        only on shallower grants. Thousands of confirmations of one depth then share a single choice
+        for their own validation.
         """
         self.cutoffs.clear()
         memo = self.choices.get(key)
@@ -248,7 +260,7 @@ class Validator:
         return [act for act, conferred in self.links.held_by(author) if self.cuts.of(conferred)]
 
     def index(self, act: AuthorityEntry, resolved: Iterable[AuthorityEntry]) -> None:
-        """Index a new authority entry, and the entries whose missing grant it supplies."""
+        """Index a new permission-changing log entry, and those whose missing grant it supplies."""
         self.cuts.add(act)
         self.adoptions.add(act)
         self.rotation.add(act)
@@ -256,7 +268,12 @@ class Validator:
             self.adoptions.on_change(each)
 
     def completes_cutoff(self, entry: Entry, lane: Lane) -> bool:
-        """Whether this entry completes the log up to a revocation's or an adoption's cutoff."""
+        """
+        Whether this log entry is the last one that a revocation leaves valid.
+
+        The last entry named by a key rotation, or by a record that restores invalid entries, also
+        qualifies. Its arrival can make the entries before it valid.
+        """
         if self.rotation.is_tip(entry.id):
             return True
         if not (self.cuts or self.adoptions):
@@ -272,14 +289,18 @@ class Validator:
     # The required part of each lane.
 
     def pinned(self, key: LaneKey) -> Path | None:
-        """Return the selected branch of an author's forked log, or None."""
+        """Return the branch chosen as valid in an author's forked log, or None."""
         lane = self.lanes.get(key)
         if lane is None or self.fork(key, lane) is None:
             return None
         return self.choice(key, lane).path
 
     def covered(self, key: LaneKey) -> tuple[int, bytes, tuple[bytes, ...]] | None:
-        """Return the seq, id and fork evidence up to which a log must be replicated, or None."""
+        """
+        Return the last entry of an author's log that every replica must store, or None.
+
+        The result is its position, its id, and any evidence that the log forked.
+        """
         lane = self.lanes.get(key)
         if lane is None or lane.is_empty or not self.introduced(key[0]):
             return None
@@ -307,12 +328,16 @@ class Validator:
         return end is None or header.seq <= end
 
     def ended(self, key: LaneKey) -> int | None:
-        """Return the seq at which a log stopped accepting entries; None if open or forked."""
+        """
+        Return where an author's log was closed for having too many unauthorized entries.
+
+        Returns None if the log is open or forked.
+        """
         lane = self.lanes.get(key)
         return None if lane is None or self.fork(key, lane) is not None else self.end(key, lane)
 
     def awaits(self, key: LaneKey, seq: int, tip: bytes) -> bool:
-        """Whether a pin selects this head of a forked log, but the entry is not stored yet."""
+        """Whether entry *tip* was chosen as a forked log's valid branch but is not stored yet."""
         lane = self.lanes.get(key)
         if lane is None or self.fork(key, lane) is None or lane.holds(seq, tip):
             return False
@@ -329,7 +354,7 @@ class Validator:
     # Grants and pins.
 
     def grants_to(self, author: NodeKey) -> tuple[tuple[bytes, Authority], ...]:
-        """Return the valid grants to *author* by (rank, id). Cost: O(1) until they change."""
+        """Return the valid grants to *author*, by delegation depth and id. Cost: O(1) if cached."""
         cached = self.sorted_grants.get(author)
         if cached is None:
             grants = [
@@ -360,7 +385,7 @@ class Validator:
         return cached
 
     def validate_act(self, act: AuthorityEntry) -> bool:
-        """Validate a grant, revocation or pin, and return whether the result changed."""
+        """Validate a permission-changing log entry, and return whether its validity changed."""
         was_valid, was = act.counts, act.verdict
         if act.flaw is not None:
             act.verdict, act.reason = Verdict.VOID, act.flaw
@@ -379,7 +404,7 @@ class Validator:
         return act.verdict is not was
 
     def _count(self, audience: NodeKey, delta: int) -> None:
-        """Adjust the number of valid grants to *audience* by *delta*."""
+        """Adjust the count of valid grants to a key, and note if that key gains or loses access."""
         was = self.introduced(audience)
         self.sorted_grants.pop(audience, None)
         self.member_expiry.pop(audience, None)

@@ -43,9 +43,10 @@ _DECIMAL: Final = re.compile(r"(?!-0\Z)-?(0|[1-9][0-9]*)(\.[0-9]*[1-9])?\Z")
 
 def check_value(value: Value) -> None:
     """
-    Check that *value* follows the grammar and nests at most `VALUE_DEPTH_MAX` deep.
+    Check that *value* can be stored in an item's field, and is not nested too deeply.
 
-    The codec checks integer ranges and text encoding.
+    It must be a scalar or a tagged array: a list, key-value pairs, item id, decimal, timestamp or
+    attachment. The codec checks integer ranges and text encoding.
 
     Raises:
         FormError: The message names the invalid part and what was expected.
@@ -57,12 +58,12 @@ def _check(value: Value, depth: int) -> None:
     if type(value) in _SCALARS:
         return
     if not isinstance(value, tuple) or not value:
-        raise FormError(f"value: {value!r:.80} is neither a scalar nor [tag, …]")
+        raise FormError(f"invalid field value: {value!r:.80} is neither a scalar nor [type tag, …]")
     if depth == 0:
-        raise FormError(f"value: nests deeper than {VALUE_DEPTH_MAX}")
+        raise FormError(f"invalid field value: it nests deeper than {VALUE_DEPTH_MAX} levels")
     tag = value[0]
     if type(tag) is not int:
-        raise FormError(f"value: tag {tag!r:.80} is not an integer")
+        raise FormError(f"invalid field value: type tag {tag!r:.80} is not an integer")
     if tag == TAG_LIST:
         for item in value[1:]:
             _check(item, depth - 1)
@@ -74,12 +75,12 @@ def _check(value: Value, depth: int) -> None:
 
 def _check_pairs(pairs: tuple[Value, ...], depth: int) -> None:
     if pairs and depth == 0:
-        raise FormError(f"value: nests deeper than {VALUE_DEPTH_MAX}")
+        raise FormError(f"invalid field value: it nests deeper than {VALUE_DEPTH_MAX} levels")
     keys: list[str] = []
     for pair in pairs:
         key, item = record(pair, 2, "value pair")
         if not isinstance(key, str):
-            raise FormError(f"value: the key {key!r:.80} of a pair is not text")
+            raise FormError(f"invalid field value: the key {key!r:.80} of a pair is not text")
         keys.append(key)
         _check(item, depth - 1)
     ascending(keys, "value pairs")
@@ -91,14 +92,16 @@ def _check_leaf(tag: int, value: tuple[Value, ...]) -> None:
     elif tag == TAG_DECIMAL:
         digits = text(record(value, 2, "value decimal")[1], "decimal", most=DECIMAL_BYTES_MAX)
         if _DECIMAL.match(digits) is None:
-            raise FormError(f"value: {digits!r} is not a canonical decimal")
+            raise FormError(f"invalid field value: {digits!r} is not a canonical decimal")
     elif tag == TAG_INSTANT:
         if type(record(value, 2, "value instant")[1]) is not int:
-            raise FormError(f"value: instant {value[1]!r:.80} is not an integer of ms")
+            raise FormError(
+                f"invalid field value: the timestamp {value[1]!r:.80} is not an integer of ms"
+            )
     elif tag == TAG_ATTACHMENT:
         _, digest, size, media = record(value, 4, "value attachment")
         fixed(digest, ID_BYTES, "attachment hash")
         unsigned(size, "attachment size")
         text(media, "attachment media type", most=MEDIA_BYTES_MAX)
     else:
-        raise FormError(f"value: tag {tag} is not known")
+        raise FormError(f"invalid field value: type tag {tag} is not known")

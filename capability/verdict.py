@@ -24,9 +24,10 @@ __all__ = ["Reason", "Verdict", "caveat_reason"]
 
 class Verdict(IntEnum):
     """
-    An entry is valid (COUNTS), invalid (VOID), or waits for a missing link (UNDECIDED).
+    A log entry's validation result: valid (COUNTS), invalid (VOID) or UNDECIDED.
 
-    COUNTS and VOID can still change when more entries arrive.
+    UNDECIDED means that a grant it depends on has not arrived. The other two results can also
+    change when more entries arrive.
     """
 
     COUNTS = 0
@@ -35,7 +36,7 @@ class Verdict(IntEnum):
 
 
 class Reason(StrEnum):
-    """The reason for a verdict, for users and the audit log. No other verdict depends on it."""
+    """Why a log entry is valid or invalid. Shown to users and auditors; it decides nothing."""
 
     COUNTS = "counts"
     ADOPTED = "adopted"
@@ -91,5 +92,5 @@ _OF_CAVEAT: Final = {
 
 
 def caveat_reason(key: int) -> Reason:
-    """Return the reason for a denial by the caveat *key*."""
+    """Return the rejection reason to report when a grant's condition of type *key* is not met."""
     return _OF_CAVEAT.get(key, Reason.CAVEAT_UNKNOWN)

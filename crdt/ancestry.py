@@ -35,7 +35,11 @@ class _Node:
 
 
 class Ancestry(Generic[Id]):
-    """An index of the queried part of a forest whose edges *parent* supplies."""
+    """
+    A link-cut tree for fast ancestor queries in a forest whose nodes can move.
+
+    Edges are loaded on demand through the function *parent*.
+    """
 
     __slots__ = ("_moved", "_nodes", "_parent")
 

@@ -22,7 +22,7 @@ __all__ = ["CausalContext", "Dot"]
 
 @frozen(order=True)
 class Dot:
-    """The unique id of one write: the *counter*-th of *replica*, counted from 1."""
+    """The unique id of one write to a CRDT: write number *counter* (from 1) made by *replica*."""
 
     replica: bytes
     counter: int
@@ -44,7 +44,7 @@ class CausalContext:
         return dot.counter <= self.vector.get(dot.replica, 0) or dot in self.cloud
 
     def __iter__(self) -> "Iterator[Dot]":
-        """Yield every write id, ascending. Cost: O(writes), not O(size of the context)."""
+        """Yield every write id in the set, ascending. Cost: O(writes), even if stored compactly."""
         return iter(self.difference(CausalContext()))
 
     def __bool__(self) -> bool:

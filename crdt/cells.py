@@ -36,22 +36,26 @@ Order = Callable[[int], tuple[bytes, int, bytes]]
 
 
 def dot(n: int, index: int) -> Dot:
-    """Return the local id (dot) of operation *index* in log entry number *n*."""
+    """Pack a log entry's local number *n* and an operation's *index* in it into one integer id."""
     return n << DOT_INDEX_BITS | index
 
 
 def dot_entry(value: Dot) -> int:
-    """Return the number of the log entry that contains the operation with this id (dot)."""
+    """Extract the log entry's local number from a packed operation id."""
     return value >> DOT_INDEX_BITS
 
 
 def dot_index(value: Dot) -> int:
-    """Return the position within its log entry of the operation with this id (dot)."""
+    """Extract the operation's index within its log entry from a packed operation id."""
     return value & DOT_INDEX_MASK
 
 
 def later(a: tuple[int, Dot], b: tuple[int, Dot], order: Order) -> bool:
-    """Whether the write *a* comes after *b*, by (timestamp, author, seq, entry id, index)."""
+    """
+    Whether the write *a* wins over *b* under last-writer-wins.
+
+    Writes are ordered by timestamp, then author, log position, entry id and index in the entry.
+    """
     if a[0] != b[0]:
         return a[0] > b[0]
     first, second = order(dot_entry(a[1])), order(dot_entry(b[1]))
@@ -60,14 +64,14 @@ def later(a: tuple[int, Dot], b: tuple[int, Dot], order: Order) -> bool:
 
 @define
 class RegisterCell:
-    """A last-writer-wins register: the value, timestamp and id (dot) of the latest write."""
+    """A last-writer-wins register: the value, timestamp and operation id of the latest write."""
 
     hlc: int = -1
     dot: Dot = -1
     value: Value = None
 
     def put(self, hlc: int, at: Dot, value: Value, order: Order) -> bool:
-        """Apply a write and return whether it replaced the current one."""
+        """Store a value unless the register has a later write; return whether it was stored."""
         if self.hlc > hlc or (
             self.hlc == hlc and self.dot >= 0 and not later((hlc, at), (self.hlc, self.dot), order)
         ):
@@ -81,7 +85,11 @@ class RegisterCell:
 
 @define
 class DotCell:
-    """A multi-value register, add-wins set or log: (timestamp, value) by write id (dot)."""
+    """
+    Storage for a multi-value register, add-wins set or append-only list field.
+
+    It maps the id of each live write to its (timestamp, value).
+    """
 
     dots: dict[Dot, tuple[int, Value]] = field(factory=dict)
     #: Tombstones: global ids of dots that were removed while absent, since a removal can arrive
@@ -89,7 +97,11 @@ class DotCell:
     tombstones: set[bytes] | None = None
 
     def add(self, hlc: int, at: Dot, value: Value, name: Callable[[Dot], bytes]) -> bool:
-        """Add a value, unless its removal arrived first. *name* gives a write's global id."""
+        """
+        Add a value to the field and return True, unless its removal has already arrived.
+
+        *name* converts the write's local id *at* to the global id by which removals refer to it.
+        """
         if self.tombstones:
             key = name(at)
             if key in self.tombstones:
@@ -99,7 +111,12 @@ class DotCell:
         return True
 
     def kill(self, at: Dot | None, key: bytes) -> bool:
-        """Remove the write with global id *key* and local id *at*; return whether it was here."""
+        """
+        Remove one written value from the field, and return whether it was present.
+
+        *at* is the write's local id and *key* its global id. If it has not arrived yet, a tombstone
+        makes it be dropped on arrival.
+        """
         if at is not None and self.dots.pop(at, None) is not None:
             return True
         if self.tombstones is None:
@@ -113,7 +130,7 @@ class DotCell:
 
 @define
 class CounterCell:
-    """The sum and number of signed increments."""
+    """Storage for a counter field: the sum of its increments, and how many there were."""
 
     total: int = 0
     writes: int = 0
@@ -131,7 +148,7 @@ Cell = RegisterCell | DotCell | CounterCell
 
 
 def new_cell(kind: int) -> Cell:
-    """Return an empty cell of type *kind*."""
+    """Return empty storage for a field of the CRDT type *kind*, such as register or counter."""
     if kind == REGISTER:
         return RegisterCell()
     if kind == COUNTER:

@@ -20,7 +20,7 @@ __all__ = ["define", "field", "frozen"]
 
 @recursive_repr()
 def _repr(self: Any) -> str:
-    """Return the same repr as attrs would."""
+    """Format an attrs instance like the `__repr__` that attrs generates, without compiling one."""
     parts = []
     for attribute in attrs.fields(type(self)):
         if attribute.repr is not False:
@@ -31,7 +31,7 @@ def _repr(self: Any) -> str:
 
 
 def _compared_by_fields(cls: Any, *, is_frozen: bool) -> Any:
-    """Give *cls* the same equality and hashing as attrs would."""
+    """Give *cls* field-by-field equality and hashing like attrs does, without compiling code."""
     values = attrgetter(
         "__class__.__name__", *(attribute.name for attribute in attrs.fields(cls) if attribute.eq)
     )

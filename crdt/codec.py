@@ -77,7 +77,7 @@ _pack: "Final[Callable[[object], bytes]]" = (
 
 def encode(value: object, *, depth_max: int = DEPTH_MAX) -> bytes:
     """
-    The canonical bytes of *value*.
+    Serialize *value* as canonical MessagePack, in which equal values have equal bytes.
 
     Args:
         value: None, bool, int, str, bytes, or tuples and lists of them.
@@ -95,7 +95,7 @@ def encode(value: object, *, depth_max: int = DEPTH_MAX) -> bytes:
 
 
 def encode_bytes(*parts: bytes) -> bytes:
-    """Encode a tuple of byte strings without checking their types."""
+    """Serialize byte strings as a MessagePack array, without checking their types."""
     return _pack_checked(parts)
 
 
@@ -103,7 +103,7 @@ def decode(
     data: bytes, *, size_max: int, depth_max: int = DEPTH_MAX, length_max: int = _LENGTH_MAX
 ) -> Value:
     """
-    Decode the canonical encoding of a value. Arrays become tuples.
+    Decode canonical MessagePack from an untrusted source. Arrays become tuples.
 
     Args:
         data: Untrusted bytes.
@@ -124,26 +124,28 @@ def unpack(
     data: bytes, *, size_max: int, depth_max: int = DEPTH_MAX, length_max: int = _LENGTH_MAX
 ) -> Value:
     """
-    Like `decode` without `check`, for callers that validate the value themselves.
+    Decode canonical MessagePack; the caller must validate the types, ranges and nesting.
 
     Raises:
         CodecError: *data* is not the canonical encoding of one value of at most *size_max* bytes.
     """
     size = len(data)
     if size > size_max:
-        raise CodecError(f"{size} bytes, at most {size_max} are accepted")
+        raise CodecError(
+            f"the encoded data is too large: {size} bytes, at most {size_max} are accepted"
+        )
     is_counted = size > _UNCOUNTED_BYTES_MAX and length_max > _UNCOUNTED_LENGTH_MAX
     if is_counted and _declares_more_than(data, _SLOTS_PER_BYTE_MAX * size):
         _walk_headers(data, depth_max)
     value = _unpack(data, length_max=length_max)
     if _pack_checked(value) != data:
-        raise CodecError(f"{size} bytes are not in canonical form")
+        raise CodecError(f"the {size} bytes are not in canonical MessagePack form")
     return value
 
 
 def decode_unsigned(data: bytes, *, depth_max: int) -> Value:
     """
-    Like `decode_trusted`, for another node's unsigned internal data: memory use is limited.
+    Decode a peer's MessagePack data that need not be canonical, with limited memory use.
 
     Raises:
         CodecError: *data* is not MessagePack, or declares more elements than it contains.
@@ -153,7 +155,7 @@ def decode_unsigned(data: bytes, *, depth_max: int) -> Value:
 
 
 def encode_trusted(value: object) -> bytes:
-    """Encode a trusted value without checking types and ranges."""
+    """Serialize a trusted value as MessagePack, without checking types and ranges."""
     # Use a new packer, since the shared one would keep a buffer of this size permanently.
     data: bytes = msgpack.packb(value)
     return data
@@ -161,7 +163,7 @@ def encode_trusted(value: object) -> bytes:
 
 def decode_trusted(data: bytes) -> Value:
     """
-    Decode trusted data that this program encoded and a checksum has verified.
+    Decode MessagePack that this program wrote and that a checksum has verified.
 
     Raises:
         CodecError: *data* is not MessagePack.
@@ -171,7 +173,7 @@ def decode_trusted(data: bytes) -> Value:
 
 def decode_first(data: bytes) -> Value:
     """
-    Decode only the first item of a trusted array, without any checks.
+    Decode only the first item of a trusted MessagePack array, without any checks.
 
     Raises:
         CodecError: *data* is not a MessagePack array.
@@ -182,13 +184,15 @@ def decode_first(data: bytes) -> Value:
         unpacker.read_array_header()
         value: Value = unpacker.unpack()
     except Exception as error:
-        raise CodecError(f"{len(data)} bytes are not an array: {type(error).__name__}") from error
+        raise CodecError(
+            f"the {len(data)} bytes are not a MessagePack array: {type(error).__name__}"
+        ) from error
     return value
 
 
 def check(value: Value, data: bytes, *, depth_max: int = DEPTH_MAX) -> None:
     """
-    Reject what `unpack` allows: floats, ints out of range, and excessive nesting.
+    Reject a decoded value that contains floats, out-of-range ints or too much nesting.
 
     Raises:
         CodecError: *value*, which was unpacked from *data*, is outside the format.
@@ -202,11 +206,11 @@ def _pack_checked(value: object) -> bytes:
     try:
         return _pack(value)
     except (ValueError, TypeError, OverflowError, RecursionError) as error:
-        raise CodecError(f"cannot be encoded: {error}") from error
+        raise CodecError(f"the value cannot be encoded as MessagePack: {error}") from error
 
 
 def _refuse(*_: object) -> NoReturn:
-    raise CodecError("maps and extensions are not part of the format")
+    raise CodecError("MessagePack maps and extension types are not allowed in this format")
 
 
 def _unpack(data: bytes, *, length_max: int = _LENGTH_MAX) -> Value:
@@ -252,7 +256,7 @@ def _check(value: object, depth_max: int, *, ranges: bool) -> None:
         if not arrays:
             return
         level = list(chain.from_iterable(arrays))
-    raise CodecError(f"nested deeper than {depth_max}")
+    raise CodecError(f"arrays are nested deeper than {depth_max} levels")
 
 
 def _check_kinds(level: "Sequence[object]") -> None:
@@ -261,13 +265,19 @@ def _check_kinds(level: "Sequence[object]") -> None:
         if isinstance(item, msgpack.ExtType) or not (
             item is None or isinstance(item, (int, str, bytes, tuple, list))
         ):
-            raise CodecError(f"{type(item).__name__} is not part of the format")
+            raise CodecError(
+                f"the type {type(item).__name__} is not part of the format; "
+                "use None, bool, int, str, bytes, or tuples of them"
+            )
 
 
 def _check_ranges(level: "Sequence[object]") -> None:
     numbers = [item for item in level if isinstance(item, int)]
     if min(numbers, default=0) < INT_MIN or max(numbers, default=0) > INT_MAX:
-        raise CodecError(f"an int of {numbers!r:.80} is outside {INT_MIN} .. {INT_MAX}")
+        raise CodecError(
+            f"one of the integers {numbers!r:.80} is outside the supported range "
+            f"{INT_MIN} .. {INT_MAX}"
+        )
 
 
 def _declares_more_than(data: bytes, slots: int) -> bool:
@@ -306,7 +316,11 @@ _HEADS: Final = _heads()
 
 
 def _walk_headers(data: bytes, depth_max: int) -> None:
-    """Check that every array has the elements that it declares, without building it."""
+    """
+    Check that each MessagePack array has as many elements as it declares, without decoding.
+
+    This stops a small input from making the decoder allocate huge arrays.
+    """
     offset = 0
     size = len(data)
     # The number of elements that each open array still needs. At most depth_max + 1 long.
@@ -318,15 +332,23 @@ def _walk_headers(data: bytes, depth_max: int) -> None:
         wanted[-1] -= 1
         head = _HEADS.get(data[offset]) if offset < size else None
         if head is None:
-            raise CodecError(f"no value of the format begins at offset {offset} of {size}")
+            raise CodecError(
+                f"the MessagePack data is truncated or has an unsupported type "
+                f"at offset {offset} of {size}"
+            )
         is_array, width, length = head
         offset += 1 + width
         length += int.from_bytes(data[offset - width : offset], "big")
         if length > size - offset:
-            raise CodecError(f"length {length} before offset {offset} of {size}")
+            raise CodecError(
+                f"the MessagePack data declares length {length} before offset {offset}, "
+                f"but has only {size} bytes in all"
+            )
         if not is_array:
             offset += length
         elif len(wanted) > depth_max:
-            raise CodecError(f"nested deeper than {depth_max} at offset {offset} of {size}")
+            raise CodecError(
+                f"arrays are nested deeper than {depth_max} levels at offset {offset} of {size}"
+            )
         else:
             wanted.append(length)

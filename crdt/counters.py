@@ -25,7 +25,11 @@ __all__ = ["Counter", "PNCounter"]
 
 @frozen
 class Counter(CausalLattice[DotFun]):
-    """The sum of the signed increments that no reset has seen. Memory: O(live increments)."""
+    """
+    A resettable CRDT counter: the sum of the increments that no reset has observed.
+
+    Memory: O(increments since the last reset).
+    """
 
     store: DotFun = field(factory=DotFun)
     context: CausalContext = field(factory=CausalContext)
@@ -41,19 +45,19 @@ class Counter(CausalLattice[DotFun]):
         return total
 
     def increment(self, *, replica: bytes, amount: int) -> "Counter":
-        """Add *amount*, which may be negative."""
+        """Return a delta that adds *amount*, which may be negative, to the counter."""
         dot = self.context.next_dot(replica)
         return Counter(DotFun({dot: encode(amount)}), CausalContext.of((dot,)))
 
     def reset(self) -> "Counter":
-        """Remove every increment seen here; concurrent increments survive."""
+        """Return a delta that resets the counter to zero; concurrent increments survive it."""
         return Counter(DotFun(), CausalContext.of(self.store.dots()))
 
 
 @frozen
 class PNCounter:
     """
-    A counter that keeps each replica's growing totals of increments and decrements.
+    A CRDT counter that keeps each replica's growing totals of increments and decrements.
 
     Memory: O(replicas that ever counted). It cannot be reset. No entry is (0, 0).
     """
@@ -62,11 +66,11 @@ class PNCounter:
 
     @property
     def value(self) -> int:
-        """Increments minus decrements, over all replicas."""
+        """The counter's value: all increments minus all decrements, over all replicas."""
         return sum(up - down for up, down in self.totals.values())
 
     def increment(self, *, replica: bytes, amount: int) -> "PNCounter":
-        """Add *amount*, which may be negative; bottom if it is 0."""
+        """Return a delta that adds *amount*, which may be negative; an empty delta if it is 0."""
         up, down = self.totals.get(replica, (0, 0))
         if amount > 0:
             return PNCounter({replica: (up + amount, 0)})
@@ -75,7 +79,7 @@ class PNCounter:
         return PNCounter()
 
     def bottom(self) -> "PNCounter":
-        """The counter without increments."""
+        """Return the counter's initial state, with no increments or decrements."""
         return PNCounter()
 
     def join(self, other: "PNCounter") -> "PNCounter":
@@ -87,7 +91,7 @@ class PNCounter:
         return PNCounter(totals)
 
     def leq(self, other: "PNCounter") -> bool:
-        """Whether no total is greater than that of *other*."""
+        """Whether *other* includes this counter's state: none of its replica totals is lower."""
         for replica, (up, down) in self.totals.items():
             their_up, their_down = other.totals.get(replica, (0, 0))
             if up > their_up or down > their_down:
@@ -103,7 +107,11 @@ class PNCounter:
                 yield PNCounter({replica: (0, down)})
 
     def delta_since(self, remote: "PNCounter") -> "PNCounter":
-        """The totals that are greater than those of *remote*. Cost: O(replicas)."""
+        """
+        Return a delta with the per-replica totals in which *remote* is behind.
+
+        Cost: O(replicas).
+        """
         totals = {}
         for replica, (up, down) in self.totals.items():
             their_up, their_down = remote.totals.get(replica, (0, 0))

@@ -33,24 +33,28 @@ class DotStore(Protocol):
     def __bool__(self) -> bool: ...
 
     def bottom(self) -> Self:
-        """Return the empty store."""
+        """Return an empty CRDT store of the same type."""
 
     def dots(self) -> "Iterator[Dot]":
-        """Yield the id of every live write; one stored under several keys is repeated."""
+        """Yield the id of every write not yet removed, once for each key it is stored under."""
 
     def join(self, other: Self, context: CausalContext, other_context: CausalContext) -> Self:
-        """Merge two stores, given the set of write ids that each has seen."""
+        """Merge two CRDT stores, given the set of write ids that each replica has seen."""
 
     def leq(self, other: Self, context: CausalContext) -> bool:
-        """Whether *other* has no write that was removed here, and no smaller value."""
+        """
+        Whether *other* reflects every removal and value change that this CRDT store has.
+
+        *context* is the set of write ids that this store's replica has seen.
+        """
 
     def only(self, dots: "Container[Dot]") -> Self:
-        """Return the part of this store that the writes with the ids *dots* added."""
+        """Return the part of this CRDT store that the writes with the ids *dots* added."""
 
 
 @frozen
 class DotSet:
-    """A set of ids (dots) of live writes, without values. Non-empty means "present"."""
+    """A CRDT building block: the ids of the writes that have not been removed, without values."""
 
     members: frozenset[Dot] = frozenset()
 
@@ -58,17 +62,21 @@ class DotSet:
         return bool(self.members)
 
     def bottom(self) -> "DotSet":
-        """Return the empty set."""
+        """Return an empty set of write ids."""
         return DotSet()
 
     def dots(self) -> "Iterator[Dot]":
-        """Yield the ids of the live writes, in no particular order."""
+        """Yield the ids of the writes that have not been removed, in no particular order."""
         return iter(self.members)
 
     def join(
         self, other: "DotSet", context: CausalContext, other_context: CausalContext
     ) -> "DotSet":
-        """Merge two sets, keeping a write if both have it or the other side has not seen it."""
+        """
+        Merge two replicas' sets of write ids, dropping those that either has removed.
+
+        An id is kept if both sets have it, or if the replica that lacks it has never seen it.
+        """
         mine, theirs = self.members, other.members
         return DotSet(
             (mine & theirs)
@@ -77,7 +85,7 @@ class DotSet:
         )
 
     def leq(self, other: "DotSet", context: CausalContext) -> bool:
-        """Whether *other* has no write that was removed here."""
+        """Whether *other* has none of the write ids that this replica has seen and removed."""
         return all(dot not in context for dot in other.members - self.members)
 
     def only(self, dots: "Container[Dot]") -> "DotSet":
@@ -87,7 +95,7 @@ class DotSet:
 
 @frozen
 class DotFun:
-    """A map from the ids (dots) of live writes to their encoded values."""
+    """A CRDT building block: the encoded value of each write not yet removed, by write id."""
 
     cells: Mapping[Dot, bytes] = field(factory=dict)
 
@@ -95,17 +103,21 @@ class DotFun:
         return bool(self.cells)
 
     def bottom(self) -> "DotFun":
-        """Return the empty map."""
+        """Return an empty map of write ids to values."""
         return DotFun()
 
     def dots(self) -> "Iterator[Dot]":
-        """Yield the ids of the live writes."""
+        """Yield the ids of the writes that have not been removed."""
         return iter(self.cells)
 
     def join(
         self, other: "DotFun", context: CausalContext, other_context: CausalContext
     ) -> "DotFun":
-        """Merge two maps, keeping a write if both have it or the other side has not seen it."""
+        """
+        Merge two replicas' maps of write ids to values, dropping what either has removed.
+
+        A write is kept if both maps have it, or if the replica that lacks it has never seen it.
+        """
         cells = {
             dot: value
             for dot, value in other.cells.items()
@@ -119,7 +131,7 @@ class DotFun:
         return DotFun(cells)
 
     def leq(self, other: "DotFun", context: CausalContext) -> bool:
-        """Whether *other* has no write that was removed here, and no smaller value."""
+        """Whether *other* has no write that this replica has removed or has a greater value for."""
         return all(
             self.cells[dot] <= value if dot in self.cells else dot not in context
             for dot, value in other.cells.items()
@@ -135,7 +147,7 @@ S = TypeVar("S", bound=DotStore)
 
 @frozen
 class DotMap(Generic[S]):
-    """A map from encoded keys to non-empty stores. A key disappears with its last write."""
+    """A CRDT map from encoded keys to sets of writes. A key goes when its last write is removed."""
 
     stores: Mapping[bytes, S] = field(factory=dict)
 
@@ -143,18 +155,18 @@ class DotMap(Generic[S]):
         return bool(self.stores)
 
     def bottom(self) -> "DotMap[S]":
-        """Return the empty map."""
+        """Return a CRDT map with no keys."""
         return DotMap()
 
     def dots(self) -> "Iterator[Dot]":
-        """Yield the ids of the live writes under all keys."""
+        """Yield the ids of the writes, under any key, that have not been removed."""
         for store in self.stores.values():
             yield from store.dots()
 
     def join(
         self, other: "DotMap[S]", context: CausalContext, other_context: CausalContext
     ) -> "DotMap[S]":
-        """Merge two maps key by key, given the set of write ids that each has seen."""
+        """Merge two CRDT maps key by key, given the write ids that each replica has seen."""
         stores = {}
         for key in sorted(self.stores.keys() | other.stores.keys()):
             mine, theirs = self.stores.get(key), other.stores.get(key)
@@ -168,21 +180,21 @@ class DotMap(Generic[S]):
         return DotMap(stores)
 
     def leq(self, other: "DotMap[S]", context: CausalContext) -> bool:
-        """Whether no key of *other* has a write that was removed here, or a smaller value."""
+        """Whether *other* reflects, under every key, this replica's removals and value changes."""
         return all(
             self.stores.get(key, store.bottom()).leq(store, context)
             for key, store in other.stores.items()
         )
 
     def only(self, dots: "Container[Dot]") -> "DotMap[S]":
-        """Keep only the writes with the ids *dots*, dropping the keys that become empty."""
+        """Return the map with only the writes whose ids are in *dots*, and no empty keys."""
         kept = ((key, store.only(dots)) for key, store in self.stores.items())
         return DotMap({key: store for key, store in kept if store})
 
 
 class CausalLattice(Generic[S]):
     """
-    Merge operations for CRDTs that consist of live writes and the set of write ids seen.
+    Merge operations for CRDTs made of the current writes and the set of write ids ever seen.
 
     This mixin has no state. Each subclass is an attrs class that declares `store` and `context`.
     """
@@ -193,36 +205,36 @@ class CausalLattice(Generic[S]):
     context: CausalContext
 
     def holding(self, store: S, context: CausalContext) -> Self:
-        """The state of this type with the given store and context."""
+        """Return a CRDT of the same type with the writes *store* and seen write ids *context*."""
         # Mypy cannot see that every user of this class is an attrs class with these two fields.
         return evolve(self, store=store, context=context)  # type: ignore[misc]
 
     def bottom(self) -> Self:
-        """The empty state."""
+        """Return the CRDT's initial state, which has seen no writes."""
         return self.holding(self.store.bottom(), CausalContext())
 
     def join(self, other: Self) -> Self:
-        """Merge two states, keeping the writes that neither side has removed."""
+        """Merge two replicas' CRDT states, keeping the writes that neither has removed."""
         return self.holding(
             self.store.join(other.store, self.context, other.context),
             self.context.join(other.context),
         )
 
     def leq(self, other: Self) -> bool:
-        """Whether *other* has seen every write seen here, and keeps none that was removed here."""
+        """Whether *other* already includes every write and removal of this CRDT state."""
         return self.context.leq(other.context) and self.store.leq(other.store, self.context)
 
     def decompose(self) -> "Iterator[Self]":
-        """Split the state into minimal states, one per write ever seen: its value or removal."""
+        """Split the CRDT state into minimal deltas, one per write seen: its value or removal."""
         for dot in self.context:
             yield self.holding(self.store.only((dot,)), CausalContext.of((dot,)))
 
     def delta_since(self, remote: Self) -> Self:
         """
-        Return the least delta that brings *remote* up to date with this state.
+        Return the smallest delta that brings the CRDT state *remote* up to date with this one.
 
-        Equivalent to `crdt.lattice.delta`, but costs O(live dots of both + missing dots) instead of
-        one state comparison per dot ever seen.
+        Equivalent to `crdt.lattice.delta`, but costs O(current writes of both + writes that
+        *remote* lacks) instead of one state comparison per write ever seen.
         """
         alive = frozenset(self.store.dots())
         dots = frozenset(self.context.difference(remote.context)) | frozenset(

@@ -11,10 +11,10 @@ __all__ = ["decoded", "sorted_values"]
 
 
 def decoded(data: bytes) -> Value:
-    """Decode a value that this process encoded."""
+    """Deserialize a value from the canonical bytes in which a CRDT stores it."""
     return decode(data, size_max=len(data))
 
 
 def sorted_values(encodings: "Iterable[bytes]") -> tuple[Value, ...]:
-    """Return the distinct values of *encodings*, sorted by their bytes."""
+    """Decode the distinct serialized values in *encodings*, in the order of their bytes."""
     return tuple(decoded(data) for data in sorted(set(encodings)))

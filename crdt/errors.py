@@ -4,11 +4,11 @@ __all__ = ["BirthConflictError", "CodecError", "CrdtError", "StampError"]
 
 
 class CrdtError(Exception):
-    """Base class of this package's exceptions. The object that raised one is unchanged."""
+    """Base class of CRDT, clock and encoding errors. The object that raised one is unchanged."""
 
 
 class CodecError(CrdtError):
-    """A value or its encoding is not canonical or exceeds a limit."""
+    """A value cannot be serialized, or its bytes are malformed, not canonical or over a limit."""
 
 
 class StampError(CrdtError):
@@ -16,4 +16,8 @@ class StampError(CrdtError):
 
 
 class BirthConflictError(CrdtError):
-    """A birth edge gives a node a second parent or forms a cycle, which hashed ids cannot."""
+    """
+    A tree node was recorded as created under two parents, or under its own descendant.
+
+    This cannot happen if each id is a hash of the parent's id.
+    """

@@ -37,14 +37,17 @@ STAMP_MAX: Final = 2**63 - 1
 
 def pack(ms: int, counter: int) -> int:
     """
-    Return the timestamp of the *counter*-th event in the millisecond *ms* since 1970.
+    Combine a time in ms since 1970 and a logical counter into one hybrid clock timestamp.
 
     Raises:
         StampError: A part is negative or too large for its bits.
     """
     stamp = ms << COUNTER_BITS | counter
     if not (0 <= counter <= COUNTER_MAX and 0 <= stamp <= STAMP_MAX):
-        raise StampError(f"ms {ms}, counter {counter} do not fit a stamp of 47 + 16 bits")
+        raise StampError(
+            f"ms {ms}, counter {counter} do not fit a timestamp, which has 47 bits for the time "
+            "and 16 for the counter"
+        )
     return stamp
 
 
@@ -60,61 +63,69 @@ def counter(stamp: int) -> int:
 
 @define
 class Clock:
-    """One author's source of timestamps. Wall time is an argument; it reads no clock."""
+    """One node's hybrid logical clock. It reads no system clock: callers pass the wall time."""
 
     last: int = 0
     reserved: int = 0
 
     def tick(self, wall_ms: int) -> int:
         """
-        Return a new stamp, greater than every stamp ticked, observed or restored before.
+        Return a new timestamp, greater than every one issued, observed or restored before.
 
         Raises:
-            StampError: No stamps are left, for example after observing one near 2**63.
+            StampError: No timestamps are left, for example after observing one near 2**63.
         """
         stamp = max(self.last + 1, wall_ms << COUNTER_BITS)
         if stamp > STAMP_MAX:
-            raise StampError(f"next stamp {stamp} exceeds {STAMP_MAX}")
+            raise StampError(
+                f"the clock is exhausted: the next timestamp {stamp} exceeds {STAMP_MAX}"
+            )
         self.last = stamp
         return stamp
 
     def observe(self, stamp: int) -> None:
         """
-        Record another author's *stamp*, so that later ticks exceed it.
+        Record another node's timestamp, so that this clock's later timestamps exceed it.
 
-        Do not pass a stamp beyond the allowed skew, or one wrong clock will advance all the others.
+        Do not pass one beyond the allowed clock skew, or one wrong clock will advance all the
+        others.
 
         Raises:
             StampError: *stamp* is not in 0 .. 2**63 - 1.
         """
         if not 0 <= stamp <= STAMP_MAX:
-            raise StampError(f"observed stamp {stamp} is outside 0 .. {STAMP_MAX}")
+            raise StampError(
+                f"the observed timestamp {stamp} is outside the range 0 .. {STAMP_MAX}"
+            )
         self.last = max(self.last, stamp)
 
     def reserve(self, wall_ms: int, *, ahead_ms: int) -> int:
         """
-        Return an upper bound on the next *ahead_ms* of ticks; persist it before use.
+        Reserve the timestamps of the next *ahead_ms*, and return the highest one reserved.
 
-        Longer reservations need fewer writes. After a restart, stamps run ahead of the wall clock
-        by at most *ahead_ms*.
+        Persist it before use, so that no timestamp is issued again after a restart. Longer
+        reservations need fewer writes. After a restart, timestamps run ahead of the wall clock by
+        at most *ahead_ms*.
 
         Raises:
-            StampError: The bound would exceed 2**63 - 1.
+            StampError: The reservation would exceed 2**63 - 1.
         """
         start = max(self.last, wall_ms << COUNTER_BITS)
         bound = start + (ahead_ms << COUNTER_BITS)
         if not start <= bound <= STAMP_MAX:
-            raise StampError(f"reservation up to {bound} is outside {start} .. {STAMP_MAX}")
+            raise StampError(
+                f"cannot reserve timestamps up to {bound}: it is outside {start} .. {STAMP_MAX}"
+            )
         self.reserved = max(self.reserved, bound)
         return self.reserved
 
     def covered(self, wall_ms: int) -> bool:
-        """Whether `tick(wall_ms)` would stay within the last reservation."""
+        """Whether the next timestamp would be within the range that `reserve` has reserved."""
         return max(self.last + 1, wall_ms << COUNTER_BITS) <= self.reserved
 
     def restore(self, upper_bound: int) -> None:
         """
-        Start above *upper_bound*, the greatest own stamp or reservation found on disk.
+        Resume after a restart above *upper_bound*, the highest timestamp used or reserved.
 
         Raises:
             StampError: *upper_bound* is not in 0 .. 2**63 - 1.

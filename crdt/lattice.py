@@ -19,22 +19,22 @@ __all__ = ["Lattice", "delta", "join_all"]
 
 
 class Lattice(Protocol):
-    """The operations of a lattice. One test suite checks their laws for every type."""
+    """The interface of a state-based CRDT (a join-semilattice). Tests check its laws per type."""
 
     def bottom(self) -> Self:
-        """Return the least state of this type, with which a replica starts."""
+        """Return the empty state of this CRDT type, with which a replica starts."""
 
     def join(self, other: Self) -> Self:
-        """Return the least state that includes both states."""
+        """Merge two CRDT states: return the smallest state that includes both."""
 
     def leq(self, other: Self) -> bool:
-        """Whether *other* includes this state: `self.join(other) == other`."""
+        """Whether merging this CRDT state into *other* would leave *other* unchanged."""
 
     def decompose(self) -> "Iterable[Self]":
         """
-        Split the state into minimal (join-irreducible) states, in a fixed order.
+        Split the CRDT state into minimal (join-irreducible) states, in a fixed order.
 
-        Their join is this state, none of them is the join of others, and bottom has none.
+        Merged, they give this state. None is a merge of the others, and the empty state has none.
         """
 
 
@@ -42,7 +42,7 @@ L = TypeVar("L", bound=Lattice)
 
 
 def join_all(states: "Iterable[L]", bottom: L) -> L:
-    """Merge all *states* into one. Return the empty state *bottom* if there are none."""
+    """Merge all the CRDT *states* into one. Return the empty state *bottom* if there are none."""
     joined = bottom
     for state in states:
         joined = joined.join(state)
@@ -51,7 +51,7 @@ def join_all(states: "Iterable[L]", bottom: L) -> L:
 
 def delta(a: L, b: L) -> L:
     """
-    Return the smallest state that, merged into *b*, has the same effect as merging *a*.
+    Return the smallest CRDT state that, merged into *b*, has the same effect as merging *a*.
 
     Cost: O(parts of a) comparisons and joins, which suits small states. The `delta_since` methods
     of the larger types are tested against this definition.

@@ -24,37 +24,38 @@ __all__ = ["AppendLog"]
 
 @frozen
 class AppendLog:
-    """An append-only log CRDT: (timestamp, encoded value) by the id (dot) of each append."""
+    """An append-only log CRDT: the timestamp and encoded value of each append, by write id."""
 
     appends: Mapping[Dot, tuple[int, bytes]] = field(factory=dict)
 
     def values(self) -> tuple[Value, ...]:
-        """Return the values in order of (timestamp, replica, counter)."""
+        """Return the appended values, ordered by timestamp and then by write id."""
         ordered = sorted((stamp, dot, data) for dot, (stamp, data) in self.appends.items())
         return tuple(decoded(data) for _, _, data in ordered)
 
     def append(self, *, replica: bytes, stamp: int, value: Value) -> "AppendLog":
         """
-        Insert *value* at *stamp*, which is at the end if the stamp is new.
+        Return a delta that inserts *value* into the log at the timestamp *stamp*.
 
-        One replica's appends with equal stamps keep their order. Cost: O(appends), to find the dot.
+        One replica's appends with equal timestamps keep their order. Cost: O(appends), to find the
+        next write id.
         """
         mine = (dot.counter for dot in self.appends if dot.replica == replica)
         return AppendLog({Dot(replica, max(mine, default=0) + 1): (stamp, encode(value))})
 
     def bottom(self) -> "AppendLog":
-        """The empty log."""
+        """Return the log's initial state, with no appended values."""
         return AppendLog()
 
     def join(self, other: "AppendLog") -> "AppendLog":
-        """Merge two logs. If a faulty author reused a write id, the greater append wins."""
+        """Merge two logs. If a faulty author reused a write id, the later timestamp wins."""
         appends = dict(self.appends)
         for dot, append in other.appends.items():
             appends[dot] = max(append, appends.get(dot, append))
         return AppendLog(appends)
 
     def leq(self, other: "AppendLog") -> bool:
-        """Whether *other* has all appends."""
+        """Whether the log *other* contains every value appended to this one."""
         return all(
             dot in other.appends and append <= other.appends[dot]
             for dot, append in self.appends.items()

@@ -29,40 +29,46 @@ V = TypeVar("V", bound=CausalLattice[Any])
 
 @frozen
 class GMap(Generic[L]):
-    """A grow-only map from encoded keys to states of one lattice. Bottom is never stored."""
+    """
+    A CRDT map whose keys are never removed and whose values are CRDTs of one type.
+
+    A value in its initial, empty state is never stored.
+    """
 
     empty: L
     """The bottom of the values' type: `GMap(LWWRegister())` maps to registers."""
     cells: Mapping[bytes, L] = field(factory=dict)
 
     def keys(self) -> tuple[Value, ...]:
-        """The keys, in the order of their encodings."""
+        """Return the map's keys, sorted by their serialized bytes."""
         return sorted_values(self.cells)
 
     def __contains__(self, key: Value) -> bool:
         return encode(key) in self.cells
 
     def get(self, key: Value) -> L:
-        """The value at *key*, bottom if there is none."""
+        """Return the CRDT stored under *key*, or an empty one if there is none."""
         return self.cells.get(encode(key), self.empty)
 
     def apply(self, key: Value, mutator: "Callable[[L], L]") -> "GMap[L]":
         """
-        Change the value at *key*: `fields.apply("k", lambda cell: cell.write(...))`.
+        Return a delta that changes the CRDT stored under *key*.
+
+        Example: `fields.apply("k", lambda cell: cell.write(...))`.
 
         Args:
-            key: Created if it is missing and the delta is not bottom.
+            key: Created if it is missing and the change is not empty.
             mutator: Takes the current value and returns a delta.
         """
         change = mutator(self.get(key))
         return self._of({} if change.leq(self.empty) else {encode(key): change})
 
     def bottom(self) -> "GMap[L]":
-        """Return the empty map."""
+        """Return the map's initial state, with no keys."""
         return self._of({})
 
     def join(self, other: "GMap[L]") -> "GMap[L]":
-        """Join the values key by key."""
+        """Merge two maps by merging the CRDTs stored under each key."""
         less, more = sorted((self.cells, other.cells), key=len)
         cells = dict(more)
         for key, value in less.items():
@@ -72,7 +78,7 @@ class GMap(Generic[L]):
         return self._of(cells)
 
     def leq(self, other: "GMap[L]") -> bool:
-        """Whether every value is included in the corresponding value of *other*."""
+        """Whether, for every key, the CRDT in *other* includes the state of the one in this map."""
         return all(
             (theirs := other.cells.get(key)) is value or (theirs is not None and value.leq(theirs))
             for key, value in self.cells.items()
@@ -85,7 +91,7 @@ class GMap(Generic[L]):
                 yield self._of({key: part})
 
     def delta_since(self, remote: "GMap[L]") -> "GMap[L]":
-        """Return the least delta that brings *remote* up to date. Cost: O(keys here)."""
+        """Return the smallest delta that brings the map *remote* up to date. Cost: O(own keys)."""
         cells = {}
         for key, value in self.cells.items():
             theirs = remote.cells.get(key)
@@ -102,10 +108,11 @@ class GMap(Generic[L]):
 @frozen
 class ORMap(CausalLattice[DotMap[Any]], Generic[V]):
     """
-    A map whose values share one set of seen write ids, so a removed key leaves no tombstone.
+    An observed-remove map CRDT, whose values are themselves CRDTs.
 
     A removal deletes the writes that it has seen under the key. Concurrent writes survive and keep
-    the key alive. Values may themselves be maps.
+    the key alive. All values share one set of seen write ids, so a removed key leaves no tombstone.
+    Values may themselves be maps.
     """
 
     empty: V
@@ -114,20 +121,22 @@ class ORMap(CausalLattice[DotMap[Any]], Generic[V]):
     context: CausalContext = field(factory=CausalContext)
 
     def keys(self) -> tuple[Value, ...]:
-        """The keys with live values, in the order of their encodings."""
+        """Return the keys that have not been removed, sorted by their serialized bytes."""
         return sorted_values(self.store.stores)
 
     def __contains__(self, key: Value) -> bool:
         return encode(key) in self.store.stores
 
     def get(self, key: Value) -> V:
-        """The value at *key*, which is empty if the key is missing."""
+        """Return the CRDT stored under *key*, or an empty one if the key is missing."""
         store = self.store.stores.get(encode(key))
         return self.empty.holding(self.empty.store if store is None else store, self.context)
 
     def apply(self, key: Value, mutator: "Callable[[V], V]") -> "ORMap[V]":
         """
-        Change the value at *key*: `tags.apply("k", lambda tag: tag.add(replica=r, value=v))`.
+        Return a delta that changes the CRDT stored under *key*.
+
+        Example: `tags.apply("k", lambda tag: tag.add(replica=r, value=v))`.
 
         Args:
             key: Created if it is missing.
@@ -138,11 +147,11 @@ class ORMap(CausalLattice[DotMap[Any]], Generic[V]):
         return self.holding(store, change.context)
 
     def remove(self, key: Value) -> "ORMap[V]":
-        """Remove the writes seen under *key*; return bottom if it is missing."""
+        """Return a delta that removes *key*; concurrent writes to that key survive it."""
         store = self.store.stores.get(encode(key))
         seen = CausalContext() if store is None else CausalContext.of(store.dots())
         return self.holding(DotMap(), seen)
 
     def clear(self) -> "ORMap[V]":
-        """Remove everything seen here."""
+        """Return a delta that removes every key; concurrent writes survive it."""
         return self.holding(DotMap(), CausalContext.of(self.store.dots()))

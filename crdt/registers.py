@@ -25,9 +25,10 @@ __all__ = ["LWWRegister", "MVRegister"]
 @frozen(order=True)
 class LWWRegister:
     """
-    A register that keeps the write with the greatest (stamp, replica, encoded value).
+    A last-writer-wins register CRDT.
 
-    The states are totally ordered. Stamp 0 means that the register was never written.
+    It keeps the write with the greatest (timestamp, replica, encoded value). Timestamp 0 means that
+    the register was never written.
     """
 
     stamp: int = 0
@@ -36,16 +37,16 @@ class LWWRegister:
 
     @property
     def value(self) -> Value:
-        """The last value written; None if there was none."""
+        """The register's current value; None if it was never written."""
         return decoded(self.encoded) if self.stamp else None
 
     def write(self, *, replica: bytes, stamp: int, value: Value) -> "LWWRegister":
-        """Write *value* at *stamp*. A register with a later write ignores it."""
+        """Return a delta that sets the register to *value*, unless it has a later timestamp."""
         assert stamp > 0, stamp
         return LWWRegister(stamp, replica, encode(value))
 
     def bottom(self) -> "LWWRegister":
-        """The register that was never written."""
+        """Return the register's initial state, in which it was never written."""
         return LWWRegister()
 
     def join(self, other: "LWWRegister") -> "LWWRegister":
@@ -73,14 +74,14 @@ class MVRegister(CausalLattice[DotFun]):
     context: CausalContext = field(factory=CausalContext)
 
     def values(self) -> tuple[Value, ...]:
-        """The distinct values of the surviving writes, sorted by encoding."""
+        """Return the register's distinct concurrent values, sorted by their serialized bytes."""
         return sorted_values(self.store.cells.values())
 
     def write(self, *, replica: bytes, value: Value) -> "MVRegister":
-        """Replace every value that is visible here."""
+        """Return a delta that replaces all values this replica has seen with *value*."""
         dot = self.context.next_dot(replica)
         return MVRegister(DotFun({dot: encode(value)}), CausalContext.of((dot, *self.store.dots())))
 
     def clear(self) -> "MVRegister":
-        """Remove every value that is visible here; concurrent writes survive."""
+        """Return a delta that removes all values this replica has seen; concurrent ones survive."""
         return MVRegister(DotFun(), CausalContext.of(self.store.dots()))

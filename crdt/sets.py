@@ -21,7 +21,7 @@ __all__ = ["AWSet", "GSet"]
 
 @frozen
 class GSet:
-    """A grow-only set of encoded values."""
+    """A grow-only set CRDT: values can be added but never removed."""
 
     members: frozenset[bytes] = frozenset()
 
@@ -29,15 +29,15 @@ class GSet:
         return encode(value) in self.members
 
     def values(self) -> tuple[Value, ...]:
-        """The values, in the order of their encodings."""
+        """Return the set's values, sorted by their serialized bytes."""
         return sorted_values(self.members)
 
     def add(self, value: Value) -> "GSet":
-        """Add *value*. The delta contains it even if it is present, so it stands alone."""
+        """Return a delta that adds *value* to the set, even if it is already present."""
         return GSet(frozenset((encode(value),)))
 
     def bottom(self) -> "GSet":
-        """The empty set."""
+        """Return the set's initial state, with no values."""
         return GSet()
 
     def join(self, other: "GSet") -> "GSet":
@@ -45,7 +45,7 @@ class GSet:
         return GSet(self.members | other.members)
 
     def leq(self, other: "GSet") -> bool:
-        """Whether *other* is a superset."""
+        """Whether *other* contains every value of this set."""
         return self.members <= other.members
 
     def decompose(self) -> "Iterator[GSet]":
@@ -54,17 +54,17 @@ class GSet:
             yield GSet(frozenset((member,)))
 
     def delta_since(self, remote: "GSet") -> "GSet":
-        """The values that *remote* lacks."""
+        """Return a delta with the values of this set that the replica *remote* lacks."""
         return GSet(self.members - remote.members)
 
 
 @frozen
 class AWSet(CausalLattice[DotMap[DotSet]]):
     """
-    A set in which an add wins over a concurrent remove.
+    A set CRDT in which an add wins over a concurrent remove.
 
-    Each value is tagged with the dots of its adds. An add replaces the adds that it has seen, so a
-    value that is added repeatedly keeps one dot per concurrent writer.
+    Each value is tagged with the ids of the writes that added it. An add replaces the adds that it
+    has seen, so a value that is added repeatedly keeps one id per concurrent writer.
     """
 
     store: DotMap[DotSet] = field(factory=DotMap)
@@ -74,11 +74,11 @@ class AWSet(CausalLattice[DotMap[DotSet]]):
         return encode(value) in self.store.stores
 
     def values(self) -> tuple[Value, ...]:
-        """The values, in the order of their encodings."""
+        """Return the set's values, sorted by their serialized bytes."""
         return sorted_values(self.store.stores)
 
     def add(self, *, replica: bytes, value: Value) -> "AWSet":
-        """Add *value*. It survives every remove that has not seen this add."""
+        """Return a delta that adds *value*. It survives any remove that has not seen this add."""
         key = encode(value)
         dot = self.context.next_dot(replica)
         return AWSet(
@@ -86,11 +86,11 @@ class AWSet(CausalLattice[DotMap[DotSet]]):
         )
 
     def remove(self, *, value: Value) -> "AWSet":
-        """Remove every add of *value* seen here; return bottom if it is absent."""
+        """Return a delta that removes *value* from the set; a concurrent add survives it."""
         return AWSet(DotMap(), CausalContext.of(self._seen(encode(value))))
 
     def clear(self) -> "AWSet":
-        """Remove everything seen here."""
+        """Return a delta that removes every value from the set; concurrent adds survive it."""
         return AWSet(DotMap(), CausalContext.of(self.store.dots()))
 
     def _seen(self, key: bytes) -> frozenset[Dot]:

@@ -24,7 +24,7 @@ _CACHED_MERGES: Final = 64
 
 
 class _Hunk(NamedTuple):
-    """One side's replacement of the base lines `start:end`."""
+    """One change in a three-way merge: one edit replaces the original's lines `start:end`."""
 
     start: int
     end: int
@@ -33,14 +33,14 @@ class _Hunk(NamedTuple):
 
 
 def has_conflict(text: object) -> bool:
-    """Return whether *text* contains a conflict that nobody has resolved."""
+    """Return whether *text* still contains a conflict marker from a three-way merge."""
     return isinstance(text, str) and CONFLICT_START in text and CONFLICT_START in text.split("\n")
 
 
 @lru_cache(maxsize=_CACHED_MERGES)
 def merge(base: str, first: str, second: str) -> str:
     """
-    Combine two edits of *base*.
+    Three-way merge two edited versions of the text *base*, line by line.
 
     Changes to different lines both apply, and an identical change applies once. Insertions at the
     same place are both kept, those of *first* in front. Anything else is a conflict.
@@ -77,7 +77,7 @@ def _hunks(base: list[str], edited: list[str], side: int) -> Iterator[_Hunk]:
 
 
 def _overlapping(hunks: Sequence[_Hunk]) -> Iterator[list[_Hunk]]:
-    """Group sorted hunks that share a base line, or that insert at the same place."""
+    """Group sorted diff hunks that change the same original line or insert at the same point."""
     group: list[_Hunk] = []
     end = 0
     for hunk in hunks:
@@ -91,7 +91,7 @@ def _overlapping(hunks: Sequence[_Hunk]) -> Iterator[list[_Hunk]]:
 
 
 def _resolve(base: list[str], start: int, end: int, group: list[_Hunk]) -> Sequence[str]:
-    """Return the merged replacement of the base lines `start:end`."""
+    """Merge overlapping edits of the original lines `start:end`, marking any conflict."""
     if len(group) == 1:
         return group[0].lines
     first, second = (

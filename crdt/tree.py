@@ -44,7 +44,11 @@ Id = TypeVar("Id", bound=bytes)
 
 @frozen
 class Move(Generic[Id]):
-    """Moves *child* under *parent*; *meta* gives its position among its siblings."""
+    """
+    An operation that moves the tree node *child* under *parent*.
+
+    *key* orders it among all moves, and *meta* gives the node's position among its siblings.
+    """
 
     key: MoveKey
     child: Id
@@ -63,11 +67,14 @@ _NEAR: Final = 64
 @define(eq=False)
 class MovableTree(Generic[Id]):
     """
-    Birth edges, a log of moves sorted by key, and the resulting tree.
+    A replicated tree whose nodes can be moved concurrently without creating cycles.
 
-    Costs: O(1) for the birth of a leaf. O(depth) for a move with the greatest key, or O(log births)
-    in a deep tree. A batch costs that much for each move from its smallest key on. Memory: O(births
-    + moves).
+    It stores each node's original parent and a log of moves sorted by key. The current tree is the
+    result of replaying that log.
+
+    Costs: O(1) to create a leaf. O(depth) for a move with the greatest key, or O(log nodes) in a
+    deep tree. A batch costs that much for each move from its smallest key on. Memory: O(nodes +
+    moves).
     """
 
     _births: dict[Id, Id] = field(factory=dict, init=False)
@@ -87,22 +94,26 @@ class MovableTree(Generic[Id]):
 
     def birth(self, child: Id, parent: Id) -> tuple[Id, ...]:
         """
-        Record where *child* was created, as if that had been known before every move.
+        Record that *child* was created under *parent*, as if known before every move.
 
         Returns:
             The nodes whose position changed, ascending.
 
         Raises:
-            BirthConflictError: *child* has another birth edge, or this one would form a cycle.
+            BirthConflictError: *child* was created under another parent, or this forms a cycle.
         """
         return self.births(((child, parent),))
 
     def births(self, edges: Iterable[tuple[Id, Id]]) -> tuple[Id, ...]:
         """
-        Call `birth` for every (child, parent), redoing the log at most once.
+        Record the creation of many (child, parent) pairs, replaying the moves at most once.
+
+        Returns:
+            The nodes whose position changed, ascending.
 
         Raises:
-            BirthConflictError: As for `birth`. No edge of the batch was added.
+            BirthConflictError: A child has two original parents, or they form a cycle. Nothing
+                was added.
         """
         fresh: dict[Id, Id] = {}
         suspects: dict[Id, Id] = {}
@@ -131,7 +142,7 @@ class MovableTree(Generic[Id]):
 
     def forget(self, children: Iterable[Id]) -> tuple[Id, ...]:
         """
-        Remove these nodes' birth edges as if never added; unknown nodes are ignored.
+        Undo the creation of these tree nodes, as if it never happened; ignore unknown ones.
 
         Returns:
             The nodes whose position changed, ascending. Cost: O(nodes + affected moves).
@@ -152,7 +163,11 @@ class MovableTree(Generic[Id]):
         return tuple(sorted(changed))
 
     def born_below(self, tops: Iterable[Id]) -> set[Id]:
-        """Return *tops* and every node created below them. Cost: O(result + moved nodes)."""
+        """
+        Return the nodes *tops* and all nodes created below them, wherever they were moved.
+
+        Cost: O(result + moved nodes).
+        """
         away: dict[Id, list[Id]] = {}
         for child in self._effective:
             if (parent := self._births.get(child)) is not None:
@@ -169,12 +184,12 @@ class MovableTree(Generic[Id]):
 
     def apply(self, moves: Iterable[Move[Id]]) -> tuple[Id, ...]:
         """
-        Insert *moves* into the log and redo the moves from the smallest new key on.
+        Apply *moves* to the tree in key order, replaying any known moves that sort after them.
 
-        A move whose key is already in the log is ignored.
+        A move whose key is already known is ignored.
 
         Returns:
-            The nodes whose (parent, meta) changed, ascending.
+            The nodes whose parent or position among siblings changed, ascending.
         """
         batch = {move.key: move for move in moves if not self._holds(move.key)}
         if not batch:
@@ -193,10 +208,10 @@ class MovableTree(Generic[Id]):
 
     def retract(self, keys: Iterable[MoveKey]) -> tuple[Id, ...]:
         """
-        Remove moves from the log as if never applied; unknown keys are ignored.
+        Undo the tree moves with these keys as if never applied; unknown keys are ignored.
 
         Returns:
-            The nodes whose (parent, meta) changed, ascending.
+            The nodes whose parent or position among siblings changed, ascending.
         """
         gone = {key for key in keys if self._holds(key)}
         if not gone:
@@ -212,12 +227,12 @@ class MovableTree(Generic[Id]):
         return move.parent if move is not None else self._births.get(child)
 
     def position(self, child: Id) -> bytes | None:
-        """Return the meta of the effective move of *child*, or None if it has none."""
+        """Return *child*'s position among its siblings, as set by its last move, or None."""
         move = self._effective.get(child)
         return None if move is None else move.meta
 
     def effective_move_key(self, child: Id) -> MoveKey | None:
-        """Return the key of the effective move of *child*, or None if it has none."""
+        """Return the sort key of the move that put *child* where it is; None if it is unmoved."""
         move = self._effective.get(child)
         return None if move is None else move.key
 
@@ -230,7 +245,7 @@ class MovableTree(Generic[Id]):
         return tuple(sorted(self._children.get(parent, ())))
 
     def family(self, parent: Id) -> AbstractSet[Id]:
-        """Return a live, unordered view of the children. Do not keep or modify it."""
+        """Return a live, unordered view of *parent*'s children. Do not keep or modify it."""
         return self._children.get(parent, _NO_CHILDREN)
 
     def is_ancestor(self, ancestor: Id, node: Id) -> bool:
@@ -239,18 +254,18 @@ class MovableTree(Generic[Id]):
         return above is not None and self._reaches(above, ancestor)
 
     def displaced(self) -> set[Id]:
-        """Return the children whose effective move has changed since the last call."""
+        """Return the tree nodes whose last applied move has changed since the previous call."""
         before, self._before = self._before, {}
         now = self.effective_move_key
         return {child for child, old in before.items() if now(child) != (old and old.key)}
 
     @property
     def move_count(self) -> int:
-        """How many moves are in the log."""
+        """The number of recorded tree moves, including those skipped to avoid a cycle."""
         return len(self._log)
 
     def moves(self) -> Iterator[Move[Id]]:
-        """The log in the order of its keys, skipped moves included."""
+        """Iterate over all recorded moves in order, including those skipped to avoid a cycle."""
         return iter(self._log)
 
     def _add_birth(
@@ -260,14 +275,16 @@ class MovableTree(Generic[Id]):
         if known is not None:
             if known != parent:
                 raise BirthConflictError(
-                    f"{child.hex()} was created under {known.hex()}, not {parent.hex()}"
+                    f"tree node {child.hex()} was created under {known.hex()}, not {parent.hex()}"
                 )
             return
         self._children.setdefault(parent, set())
         # A node that was never named as a parent is on no path from a move's target to the root, so
         # its birth edge affects no move and cannot close a cycle.
         if child in self._children and self._climb(parent, suspects) == child:
-            raise BirthConflictError(f"{child.hex()} is a birth ancestor of {parent.hex()}")
+            raise BirthConflictError(
+                f"cannot create tree node {child.hex()} under its own descendant {parent.hex()}"
+            )
         self._births[child] = parent
         self._ancestry.moved(child)
         fresh[child] = parent

@@ -75,7 +75,11 @@ class _Phase(Enum):
 
 @define(eq=False)
 class Channel:
-    """One side of a connection. Create it with `initiator` or `responder`."""
+    """
+    One side of an encrypted (Noise) connection, without I/O: bytes in, events and bytes out.
+
+    Create it with `initiator` or `responder`.
+    """
 
     _handshake: HandshakeState | None = field(repr=False)
     _payload: bytes = field(repr=False)
@@ -100,7 +104,7 @@ class Channel:
         rekey_frames: int = REKEY_FRAMES,
     ) -> Self:
         """
-        Create the dialling side. Its first message is immediately in the output.
+        Create the connecting side of an encrypted channel, with its first message queued.
 
         Args:
             prologue: Data that both sides must agree on; see `mesh.channel.identity.prologue`.
@@ -127,7 +131,7 @@ class Channel:
         payload: bytes,
         rekey_frames: int = REKEY_FRAMES,
     ) -> Self:
-        """Create the accepting side. The arguments are those of `initiator`."""
+        """Create the accepting side of an encrypted channel; arguments are as for `initiator`."""
         handshake = HandshakeState.start(
             is_initiator=False,
             prologue=prologue,
@@ -147,22 +151,22 @@ class Channel:
 
     @property
     def can_send(self) -> bool:
-        """Whether `send`, `ping` and `close` are allowed now."""
+        """Whether the encrypted channel is open, so that `send`, `ping` and `close` are allowed."""
         return self._phase is _Phase.OPEN
 
     @property
     def output_bytes(self) -> int:
-        """The size of the pending output, excluding pongs; used for back-pressure."""
+        """The number of bytes waiting to be sent, excluding ping replies; for back-pressure."""
         return self._output_bytes
 
     @property
     def has_output(self) -> bool:
-        """Whether `take_output` would return anything, including pongs."""
+        """Whether any bytes, including replies to pings, are waiting to be sent to the peer."""
         return bool(self._output or self._pongs)
 
     def receive(self, data: bytes) -> list[ChannelEvent]:
         """
-        Process bytes from the stream, which may be split anywhere.
+        Decrypt bytes received from the peer, which may be split anywhere, into events.
 
         Returns:
             The completed events, in order. Input after `Closed` is ignored: write the output
@@ -191,9 +195,9 @@ class Channel:
 
     def end_of_stream(self) -> None:
         """
-        Report the end of the stream, and check that the peer closed it cleanly.
+        Handle end-of-file on the socket, and check that the peer closed the channel cleanly.
 
-        A driver that called `close` itself and needs no further messages may ignore the error.
+        A caller that called `close` itself and needs no further messages may ignore the error.
 
         Raises:
             HandshakeFailed: The stream ended during the handshake.
@@ -211,7 +215,7 @@ class Channel:
 
     def send(self, message: bytes) -> None:
         """
-        Queue one complete message.
+        Encrypt one complete message and queue it to be sent to the peer.
 
         Raises:
             ChannelUnusable: The channel is not open.
@@ -219,7 +223,9 @@ class Channel:
             OutputFull: The pending output would exceed `OUTPUT_BYTES_MAX`.
         """
         if len(message) > MESSAGE_BYTES_MAX:
-            raise MessageTooLarge(f"message of {len(message)} bytes, limit {MESSAGE_BYTES_MAX}")
+            raise MessageTooLarge(
+                f"cannot send a message of {len(message)} bytes, limit {MESSAGE_BYTES_MAX}"
+            )
         sealer = self._open_sealer(len(message))
         for flag, chunk in chunks(message):
             self._queue(sealer.seal(flag, chunk))
@@ -250,7 +256,7 @@ class Channel:
         text = reason.encode("utf-8", errors="replace")
         if len(text) > CLOSE_REASON_BYTES_MAX:
             raise MessageTooLarge(
-                f"close reason of {len(text)} bytes, limit {CLOSE_REASON_BYTES_MAX}"
+                f"cannot send a close reason of {len(text)} bytes, limit {CLOSE_REASON_BYTES_MAX}"
             )
         if self._phase in (_Phase.CLOSING, _Phase.CLOSED):
             return
@@ -261,7 +267,7 @@ class Channel:
 
     def take_output(self) -> bytes:
         """
-        Remove and return all pending output, which may be empty.
+        Remove and return the bytes waiting to be written to the socket; there may be none.
 
         Raises:
             ChannelUnusable: The channel failed; nothing more may be sent.
@@ -282,10 +288,13 @@ class Channel:
             low, high = _HANDSHAKE_BYTES_MIN[step], _HANDSHAKE_BYTES_MAX[step]
             if not low <= length <= high:
                 raise HandshakeFailed(
-                    f"handshake message {step + 1} of {length} bytes, expected {low} to {high}"
+                    f"the peer sent handshake message {step + 1} of {length} bytes, "
+                    f"expected {low} to {high}"
                 )
         elif not FRAME_BYTES_MIN <= length <= FRAME_BYTES_MAX:
-            raise FrameError(f"frame of {length} bytes, expected at least {FRAME_BYTES_MIN}")
+            raise FrameError(
+                f"the peer sent a frame of {length} bytes, expected at least {FRAME_BYTES_MIN}"
+            )
         return self._input.pop()
 
     def _on_frame(self, content: bytes) -> ChannelEvent | None:
@@ -329,7 +338,7 @@ class Channel:
                 return Pong(chunk)
             case Flag.CLOSE:
                 if self._assembler.is_partial:
-                    raise FrameError("close within a message")
+                    raise FrameError("the peer closed the channel in the middle of a message")
                 return self._on_close(_close_reason(chunk))
             case _:
                 assert_never(flag)
@@ -344,7 +353,7 @@ class Channel:
         return Closed(reason)
 
     def _fail(self) -> None:
-        """Discard all keys and buffers, so that they cannot be used by accident."""
+        """Mark the channel as failed and discard its keys and buffers, so none is used again."""
         self._phase = _Phase.FAILED
         self._handshake = self._sealer = self._opener = None
         self._input.clear()
@@ -355,11 +364,11 @@ class Channel:
 
     def _refuse_if_failed(self) -> None:
         if self._phase is _Phase.FAILED:
-            raise ChannelUnusable(f"the channel is {self._phase.value}")
+            raise ChannelUnusable(f"cannot use the encrypted connection: it is {self._phase.value}")
 
     def _require_open(self) -> FrameSealer:
         if self._phase is not _Phase.OPEN:
-            raise ChannelUnusable(f"the channel is {self._phase.value}")
+            raise ChannelUnusable(f"cannot use the encrypted connection: it is {self._phase.value}")
         assert self._sealer is not None
         return self._sealer
 
@@ -367,7 +376,9 @@ class Channel:
         sealer = self._require_open()
         total = self._output_bytes + framed_bytes(message_bytes)
         if total > OUTPUT_BYTES_MAX:
-            raise OutputFull(f"{total} bytes would wait to be written, limit {OUTPUT_BYTES_MAX}")
+            raise OutputFull(
+                f"the send buffer is full: {total} bytes would be waiting, limit {OUTPUT_BYTES_MAX}"
+            )
         return sealer
 
     def _queue(self, wire: bytes) -> None:
@@ -383,13 +394,17 @@ class Channel:
 
 def _check_token(chunk: bytes) -> None:
     if len(chunk) != PING_TOKEN_BYTES:
-        raise FrameError(f"ping token of {len(chunk)} bytes, expected {PING_TOKEN_BYTES}")
+        raise FrameError(
+            f"the peer sent a ping token of {len(chunk)} bytes, expected {PING_TOKEN_BYTES}"
+        )
 
 
 def _close_reason(chunk: bytes) -> str:
     if len(chunk) > CLOSE_REASON_BYTES_MAX:
-        raise FrameError(f"close reason of {len(chunk)} bytes, limit {CLOSE_REASON_BYTES_MAX}")
+        raise FrameError(
+            f"the peer sent a close reason of {len(chunk)} bytes, limit {CLOSE_REASON_BYTES_MAX}"
+        )
     try:
         return chunk.decode("utf-8")
     except UnicodeDecodeError as error:
-        raise FrameError(f"close reason is not UTF-8: {error}") from error
+        raise FrameError(f"the peer's close reason is not UTF-8: {error}") from error

@@ -11,7 +11,7 @@ from mesh.channel.events import ChannelEvent
 
 class ChannelError(Exception):
     """
-    Base class of this package's exceptions.
+    Base class of errors on an encrypted connection to a peer.
 
     Attributes:
         events: The events that `Channel.receive` authenticated before the failure, in order. A
@@ -25,32 +25,32 @@ class ChannelError(Exception):
 
 
 class HandshakeFailed(ChannelError):
-    """The peer has the wrong identity, belongs to another mesh, or uses another protocol."""
+    """The peer has the wrong identity, belongs to another network, or uses another protocol."""
 
 
 class OtherNode(HandshakeFailed):
-    """The handshake succeeded, but with a different member than the one that was dialled."""
+    """The handshake succeeded, but with a different node than the one expected at that address."""
 
 
 class OwnNode(HandshakeFailed):
-    """The node dialled itself, because its own address was listed as a peer's."""
+    """The node connected to itself, because its own address was listed as a peer's."""
 
 
 class FrameError(ChannelError):
-    """A frame is invalid, or the stream ended without an authenticated close."""
+    """A peer sent an invalid encrypted frame, or disconnected without an authenticated close."""
 
 
 class NoiseError(ChannelError):
-    """A step of Noise failed. `Channel` turns it into `HandshakeFailed` or `FrameError`."""
+    """A Noise protocol step failed. `Channel` reports it as `HandshakeFailed` or `FrameError`."""
 
 
 class ChannelUnusable(ChannelError):
-    """The channel is not open yet, is closed, or failed earlier."""
+    """The encrypted connection cannot be used: it is not open yet, is closed, or has failed."""
 
 
 class MessageTooLarge(ChannelError):
-    """A message or close reason exceeds its limit and can never be sent."""
+    """A message, or the reason for closing a connection, is over its size limit and is not sent."""
 
 
 class OutputFull(ChannelError):
-    """Too much output is pending. Write it, wait for the peer to read, and retry."""
+    """The connection's send buffer is full. Flush it, wait for the peer to read, and retry."""

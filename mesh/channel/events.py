@@ -6,13 +6,13 @@ from crdt.classes import frozen
 @frozen
 class HandshakeDone:
     """
-    The peer has proved that it owns *remote_static*; its identity is still unverified.
+    The Noise handshake is complete, but which node the peer is has not been verified yet.
 
     Check *payload* with `verify_identity` before anything else, including `Channel.take_output`. A
-    dialler that reaches the wrong peer then does not reveal its own identity.
+    node that connects to the wrong peer then does not reveal its own identity.
 
     Attributes:
-        remote_static: The peer's X25519 public key for this connection, 32 bytes.
+        remote_static: The peer's X25519 public key, 32 bytes; it has proved that it owns it.
         payload: The peer's handshake payload, at most `PAYLOAD_BYTES_MAX`.
         handshake_hash: 32 bytes, equal on both sides and unique to the connection. Sign it to
             bind a statement to this channel.
@@ -25,7 +25,7 @@ class HandshakeDone:
 
 @frozen
 class Message:
-    """One complete, authenticated message. Messages arrive in the order sent."""
+    """One complete, authenticated message from the peer. Messages arrive in the order sent."""
 
     data: bytes
 

@@ -39,7 +39,7 @@ REKEY_FRAMES: Final = 1 << 20
 
 
 class Flag(IntEnum):
-    """The type of a transport frame."""
+    """The type of an encrypted frame: part of a message, a ping or its reply, or a close."""
 
     LAST = 0
     MORE = 1
@@ -57,7 +57,7 @@ def frame(content: bytes) -> bytes:
 
 
 def chunks(message: bytes) -> Iterator[tuple[Flag, bytes]]:
-    """Split *message* into chunks; all but the last have the maximum size."""
+    """Split *message* into frame-sized chunks, each flagged as the last one or not."""
     last = max(len(message) - 1, 0) // CHUNK_BYTES_MAX * CHUNK_BYTES_MAX
     for start in range(0, last, CHUNK_BYTES_MAX):
         yield Flag.MORE, message[start : start + CHUNK_BYTES_MAX]
@@ -65,19 +65,19 @@ def chunks(message: bytes) -> Iterator[tuple[Flag, bytes]]:
 
 
 def framed_bytes(message_bytes: int) -> int:
-    """Return the size on the wire of a message of this length."""
+    """Return how many bytes a message of this length takes once it is framed and encrypted."""
     frames = max(-(-message_bytes // CHUNK_BYTES_MAX), 1)
     return message_bytes + frames * (LENGTH_BYTES + FRAME_BYTES_MIN)
 
 
 @define(eq=False)
 class FrameBuffer:
-    """A buffer of received bytes. After all `pop` calls it holds less than one frame."""
+    """Buffers bytes received from a socket and splits them into length-prefixed frames."""
 
     _data: bytearray = field(factory=bytearray, repr=False)
 
     def push(self, data: bytes) -> None:
-        """Append bytes from the stream."""
+        """Append bytes received from the socket to the frame buffer."""
         self._data += data
 
     def length(self) -> int | None:
@@ -99,7 +99,7 @@ class FrameBuffer:
         return content
 
     def clear(self) -> None:
-        """Discard the buffered bytes."""
+        """Discard all received bytes that have not been returned as a frame yet."""
         self._data.clear()
 
     def __len__(self) -> int:
@@ -108,13 +108,13 @@ class FrameBuffer:
 
 @define(eq=False)
 class FrameSealer:
-    """Encrypts the frames of one direction."""
+    """Encrypts a connection's outgoing frames, replacing the key at a fixed frame interval."""
 
     _cipher: CipherState
     _rekey_frames: int
 
     def seal(self, flag: Flag, chunk: bytes) -> bytes:
-        """Return the encrypted frame with its length prefix."""
+        """Encrypt a frame's type and payload, and return them with a length prefix."""
         assert len(chunk) <= CHUNK_BYTES_MAX, f"chunk of {len(chunk)} bytes"
         content = self._cipher.encrypt(b"", bytes((flag,)) + chunk)
         if self._cipher.nonce % self._rekey_frames == 0:
@@ -124,26 +124,31 @@ class FrameSealer:
 
 @define(eq=False)
 class FrameOpener:
-    """Decrypts the frames of one direction, which must arrive in order."""
+    """Decrypts a connection's incoming frames, which must arrive in order."""
 
     _cipher: CipherState
     _rekey_frames: int
 
     def open(self, content: bytes) -> tuple[Flag, bytes]:
         """
-        Decrypt a frame into its flag and chunk.
+        Decrypt a received frame, and return its type and payload.
 
         Raises:
-            FrameError: It is forged, modified, replayed or out of order, or has an unknown flag.
+            FrameError: It is forged, modified, replayed or out of order, or has an unknown type.
         """
         try:
             plaintext = self._cipher.decrypt(b"", content)
         except NoiseError as error:
-            raise FrameError(f"frame of {len(content)} bytes refused: {error}") from error
+            raise FrameError(
+                f"cannot decrypt the peer's frame of {len(content)} bytes: {error}"
+            ) from error
         if self._cipher.nonce % self._rekey_frames == 0:
             self._cipher.rekey()
         if plaintext[0] >= len(_FLAGS):
-            raise FrameError(f"unknown flag {plaintext[0]}, expected at most {len(_FLAGS) - 1}")
+            raise FrameError(
+                f"the peer's frame has the unknown flag {plaintext[0]} as its type, "
+                f"expected at most {len(_FLAGS) - 1}"
+            )
         return _FLAGS[plaintext[0]], plaintext[1:]
 
 
@@ -155,12 +160,12 @@ class MessageAssembler:
 
     @property
     def is_partial(self) -> bool:
-        """Whether a message is partially received."""
+        """Whether some chunks of a message have arrived, but not yet its last one."""
         return bool(self._parts)
 
     def add(self, flag: Flag, chunk: bytes) -> bytes | None:
         """
-        Add one data chunk.
+        Add a received chunk to the message that is being reassembled.
 
         Returns:
             The complete message, if this was its last chunk.
@@ -170,11 +175,13 @@ class MessageAssembler:
         """
         size = len(self._parts) + len(chunk)
         if size > MESSAGE_BYTES_MAX:
-            raise FrameError(f"message of {size} bytes or more, limit {MESSAGE_BYTES_MAX}")
+            raise FrameError(
+                f"the peer sent a message of {size} bytes or more, limit {MESSAGE_BYTES_MAX}"
+            )
         if flag is Flag.MORE:
             # Empty chunks would let a peer prolong one message indefinitely.
             if not chunk:
-                raise FrameError("empty part before the end of a message")
+                raise FrameError("the peer sent an empty part before the end of a message")
             self._parts += chunk
             return None
         if not self._parts:

@@ -31,7 +31,7 @@ SIGNATURE_BYTES: Final = 64
 
 
 def prologue(mesh_id: bytes) -> bytes:
-    """Return the Noise prologue, which makes both sides agree on the protocol and mesh."""
+    """Return the Noise prologue, which fails the handshake unless protocol and network id match."""
     assert len(mesh_id) == MESH_ID_BYTES, f"mesh id of {len(mesh_id)} bytes"
     return PROTOCOL_PROLOGUE + mesh_id
 
@@ -63,7 +63,7 @@ def identity_payload(
 
 def verify_identity(payload: bytes, *, mesh_id: bytes, static_public: bytes) -> NodeKey:
     """
-    Verify the peer's handshake payload.
+    Verify the signature by which a peer proves, in the handshake, which node it is.
 
     Args:
         payload: `HandshakeDone.payload`.
@@ -80,18 +80,22 @@ def verify_identity(payload: bytes, *, mesh_id: bytes, static_public: bytes) -> 
     try:
         value = decode(payload, size_max=PAYLOAD_BYTES_MAX, depth_max=1)
     except CodecError as error:
-        raise HandshakeFailed(f"identity is malformed: {error}") from error
+        raise HandshakeFailed(f"the peer's proof of identity is malformed: {error}") from error
     match value:
         case [bytes() as node_key, bytes() as signature] if (
             len(node_key) == NODE_KEY_BYTES and len(signature) == SIGNATURE_BYTES
         ):
             pass
         case _:
-            raise HandshakeFailed("identity is malformed: expected [node key, signature]")
+            raise HandshakeFailed(
+                "the peer's proof of identity is malformed: expected [node key, signature]"
+            )
     try:
         VerifyKey(node_key).verify(_signed_bytes(mesh_id, static_public), signature)
     except CryptoError as error:
-        raise HandshakeFailed(f"identity of {node_key.hex()} has a wrong signature") from error
+        raise HandshakeFailed(
+            f"the peer's proof that it is node {node_key.hex()} has a wrong signature"
+        ) from error
     return NodeKey(node_key)
 
 

@@ -59,11 +59,13 @@ def _diffie_hellman(private: bytes, public: bytes) -> bytes:
     try:
         return crypto_scalarmult(private, public)
     except SodiumRuntimeError as error:
-        raise NoiseError("the peer's public key has small order") from error
+        raise NoiseError(
+            "the peer's X25519 public key is invalid: it is a point of small order"
+        ) from error
 
 
 def _derive(chaining_key: bytes, material: bytes) -> tuple[bytes, bytes]:
-    """HKDF of section 4.3 with two outputs, the only number that XX needs."""
+    """Derive two keys with HKDF-SHA256, as in section 4.3 of the Noise specification."""
     secret = hmac.digest(chaining_key, material, "sha256")
     first = hmac.digest(secret, b"\x01", "sha256")
     return first, hmac.digest(secret, first + b"\x02", "sha256")
@@ -71,14 +73,14 @@ def _derive(chaining_key: bytes, material: bytes) -> tuple[bytes, bytes]:
 
 @define(eq=False)
 class CipherState:
-    """One direction's key and counter (section 5.1); without a key it passes bytes through."""
+    """Noise's CipherState: one direction's key and nonce. Without a key, it does not encrypt."""
 
     _key: bytes | None = field(default=None, repr=False)
     _nonce: int = 0
 
     @property
     def nonce(self) -> int:
-        """The number of messages processed so far; rekeying does not reset it."""
+        """The number of messages encrypted or decrypted so far; rekeying does not reset it."""
         return self._nonce
 
     def encrypt(self, associated: bytes, plaintext: bytes) -> bytes:
@@ -105,19 +107,24 @@ class CipherState:
         if self._key is None:
             return ciphertext
         if len(ciphertext) < TAG_BYTES:
-            raise NoiseError(f"{len(ciphertext)} bytes cannot hold a tag of {TAG_BYTES}")
+            raise NoiseError(
+                f"a ciphertext of {len(ciphertext)} bytes is too short for its "
+                f"{TAG_BYTES}-byte authentication tag"
+            )
         nonce = self._nonce_bytes()
         try:
             opened = crypto_aead_chacha20poly1305_ietf_decrypt(
                 ciphertext, associated, nonce, self._key
             )
         except CryptoError as error:
-            raise NoiseError(f"wrong tag on ciphertext {self._nonce}") from error
+            raise NoiseError(
+                f"encrypted message {self._nonce} has a wrong authentication tag"
+            ) from error
         self._nonce += 1
         return opened
 
     def rekey(self) -> None:
-        """Replace the key with a one-way function of itself, keeping the nonce (section 4.2)."""
+        """Replace the cipher key with a one-way function of itself (Noise's Rekey)."""
         assert self._key is not None, "rekey before a key exists"
         self._key = crypto_aead_chacha20poly1305_ietf_encrypt(
             bytes(KEY_BYTES), b"", _REKEY_NONCE, self._key
@@ -125,13 +132,13 @@ class CipherState:
 
     def _nonce_bytes(self) -> bytes:
         if self._nonce > NONCE_MAX:
-            raise NoiseError("all nonces of this key are used up")
+            raise NoiseError("all nonces of this encryption key are used up; open a new connection")
         return b"\0\0\0\0" + self._nonce.to_bytes(8, "little")
 
 
 @define(eq=False)
 class SymmetricState:
-    """The chaining key and the transcript hash (section 5.2)."""
+    """Noise's SymmetricState: the chaining key and the hash of the handshake transcript."""
 
     _hash: bytes = PROTOCOL_NAME
     _chaining_key: bytes = field(default=PROTOCOL_NAME, repr=False)
@@ -139,27 +146,27 @@ class SymmetricState:
 
     @property
     def handshake_hash(self) -> bytes:
-        """The hash of the transcript so far, 32 bytes."""
+        """The 32-byte hash of the Noise handshake's transcript so far."""
         return self._hash
 
     def mix_hash(self, data: bytes) -> None:
-        """Add *data* to the transcript."""
+        """Add *data* to the running hash of the Noise handshake's transcript."""
         self._hash = hashlib.sha256(self._hash + data).digest()
 
     def mix_key(self, material: bytes) -> None:
-        """Add a DH result to the chaining key and start a fresh cipher."""
+        """Mix a Diffie-Hellman result into Noise's chaining key, and derive a new cipher key."""
         self._chaining_key, key = _derive(self._chaining_key, material)
         self._cipher = CipherState(key)
 
     def encrypt_and_hash(self, plaintext: bytes) -> bytes:
-        """Encrypt under the transcript so far, then add the result to it."""
+        """Encrypt with the handshake hash as associated data, then hash in the ciphertext."""
         ciphertext = self._cipher.encrypt(self._hash, plaintext)
         self.mix_hash(ciphertext)
         return ciphertext
 
     def decrypt_and_hash(self, ciphertext: bytes) -> bytes:
         """
-        Decrypt under the transcript so far, then add the ciphertext to it.
+        Decrypt with the handshake hash as associated data, then hash in the ciphertext.
 
         Raises:
             NoiseError: The tag is wrong or missing.
@@ -169,7 +176,7 @@ class SymmetricState:
         return plaintext
 
     def split(self) -> tuple[CipherState, CipherState]:
-        """The transport ciphers: first the initiator's sending one, then the responder's."""
+        """Derive the ciphers for use after the handshake: the initiator's, then the responder's."""
         first, second = _derive(self._chaining_key, b"")
         return CipherState(first), CipherState(second)
 
@@ -177,7 +184,7 @@ class SymmetricState:
 @define(eq=False)
 class HandshakeState:
     """
-    One side of the three messages of XX (section 5.3); messages are written and read in turn.
+    One side of the three-message Noise XX handshake; messages are written and read in turn.
 
     Attributes:
         step: Index of the next message, 3 when the handshake is over.
@@ -197,7 +204,7 @@ class HandshakeState:
         cls, *, is_initiator: bool, prologue: bytes, static_key: bytes, ephemeral_key: bytes
     ) -> Self:
         """
-        Return the state before the first message.
+        Create one side's state for a Noise XX handshake, before the first message.
 
         Args:
             is_initiator: Whether this side writes the first message.
@@ -213,16 +220,16 @@ class HandshakeState:
 
     @property
     def handshake_hash(self) -> bytes:
-        """The connection's unique id once `step` is 3; equal on both sides."""
+        """The connection's unique id, equal on both sides once the Noise handshake is complete."""
         return self._symmetric.handshake_hash
 
     @property
     def my_turn(self) -> bool:
-        """Whether this side writes the next message; meaningless after the handshake."""
+        """Whether this side writes the next handshake message; meaningless after the handshake."""
         return self._is_initiator == (self.step % 2 == 0)
 
     def write_message(self, payload: bytes) -> bytes:
-        """Return the next message with *payload*, which is unencrypted in message 1."""
+        """Return the next Noise handshake message with *payload*, unencrypted in message 1."""
         message = b""
         for token in self._next_tokens(writing=True):
             match token:
@@ -241,13 +248,16 @@ class HandshakeState:
 
     def read_message(self, message: bytes) -> bytes:
         """
-        Process the peer's next message and return its payload.
+        Process the peer's next Noise handshake message and return its payload.
 
         Raises:
             NoiseError: Wrong length, a small-order key, or a wrong tag. Discard this state.
         """
         if len(message) > NOISE_MESSAGE_BYTES_MAX:
-            raise NoiseError(f"message of {len(message)} bytes, limit {NOISE_MESSAGE_BYTES_MAX}")
+            raise NoiseError(
+                f"the peer sent a handshake message of {len(message)} bytes, "
+                f"limit {NOISE_MESSAGE_BYTES_MAX}"
+            )
         rest = message
         for token in self._next_tokens(writing=False):
             match token:
@@ -264,7 +274,7 @@ class HandshakeState:
         return payload
 
     def split(self) -> tuple[CipherState, CipherState]:
-        """The transport ciphers of this side: for sending, for receiving."""
+        """Return this side's (sending, receiving) ciphers, once the Noise handshake is complete."""
         assert self.step == len(_PATTERN), f"split after {self.step} messages"
         initiators, responders = self._symmetric.split()
         return (initiators, responders) if self._is_initiator else (responders, initiators)
@@ -285,5 +295,7 @@ class HandshakeState:
 
 def _split_at(data: bytes, size: int) -> tuple[bytes, bytes]:
     if len(data) < size:
-        raise NoiseError(f"{len(data)} bytes where a key needs {size}")
+        raise NoiseError(
+            f"the handshake message is truncated: {len(data)} bytes where a key needs {size}"
+        )
     return data[:size], data[size:]

@@ -53,18 +53,23 @@ _FIELD_TYPES: Final[dict[int, tuple[type, ...]]] = {
 
 
 def commitment(handshake_hash: bytes, nonce: bytes) -> bytes:
-    """Return the member's commitment, which fixes its nonce without revealing it."""
+    """Return the hash by which the inviting node commits to its pairing nonce before showing it."""
     return hashlib.blake2b(_COMMITMENT + handshake_hash + nonce, digest_size=32).digest()
 
 
 def check_commitment(committed: bytes, handshake_hash: bytes, nonce: bytes) -> None:
-    """Raise HandshakeFailed unless the member's nonce matches its commitment."""
+    """Raise HandshakeFailed unless the inviter's pairing nonce matches the hash it sent earlier."""
     if not hmac.compare_digest(committed, commitment(handshake_hash, nonce)):
         raise HandshakeFailed("the pairing was tampered with; do not trust this peer")
 
 
 def short_code(handshake_hash: bytes, member: bytes, newcomer: bytes) -> str:
-    """Return the code, such as `123 456`, that both users see if there is no attacker."""
+    """
+    Return the six-digit code, such as `123 456`, that two users compare to pair their nodes.
+
+    *member* and *newcomer* are the two sides' nonces. The codes match unless there is a man in the
+    middle.
+    """
     data = _CODE + handshake_hash + member + newcomer
     number = int.from_bytes(hashlib.blake2b(data, digest_size=16).digest(), "big")
     digits = f"{number % 10**_DIGITS:0{_DIGITS}}"
@@ -72,21 +77,21 @@ def short_code(handshake_hash: bytes, member: bytes, newcomer: bytes) -> str:
 
 
 def encode_pairing(kind: int, *parts: object) -> bytes:
-    """Encode one pairing message."""
+    """Encode one message of the pairing exchange, which admits a node after a code is compared."""
     return encode((kind, *parts))
 
 
 def decode_pairing(data: bytes, kind: int) -> Sequence[object]:
-    """Decode the parts of a message. Raises HandshakeFailed unless it is of *kind*."""
+    """Decode the fields of a pairing message. Raises HandshakeFailed unless its type is *kind*."""
     try:
         value = decode(data, size_max=PAIRING_BYTES_MAX, depth_max=1)
     except CodecError as error:
-        raise HandshakeFailed(f"not a pairing message: {error}") from error
+        raise HandshakeFailed(f"the peer's data is not a pairing message: {error}") from error
     if not isinstance(value, tuple) or value[:1] != (kind,):
-        raise HandshakeFailed("unexpected pairing message")
+        raise HandshakeFailed("the peer sent an unexpected pairing message for this step")
     parts, types = value[1:], _FIELD_TYPES[kind]
     if [type(part) for part in parts] != list(types):
-        raise HandshakeFailed("malformed pairing message")
+        raise HandshakeFailed("the peer sent a malformed pairing message: wrong field types")
     if any(isinstance(part, bytes) and len(part) != PAIRING_NONCE_BYTES for part in parts):
-        raise HandshakeFailed("a pairing nonce or commitment has the wrong size")
+        raise HandshakeFailed("the peer's pairing nonce or commitment has the wrong size")
     return parts

@@ -26,7 +26,7 @@ _PLAIN: Final = frozenset({int, bool, bytes, NodeKey, WorknodeId})
 
 
 def write(value: Any) -> Value:
-    """Convert a message or field to a codec value."""
+    """Convert a consensus message or one of its fields to nested tuples, ready for MessagePack."""
     kind: Any = type(value)
     encoded: Value = _writer(kind)(value)
     return encoded
@@ -34,7 +34,7 @@ def write(value: Any) -> Value:
 
 def read(value: Value, kind: Any) -> Any:
     """
-    Convert *value* to *kind*, a message class or a field type.
+    Convert decoded MessagePack data to *kind*, a consensus message class or a field type.
 
     Raises:
         FormError: The value has a different shape.
@@ -44,7 +44,7 @@ def read(value: Value, kind: Any) -> Any:
 
 @cache
 def _writer(kind: Any) -> Callable[[Any], Any]:
-    """Build the encoder for *kind* once, like `_reader`."""
+    """Build and cache the function that converts instances of *kind* to serializable tuples."""
     if kind is tuple:
         return lambda value: tuple(map(write, value))
     if not has(kind):
@@ -58,7 +58,7 @@ def _writer(kind: Any) -> Callable[[Any], Any]:
 
 @cache
 def _reader(kind: Any) -> Callable[[Value], Any]:
-    """Build the decoder for *kind* once, since every decision reads the same few classes."""
+    """Build and cache the function that validates decoded data and converts it to *kind*."""
     if has(kind):
         return _message(kind)
     if get_origin(kind) is tuple:
@@ -84,16 +84,18 @@ def _message(kind: Any) -> Callable[[Value], Any]:
 
 def _flag(value: Value) -> bool:
     if not isinstance(value, bool):
-        raise FormError(f"expected a flag, got {value!r:.80}")
+        raise FormError(
+            f"malformed consensus message: expected a flag (true or false), got {value!r:.80}"
+        )
     return value
 
 
 def write_tagged(value: Any, kinds: Sequence[type]) -> Value:
-    """Encode a message whose class is one of *kinds*."""
+    """Convert a message to (index of its class in *kinds*, fields), ready for serialization."""
     return (kinds.index(type(value)), write(value))
 
 
 def read_tagged(value: Value, kinds: Sequence[type]) -> Any:
-    """Decode the output of `write_tagged`. Raises FormError."""
+    """Rebuild a message from (index of its class in *kinds*, fields). Raises FormError."""
     number, fields_ = record(value, 2, "message")
     return read(fields_, kinds[unsigned(number, "message", most=len(kinds) - 1)])

@@ -12,8 +12,8 @@ class RequestVote:
     """
     Raft's RequestVote: the sender wants to lead `term`; its log ends at `index`, `log_term`.
 
-    A trial (PreVote) only asks whether the vote would be granted. A candidate that the leader has
-    handed over to gets votes even though that leader is alive.
+    A PreVote only asks whether the vote would be granted. With `is_transfer`, the leader has handed
+    over to this candidate, so it gets votes even though that leader is alive.
     """
 
     term: int
@@ -25,7 +25,11 @@ class RequestVote:
 
 @frozen
 class Vote:
-    """Answers `RequestVote`. A granted PreVote has the requested term; others, the voter's."""
+    """
+    The response to Raft's RequestVote.
+
+    `term` is the voter's own term, except that a granted PreVote echoes the requested one.
+    """
 
     term: int
     is_granted: bool
@@ -35,9 +39,10 @@ class Vote:
 @frozen
 class Append:
     """
-    AppendEntries: the leader's entries after `index` in `log_term`. Empty for a heartbeat.
+    Raft's AppendEntries: the leader's log entries after `index`; none for a heartbeat.
 
-    `number` increases and is echoed in the response, which lets the leader recognize stale ones.
+    `log_term` is the term of the entry at `index`. `number` increases and is echoed in the
+    response, which lets the leader recognize stale responses.
     """
 
     term: int
@@ -51,10 +56,11 @@ class Append:
 @frozen
 class Appended:
     """
-    The sender's log matches the leader's up to `index`.
+    The response to Raft's AppendEntries: how far the follower's log matches the leader's.
 
-    Without `is_matching`, the logs differ where the leader expected them to match. They may match
-    up to `index`, whose entry here is in `log_term`.
+    With `is_matching`, the logs agree up to `index`. Without it, they differ where the leader
+    expected them to match; they may agree up to `index`, whose entry on the follower has
+    `log_term`.
     """
 
     term: int
@@ -66,7 +72,7 @@ class Appended:
 
 @frozen
 class Install:
-    """A chunk of a snapshot, whose `state` contains only the bytes at `offset`."""
+    """Raft's InstallSnapshot: one chunk of a snapshot, with the state's bytes from `offset` on."""
 
     term: int
     number: int
@@ -77,7 +83,7 @@ class Install:
 
 @frozen
 class Installed:
-    """The number of bytes received of the snapshot at `index`."""
+    """The response to Raft's InstallSnapshot: how many bytes of the snapshot have arrived."""
 
     term: int
     number: int
@@ -87,7 +93,7 @@ class Installed:
 
 @frozen
 class TimeoutNow:
-    """The leader of `term` asks the receiver to start an election immediately."""
+    """Raft's leadership transfer: the leader asks the receiver to start an election at once."""
 
     term: int
 
@@ -97,7 +103,7 @@ RaftMessage = RequestVote | Vote | Append | Appended | Install | Installed | Tim
 
 @frozen
 class PersistVote:
-    """Persist the term and vote before any later effect, replacing the previous ones."""
+    """An instruction to store Raft's current term and vote on disk before doing anything else."""
 
     term: int
     vote: NodeKey
@@ -105,21 +111,21 @@ class PersistVote:
 
 @frozen
 class PersistLog:
-    """Persist these entries, dropping any stored at or after the first one's index."""
+    """An instruction to store Raft log entries on disk, replacing any from their first index on."""
 
     entries: tuple[Entry, ...]
 
 
 @frozen
 class PersistSnapshot:
-    """Persist this snapshot in place of the last. Entries up to its index can be dropped."""
+    """An instruction to store a new Raft snapshot. Log entries up to its index can be dropped."""
 
     snapshot: Snapshot
 
 
 @frozen
 class SendMessage:
-    """Send a message. It may be lost, duplicated, delayed or reordered."""
+    """An instruction to send a Raft message. It may be lost, duplicated, delayed or reordered."""
 
     to: NodeKey
     message: RaftMessage
@@ -127,14 +133,14 @@ class SendMessage:
 
 @frozen
 class Committed:
-    """An entry is committed. Each entry after the snapshot is reported once, in order."""
+    """A notice that a Raft log entry is committed. Each is reported once, in order."""
 
     entry: Entry
 
 
 @frozen
 class Restored:
-    """Tells the caller to replace its state machine's state with this snapshot."""
+    """An instruction to replace the Raft state machine's state with this snapshot."""
 
     snapshot: Snapshot
 

@@ -21,14 +21,14 @@ from mesh.consensus.timing import ELECTION_MS_MAX, ELECTION_MS_MIN
 
 @define
 class Ballot:
-    """The votes that this node has received in a trial or an election."""
+    """The votes that this node has received in a Raft election or PreVote round."""
 
     is_pre_vote: bool
     votes: set[NodeKey]
 
 
 class Election:
-    """One node's term, vote and known leader."""
+    """One node's Raft election state: its current term, its vote, and the leader it knows."""
 
     __slots__ = (
         "_leader_contact_ms",
@@ -57,17 +57,17 @@ class Election:
         self.reset_timeout(now_ms)
 
     def reset_timeout(self, now_ms: int) -> None:
-        """Restart the election timeout."""
+        """Restart the Raft election timer with a new random timeout."""
         self.due_ms = now_ms + self._rng.randint(ELECTION_MS_MIN, ELECTION_MS_MAX)
 
     def step_down(self, term: int) -> None:
-        """Move to *term* as a follower: forget the leader and, in a later term, the vote."""
+        """Become a Raft follower in *term*: forget the leader and, if the term is new, the vote."""
         if term > self.term:
             self.term, self.vote = term, NO_KEY
         self.leader = self.ballot = None
 
     def follow(self, leader: NodeKey, term: int, now_ms: int) -> None:
-        """Record a message from the leader of *term*."""
+        """Accept *leader* as the Raft leader of *term*, and restart the election timer."""
         self.step_down(term)
         self.leader, self._leader_contact_ms = leader, now_ms
         self.reset_timeout(now_ms)
@@ -75,7 +75,7 @@ class Election:
     def campaign(
         self, now_ms: int, *, is_pre_vote: bool, is_transfer: bool = False
     ) -> list[SendMessage]:
-        """Start an election or a trial election (PreVote), counting this node's own vote."""
+        """Start a Raft election or PreVote round, and return the vote requests to send."""
         self.step_down(self.term if is_pre_vote else self.term + 1)
         self.ballot = Ballot(is_pre_vote, {self._own})
         if not is_pre_vote:
@@ -88,7 +88,7 @@ class Election:
         return [SendMessage(node, request) for node in log.voters if node != self._own]
 
     def on_request_vote(self, sender: NodeKey, request: RequestVote, now_ms: int) -> Vote:
-        """Respond to a candidate."""
+        """Decide whether to vote for a Raft candidate, and return the response."""
         if self._has_live_leader(now_ms) and not request.is_transfer:
             return Vote(self.term, False, request.is_pre_vote)
         if request.term > self.term and not request.is_pre_vote:
@@ -109,7 +109,7 @@ class Election:
         return self.leader is not None and now_ms - self._leader_contact_ms < ELECTION_MS_MIN
 
     def on_vote(self, sender: NodeKey, vote: Vote) -> None:
-        """Count a vote in the current ballot."""
+        """Count a response to this node's Raft vote request; step down if it has a later term."""
         if not vote.is_granted:
             if vote.term > self.term:
                 self.step_down(vote.term)
@@ -122,7 +122,7 @@ class Election:
 
     @property
     def is_won(self) -> bool:
-        """Whether a majority has voted for this node."""
+        """Whether a majority has voted for this node in the current Raft election or PreVote."""
         voters = self._log.voters
         votes = self.ballot.votes if self.ballot is not None else ()
         return 2 * sum(node in votes for node in voters) > len(voters)

@@ -9,11 +9,11 @@ from mesh.core.errors import Unavailable
 
 
 class NotLeader(Unavailable):
-    """This node is not the leader, so nothing happened. `leader` is the presumed one."""
+    """This node is not the Raft leader, so nothing was done. `leader` is the presumed leader."""
 
     code: ClassVar[str] = "not_leader"
 
     def __init__(self, leader: NodeKey | None) -> None:
-        named = f"{leader.hex()} leads" if leader else "no leader is known"
-        super().__init__(f"this node does not lead the voters: {named}")
+        named = f"the leader is {leader.hex()}" if leader else "no leader is known"
+        super().__init__(f"this node is not the Raft leader of the voting nodes: {named}")
         self.leader = leader

@@ -52,11 +52,11 @@ from mesh.core.errors import BackPressure
 
 #: Requests per group that wait for a majority. Further ones are told to retry.
 PENDING_MAX: Final = 256
-#: Ended lots that one claim can remove from the state. The limit keeps each decision small.
+#: Ended claims that one new claim can remove from the state. The limit keeps each decision small.
 ENDED_MAX: Final = 16
 #: The number of held tasks at which the search for ended ones starts.
 CLEANUP_THRESHOLD: Final = 1_024
-#: The number of stored field values at which old ones start to fade.
+#: The number of stored field values at which the oldest start to be evicted.
 EVICTION_THRESHOLD: Final = REGISTERS_MAX - 64
 #: The group size at which the leader and one follower are a majority.
 _FAST_PATH_VOTERS: Final = 3
@@ -65,14 +65,15 @@ _FAST_PATH_VOTERS: Final = 3
 @frozen
 class MeshLog:
     """
-    The lookups that voters make in the mesh's eventually consistent log.
+    The lookups that the Raft layer makes in the node's eventually consistent replica.
 
     Attributes:
-        is_over: Whether a holder's claim is known to have ended.
-        may_claim: Whether the node's claim would be valid, and the lot matches the task.
-        may_hand_over: Whether the requested voters are the ones configured for the task.
+        is_over: Whether a claim on a task is known to have ended.
+        may_claim: Whether the node's claim would be valid, and this group votes on that task.
+        may_hand_over: Whether the proposed new voting nodes are those configured for the task.
         may_change: Whether the node's change would be valid, and this group decides the field.
-        decided: The field's last decision, or a maximal value if another group now decides it.
+        decided: The index of the field's last decision; a maximal value if another group now
+            decides it.
     """
 
     is_over: Callable[[ExclusiveClaim], bool]
@@ -92,7 +93,7 @@ class Outgoing:
 
 @define
 class _Request:
-    """A local proposal, its outcome, and the signatures on it."""
+    """A request in progress in the Raft group: its outcome, and the voters' signatures on it."""
 
     requester: NodeKey
     number: int
@@ -106,7 +107,12 @@ class _Request:
 
 @define
 class Group:
-    """This voter's state in one group. `log` provides lookups in the mesh's log."""
+    """
+    This node's part in one Raft group that decides task claims and field values.
+
+    It runs Raft, applies committed commands, and collects the voting nodes' signatures on each
+    outcome. `log` provides lookups in the eventually consistent replica.
+    """
 
     signer: Signer
     voters: tuple[NodeKey, ...]
@@ -136,7 +142,7 @@ class Group:
         rng: random.Random,
         now_ms: int,
     ) -> Group:
-        """Restore the group from storage. Raises FormError if the data is damaged."""
+        """Restore this node's Raft group state from disk. Raises FormError if it is damaged."""
         saved = storage.load(meta, voters)
         raft = Raft.load(signer.public, saved, rng, now_ms)
         group = cls(signer, voters, log, raft, storage, used_ms=now_ms)
@@ -149,7 +155,7 @@ class Group:
     def on_request(
         self, requester: NodeKey, query: Request, now_ms: int
     ) -> list[Effect | Outgoing]:
-        """Handle a node's request for a decision."""
+        """Handle a request to the Raft group: a task claim, field change or change of voters."""
         match query:
             case ClaimRequest():
                 return self._request_claim(requester, query, now_ms)
@@ -161,7 +167,7 @@ class Group:
     def _request_claim(
         self, requester: NodeKey, query: ClaimRequest, now_ms: int
     ) -> list[Effect | Outgoing]:
-        """Handle a request for a task, or its withdrawal."""
+        """Propose an agent's claim on a task, or its withdrawal, to the Raft group."""
         if query.wants and not self.log.may_claim(requester, query):
             # The claim would be invalid, and must not block others.
             return []
@@ -183,7 +189,7 @@ class Group:
     def _request_handover(
         self, requester: NodeKey, query: HandoverRequest, now_ms: int
     ) -> list[Effect | Outgoing]:
-        """Handle a request to hand a task over to other voters."""
+        """Propose to the Raft group that another set of nodes take over voting on a task."""
         if not self.log.may_hand_over(query):
             return []
         if (response := self._early_response(requester, query, now_ms)) is not None:
@@ -194,21 +200,26 @@ class Group:
     def _early_response(
         self, requester: NodeKey, query: Request, now_ms: int
     ) -> list[Effect | Outgoing] | None:
-        """Return the immediate response if the request cannot be proposed here; else None."""
+        """
+        Return the response to a request that cannot be proposed to Raft now; None if it can.
+
+        The requester is redirected if this node is not the leader or is overloaded. A duplicate of
+        a pending request gets no response.
+        """
         self.used_ms = now_ms
         if not self.raft.is_leader or len(self.requests) >= PENDING_MAX:
             return [Outgoing(requester, Response(query.number, leader=self.raft.leader or NO_KEY))]
         return [] if self._is_pending(requester, query.number) else None
 
     def _ended_index(self, lot: bytes) -> int:
-        """Return the index of the decision that assigned a task if that claim has ended, or 0."""
+        """Return the Raft index of the last claim on the task *lot* if it has ended; else 0."""
         known = self.state.holdings.held.get(lot)
         return known.index if known is not None and self.log.is_over(known) else 0
 
     def _request_change(
         self, requester: NodeKey, query: ChangeRequest, now_ms: int
     ) -> list[Effect | Outgoing]:
-        """Handle a request to change a field."""
+        """Propose a compare-and-set of a tree item's field to the Raft group."""
         if not self.log.may_change(requester, query):
             return []
         if (response := self._early_response(requester, query, now_ms)) is not None:
@@ -226,7 +237,7 @@ class Group:
         return self._propose(command_of_change(change), request, now_ms)
 
     def _published(self) -> Iterator[Ended]:
-        """Yield the oldest decided fields whose values are in the mesh's log, to forget them."""
+        """Yield old field decisions that Raft's state can drop, as the replica now stores them."""
         known = self.state.registers.known
         if len(known) < EVICTION_THRESHOLD:
             return
@@ -238,7 +249,7 @@ class Group:
         yield from islice(published, ENDED_MAX)
 
     def _is_pending(self, requester: NodeKey, number: int) -> bool:
-        """Whether the request is a retry of one that is still undecided, as on a slow disk."""
+        """Whether this request repeats one that Raft has not committed yet, as on a slow disk."""
         for index, known in self.requests.items():
             if (known.requester, known.number) == (requester, number):
                 if known.is_decided:
@@ -271,7 +282,7 @@ class Group:
                 return
 
     def on_signature(self, voter: NodeKey, vote: OutcomeSignature) -> list[Effect | Outgoing]:
-        """Record another voter's signature on an outcome."""
+        """Record a voter's signature on a Raft entry's outcome; respond once a majority signed."""
         own = None if vote.index in self.requests else self.own_requests.get(vote.index)
         request = own or self.requests.get(vote.index)
         if request is None or request.outcome is None or request.term != vote.term:
@@ -286,7 +297,7 @@ class Group:
     def transfer_leadership(
         self, reachable: Collection[NodeKey], now_ms: int
     ) -> list[Effect | Outgoing]:
-        """If this voter leads, transfer leadership to a reachable voter."""
+        """If this node is the Raft leader, transfer leadership to a reachable voting node."""
         excluded = {self.signer.public, *self.raft.missing(now_ms)}
         successors = [key for key in self.voters if key in reachable and key not in excluded]
         if not (self.raft.is_leader and successors):
@@ -298,11 +309,11 @@ class Group:
     def on_raft_message(
         self, sender: NodeKey, message: RaftMessage, now_ms: int
     ) -> list[Effect | Outgoing]:
-        """Handle a Raft message from another voter."""
+        """Pass a peer's Raft message to this group; return the resulting writes and messages."""
         return self._apply(self.raft.handle(sender, message, now_ms))
 
     def tick(self, now_ms: int) -> list[Effect | Outgoing]:
-        """Run Raft's timers."""
+        """Send the group's Raft heartbeats or start an election, if either is due."""
         return self._apply(self.raft.tick(now_ms))
 
     def _apply(self, steps: list[Step]) -> list[Effect | Outgoing]:
@@ -355,7 +366,11 @@ class Group:
         return self._respond_if_certified(entry.index, request)
 
     def _sign_speculatively(self, entries: tuple[Entry, ...]) -> list[Outgoing]:
-        """Sign the outcomes that *entries*, which are being persisted, will have if committed."""
+        """
+        Sign the outcomes that new Raft log *entries* will have if they are committed.
+
+        Signing early lets the leader have a majority of signatures by the time an entry commits.
+        """
         first, leader, own = entries[0].index, self.raft.leader, self.signer.public
         if not self.speculated_index or first != self.speculated_index + 1:
             # The speculative state is missing, or was based on entries since replaced.

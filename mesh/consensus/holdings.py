@@ -25,7 +25,13 @@ HANDOVERS_MAX: Final = 256
 
 @frozen
 class ExclusiveClaim:
-    """A task, its holder, and the decision that assigned it. `number` is the latest request's."""
+    """
+    The Raft group's record of which agent has claimed a task.
+
+    The agent is *session* on the node *holder*. *node* is the task and *lot* its id within the
+    group. *index* is the Raft entry that awarded it, and *number* identifies the agent's latest
+    request.
+    """
 
     lot: bytes
     node: WorknodeId
@@ -38,11 +44,12 @@ class ExclusiveClaim:
 @frozen
 class Claim:
     """
-    A Raft command: an agent (*session*) of the node *holder* requests the task *node*.
+    A Raft command: the agent *session* on the node *holder* asks to claim the task *node*.
 
-    `over` is a decision known to have ended, or 0. With `is_alone`, no other session of that node
-    holds the task or may still get it. Without `wants`, the command withdraws the timed-out request
-    with this `number`. `ended` lists lots whose tasks have ended since the given decisions.
+    `lot` is the task's id within the Raft group. `over` is the index of an earlier claim that is
+    known to have ended, or 0. With `is_alone`, no other agent on that node has the task or may
+    still get it. If `wants` is false, the command withdraws the timed-out request with this
+    `number`. `ended` lists other tasks whose claims have ended and can be forgotten.
     """
 
     lot: bytes
@@ -58,7 +65,11 @@ class Claim:
 
 @frozen
 class Ended:
-    """A task or field (keyed by *lot*) whose decision *index* the voters can now forget."""
+    """
+    A task claim or field value that the Raft group no longer needs to remember.
+
+    *lot* identifies the task or field, and *index* is the Raft entry that decided it.
+    """
 
     lot: bytes
     index: int
@@ -66,7 +77,11 @@ class Ended:
 
 @frozen
 class HandoverCommand:
-    """A Raft command that hands decisions about a task (keyed by *lot*) to the voters *keys*."""
+    """
+    A Raft command that transfers the vote on one task's claims to the nodes *keys*.
+
+    *lot* identifies the task, and *over* is the index of a claim known to have ended, or 0.
+    """
 
     lot: bytes
     over: int
@@ -75,7 +90,7 @@ class HandoverCommand:
 
 @frozen
 class Handover:
-    """Records that the voters *keys* decide a task (keyed by *lot*) since decision *index*."""
+    """A record that the nodes *keys* took over voting on the task *lot* at Raft entry *index*."""
 
     lot: bytes
     index: int
@@ -84,7 +99,7 @@ class Handover:
 
 @define
 class Holdings:
-    """The task holders and handovers of one group."""
+    """A Raft group's state for tasks: who has claimed each, and which moved to other voters."""
 
     held: dict[bytes, ExclusiveClaim] = field(factory=dict)
     handovers: dict[bytes, Handover] = field(factory=dict)
@@ -93,7 +108,12 @@ class Holdings:
         return Holdings(dict(self.held), dict(self.handovers))
 
     def hand_over(self, index: int, command: HandoverCommand) -> Handover | ExclusiveClaim | None:
-        """Hand a task to new voters. Return the handover, a blocking claim, or None if full."""
+        """
+        Transfer the vote on a task's claims to another set of nodes.
+
+        Returns the transfer, or the claim that prevents it, or None if the limit on transfers is
+        reached.
+        """
         lot = command.lot
         if lot in self.handovers:
             return self.handovers[lot]
@@ -107,7 +127,7 @@ class Holdings:
         return self.handovers[lot]
 
     def apply(self, index: int, claim: Claim) -> ExclusiveClaim | None:
-        """Apply claim *index*. Return the task's holder, or None if it has none."""
+        """Apply the claim command at Raft entry *index*; return the task's claim, if it has one."""
         for ended in claim.ended:
             if ended.lot in self.held and self.held[ended.lot].index == ended.index:
                 del self.held[ended.lot]
@@ -130,7 +150,7 @@ class Holdings:
     def _apply_competing(
         self, index: int, claim: Claim, current: ExclusiveClaim | None
     ) -> ExclusiveClaim | None:
-        """Apply a claim from a node other than the holder's."""
+        """Apply a claim command for a task that is unclaimed or claimed by another node."""
         if not claim.wants:
             return None
         if current is None and len(self.held) >= CLAIMS_MAX:
@@ -150,11 +170,11 @@ class Holdings:
 
 
 def command_of(claim: Claim | HandoverCommand) -> bytes:
-    """Encode a command for the group's log."""
+    """Serialize a task claim or a change of voting nodes as a command for the Raft log."""
     return encode(write(claim))
 
 
 def claim_of(value: Value) -> Claim:
-    """Parse the decoded output of `command_of`. Raises FormError."""
+    """Build a task claim from a decoded Raft log command. Raises FormError."""
     claim: Claim = read(value, Claim)
     return claim

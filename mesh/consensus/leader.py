@@ -27,7 +27,7 @@ CHUNK_BYTES_MAX: Final = 64 * 1024
 
 @define
 class Follower:
-    """How much of the log a follower has (`match`), and what to send it next."""
+    """The Raft leader's record of one follower: how much log it has, and what to send it next."""
 
     next: int
     match: int = 0
@@ -41,7 +41,7 @@ class Follower:
 
 
 class LeaderState:
-    """The leader's state for one term."""
+    """A Raft leader's log replication state for one term: the progress of each follower."""
 
     __slots__ = ("_log", "_own", "_term", "first", "followers", "number")
 
@@ -58,14 +58,14 @@ class LeaderState:
     # Sending
 
     def heartbeat(self) -> list[SendMessage]:
-        """Send every follower a heartbeat, with any entries that it lacks."""
+        """Return a Raft heartbeat for every follower, with any log entries that it lacks."""
         self.number += 1
         return [
             SendMessage(node, self._next(follower)) for node, follower in self.followers.items()
         ]
 
     def replicate(self) -> list[SendMessage]:
-        """Send new entries to the followers that have room in their pipeline."""
+        """Return messages with new Raft log entries for followers that have few in flight."""
         messages = []
         for node, follower in self.followers.items():
             while self._can_send(follower):
@@ -104,7 +104,7 @@ class LeaderState:
     # Responses
 
     def on_appended(self, sender: NodeKey, response: Appended) -> list[SendMessage]:
-        """Handle a follower's response to an `Append`."""
+        """Handle a follower's response to Raft's AppendEntries; resend if the logs differ."""
         follower = self.followers.get(sender)
         if follower is None:
             return []
@@ -126,7 +126,7 @@ class LeaderState:
         return [SendMessage(sender, self._next(follower))]
 
     def on_installed(self, sender: NodeKey, response: Installed) -> list[SendMessage]:
-        """Send the next snapshot chunk after an acknowledgement."""
+        """Handle a follower's acknowledgement of a Raft snapshot chunk by sending the next one."""
         follower = self.followers.get(sender)
         if follower is None:
             return []
@@ -139,15 +139,16 @@ class LeaderState:
 
     def commit_index(self) -> int:
         """
-        Return the last index that a majority has.
+        Return Raft's commit index: the last log entry that a majority has stored.
 
-        An entry from an earlier term commits only with a later one from this term (figure 8).
+        An entry from an earlier term commits only with a later one from this term (figure 8 of the
+        Raft paper).
         """
         matches = {node: follower.match for node, follower in self.followers.items()}
         index = self._majority(matches, own=self._log.last)
         return max(index, self._log.commit) if index >= self.first else self._log.commit
 
     def _majority(self, reached: dict[NodeKey, int], *, own: int) -> int:
-        """Return the value that a majority has reached, counting this node if it is a voter."""
+        """Return the highest log index that a majority has reached; *own* is this node's."""
         order = sorted((reached.get(node, own) for node in self._log.voters), reverse=True)
         return order[len(order) // 2]

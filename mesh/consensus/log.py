@@ -28,9 +28,9 @@ RETAINED_BYTES_MAX: Final = 4 * 1024 * 1024
 @frozen
 class Entry:
     """
-    One command and its position in the log. A no-op has an empty command.
+    One entry of the Raft log: its index, term and command. A no-op has an empty command.
 
-    Term 0 has no leader. On disk, an entry with that term marks the end of the log.
+    No leader ever has term 0, so on disk an entry with that term marks the end of the log.
     """
 
     index: int
@@ -40,7 +40,7 @@ class Entry:
 
 @frozen
 class Snapshot:
-    """The state after entry `index`, which replaces all entries up to it."""
+    """A Raft snapshot: the state after log entry `index`, which replaces all entries up to it."""
 
     index: int
     term: int
@@ -50,7 +50,7 @@ class Snapshot:
 
 @frozen
 class Saved:
-    """A voter's durable state. All voters of a new group start with the same snapshot."""
+    """A Raft node's durable state. All nodes of a new group start with the same snapshot."""
 
     snapshot: Snapshot
     term: int = 0
@@ -63,7 +63,11 @@ def _size(entries: Iterable[Entry]) -> int:
 
 
 class Log:
-    """A snapshot, the entries after it and a few before, and the commit index."""
+    """
+    The in-memory Raft log: a snapshot, the entries after it, and the commit index.
+
+    A few entries before the snapshot are retained for followers that are slightly behind.
+    """
 
     __slots__ = (
         "_entries",
@@ -77,7 +81,7 @@ class Log:
 
     def __init__(self, snapshot: Snapshot, entries: Iterable[Entry] = ()) -> None:
         """
-        Restore a stored log.
+        Rebuild the Raft log from a stored snapshot and the entries after it.
 
         Raises:
             StorageError: The entries have a gap.
@@ -87,12 +91,15 @@ class Log:
             if entry.term == 0:
                 break
             if entry.index > self.last + 1:
-                raise StorageError(f"the log lacks entry {self.last + 1} before {entry.index}")
+                raise StorageError(
+                    f"the stored Raft log is damaged: it lacks entry {self.last + 1} "
+                    f"before {entry.index}"
+                )
             if entry.index > snapshot.index:
                 self.append((entry,))
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Reset to a *snapshot* whose last entry is not in this log."""
+        """Replace the whole Raft log with *snapshot*, whose last entry this log does not have."""
         self.snapshot = snapshot
         self.commit = snapshot.index
         #: The size of the entries after the snapshot, and of those before it.
@@ -114,19 +121,23 @@ class Log:
         return self.snapshot.voters
 
     def term_at(self, index: int) -> int | None:
-        """Return an entry's term, or None if it is missing or was compacted."""
+        """Return the term of Raft log entry *index*, or None if it is missing or compacted."""
         if index == self._start:
             return self._start_term
         offset = index - self._start - 1
         return self._entries[offset].term if 0 <= offset < len(self._entries) else None
 
     def matches(self, index: int, term: int) -> bool:
-        """Whether this log matches, up to *index*, a leader's log that has this entry."""
+        """Raft's consistency check: whether entry *index* has *term*, or is in the snapshot."""
         # Compacted entries are committed, so every later leader has them.
         return index <= self.snapshot.index or self.term_at(index) == term
 
     def match_hint(self, index: int, term: int) -> int:
-        """Return the last index up to *index* whose entry's term is at most *term*."""
+        """
+        Return the last index up to *index* whose Raft entry has a term of at most *term*.
+
+        After a rejected append, this is where the leader's and follower's logs may still agree.
+        """
         offset = bisect_right(self._entries, term, key=attrgetter("term"))
         hint = min(index, self._start + offset)
         # Nothing is known before the start; a follower that differs there needs the snapshot.
@@ -136,7 +147,7 @@ class Log:
         return tuple(self._entries[after - self._start : upto - self._start])
 
     def batch(self, after: int, bytes_max: int) -> tuple[Entry, ...]:
-        """Return the entries after *after* that fit into *bytes_max*, but at least one."""
+        """Return the Raft entries after index *after* that fit in *bytes_max*; at least one."""
         first = end = after - self._start
         size = 0
         while end < len(self._entries):
@@ -147,21 +158,21 @@ class Log:
         return tuple(self._entries[first:end])
 
     def new_entries(self, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
-        """Return a leader's *entries* starting at the first one that this log lacks."""
+        """Return the Raft leader's *entries*, starting at the first one that this log lacks."""
         count = 0
         while count < len(entries) and self.matches(entries[count].index, entries[count].term):
             count += 1
         return entries[count:]
 
     def append(self, entries: tuple[Entry, ...]) -> None:
-        """Append *entries*, replacing any at or after the first one's index."""
+        """Append *entries* to the Raft log, replacing any at or after the first one's index."""
         offset = entries[0].index - self._start - 1
         assert self.commit < entries[0].index <= self.last + 1, "what is decided stays"
         self.bytes += _size(entries) - _size(self._entries[offset:])
         self._entries[offset:] = entries
 
     def compact(self, index: int, state: bytes) -> Snapshot:
-        """Replace everything up to the committed *index* with *state*."""
+        """Replace the Raft log up to the committed entry *index* with a snapshot of *state*."""
         term = self.term_at(index)
         assert term is not None
         assert index <= self.commit
@@ -173,7 +184,7 @@ class Log:
         return self.snapshot
 
     def _trim(self) -> None:
-        """Drop the oldest compacted entries beyond the limit."""
+        """Drop the oldest Raft entries that the snapshot covers, down to the retention limit."""
         count = 0
         while self._retained_bytes > RETAINED_BYTES_MAX:
             self._retained_bytes -= _size(self._entries[count : count + 1])

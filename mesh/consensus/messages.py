@@ -18,7 +18,11 @@ BATCH_MAX: Final = 16
 
 @frozen
 class ClaimRequest:
-    """A request to the voters for the exclusive task *node*; without `wants`, a withdrawal."""
+    """
+    A request to the Raft group to let the agent *session* claim the task *node*.
+
+    If `wants` is false, it withdraws the earlier request with this *number*.
+    """
 
     number: int
     lot: bytes
@@ -32,10 +36,10 @@ class ClaimRequest:
 @frozen
 class ChangeRequest:
     """
-    A request to set the field *name* of *node* to the encoded *value*.
+    A request to the Raft group to set the field *name* of the item *node* to *value*.
 
-    *after* is the last decision that the sender has seen for it, or 0. *is_retry* marks a retry of
-    an unanswered request.
+    It is a compare-and-set: *after* is the index of the field's last decision that the sender has
+    seen, or 0. *is_retry* marks a repeat of an unanswered request.
     """
 
     number: int
@@ -50,7 +54,7 @@ class ChangeRequest:
 
 @frozen
 class HandoverRequest:
-    """A request to hand decisions about the task *node* over to the voters *keys*."""
+    """A request that the Raft group transfer the vote on the task *node* to the nodes *keys*."""
 
     number: int
     lot: bytes
@@ -61,11 +65,12 @@ class HandoverRequest:
 @frozen
 class Response:
     """
-    The response to a numbered request: the certificate, or the node that holds the task.
+    The Raft group's response to a request: a quorum certificate, a refusal or a redirect.
 
-    If other voters now decide the task, the succession replaces the certificate. With neither
-    certificate nor holder, the request should be retried, at *leader* if known. For a field, the
-    certificate is the current decision, and *holder* is its author if the change was not made.
+    For a task, *permit* is the certificate, or the signed transfer if other nodes now vote on it;
+    *holder* is the node that has already claimed it. For a field, *permit* is the current signed
+    value, and *holder* is its author if the change was not made. If both are empty, retry the
+    request, at *leader* if known.
     """
 
     number: int
@@ -76,7 +81,7 @@ class Response:
 
 @frozen
 class OutcomeSignature:
-    """The sender's signature on the outcome of entry *index*, as persisted in *term*."""
+    """A voting node's signature on the outcome of Raft entry *index*, as stored in *term*."""
 
     index: int
     term: int
@@ -90,7 +95,7 @@ class Suspend:
 
 @frozen
 class Forwarded:
-    """A message from *origin* to *to*, forwarded by a voter because the two have no link."""
+    """A consensus message relayed by a voting node because *origin* and *to* are not connected."""
 
     origin: NodeKey
     to: NodeKey
@@ -109,18 +114,18 @@ KINDS: Final[tuple[type, ...]] = (
 
 @frozen
 class VoterBatch:
-    """A batch of messages within, or addressed to, the group of these voters."""
+    """A batch of consensus messages for, or from, the Raft group made up of the nodes *voters*."""
 
     voters: tuple[NodeKey, ...]
     messages: tuple[VoterMessage, ...]
 
 
 def write_voter_batch(batch: VoterBatch) -> tuple[Value, ...]:
-    """Return the message's wire fields."""
+    """Convert a batch of consensus messages to the tuple of fields that is sent to a peer."""
     return batch.voters, *(write_tagged(message, KINDS) for message in batch.messages)
 
 
 def read_voter_batch(fields: tuple[Value, ...]) -> VoterBatch:
-    """Decode the output of `write_voter_batch`. Raises FormError."""
+    """Rebuild a batch of consensus messages from the fields a peer sent. Raises FormError."""
     keys, *messages = array(fields, "ballot", least=2, most=1 + BATCH_MAX)
     return VoterBatch(read_voters(keys), tuple(read_tagged(item, KINDS) for item in messages))

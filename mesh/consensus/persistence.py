@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from capability.errors import FormError
-from capability.form import array, fixed, record, unsigned
+from capability.form import fixed, record, unsigned
 from capability.ids import NodeKey
 from crdt.classes import define, field
 from crdt.codec import decode, encode
@@ -25,7 +25,11 @@ Meta = Callable[[str], bytes | None]
 
 @define
 class GroupStorage:
-    """One group's storage. Entries are kept in a ring, so nothing has to be deleted."""
+    """
+    Stores one Raft group's term, vote, log and snapshot in the node's metadata table.
+
+    Log entries reuse a fixed ring of keys, so nothing has to be deleted.
+    """
 
     name: str
     term: int = 0
@@ -36,7 +40,7 @@ class GroupStorage:
     written: dict[str, bytes] = field(factory=dict, repr=False)
 
     def records(self, effect: PersistVote | PersistLog | PersistSnapshot) -> tuple[PutMeta, ...]:
-        """Return the records that persist *effect*."""
+        """Return the database writes that store a Raft vote, log entries or snapshot."""
         records = []
         match effect:
             case PersistVote(term=term, vote=vote):
@@ -54,7 +58,7 @@ class GroupStorage:
         return tuple(records)
 
     def load(self, meta: Meta, voters: tuple[NodeKey, ...]) -> Saved:
-        """Load the stored state. For a new group, return the initial state with *voters*."""
+        """Load a Raft group's stored state; for a new group, the initial state with *voters*."""
 
         def lookup(name: str) -> bytes | None:
             return self.written.get(name) or meta(name)
@@ -78,16 +82,5 @@ class GroupStorage:
         data = meta(self._slot(index))
         entry: Entry = read(decode(data or b"", size_max=FIELD_BYTES_MAX), Entry)
         if entry.index != index:
-            raise FormError(f"decision {index} of {self.name} is missing")
+            raise FormError(f"the stored Raft log {self.name} is damaged: entry {index} is missing")
         return entry
-
-
-def names(value: bytes | None) -> tuple[tuple[NodeKey, ...], ...]:
-    """Decode the groups in which a home votes, as written by `named`."""
-    if not value:
-        return ()
-    groups = array(decode(value, size_max=FIELD_BYTES_MAX), "groups", most=FIELD_BYTES_MAX)
-    return tuple(
-        tuple(NodeKey(fixed(key, 32, "voter")) for key in array(g, "voters", most=16))
-        for g in groups
-    )

@@ -47,7 +47,7 @@ from mesh.core.errors import UsageError
 
 
 class SnapshotAssembler:
-    """A partly received snapshot from one leader."""
+    """Reassembles a Raft snapshot from the chunks that one leader sends."""
 
     __slots__ = ("_key", "_state")
 
@@ -56,7 +56,7 @@ class SnapshotAssembler:
         self._state = bytearray()
 
     def add(self, chunk: Install) -> tuple[int, Snapshot | None]:
-        """Add a chunk. Return the bytes received so far, and the snapshot once it is complete."""
+        """Add a snapshot chunk. Return the bytes received so far, and the snapshot if complete."""
         # Two leaders may encode the same state differently.
         key = chunk.term, chunk.snapshot.index
         if key != self._key:
@@ -73,7 +73,7 @@ class SnapshotAssembler:
 
 
 class Raft:
-    """One voter. The set of voters is fixed by the initial snapshot."""
+    """One member of a Raft group, without I/O. The initial snapshot fixes the membership."""
 
     __slots__ = (
         "_assembler",
@@ -104,7 +104,7 @@ class Raft:
 
     @classmethod
     def load(cls, own: NodeKey, saved: Saved, rng: Random, now_ms: int) -> Raft:
-        """Restore a voter. Committed entries after the snapshot will be reported again."""
+        """Restore a Raft node from disk. Commits after its snapshot will be reported again."""
         return cls(own, saved, rng, now_ms)
 
     # Views
@@ -126,7 +126,7 @@ class Raft:
         return self._log.commit
 
     def between(self, after: int, upto: int) -> tuple[Entry, ...]:
-        """Return the entries after *after* up to *upto*, whether committed or not."""
+        """Return the Raft log entries after index *after* up to *upto*, committed or not."""
         return self._log.between(after, upto)
 
     @property
@@ -135,15 +135,15 @@ class Raft:
 
     @property
     def deadline(self) -> int:
-        """When `tick` is due, in monotonic ms."""
+        """The monotonic time in ms at which the next Raft heartbeat or election is due."""
         return self._election.due_ms
 
     def missing(self, now_ms: int) -> tuple[NodeKey, ...]:
         """
-        Return the voters that the leader has not heard within an election timeout.
+        Return the Raft peers that have sent this node nothing within an election timeout.
 
-        A voter with no leader reports those that it has not heard itself, allowing for its less
-        frequent messages. A follower hears only the leader, and reports none.
+        If there is no leader, the timeout is doubled, because messages are then less frequent. A
+        follower receives messages only from its leader, so it reports none.
         """
         if self.leader is not None and not self.is_leader:
             return ()
@@ -155,7 +155,9 @@ class Raft:
 
     def propose(self, command: bytes, now_ms: int) -> tuple[int, list[Effect]]:
         """
-        Append *command*. It takes effect once an entry with this index *and* command commits.
+        Append *command* to the Raft log; return its index and the writes and messages due.
+
+        It takes effect only if the entry that commits at that index still has this command.
 
         Raises:
             NotLeader: Another node is, or is about to become, the leader.
@@ -169,15 +171,16 @@ class Raft:
 
     def compact(self, index: int, state: bytes) -> list[Effect]:
         """
-        Replace the entries up to *index* with *state*, the state machine's state after them.
+        Replace the Raft log up to *index* with a snapshot of *state*, the state at that point.
 
         Raises:
             UsageError: The entry is not committed, or the state exceeds `STATE_BYTES_MAX`.
         """
         if index > self.commit or len(state) > STATE_BYTES_MAX:
             raise UsageError(
-                f"a state of {len(state)} bytes after entry {index}: expected at most"
-                f" {STATE_BYTES_MAX}, after one up to {self.commit}"
+                f"cannot compact the Raft log into a state of {len(state)} bytes after entry"
+                f" {index}: expected at most {STATE_BYTES_MAX} bytes, and a committed entry"
+                f" (up to {self.commit})"
             )
         if index <= self._log.snapshot.index:
             return []
@@ -185,7 +188,9 @@ class Raft:
 
     def transfer_leadership(self, to: NodeKey, now_ms: int) -> list[Effect]:
         """
-        Transfer leadership. Proposals stop until that succeeds or an election timeout passes.
+        Transfer Raft leadership to the node *to*.
+
+        Proposals are refused until the transfer succeeds or an election timeout passes.
 
         Raises:
             NotLeader: This node is not the leader.
@@ -193,7 +198,9 @@ class Raft:
         """
         leader_state = self._require_leadership()
         if to == self._own or to not in self.voters:
-            raise UsageError(f"{to.hex()} is not one of the other voters")
+            raise UsageError(
+                f"cannot transfer Raft leadership: {to.hex()} is not one of the other voters"
+            )
         self._transfer = to, now_ms + ELECTION_MS_MAX
         self._advance(leader_state)
         return self._take_effects(now_ms)
@@ -207,10 +214,10 @@ class Raft:
 
     def handle(self, sender: NodeKey, message: RaftMessage, now_ms: int) -> list[Effect]:
         """
-        Handle one message from a node that may belong to the group.
+        Handle one Raft message from a peer, and return the resulting writes and messages.
 
         Raises:
-            ProtocolViolation: No correct voter would send it. Nothing was applied.
+            ProtocolViolation: No correct Raft node would send it. Nothing was applied.
         """
         check(message, self._log, self.term)
         if sender in self.voters:
@@ -243,12 +250,12 @@ class Raft:
         return self._take_effects(now_ms)
 
     def campaign_soon(self, now_ms: int) -> None:
-        """A voter has become reachable: if there is no leader, campaign at the next tick."""
+        """Start a Raft election at the next tick if there is no leader, as when a peer connects."""
         if self.leader is None:
             self._election.due_ms = min(self._election.due_ms, now_ms)
 
     def tick(self, now_ms: int) -> list[Effect]:
-        """Send heartbeats or start an election, if due."""
+        """Send Raft heartbeats or start an election, if due; step down if a majority is lost."""
         if now_ms < self.deadline:
             return []
         if self._leader_state is None:
@@ -270,7 +277,7 @@ class Raft:
         self._effects.append(SendMessage(to, message))
 
     def _take_effects(self, now_ms: int) -> list[Effect]:
-        """Return the pending effects, preceded by persisting the term and vote."""
+        """Return the queued Raft actions, preceded by a write of the term and vote if changed."""
         if self._leader_state is not None and self.leader != self._own:
             self._leader_state = self._transfer = None
             self._election.reset_timeout(now_ms)
@@ -322,7 +329,7 @@ class Raft:
     # Leaders
 
     def _tally_votes(self, now_ms: int) -> None:
-        """Advance a won ballot: from the trial to the real vote, and from there to leadership."""
+        """If a majority has voted, advance from PreVote to election, or from election to leader."""
         ballot = self._election.ballot
         if ballot is None or not self._election.is_won:
             return
@@ -355,7 +362,7 @@ class Raft:
 
     def _advance(self, leader_state: LeaderState) -> None:
         """
-        Commit the entries that a majority has, and run whatever was waiting for that.
+        Commit the Raft entries a majority has, send more, and continue any leadership transfer.
 
         Followers learn the commit index with the next append or heartbeat; nothing waits for them.
         """

@@ -39,7 +39,7 @@ _CHANGE_ID_BYTES: Final = 8
 
 @frozen
 class ChangeId:
-    """Identifies the change that decision *index* applied, so that its retry is recognized."""
+    """The hash of the field change that Raft entry *index* applied, to recognize its retries."""
 
     index: int
     digest: bytes
@@ -47,7 +47,7 @@ class ChangeId:
 
 @frozen
 class Register:
-    """A field's value since decision *index*, as requested by *author*."""
+    """A field's value in the Raft state, set by *author*'s request *ask* at Raft entry *index*."""
 
     index: int
     author: NodeKey
@@ -56,17 +56,18 @@ class Register:
 
     @property
     def key(self) -> bytes:
-        """The key by which the voters identify this field."""
+        """The key under which the Raft group stores this field."""
         return key_of(self.ask)
 
 
 @frozen
 class Change:
     """
-    A change requested by *author*.
+    A Raft command: a compare-and-set of a tree item's field, requested by the node *author*.
 
-    `is_last` means that, as far as the proposer knows, the author has seen the latest decision in
-    the mesh's log. `ended` lists fields whose decisions are in that log and can be forgotten.
+    `is_last` means that, as far as the proposer knows, the author has seen the field's latest
+    decision in the replica. `ended` lists fields whose decisions the replica now stores, so that
+    the Raft state can drop them.
     """
 
     author: NodeKey
@@ -76,7 +77,7 @@ class Change:
 
     @property
     def digest(self) -> bytes:
-        """A hash that identifies the change across retries."""
+        """A hash that identifies this field change, and is the same for each retry of it."""
         # Hash the content too: a clock that was set back may repeat a request number.
         content = encode((self.author, write(evolve(self.ask, is_retry=False))))
         return digest(_CHANGE_DOMAIN, content, _CHANGE_ID_BYTES)
@@ -84,7 +85,11 @@ class Change:
 
 @frozen
 class Outcome:
-    """The value after a change, and whether the change was made, now or on an earlier try."""
+    """
+    The result of a compare-and-set: the field's value, and whether the change was applied.
+
+    It also counts as applied if an earlier try of the same request succeeded.
+    """
 
     current: Register
     is_applied: bool
@@ -93,16 +98,21 @@ class Outcome:
 @define
 class Registers:
     """
-    All registers of one group, most recently changed last.
+    The field values that one Raft group has decided, most recently changed last.
 
-    For `evicted` ones only the decision number is kept; the value is in the mesh's log.
+    For `evicted` fields only the index of the last decision is kept; the value is in the eventually
+    consistent replica.
     """
 
     known: dict[bytes, Register] = field(factory=dict)
     evicted: dict[bytes, int] = field(factory=dict)
 
     def apply(self, index: int, change: Change) -> Outcome | None:
-        """Apply decision *index*. Return None if there is no room or the outcome is unknown."""
+        """
+        Apply the compare-and-set at Raft entry *index*, and return its result.
+
+        Returns None if the field's state does not fit, or if the result cannot be determined.
+        """
         for item in change.ended:
             if item.lot in self.known and self.known[item.lot].index == item.index:
                 del self.known[item.lot]
@@ -134,31 +144,31 @@ class Registers:
         return Outcome(register, is_applied=True)
 
     def copy(self) -> Registers:
-        """Return an independent copy."""
+        """Return a copy of the decided field values that can be changed independently."""
         return Registers(dict(self.known), dict(self.evicted))
 
     @staticmethod
     def _is_forgotten(current: Register, after: int) -> bool:
-        """Whether a retried change is too old to tell if it was already applied."""
+        """Whether a retried field change is too old to tell if it was already applied."""
         return len(current.change_ids) == CHANGE_IDS_MAX and after < current.change_ids[0].index
 
 
 def key_of(request: ChangeRequest) -> bytes:
-    """Return the key of the register that *request* names."""
+    """Return the key under which the Raft group stores the field that *request* changes."""
     return register_id(request.lot, request.node, request.ns, request.name.decode())
 
 
 def command_of(change: Change) -> bytes:
-    """Encode a change as a command for the group's log."""
+    """Serialize a field change as a command for the Raft log."""
     return encode(write(change))
 
 
 def change_of(value: Value) -> Change:
     """
-    Parse a decoded command.
+    Build a field change from a decoded Raft log command.
 
     Raises:
-        FormError: It is not a change, or its value is not valid for any field.
+        FormError: The command is not a field change, or its value is malformed.
     """
     change: Change = read(value, Change)
     check_change(change.ask)
@@ -167,7 +177,7 @@ def change_of(value: Value) -> Change:
 
 
 def check_change(request: ChangeRequest) -> None:
-    """Raise FormError if the requested value is not valid for any field."""
+    """Raise FormError if a request to change a field has a malformed id, name or value."""
     fixed(request.lot, WORKNODE_BYTES, "lot")
     fixed(request.node, WORKNODE_BYTES, "node")
     unsigned(request.ns, "namespace", most=NS_MAX)
@@ -175,4 +185,4 @@ def check_change(request: ChangeRequest) -> None:
         request.name.decode()
         check_value(decode(request.value, size_max=VALUE_BYTES_MAX))
     except (UnicodeDecodeError, CodecError) as error:
-        raise FormError(f"a change of a field: {error}") from error
+        raise FormError(f"the field change has a malformed name or value: {error}") from error

@@ -53,9 +53,10 @@ Signatures: TypeAlias = tuple[tuple[NodeKey, bytes], ...]
 @frozen
 class Certifiable:
     """
-    The outcome of a decision. Each voter signs it; a majority forms a certificate (`permit`).
+    The outcome of a Raft command, which each voting node signs.
 
-    *holder* is the current owner if the requester did not get what it asked for.
+    *signed* is the bytes to sign, and *permit* builds a quorum certificate from a majority's
+    signatures. *holder* is the node whose write won, if the requester's did not.
     """
 
     signed: bytes
@@ -65,14 +66,14 @@ class Certifiable:
 
 @frozen
 class Refused:
-    """The outcome of a request that was refused because the node *holder* has the task."""
+    """The outcome of a Raft command that was refused because the node *holder* claimed the task."""
 
     holder: NodeKey
 
 
 @lru_cache(maxsize=COMMANDS_MAX)
 def _read(command: bytes) -> Claim | HandoverCommand | Change | None:
-    """Parse a command. Return None if it is from a newer version or malformed."""
+    """Parse a command from the Raft log. Return None if it is malformed or from a newer version."""
     try:
         value = decode(command, size_max=MESSAGE_BYTES_MAX)
         if isinstance(value, tuple) and len(value) == len(fields(Change)):
@@ -86,7 +87,7 @@ def _read(command: bytes) -> Claim | HandoverCommand | Change | None:
 
 
 def requester_of(command: bytes) -> tuple[NodeKey, int]:
-    """Return the requesting node and request number; no key if the command has none."""
+    """Return which node requested a Raft command, and its request number; (b"", 0) if unknown."""
     match _read(command):
         case Claim(holder=holder, number=number):
             return holder, number
@@ -97,13 +98,13 @@ def requester_of(command: bytes) -> tuple[NodeKey, int]:
 
 @define
 class State:
-    """The state, which is identical on all voters that have applied the same decisions."""
+    """A Raft group's replicated state machine: the claims on tasks and the decided field values."""
 
     holdings: Holdings = field(factory=Holdings)
     registers: Registers = field(factory=Registers)
 
     def apply(self, index: int, command: bytes) -> Certifiable | Refused | None:
-        """Apply decision *index*. Return None if its outcome is unknown."""
+        """Apply the command at Raft entry *index*; return its outcome, or None if unknown."""
         match _read(command):
             case Claim() as claim:
                 return self._claim(index, claim)
@@ -144,17 +145,17 @@ class State:
         )
 
     def copy(self) -> State:
-        """Return an independent copy."""
+        """Return a copy of the Raft state machine that can be changed independently."""
         return State(self.holdings.copy(), self.registers.copy())
 
     def encode(self) -> bytes:
-        """Encode the state for a snapshot."""
+        """Serialize the task claims and field values for a Raft snapshot."""
         claims, handovers, fields_ = self.holdings.held, self.holdings.handovers, self.registers
         return encode(
             (
                 *(write(claims[lot]) for lot in sorted(claims)),
                 *(write(handovers[lot]) for lot in sorted(handovers)),
-                # Keep the order, which determines the next field to fade.
+                # Keep the order, which determines the next field to evict.
                 *map(write, fields_.known.values()),
                 *fields_.evicted.items(),
             )
@@ -162,7 +163,7 @@ class State:
 
     @classmethod
     def decode(cls, data: bytes) -> State:
-        """Decode the output of `encode`. Raises FormError."""
+        """Restore the task claims and field values from a Raft snapshot. Raises FormError."""
         items = array(
             decode(data, size_max=MESSAGE_BYTES_MAX) if data else (), "state", most=STATE_ITEMS_MAX
         )
@@ -185,7 +186,7 @@ class State:
 
 
 def _handover_outcome(handover: Handover) -> Certifiable:
-    """Return the outcome that voters sign for a task handed over to other voters."""
+    """Return what the voting nodes sign to certify that other nodes now vote on a task."""
     index, keys = handover.index, handover.keys
     return Certifiable(
         succession_statement(handover.lot, index, keys),

@@ -22,7 +22,7 @@ UNCOMMITTED_MAX: Final = 512
 
 def check(message: RaftMessage, log: Log, term: int) -> None:
     """
-    Reject a message that no correct voter would send to one with this *log* and *term*.
+    Reject a Raft message that no correct peer would send to a node with this *log* and *term*.
 
     Raises:
         ProtocolViolation: The message contradicts itself or a committed entry.
@@ -34,9 +34,13 @@ def check(message: RaftMessage, log: Log, term: int) -> None:
             _check_committed(message, log)
     elif isinstance(message, Install):
         if message.snapshot.voters != log.voters:
-            raise ProtocolViolation("a snapshot of other voters")
+            raise ProtocolViolation(
+                "the peer sent a Raft snapshot of other voters than this group's"
+            )
         if message.offset + len(message.snapshot.state) > STATE_BYTES_MAX:
-            raise ProtocolViolation(f"a snapshot of more than {STATE_BYTES_MAX} bytes")
+            raise ProtocolViolation(
+                f"the peer sent a Raft snapshot of more than {STATE_BYTES_MAX} bytes"
+            )
 
 
 def _check_entries(message: Append) -> None:
@@ -44,7 +48,8 @@ def _check_entries(message: Append) -> None:
     for index, entry in enumerate(message.entries, start=message.index + 1):
         if entry.index != index or not max(term, 1) <= entry.term <= message.term:
             raise ProtocolViolation(
-                f"entry {entry.index} of term {entry.term} is at {index} after term {term}"
+                f"the peer sent Raft entries out of order: entry {entry.index} of term "
+                f"{entry.term} is at position {index}, after term {term}"
             )
         term = entry.term
 
@@ -52,20 +57,28 @@ def _check_entries(message: Append) -> None:
 def _check_committed(message: Append, log: Log) -> None:
     for entry in message.entries:
         if entry.index <= log.commit and not log.matches(entry.index, entry.term):
-            raise ProtocolViolation(f"entry {entry.index} is decided, and another one was sent")
+            raise ProtocolViolation(
+                f"Raft entry {entry.index} is already committed, but the peer sent a different one"
+            )
 
 
 def check_command(command: bytes, log: Log) -> None:
     """
-    Reject a command that cannot be proposed now.
+    Reject a command that cannot be appended to the Raft log now.
 
     Raises:
         UsageError: It is empty or larger than `COMMAND_BYTES_MAX`.
         BackPressure: Too many entries are uncommitted or waiting for a snapshot.
     """
     if not 0 < len(command) <= COMMAND_BYTES_MAX:
-        raise UsageError(f"a command of {len(command)} bytes, expected 1–{COMMAND_BYTES_MAX}")
+        raise UsageError(
+            f"cannot propose a Raft command of {len(command)} bytes, expected 1–{COMMAND_BYTES_MAX}"
+        )
     if log.last - log.commit >= UNCOMMITTED_MAX:
-        raise BackPressure(f"{UNCOMMITTED_MAX} proposals wait for a majority")
+        raise BackPressure(
+            f"the Raft log is full: {UNCOMMITTED_MAX} proposals wait for a majority; retry later"
+        )
     if log.bytes >= LOG_BYTES_MAX:
-        raise BackPressure(f"{log.bytes} bytes of decisions wait for a snapshot")
+        raise BackPressure(
+            f"the Raft log is full: {log.bytes} bytes of entries wait for a snapshot; retry later"
+        )

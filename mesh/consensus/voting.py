@@ -81,17 +81,17 @@ ROUTES_MAX: Final = 1_024
 
 
 def abstains(meta: Meta, key: NodeKey) -> bool:
-    """Whether the node with this metadata and key has lost its voting state."""
+    """Whether this node must not vote in Raft, because a restore or repair lost its past votes."""
     return meta(META_VOTING) == key
 
 
 @define
 class Router:
     """
-    Routes for requests and responses between nodes that have no direct link.
+    Routes consensus requests and responses between nodes that are not directly connected.
 
-    In a large mesh the leader cannot keep a link to every requester. A node therefore asks through
-    any voter among its *links*, which forwards the message exactly one hop.
+    In a large network the Raft leader cannot stay connected to every requester. A node therefore
+    asks through any connected voting node, which forwards the message exactly one hop.
     """
 
     own: NodeKey
@@ -101,7 +101,7 @@ class Router:
     def route(
         self, voters: tuple[NodeKey, ...], to: NodeKey, message: VoterMessage
     ) -> tuple[NodeKey, VoterMessage]:
-        """Choose the next hop: *to* itself if linked, else a voter that may be linked to it."""
+        """Choose where to send a message: *to* if connected, else a voting node that relays it."""
         neighbours = self.links.values()
         if to in neighbours or not isinstance(message, Request | Response):
             return to, message
@@ -117,7 +117,7 @@ class Router:
         return Forwarded(self.own, to, encode(write_tagged(message, KINDS)))
 
     def unwrap(self, sender: NodeKey, forwarded: Forwarded) -> Request | Response | None:
-        """Return a message that the voter *sender* forwarded here; None if it is not valid."""
+        """Decode a consensus message relayed by *sender*, and note the route; None if invalid."""
         try:
             message = read_tagged(decode(forwarded.payload, size_max=MESSAGE_BYTES_MAX), KINDS)
         except (FormError, CodecError):
@@ -133,7 +133,11 @@ class Router:
 
 @define
 class _Request:
-    """A local agent's pending request to the voters or, without an `item`, its withdrawal."""
+    """
+    A pending request from this node to a Raft group, with its deadline and retry state.
+
+    If `item` is None, the request has timed out and is being withdrawn.
+    """
 
     voters: tuple[NodeKey, ...]
     message: Request
@@ -147,7 +151,7 @@ class _Request:
 
 @define
 class Voting:
-    """The groups in which this node votes, and its requests to any group."""
+    """Runs the Raft groups in which this node votes, and sends its requests to any group."""
 
     signer: Signer
     log: MeshLog
@@ -176,7 +180,7 @@ class Voting:
     # -- links ----------------------------------------------------------------------------------
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
-        """Register a ready link, and send the requests that were waiting for it."""
+        """Register a new peer connection, and send the consensus requests that waited for it."""
         self.links[link] = peer.key
         for voters, group in self.groups.items():
             # Only one of the two starts an election, or they would split the vote.
@@ -197,7 +201,7 @@ class Voting:
         self.links.pop(link, None)
 
     def handle(self, link: int, batch: VoterBatch, now: Now) -> list[Effect]:
-        """Handle a member's messages to a group, or its responses to this node."""
+        """Handle a batch of Raft messages, consensus requests or responses from a peer."""
         sender = self.links[link]
         outputs: list[Effect | Outgoing] = []
         for message in batch.messages:
@@ -217,7 +221,7 @@ class Voting:
     def _dispatch(
         self, voters: tuple[NodeKey, ...], outputs: list[Effect | Outgoing], now: Now
     ) -> list[Effect]:
-        """Send messages for other nodes, batched per link, and deliver those for this node."""
+        """Send consensus messages to other nodes, batched per peer; handle this node's own."""
         effects: list[Effect] = []
         sent: dict[tuple[int, bool], list[VoterMessage]] = {}
         queue = deque(outputs)
@@ -282,7 +286,7 @@ class Voting:
         return group.on_raft_message(sender, message, now.mono_ms)
 
     def _wake(self, voters: tuple[NodeKey, ...], now: Now) -> Group | None:
-        """Load a dormant Raft group. Return None if this node may not vote in it."""
+        """Load an idle Raft group from disk. Return None if this node may not vote in it."""
         if self.signer.public not in voters or abstains(self.meta, self.signer.public):
             return None
         if voters not in self.storage and len(self.storage) >= GROUPS_MAX:
@@ -310,10 +314,15 @@ class Voting:
     # -- requests of this node ------------------------------------------------------------------
 
     def decide(self, item: DecisionInput, now: Now) -> list[Effect]:
-        """Request a decision on *item*. The `Reply` has the signed outcome or an error."""
+        """
+        Ask a Raft group to decide a task claim, a field change or a change of voters.
+
+        The caller later gets a `Reply` with the signed outcome or an error.
+        """
         if len(self.requests) >= REQUESTS_MAX:
             error = Unavailable(
-                f"{REQUESTS_MAX} votes are already in progress", hint="try again in a second"
+                f"this node is already waiting for {REQUESTS_MAX} majority votes, its limit",
+                hint="try again in a second",
             )
             return [Reply(item.request, error=error)]
         # Request numbers increase even across a restart.
@@ -364,7 +373,7 @@ class Voting:
         return [Reply(request.item.request, error=error)]
 
     def _leader(self, voters: tuple[NodeKey, ...]) -> NodeKey:
-        """Return the group's leader, as far as this node knows."""
+        """Return the Raft leader of the group *voters*, as far as this node knows."""
         group = self.groups.get(voters)
         known = None if group is None else group.raft.leader
         return known or self.leaders.get(voters, NO_KEY)
@@ -377,7 +386,7 @@ class Voting:
                 del self.leaders[next(iter(self.leaders))]
 
     def _redirect(self, leader: NodeKey, request: _Request, now: Now) -> list[Effect | Outgoing]:
-        """Follow a redirect at once, or retry after a delay if no leader was named."""
+        """Resend a request to the Raft leader a response named, or schedule a retry if none."""
         if leader:
             return [self._address_request(leader, request, now)]
         if request.item is not None:
@@ -389,7 +398,7 @@ class Voting:
         return {self.signer.public, *self.links.values()}
 
     def _address_request(self, voter: NodeKey, request: _Request, now: Now) -> Outgoing:
-        """Send the request to *voter*."""
+        """Address a pending request to the voting node *voter*, and schedule its next retry."""
         request.retry_ms = now.mono_ms + (WITHDRAWAL_RETRY_MS if request.item is None else RETRY_MS)
         if isinstance(request.message, ChangeRequest) and request.tries:
             request.message = evolve(request.message, is_retry=True)
@@ -399,7 +408,12 @@ class Voting:
         return Outgoing(voter, request.message)
 
     def _due_requests(self, now: Now) -> list[tuple[_Request, Outgoing]]:
-        """Return the due requests, addressed to the last leader and then each voter in turn."""
+        """
+        Return the consensus requests that are due to be sent or resent, with their recipients.
+
+        The first try goes to the last known Raft leader, and retries go to each voting node in
+        turn.
+        """
         due, reachable = [], self._reachable()
         for request in self.requests.values():
             if now.mono_ms < request.retry_ms:
@@ -420,7 +434,7 @@ class Voting:
         return due
 
     def leave(self, request: int, now: Now) -> list[Effect]:
-        """Hand over this node's leaderships before it stops."""
+        """Transfer leadership of every Raft group that this node leads, before it stops."""
         effects: list[Effect] = []
         for voters, group in self.groups.items():
             effects += self._dispatch(
@@ -432,13 +446,13 @@ class Voting:
 
     @property
     def deadline(self) -> int | None:
-        """The next deadline, in monotonic ms."""
+        """The monotonic time in ms of the next request retry, request timeout or Raft timer."""
         deadlines = [min(pending.retry_ms, pending.due_ms) for pending in self.requests.values()]
         deadlines += [pending.raft.deadline for pending in self.groups.values()]
         return min(deadlines, default=None)
 
     def tick(self, now: Now) -> list[Effect]:
-        """Run the retries, timeouts, elections and dormancy that are due."""
+        """Retry or time out consensus requests, run Raft's timers, and unload idle groups."""
         effects = [effect for number in list(self.requests) for effect in self._expire(number, now)]
         for request, outgoing in self._due_requests(now):
             effects += self._dispatch(request.voters, [outgoing], now)
@@ -463,7 +477,7 @@ class Voting:
         return [Reply(item.request, error=_timeout_error(request))]
 
     def _suspend(self, voters: tuple[NodeKey, ...], group: Group) -> list[Effect]:
-        """Make an idle group dormant. A follower waits for its leader to do so."""
+        """Unload an idle Raft group from memory. A follower waits for its leader to do so."""
         if not group.raft.is_leader and group.raft.leader is not None:
             return []
         del self.groups[voters]
@@ -472,17 +486,17 @@ class Voting:
 
 
 def _timeout_error(request: _Request) -> MeshError:
-    """Return the error for a request that timed out."""
-    payload = "no majority of the voters (the nodes that decide this) responded within a second"
+    """Return the error for a request that no majority of the voting nodes answered in time."""
     if isinstance(request.message, ChangeRequest) and request.unanswered:
         return Unknown(
-            f"{payload}; the change may still be made",
+            "no majority of the voters (the nodes that decide this) responded within a second; "
+            "the change may still be made",
             hint=(
                 "repeat the command to be sure; `mesh voters list` shows which voters are reachable"
             ),
         )
     return Unavailable(
-        payload,
+        "no majority of the voters (the nodes that decide this) responded within a second",
         hint=(
             "`mesh voters list` shows which are reachable; operations that need no vote still work"
         ),

@@ -31,19 +31,19 @@ _SIZE_BYTES: Final = 4
 
 
 def encode_chunk(*fields: Value, data: bytes = b"") -> bytes:
-    """Encode one chunk."""
+    """Encode one chunk of the stream that copies a node's state and log to a new member."""
     return encode_chunk_header(*fields, size=len(data)) + data
 
 
 def encode_chunk_header(*fields: Value, size: int) -> bytes:
-    """Encode the part of a chunk that precedes its payload of *size* bytes."""
+    """Encode the sizes and header that precede a state-transfer chunk's payload of *size* bytes."""
     head = encode(fields)
     return len(head).to_bytes(_SIZE_BYTES, "big") + size.to_bytes(_SIZE_BYTES, "big") + head
 
 
 def read_chunks(file: BinaryIO) -> Iterator[tuple[Any, ...]]:
     """
-    Yield the chunks in a file.
+    Yield each chunk of a file that transfers state to a new member, as (*header, payload).
 
     Raises:
         ValueError: The file is truncated or malformed.
@@ -51,19 +51,25 @@ def read_chunks(file: BinaryIO) -> Iterator[tuple[Any, ...]]:
     while sizes := file.read(2 * _SIZE_BYTES):
         head, length = (int.from_bytes(part, "big") for part in (sizes[:4], sizes[4:]))
         if len(sizes) < 2 * _SIZE_BYTES or max(head, length) > CHUNK_BYTES_MAX:
-            raise ValueError(f"truncated or oversized chunk of {length} bytes")
+            raise ValueError(
+                f"the state transfer has a truncated or oversized chunk of {length} bytes"
+            )
         try:
             fields = decode(file.read(head), size_max=head, length_max=TOUCHES_PAGE + 1)
         except CodecError as error:
-            raise ValueError(f"invalid chunk header of {length} bytes: {error}") from error
+            raise ValueError(
+                f"the state transfer has an invalid chunk header of {head} bytes: {error}"
+            ) from error
         data = file.read(length)
         if not isinstance(fields, tuple) or not fields or len(data) < length:
-            raise ValueError("a chunk is truncated or its header is not an array")
+            raise ValueError(
+                "a chunk of the state transfer is truncated, or its header is not an array"
+            )
         yield (*fields, data)
 
 
 def split(data: bytes) -> tuple[bytes, bytes]:
-    """Split *data* into its complete chunks and the incomplete remainder."""
+    """Split received state-transfer bytes into complete chunks and the incomplete remainder."""
     offset = 0
     while offset + 2 * _SIZE_BYTES <= len(data):
         sizes = data[offset : offset + 2 * _SIZE_BYTES]

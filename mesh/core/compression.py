@@ -31,7 +31,7 @@ _EXPANDED_BYTES_MIN: Final = 64 * 1024
 
 def compress(data: bytes) -> bytes:
     """
-    Return *data* in its stored form: compressed if that is shorter.
+    Compress *data* with zlib for storage, or return it unchanged if that saves too little.
 
     Cost: 25 ns per compressed byte. A part whose start does not compress is left as it is.
     """
@@ -54,7 +54,7 @@ def compress(data: bytes) -> bytes:
 
 
 def _compress_if_smaller(data: bytes) -> bytes:
-    """Compress *data*, unless that saves too little or `decompress` would refuse the ratio."""
+    """Compress *data*, unless it would not shrink or would look like a decompression bomb."""
     packed = zlib.compress(data, _LEVEL)
     return packed if len(packed) < len(data) <= _expanded_max(packed) else data
 
@@ -92,7 +92,7 @@ def _runs(data: bytes) -> Iterator[bytes | memoryview]:
         start = offset + 1 + _LENGTH_BYTES
         is_compressed, end = data[offset], start + int.from_bytes(data[offset + 1 : start], "big")
         if is_compressed > 1 or end > len(data):
-            raise CodecError(f"{len(data)} bytes are not a valid sequence of compressed runs")
+            raise CodecError(f"{len(data)} bytes of compressed data have a damaged section header")
         expanded = inflate(view[start:end], budget) if is_compressed else view[start:end]
         budget, offset = budget - len(expanded), end
         yield expanded
@@ -106,5 +106,7 @@ def inflate(data: bytes | memoryview, bytes_max: int) -> bytes:
     except zlib.error as error:
         raise CodecError(f"{len(data)} bytes cannot be decompressed: {error}") from error
     if not decompressor.eof:
-        raise CodecError(f"{len(data)} bytes are truncated or expand beyond the limit")
+        raise CodecError(
+            f"{len(data)} bytes of compressed data are truncated or expand beyond the limit"
+        )
     return expanded

@@ -17,7 +17,7 @@ from mesh.core.records import Record
 
 @frozen
 class Persist:
-    """Write these records in the batch's transaction."""
+    """An instruction to write these records to the database, in the current transaction."""
 
     records: tuple[Record, ...]
 
@@ -25,10 +25,10 @@ class Persist:
 @frozen
 class Send:
     """
-    Queue one encoded message on a link. It is lost if the link has closed.
+    An instruction to send a message on a peer connection. It is lost if that has closed.
 
     A message marked `is_ahead` promises nothing about durability. It is sent without waiting for
-    the batch's commit or for other messages, and even if the commit fails.
+    the database commit or for other messages, and even if the commit fails.
     """
 
     link: int
@@ -38,7 +38,7 @@ class Send:
 
 @frozen
 class Connect:
-    """Dial an address. `node` is the key that must answer, if known."""
+    """An instruction to connect to a peer. `node` is the public key it must have, if known."""
 
     address: Address
     node: NodeKey | None
@@ -46,7 +46,7 @@ class Connect:
 
 @frozen
 class Disconnect:
-    """Close the connection to a peer, and send it the reason over the encrypted channel."""
+    """An instruction to close a peer connection, after sending the peer the reason."""
 
     link: int
     reason: str
@@ -54,14 +54,14 @@ class Disconnect:
 
 @frozen
 class Emit:
-    """Notify subscribers. The events are already persisted and carry their cursors."""
+    """An instruction to deliver events to subscribers. The events are already stored."""
 
     events: tuple[Event, ...]
 
 
 @frozen
 class Reply:
-    """The response to one request. A successful response implies durability."""
+    """The response to one local request. Success means that its changes are safely on disk."""
 
     request: int
     value: object = None
@@ -70,7 +70,7 @@ class Reply:
 
 @frozen
 class Log:
-    """A log record for the operator. `level` is a `logging` level; `fields` are flat."""
+    """An instruction to write a diagnostic log line with a `logging` level and flat fields."""
 
     level: str
     event: str
@@ -79,7 +79,7 @@ class Log:
 
 @frozen
 class ReadRange:
-    """Read from a file for a peer, and answer with `RangeRead`."""
+    """An instruction to read part of a local file for a peer. `RangeRead` reports the result."""
 
     job: int
     subject: bytes
@@ -90,9 +90,10 @@ class ReadRange:
 @frozen
 class StoreRange:
     """
-    Append to a download if it ends at *offset*, and answer with `RangeStored`.
+    An instruction to append received bytes to a partly downloaded file.
 
-    Once it has *size* bytes, it is checked against *digest* and either stored or discarded.
+    It applies only if the file ends at *offset*. Once the file has *size* bytes, it is checked
+    against the hash *digest* and either kept or discarded. `RangeStored` reports the result.
     """
 
     job: int

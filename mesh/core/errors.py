@@ -37,14 +37,14 @@ class LocalError(MeshError):
 
 
 class UsageError(LocalError):
-    """An argument is malformed."""
+    """An argument of a command or API call is malformed."""
 
     code = "usage"
     exit_code = 2
 
 
 class NotFound(LocalError):
-    """No Worknode, peer or mesh has that name."""
+    """No task, other tree item, peer or network has the requested name or id."""
 
     code = "not_found"
     exit_code = 3
@@ -58,27 +58,35 @@ class Conflict(LocalError):
 
 
 class Precondition(LocalError):
-    """The current state of the node or Worknode does not allow the operation."""
+    """The current state of this node or of the tree item does not allow the operation."""
 
     code = "precondition"
     exit_code = 5
 
 
 class PlanViolation(Precondition):
-    """The change is outside the plan. A member with the plan permission can widen the plan."""
+    """
+    A change touches files that the project's rules (its plan) do not let the task change.
+
+    A member with the `plan` permission can widen the rules.
+    """
 
     code = "plan_violation"
 
 
 class Denied(LocalError):
-    """No grant of this node covers the write, so every replica would reject it."""
+    """
+    Permission denied: the caller is not authorized for the operation.
+
+    For example, no grant of this node covers a write, so every replica would reject it.
+    """
 
     code = "denied"
     exit_code = 6
 
 
 class Unavailable(LocalError):
-    """A temporary failure: no reachable peer, a full limit or a disk error. Nothing was changed."""
+    """A temporary failure, such as no reachable peer or a disk error. Nothing was changed."""
 
     code = "unavailable"
     exit_code = 7
@@ -86,7 +94,7 @@ class Unavailable(LocalError):
 
 
 class BackPressure(Unavailable):
-    """A named limit has been reached. Retry when the backlog has drained."""
+    """A queue or other resource limit is full. Retry once the pending work has drained."""
 
     code = "backpressure"
 
@@ -106,13 +114,13 @@ class StorageError(MeshError):
 
 
 class DamagedRecord(StorageError):
-    """A Worknode's stored state is unreadable. Replaying the log rebuilds it."""
+    """A tree item's data in the stored snapshot is unreadable. Replaying the log rebuilds it."""
 
     @classmethod
     def of(cls, what: str, why: object) -> DamagedRecord:
         """Return the error for an unreadable part, *what*, of a snapshot."""
         return cls(
-            f"this node's snapshot of {what} cannot be read: {why}",
+            f"this node's stored snapshot of {what} cannot be read: {why}",
             hint="the node rebuilds its state from the log automatically; try again in a moment",
         )
 
@@ -130,7 +138,7 @@ UNREADABLE: Final = (DamagedRecord, NotHereYet)
 
 
 class RemoteError(MeshError):
-    """A peer's fault. Raised only by decoders; only that peer's link is closed."""
+    """A peer sent invalid data. Raised only by decoders; only that peer is disconnected."""
 
     code = "remote"
 

@@ -13,11 +13,12 @@ __all__ = ["EVENT_TYPES", "Event"]
 
 class Event(NamedTuple):
     """
-    One state change. A tuple for speed: one is created per Worknode that an entry changes.
+    A notification that a tree item changed, as delivered to subscribers.
 
-    `cursor` is this node's arrival number and increases by one; `hlc` gives the causal order across
-    nodes. `type` is one of `EVENT_TYPES`; `data` is bounded and follows the value grammar. An event
-    without an actor is a correction: an earlier write has become invalid, or valid.
+    `cursor` is its sequence number on this node; the timestamp `hlc` gives the causal order across
+    nodes. `type` is one of `EVENT_TYPES`, and `data` is a field value of limited size. An event
+    without an actor is a correction: an earlier write has become invalid, or valid. It is a tuple
+    for speed, since one is created for every changed item.
     """
 
     cursor: int

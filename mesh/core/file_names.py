@@ -6,7 +6,7 @@ NAME_BYTES_MAX: Final = 200
 
 
 def safe_file_name(name: str) -> str:
-    """Return *name* as a single path component that is neither hidden nor an option."""
+    """Sanitize *name* into a file name with no path separator and no leading dot or hyphen."""
     cleaned = "".join(c if c.isprintable() and c not in "/\\" else "_" for c in name).strip()
     cleaned = cleaned.encode()[:NAME_BYTES_MAX].decode(errors="ignore")
     return f"_{cleaned[1:]}" if cleaned[:1] in {"", ".", "-"} else cleaned

@@ -21,7 +21,7 @@ Address = tuple[str, int]
 
 @frozen
 class Now:
-    """Both clocks at one instant, in ms: monotonic for deadlines, wall for timestamps."""
+    """The current time in ms on two clocks: monotonic for deadlines, wall for timestamps."""
 
     mono_ms: int
     wall_ms: int
@@ -30,9 +30,9 @@ class Now:
 @frozen
 class LinkOpened:
     """
-    A channel to *peer* is open. Its key is authenticated, but not yet its membership.
+    An encrypted connection to *peer* has opened. Its key is verified, its membership not yet.
 
-    *listen* is where this node can now be dialled, or None if unchanged since start-up.
+    *listen* is where this node now accepts connections, or None if unchanged since start-up.
     """
 
     link: int
@@ -53,7 +53,7 @@ class LinkClosed:
 
 @frozen
 class Received:
-    """One complete, unvalidated message from the link's peer."""
+    """One complete, not yet validated message has arrived on a peer connection."""
 
     link: int
     data: bytes
@@ -69,14 +69,14 @@ class Measured:
 
 @frozen
 class OutboxFull:
-    """A message for the link was dropped, because its send buffer is full."""
+    """A message to a peer was dropped, because the connection's send buffer is full."""
 
     link: int
 
 
 @frozen
 class OutboxDrained:
-    """The link's send buffer fell below half of its limit, so anti-entropy can resume."""
+    """A peer connection's send buffer fell below half full, so anti-entropy can resume."""
 
     link: int
 
@@ -84,7 +84,7 @@ class OutboxDrained:
 @frozen
 class DialFailed:
     """
-    Dialling *address* or the handshake failed.
+    Connecting to the peer at *address* failed, in TCP or in the encryption handshake.
 
     *is_other* means that an unexpected node answered, and *is_own* that this node itself did.
     """
@@ -97,7 +97,7 @@ class DialFailed:
 
 @frozen
 class Found:
-    """An unverified address of a possible member, from discovery, a ticket or the user."""
+    """An unverified address of a possible peer, from mDNS, an invitation or the user."""
 
     address: Address
     source: str
@@ -106,7 +106,7 @@ class Found:
 
 @frozen
 class Forget:
-    """Remove a departed peer from this node's list. It is added again if it reconnects."""
+    """A request to drop a departed node from the known peers. It returns if it reconnects."""
 
     request: int
     node: NodeKey
@@ -124,7 +124,11 @@ class Submit:
 
 @frozen
 class IssueGrant:
-    """Grant *perms* over *scopes* (Worknode ids) to *audience*, under a grant of this node."""
+    """
+    A request to grant the key *audience* the permissions *perms* on the subtrees *scopes*.
+
+    The new grant is delegated from one of this node's own.
+    """
 
     request: int
     audience: NodeKey
@@ -140,9 +144,9 @@ class IssueGrant:
 @frozen
 class Revoke:
     """
-    Revoke *grants*. Only the entries under them that this node has seen remain valid.
+    A request to revoke *grants*. Only writes under them that this node has seen stay valid.
 
-    With *since_ms*, entries timestamped at or after that time become invalid too.
+    With *since_ms*, writes timestamped at or after that time become invalid too.
     """
 
     request: int
@@ -153,7 +157,7 @@ class Revoke:
 
 @frozen
 class Adopt:
-    """A request to make an author's invalid log *entries* valid under this node's authority."""
+    """A request to make another author's invalid log *entries* valid, using this node's grant."""
 
     request: int
     author: NodeKey
@@ -162,7 +166,7 @@ class Adopt:
 
 @frozen
 class TakeIn:
-    """Store and broadcast *entries* that were signed locally with a key other than the node's."""
+    """A request to store and broadcast log entries signed here with a key other than the node's."""
 
     request: int
     entries: tuple[bytes, ...]
@@ -170,7 +174,7 @@ class TakeIn:
 
 @frozen
 class SyncNow:
-    """Start anti-entropy with every connected peer. The reply is immediate."""
+    """A request to start anti-entropy with every connected peer. It is answered at once."""
 
     request: int
 
@@ -186,7 +190,7 @@ class Seal:
 
 @frozen
 class Leave:
-    """This node is about to stop; hand its exclusive duties over to other nodes."""
+    """A notice that this node is about to stop, so it should hand over any Raft leadership."""
 
     request: int
 
@@ -208,9 +212,10 @@ class Confirm:
 @frozen
 class Decide:
     """
-    Ask *voters* to give *session* the exclusive task *node*, identified to them by *lot*.
+    A request for a majority of *voters* to let the local agent *session* claim a task.
 
-    With *is_alone*, no other session of this node holds the task.
+    *node* is the task, and *lot* is the id by which the voting nodes know it. With *is_alone*, no
+    other agent on this node has claimed the task.
     """
 
     request: int
@@ -224,10 +229,11 @@ class Decide:
 @frozen
 class DecideValue:
     """
-    Ask *voters* to set the field *name* of *node* to the encoded *value*.
+    A request for a majority of *voters* to set a tree item's field by compare-and-set.
 
-    *after* is the last decision seen for the field, or 0; *lot* identifies the field to the voters.
-    The reply is `Stands`.
+    It sets the field *name* of *node* to the encoded *value*, provided that decision number *after*
+    (0 for none) is still the field's latest. *lot* is the id by which the voting nodes know the
+    item. The reply is the winning decision (`Stands`).
     """
 
     request: int
@@ -243,9 +249,10 @@ class DecideValue:
 @frozen
 class PassOn:
     """
-    Ask *voters* to hand decisions about the task *node* (with this *lot*) over to *keys*.
+    A request that a task's voting nodes hand their role over to the nodes *keys*.
 
-    The reply is a certificate that any node can verify, or a `Conflict` while the task is held.
+    *node* is the task, and *lot* is the id by which *voters* know it. The reply is a certificate
+    that any node can verify, or a `Conflict` while the task is claimed.
     """
 
     request: int
@@ -257,7 +264,11 @@ class PassOn:
 
 @frozen
 class Stands:
-    """The voters' current *decision* on a field. *by* is its author, or empty if ours won."""
+    """
+    The reply to a consensus write of a field: the signed *decision* that is now in force.
+
+    *by* is the node whose write won, or empty if it was this node's.
+    """
 
     decision: bytes
     by: NodeKey
@@ -265,7 +276,11 @@ class Stands:
 
 @frozen
 class FetchFile:
-    """Download *subject* into the blob store. *holders* are known to have it; others may, too."""
+    """
+    A request to download the file *subject* from peers into the local blob store.
+
+    The nodes *holders* are known to have it; others may, too.
+    """
 
     request: int
     subject: bytes
@@ -276,7 +291,7 @@ class FetchFile:
 
 @frozen
 class ReadRemote:
-    """Read a range of *subject* from another node. The reply is (total size, bytes)."""
+    """A request to read part of the file *subject* from a peer. The reply is (file size, bytes)."""
 
     request: int
     subject: bytes
@@ -287,7 +302,7 @@ class ReadRemote:
 
 @frozen
 class RangeRead:
-    """The result of a `ReadRange` job. *size* is None if the subject is not here."""
+    """The bytes read from a local file for a peer. *size* is None if the file is not here."""
 
     job: int
     size: int | None
@@ -297,7 +312,7 @@ class RangeRead:
 @frozen
 class RangeStored:
     """
-    The result of a `StoreRange` job.
+    The result of appending received bytes to a partly downloaded file.
 
     Attributes:
         stored: How many bytes of the file are on disk.
@@ -318,7 +333,7 @@ FileInput = FetchFile | ReadRemote | RangeRead | RangeStored
 
 @frozen
 class Tick:
-    """A deadline has passed."""
+    """A timer input: it tells the protocol state machines that a deadline has passed."""
 
 
 #: Local requests other than writes.

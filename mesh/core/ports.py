@@ -29,62 +29,71 @@ class StoredEntry:
 
 
 class LogReader(Protocol):
-    """Read access to the committed log. Uncommitted records are never visible."""
+    """Read access to a node's database: its committed log entries, snapshot and metadata."""
 
     def last_n(self) -> int:
-        """Return the greatest local number, or 0 if the log is empty."""
+        """Return the local sequence number of the newest log entry, or 0 if the log is empty."""
 
     def entries(self, after: int = 0) -> Iterator[StoredEntry]:
-        """Yield all entries with a number above *after*, ascending."""
+        """Yield the log entries whose local sequence number is above *after*, ascending."""
 
     def entry(self, n: int) -> Entry | None:
-        """Return the entry with this local number."""
+        """Return the log entry with the local sequence number *n*, or None."""
 
     def peek(self, n: int) -> Entry | None:
         """
-        Like `entry`, but cheaper, for callers that need only the kind and body.
+        Return log entry number *n* cheaply, for callers that need only its type and body.
 
         Fields derived from other entries, such as the id and the encoded bytes, may be empty.
         """
 
     def export_all(self) -> Iterator[bytes]:
-        """Yield the whole log as chunks for a new member; nothing if that is not possible."""
+        """Yield the whole log, in chunks, to send to a new member; nothing if it is unavailable."""
 
     def export_state(self) -> Iterator[bytes]:
-        """Yield the latest snapshot and the entries after it, as chunks."""
+        """Yield the latest state snapshot and later log entries, in chunks, for a new member."""
 
     def export_log(self, after: int, until: int) -> Iterator[bytes]:
-        """Yield the entries after *after* up to *until*, and the index up to *until*, as chunks."""
+        """
+        Yield a range of old log entries, in chunks, for a new member that has only the state.
+
+        The range excludes the local number *after* and includes *until*. The index of which entries
+        affect which item, up to *until*, is sent too.
+        """
 
     def entries_by_id(self, ids: Sequence[bytes]) -> list[StoredEntry]:
-        """Return the stored entries among *ids*, in the given order."""
+        """Return the stored log entries among *ids*, in the given order."""
 
     def touching(self, node: WorknodeId) -> list[int]:
-        """Return the numbers of the entries that affect *node*, ascending."""
+        """Return the local numbers of the log entries that affect the tree item *node*, sorted."""
 
     def pending(self) -> list[tuple[int, bytes]]:
-        """Return the buffered local writes that are not in the log yet, as (slot, data)."""
+        """Return the buffered local writes that are not in the log yet, as (row id, data)."""
 
     def proofs(self) -> list[bytes]:
         """Return the stored evidence that authors signed conflicting log entries, encoded."""
 
     def meta(self, key: str) -> bytes | None:
-        """Return one of the home's metadata values."""
+        """Return the value of *key* in the node's metadata table, or None."""
 
     def peers(self) -> list[tuple[NodeKey, bytes]]:
-        """Return the stored peer records as (node, data)."""
+        """Return what is stored about each known peer, as (public key, encoded record)."""
 
     def snapshot(self) -> tuple[int, bytes] | None:
-        """Return the latest snapshot as (n, data)."""
+        """Return the latest state snapshot as (number of the last log entry included, data)."""
 
     def table_page(self, number: int) -> bytes:
-        """Return a page of the entry table, or empty bytes. The snapshot has its checksum."""
+        """
+        Return one page of the snapshot's table of log entries; empty bytes if it is missing.
+
+        The snapshot contains the page's checksum.
+        """
 
     def last_cursor(self) -> int:
-        """Return the greatest event cursor, or 0 if there are no events."""
+        """Return the sequence number (cursor) of the newest stored event, or 0 if there is none."""
 
     def events(self, after: int, limit: int) -> list[Event]:
-        """Return the events after a cursor."""
+        """Return up to *limit* stored change events whose sequence number is above *after*."""
 
 
 class ReplicaPort(Protocol):
@@ -92,54 +101,70 @@ class ReplicaPort(Protocol):
 
     @property
     def mesh_id(self) -> bytes:
-        """The hash of the genesis entry."""
+        """The network's id, which is the hash of its founding log entry."""
 
     @property
     def version(self) -> int:
         """A counter that increases whenever a log entry or evidence of a fork is stored."""
 
     def roots(self) -> tuple[bytes, bytes]:
-        """Return the Merkle roots that summarize all stored authority logs and data logs."""
+        """Return two Merkle roots: one over all permission logs, and one over all data logs."""
 
     def rows(self, lane: int) -> Sequence[FrontierRow]:
-        """Return the head of each author's authority log (*lane* 0) or data log (1), sorted."""
+        """Return the last entry of each permission log (*lane* 0) or data log (1), by author."""
 
     def rows_since(self, version: int) -> Sequence[FrontierRow]:
-        """Return the log heads that changed after *version*, ascending by (lane, author)."""
+        """
+        Return the last entry of each author's log that changed after the counter *version*.
+
+        The result is sorted by log type, then by author.
+        """
 
     def row(self, author: NodeKey, lane: int) -> FrontierRow:
-        """Return the head of one author's log. Its seq is 0 if no entry is stored."""
+        """Return the last entry of one author's log; its position is 0 if none is stored."""
 
     def read_range(
         self, author: NodeKey, lane: int, first: int, last: int, bytes_max: int
     ) -> Sequence[bytes]:
-        """Return an author's encoded entries first..last, up to *bytes_max* but at least one."""
+        """
+        Return entries *first* to *last* of an author's log, encoded, to send to a peer.
+
+        Stops at *bytes_max*, but always includes the first entry.
+        """
 
     def header_at(self, author: NodeKey, lane: int, seq: int) -> SignedHeader | None:
-        """Return the signed header at *seq* of an author's log, preferring the selected branch."""
+        """
+        Return the signed header at position *seq* of an author's log, or None.
+
+        If the log has forked, the branch chosen as valid is preferred.
+        """
 
     def entries_by_id(self, ids: Sequence[bytes], bytes_max: int) -> Sequence[bytes]:
-        """Return the stored entries among *ids*, encoded and in order, within the budget."""
+        """Return the stored log entries among *ids*, encoded and in order, up to *bytes_max*."""
 
     def fork_proof(self, author: NodeKey, lane: int) -> tuple[SignedHeader, SignedHeader] | None:
         """Return the two conflicting headers that prove that an author's log has forked."""
 
     def end(self, author: NodeKey, lane: int) -> int | None:
-        """Return the last seq of an author's log that accepts no more entries, else None."""
+        """Return where an author's log was closed for too many invalid entries; None if open."""
 
     def holds(self, author: NodeKey, lane: int, seq: int, entry_id: bytes) -> bool:
-        """Whether this exact entry is stored on any branch. True for the predecessor of seq 1."""
+        """
+        Whether an author's log has the entry *entry_id* at position *seq*, on any branch.
+
+        Also true for position 0 and the id that the log's first entry links back to.
+        """
 
     def awaits(self, row: FrontierRow) -> bool:
-        """Whether a pin selected this head of a forked log, but the entry is not stored yet."""
+        """Whether *row* ends the branch chosen as valid in a forked log, but is not stored yet."""
 
     def expect(self, ids: Sequence[bytes]) -> None:
-        """Accept these entries of a forked log's selected branch, even beyond its size limit."""
+        """Allow these requested entries of a forked log to be stored despite its size limit."""
 
 
 @frozen
 class Peer:
-    """The peer on a link, from its accepted hello. It can be dialled at `addresses`."""
+    """A connected peer, as described by its handshake. It listens at `addresses`."""
 
     key: NodeKey
     features: int
@@ -148,7 +173,7 @@ class Peer:
 
 
 class LinkMachine(Protocol):
-    """A sub-protocol on peer connections, such as heartbeats or voting."""
+    """A state machine for one protocol between peers, such as heartbeats or voting."""
 
     @property
     def message_types(self) -> tuple[type, ...]:
@@ -156,16 +181,16 @@ class LinkMachine(Protocol):
 
     @property
     def deadline(self) -> int | None:
-        """When `tick` is due, in monotonic ms."""
+        """The monotonic time in ms at which this protocol's `tick` must next run, or None."""
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
-        """Handle a link whose peer has been verified as a member."""
+        """Handle a new connection whose peer has been verified as a member of the network."""
 
     def closed(self, link: int) -> None:
-        """Handle a closed link, which may never have been ready."""
+        """Handle a closed peer connection, even one that never completed its handshake."""
 
     def handle(self, link: int, message: Any, now: Now) -> list[Effect]:
-        """Handle a message on a ready link. Raises ProtocolViolation before changing anything."""
+        """Handle a verified peer's message. Raises ProtocolViolation before changing anything."""
 
     def tick(self, now: Now) -> list[Effect]:
-        """Do any work that is due after time has passed or the replica has changed."""
+        """Do this protocol's pending work, after a timer has expired or the replica has changed."""

@@ -11,10 +11,10 @@ from mesh.core.events import Event
 @frozen
 class PutEntry:
     """
-    Append an entry to the log with the local number *n* (ascending, never reused).
+    A database write that appends a log entry with the local number *n* (never reused).
 
-    *touched* lists the Worknodes that the entry affects. *own* entries must be durable before any
-    later effect runs; other entries can be fetched again.
+    *touched* lists the tree items that the entry affects. Entries written by this node (*own*) must
+    be on disk before anything else happens; others can be fetched from peers again.
     """
 
     n: int
@@ -25,7 +25,11 @@ class PutEntry:
 
 @frozen
 class PutPending:
-    """Store a buffered local write. A later write to the same field replaces the same slot."""
+    """
+    A database write that stores a buffered local change, not yet in the signed log.
+
+    A later change to the same field reuses the row *slot*.
+    """
 
     slot: int
     data: bytes
@@ -33,21 +37,21 @@ class PutPending:
 
 @frozen
 class DeletePending:
-    """Delete buffered local writes that were appended to the log in the same transaction."""
+    """A database write that deletes buffered changes as they are appended to the signed log."""
 
     slots: tuple[int, ...]
 
 
 @frozen
 class PutEvents:
-    """Append to the event list; the store trims it to `EVENTS_KEPT_MAX`."""
+    """A database write that appends change events. Only the last `EVENTS_KEPT_MAX` are kept."""
 
     events: tuple[Event, ...]
 
 
 @frozen
 class PutMeta:
-    """Set one of the home's metadata values. An empty value deletes it."""
+    """A database write that sets a key in the node's metadata. An empty value deletes the key."""
 
     key: str
     value: bytes
@@ -55,7 +59,7 @@ class PutMeta:
 
 @frozen
 class PutPeer:
-    """Store a peer record. Empty data deletes it."""
+    """A database write that stores what is known about a peer. Empty data deletes the record."""
 
     node: NodeKey
     data: bytes
@@ -63,7 +67,12 @@ class PutPeer:
 
 @frozen
 class PutProof:
-    """Store a fork proof (two encoded signed headers) that the stored entries do not imply."""
+    """
+    A database write that stores evidence that an author's log has forked.
+
+    The evidence is two conflicting signed headers. It is needed only if the stored entries do not
+    show the fork themselves.
+    """
 
     author: NodeKey
     lane: int
@@ -72,7 +81,7 @@ class PutProof:
 
 @frozen
 class PutSnapshot:
-    """Store a snapshot of the materialized state, covering the log up to a local number."""
+    """A database write that stores a snapshot of the state after applying log entries up to *n*."""
 
     n: int
     data: bytes
@@ -82,7 +91,11 @@ class PutSnapshot:
 
 @frozen
 class PutLent:
-    """Store the packed entries *first* to *last* of a transferred log, replacing any there."""
+    """
+    A database write that stores log entries *first* to *last*, copied in bulk from a peer.
+
+    Used while a new member bootstraps. It replaces any entries stored under those numbers.
+    """
 
     first: int
     last: int
@@ -91,7 +104,11 @@ class PutLent:
 
 @frozen
 class PutTouches:
-    """Store index rows of a transferred log: Worknode, first entry, further entries."""
+    """
+    A database write that stores which log entries affect each item, as copied from a peer.
+
+    Each row is (item id, first entry's number, further entries' numbers).
+    """
 
     rows: tuple[tuple[WorknodeId, int, bytes], ...]
 

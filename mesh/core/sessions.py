@@ -17,7 +17,7 @@ _UUID_CHARACTERS: Final = 36
 
 
 class Process(NamedTuple):
-    """A process. Its start time distinguishes it from a later one with the same pid."""
+    """An OS process. Its start time distinguishes it from a later one with the same pid."""
 
     pid: int
     began: str
@@ -27,18 +27,18 @@ class Process(NamedTuple):
 
 
 def read_process(text: str) -> Process | None:
-    """Parse the output of `Process.text`. Return None for anything else."""
+    """Parse an OS process identifier of the form `PID:START`. Return None for anything else."""
     pid, _, began = text.partition(":")
     return Process(int(pid), began) if pid.isdecimal() and began else None
 
 
 def is_detected(session: str) -> bool:
-    """Whether an agent's session name was detected automatically, not chosen by the user."""
+    """Whether an agent's name was detected automatically rather than chosen by the user."""
     return session.startswith(DETECTED_PREFIX)
 
 
 def of_process(program: str, process: Process) -> str:
-    """Return the name under which an agent that is a single process claims tasks."""
+    """Return the automatic name, `@PROGRAM:PID:START`, of an agent identified by its OS process."""
     return f"{DETECTED_PREFIX}{_sanitize(program)}:{process.text()}"
 
 
@@ -48,22 +48,30 @@ def of_program(program: str, session_id: str) -> str:
 
 
 def of_person(user: str) -> str:
-    """Return the agent name of an OS user, which is the same in every terminal."""
+    """Return the automatic name, `@USER`, under which a person at any terminal claims tasks."""
     return f"{DETECTED_PREFIX}{_sanitize(user)}"
 
 
 def is_person(session: str) -> bool:
-    """Whether a session name was derived from an OS user, who outlives any process."""
+    """Whether an agent's automatic name was derived from an OS user rather than from a program."""
     return is_detected(session) and not {":", "="} & set(session)
 
 
 def has_program_id(session: str) -> bool:
-    """Whether the name is a coding agent's own session id, which may outlive a process."""
+    """
+    Whether an agent's automatic name contains the session id of a tool like Claude Code.
+
+    Such an agent may outlive any one OS process.
+    """
     return is_detected(session) and "=" in session
 
 
 def label(session: str) -> str:
-    """Return the display name: `claude 4711`, `claude-code 1f0c9a2e`, `ana`, or a chosen name."""
+    """
+    Shorten an agent's name for display: `claude 4711`, `claude-code 1f0c9a2e` or `ana`.
+
+    A name that the user chose is returned unchanged.
+    """
     if not is_detected(session):
         return session
     program, sign, session_id = session.removeprefix(DETECTED_PREFIX).partition("=")

@@ -12,7 +12,7 @@ BUCKETS_S: Final = (0.001, 0.005, 0.02, 0.1, 0.5, 2.0, 10.0)
 
 @define(eq=False)
 class Timing:
-    """Durations of one kind of operation. Recording one costs under a microsecond."""
+    """Call counts and a duration histogram for one type of operation. Cost: under 1 µs a call."""
 
     count: int = 0
     failures: int = 0
@@ -21,7 +21,7 @@ class Timing:
     steps: list[int] = field(factory=lambda: [0] * (len(BUCKETS_S) + 1))
 
     def add(self, took_s: float, *, failed: bool = False) -> None:
-        """Record one duration."""
+        """Record that one call took *took_s* seconds, and whether it failed."""
         self.count += 1
         self.failures += failed
         self.total_s += took_s
@@ -29,5 +29,5 @@ class Timing:
 
     @property
     def mean_ms(self) -> float | None:
-        """The mean duration, or None if nothing was recorded."""
+        """The mean duration of a call in milliseconds, or None if none was recorded."""
         return round(1000 * self.total_s / self.count, 3) if self.count else None

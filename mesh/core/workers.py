@@ -28,7 +28,7 @@ def is_job_session(session: str) -> bool:
 
 
 class ClaimState(StrEnum):
-    """The state of one attempt's claim."""
+    """What has become of a worker's claim on a task: still held, finished, or lost."""
 
     HELD = auto()
 
@@ -52,7 +52,11 @@ class ClaimState(StrEnum):
         return self in {ClaimState.SUPERSEDED, ClaimState.WITHDRAWN}
 
     def accepts(self, operation: str) -> bool:
-        """Whether *operation* may still end an attempt in this state, so resending is safe."""
+        """
+        Whether `done`, `fail` or `release` (*operation*) still applies to a claim in this state.
+
+        If it does, the request can safely be sent again.
+        """
         if operation == "done":
             return self in {ClaimState.HELD, ClaimState.SUPERSEDED}
         return self is ClaimState.HELD or (self is ClaimState.BLOCKED and operation == "release")

@@ -15,10 +15,10 @@ from crdt.codec import Value
 @frozen
 class Create:
     """
-    Create a Worknode under *parent*.
+    A request to create a tree item, such as a task or project, under *parent*.
 
-    With a *shared_key*, the same parent and key always give the same Worknode. Without one, the
-    *nonce* (16 random bytes from the caller) makes the Worknode unique to this author.
+    With a *shared_key*, the same parent and key always give the same item. Without one, the *nonce*
+    (16 random bytes from the caller) makes the item unique to this author.
     """
 
     parent: WorknodeId
@@ -33,7 +33,11 @@ class Create:
 
 @frozen
 class Move:
-    """Put *node* under *parent* (TRASH to archive) at a fractional *position*."""
+    """
+    A request to move the tree item *node* under *parent*, or under TRASH to archive it.
+
+    *position* is a fractional index that orders it among its siblings.
+    """
 
     node: WorknodeId
     parent: WorknodeId
@@ -43,10 +47,10 @@ class Move:
 @frozen
 class SetRegister:
     """
-    Set a last-writer-wins register. Nil unsets it.
+    A request to set a tree item's last-writer-wins field. None unsets it.
 
     *at_ms* backdates the write, so that a later write by another node wins in either arrival order.
-    A LOCAL write is never backdated.
+    A buffered write (consistency level `local`) is never backdated.
     """
 
     node: WorknodeId
@@ -58,7 +62,7 @@ class SetRegister:
 
 @frozen
 class SetMulti:
-    """Replace the observed values of a multi-value register. Concurrent values are all kept."""
+    """A request to set a multi-value field: it replaces the values seen, not concurrent ones."""
 
     node: WorknodeId
     ns: int
@@ -68,7 +72,7 @@ class SetMulti:
 
 @frozen
 class AddToSet:
-    """Add a value to a set. An add wins over a concurrent remove."""
+    """A request to add a value to a tree item's set field. An add wins over a concurrent remove."""
 
     node: WorknodeId
     ns: int
@@ -78,7 +82,7 @@ class AddToSet:
 
 @frozen
 class RemoveFromSet:
-    """Remove the adds of *value* that this node has observed."""
+    """A request to remove *value* from a tree item's set field. Concurrent adds survive it."""
 
     node: WorknodeId
     ns: int
@@ -88,7 +92,7 @@ class RemoveFromSet:
 
 @frozen
 class Increment:
-    """Add a signed amount to a counter."""
+    """A request to add a positive or negative amount to a tree item's counter field."""
 
     node: WorknodeId
     ns: int
@@ -98,7 +102,7 @@ class Increment:
 
 @frozen
 class Append:
-    """Add one record to an append-only log."""
+    """A request to append a value to a tree item's append-only list field, such as comments."""
 
     node: WorknodeId
     ns: int
@@ -109,10 +113,10 @@ class Append:
 @frozen
 class ClaimTask:
     """
-    Claim the task *node* for the calling agent. Has no effect if it already holds it.
+    A request to claim the task *node* for the calling agent; ignored if it already has it.
 
     *lease_ms* is how long the claim lasts without heartbeats; 0 means indefinitely. *over* is the
-    local dot of an unresponsive holder's claim that this one takes over.
+    operation id of an unresponsive agent's claim that this one takes over.
     """
 
     node: WorknodeId
@@ -125,9 +129,9 @@ class ClaimTask:
 @frozen
 class ReleaseTask:
     """
-    Release the calling agent's claim on the task *node*, if it has one.
+    A request to release the calling agent's claim on the task *node*, if it has one.
 
-    With *by_right*, a caller with the APPROVE permission releases another holder's claim.
+    With *by_right*, a caller with the APPROVE permission releases another agent's claim.
     """
 
     node: WorknodeId
@@ -136,7 +140,11 @@ class ReleaseTask:
 
 @frozen
 class FinishTask:
-    """Record the outcome of an agent's work on a task. *account* is a short result, or nil."""
+    """
+    A request to record that an agent's work on a task succeeded (*ok*) or failed.
+
+    *account* is a short result, or None.
+    """
 
     node: WorknodeId
     ok: bool

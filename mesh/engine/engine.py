@@ -66,7 +66,11 @@ _GOODBYES_MAX: Final = 16
 
 @define
 class Engine:
-    """All state machines of one node."""
+    """
+    One node's protocol logic, without I/O: it turns inputs into writes and messages to send.
+
+    It routes each input to the replica, gossip, consensus or another state machine.
+    """
 
     replica: Replica
     config: EngineConfig
@@ -96,10 +100,10 @@ class Engine:
         notary: Verifier = ED25519,
     ) -> Engine:
         """
-        Build a node's state machines from storage.
+        Build a node's replica and protocol state machines from its database.
 
         Raises:
-            StorageError: The home contains no mesh, or its log is damaged.
+            StorageError: The database belongs to no network yet, or its log is damaged.
         """
         replica = Replica.load(reader, signer=signer, now=now, notary=notary)
         membership = Membership(signer.public, reader.peers(), rng)
@@ -114,7 +118,7 @@ class Engine:
         )
 
     def start(self, now: Now) -> list[Effect]:
-        """Return the initial effects. Call this once, after `load`."""
+        """Return the node's start-up actions, such as connecting to peers. Call it once."""
         effects = self._ingest(hellos.chain_of(self.replica, self.reader)[1:], now, None)[1]
         effects += self.membership.handle(Tick(), now) + self.machines.tick(now)
         return effects + self._push(now)
@@ -122,7 +126,11 @@ class Engine:
     # -- the step -------------------------------------------------------------------------------
 
     def handle(self, input: Input, now: Now) -> list[Effect]:  # noqa: A002 - the field's word
-        """Handle one input. A LocalError becomes the request's reply, and nothing is changed."""
+        """
+        Process one request, peer message or timer, and return the I/O actions to perform.
+
+        A local write that is refused changes nothing, and its error becomes the request's reply.
+        """
         if isinstance(input, Submit):
             try:
                 return self.replica.submit(input, now)
@@ -149,7 +157,7 @@ class Engine:
             case Tick():
                 return self._tick(now)
             case Submit():
-                raise AssertionError("a submit is not routed")
+                raise AssertionError("local writes are handled by `handle` and never routed")
             case _:
                 return self._request(item, now)
 
@@ -182,12 +190,12 @@ class Engine:
         return effects
 
     def committed(self) -> None:
-        """Note that the batch's records are on disk."""
+        """Tell the replica that the database writes of the last batch of inputs are committed."""
         self.replica.entry_store.committed()
 
     @property
     def deadline(self) -> int | None:
-        """When a `Tick` is due, in monotonic ms."""
+        """The monotonic time in ms at which the node's next timer is due, or None."""
         deadlines = (
             self.membership.deadline,
             self.broadcast.deadline,
@@ -212,7 +220,11 @@ class Engine:
         return effects
 
     def status(self, now: Now, heard_ms: Mapping[int, int] | None = None) -> dict[str, object]:
-        """Return the measured status. *heard_ms* gives the last activity on each link, if known."""
+        """
+        Return the node's status report: its replica, peer connections and sync progress.
+
+        *heard_ms* gives the time of the last activity on each connection, if known.
+        """
         syncs, peers, goodbyes = (
             self.reconcile.status(),
             self.membership.peers_view(),
@@ -247,7 +259,7 @@ class Engine:
         return self.reconcile.drained(item.link, now)
 
     def _forget(self, link: int) -> None:
-        """Forget a closing link, so that further messages on it are ignored."""
+        """Drop the state of a closing peer connection, so that its further messages are ignored."""
         self.links.pop(link, None)
         self.hello_timeouts.cancel(link)
         self.broadcast.closed(link)
@@ -285,7 +297,8 @@ class Engine:
             return []
         if state.hello is None or isinstance(message, Hello):
             if state.hello is not None or not isinstance(message, Hello):
-                return self._refuse(link, GoodbyeCode.PROTOCOL_VIOLATION, "hello comes first, once")
+                text = "the hello message must be sent first, and only once"
+                return self._refuse(link, GoodbyeCode.PROTOCOL_VIOLATION, text)
             return self._hello(link, state, message, now)
         return self._message(link, message, now)
 
@@ -374,10 +387,10 @@ class Engine:
     def _ingest(
         self, batch: Sequence[bytes], now: Now, link: int | None, hops: int | None = None
     ) -> tuple[Outcome, list[Effect]]:
-        """Pass entries to the replica and broadcast those that it accepts."""
+        """Pass received log entries to the replica, and gossip onward those that it accepts."""
         outcome, effects, violation = self.replica.receive(batch, now)
         if outcome.held or outcome.new_positions:
-            # A restored home is getting its own entries back, so update the sent mark.
+            # A restored node is getting its own entries back, so update how far its logs were sent.
             effects += self._mark_sent() if outcome.own_branch else []
             effects += self.broadcast.new_entries(
                 outcome.held, link, now, hops, outcome.new_positions
@@ -406,7 +419,7 @@ class Engine:
         return self._mark_sent() + self.broadcast.new_entries(fresh, None, now)
 
     def _mark_sent(self) -> list[Effect]:
-        """Persist how far this node's logs may have been sent, before any entry leaves."""
+        """Store how far this node's own logs may have reached peers, before sending any entry."""
         heads = self.replica.port.own_heads(self.replica.author)
         if heads == self.sent or not any(state.hello for state in self.links.values()):
             return []

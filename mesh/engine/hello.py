@@ -77,7 +77,7 @@ NO_HELLO: Final = f"no hello within {HELLO_MS_MAX // 1000} s"
 
 @define
 class HelloTimeouts:
-    """Links that are still waiting for the peer's hello, with their deadlines."""
+    """Deadlines for new connections on which the peer has not sent its first message (hello)."""
 
     #: Deadline per link, in monotonic ms. Ascending, because the timeout is constant.
     _due_ms: dict[int, int] = field(factory=dict)
@@ -86,16 +86,21 @@ class HelloTimeouts:
         self._due_ms[link] = now.mono_ms + HELLO_MS_MAX
 
     def cancel(self, link: int) -> None:
-        """Stop waiting on a link that has sent its hello or closed."""
+        """Cancel the handshake timeout of a connection whose peer has sent its hello or closed."""
         self._due_ms.pop(link, None)
 
     @property
     def deadline(self) -> int | None:
-        """The earliest deadline, in monotonic ms."""
+        """The monotonic time in ms at which the next connection's handshake times out, or None."""
         return next(iter(self._due_ms.values()), None)
 
     def overdue(self, now: Now) -> list[int]:
-        """Return the timed-out links. Not for ticks: a slow disk may queue a hello behind one."""
+        """
+        Return the connections whose peer has not sent its first message (hello) in time.
+
+        Call this after a batch of inputs, not on a timer input: with a slow disk, the hello may be
+        queued behind the timer.
+        """
         due = self.deadline
         if due is None or due > now.mono_ms:
             return []
@@ -103,7 +108,7 @@ class HelloTimeouts:
 
 
 class Refused(Exception):
-    """A peer was refused during the hello. `text` is sent to it for its operator."""
+    """A connecting peer failed the membership handshake. `text` is sent to it as the reason."""
 
     def __init__(self, code: GoodbyeCode, text: str) -> None:
         super().__init__(text)
@@ -113,7 +118,7 @@ class Refused(Exception):
 
 @frozen
 class EngineConfig:
-    """The settings that a node announces. Peers can dial the `listen` addresses."""
+    """A node's settings for talking to peers, such as its name and the addresses it listens on."""
 
     name: str
     region: str = ""
@@ -131,7 +136,7 @@ class EngineConfig:
 
 @frozen
 class RemotePeer:
-    """The remote end of a link: its authenticated key and the handshake."""
+    """The other end of a connection: the peer's verified public key and the handshake hash."""
 
     key: NodeKey
     handshake_hash: bytes
@@ -139,7 +144,7 @@ class RemotePeer:
 
 @frozen
 class Evidence:
-    """What a peer's grant chain proves by itself: its member grant, and any ticket it used."""
+    """A peer's verified chain of grants: its membership grant, and any invitation that it used."""
 
     entries: tuple[Entry, ...]
     member: Entry | None
@@ -185,7 +190,11 @@ def build_hello(
 
 
 def chain_of(replica: Replica, reader: LogReader) -> tuple[bytes, ...]:
-    """Return the grants that prove this node's membership, from its log or else its ticket."""
+    """
+    Return the signed log entries that prove this node's membership, for its handshake.
+
+    They come from the node's log, or from its invitation ticket if it has not synced yet.
+    """
     stored = replica.own_chain()
     if stored:
         return stored if _fits(stored) else _shorter_chain(replica)
@@ -202,23 +211,23 @@ def _fits(chain: tuple[bytes, ...]) -> bool:
 
 
 def _shorter_chain(replica: Replica) -> tuple[bytes, ...]:
-    """Return another grant chain for this node that is short enough for a hello message."""
+    """Return another proof of this node's membership that fits in the handshake message."""
     leaves = replica.writer.session_grants.memberships()
     return next(filter(_fits, map(replica.port.chain_of, leaves)), ())
 
 
 def join_signer(reader: LogReader) -> SeedSigner | None:
-    """Return the join key that admitted this node, or None for a founder."""
+    """Return the key from the invitation this node joined with; None if it created the network."""
     seed = reader.meta("join_seed")
     return None if seed is None else SeedSigner(seed)
 
 
 def check(hello: Hello, *, replica: Replica, caller: RemotePeer, now: Now) -> tuple[bytes, ...]:
     """
-    Verify the caller's membership and return the entries of its chain that are worth storing.
+    Verify that a connecting peer is a member, and return its grants that are worth storing.
 
     Raises:
-        Refused: With the code and text for the goodbye message.
+        Refused: The peer is not admitted. The error has the code and reason to send to it.
     """
     if hello.proto_min > PROTO_MAX or hello.proto_max < PROTO_MIN:
         raise Refused(
@@ -242,9 +251,9 @@ def check(hello: Hello, *, replica: Replica, caller: RemotePeer, now: Now) -> tu
 
 def is_member(replica: Replica, key: NodeKey, now: Now) -> bool:
     """
-    Whether a valid grant currently lets *key* replicate this mesh.
+    Whether the node *key* is a root key or has an unexpired, unrevoked membership grant.
 
-    A join key is not a member: it can only admit one.
+    An invitation ticket's own key is not a member: it can only admit one.
     """
     ledger = replica.entry_store.ledger
     return ledger.leads(key) or ledger.member_until(key) > now.wall_ms
@@ -252,10 +261,11 @@ def is_member(replica: Replica, key: NodeKey, now: Now) -> bool:
 
 def check_heads(hello: Hello, replica: Replica, key: NodeKey) -> None:
     """
-    Check the heads that the caller, *key*, reports for this node's own logs.
+    Check the latest entries of this node's own logs that a connecting peer says it has.
 
     Raises:
-        Refused: The caller has more of the logs than this node, or reports an unsigned head.
+        Refused: The peer has more of these logs than this node, as after a restore from backup,
+            or reports an entry that this node did not sign.
     """
     violation = replica.check_heads(hello.your_heads, key)
     if violation == RESTORED:
@@ -266,7 +276,7 @@ def check_heads(hello: Hello, replica: Replica, key: NodeKey) -> None:
 
 
 def why_not_member(hello: Hello, replica: Replica, key: NodeKey, now: Now) -> str:
-    """Return why an admitted peer is no longer a member, or an empty string if it still is."""
+    """Return why a connected peer is no longer a member, or an empty string if it still is."""
     if is_member(replica, key, now):
         return ""
     ledger = replica.entry_store.ledger
@@ -288,7 +298,7 @@ def why_not_member(hello: Hello, replica: Replica, key: NodeKey, now: Now) -> st
 
 
 def _invalid_grant_reason(entries: tuple[Entry, ...], replica: Replica) -> str:
-    """Return why a grant in a peer's chain is invalid or revoked; empty if none is."""
+    """Return why one of the grants a peer presented is invalid or revoked; empty if none is."""
     for entry in entries:
         if replica.entry_store.ledger.grant(entry.id) is not None:
             verdict, reason = replica.entry_store.ledger.judge(entry.header, entry.id)
@@ -301,10 +311,12 @@ def _invalid_grant_reason(entries: tuple[Entry, ...], replica: Replica) -> str:
 
 def read_chain(chain: tuple[bytes, ...], replica: Replica, peer: NodeKey) -> Evidence:
     """
-    Verify a peer's grant chain: signatures, permissions and recipient. Cost: 55 µs per entry.
+    Verify a peer's chain of delegated grants: signatures, permissions and recipient.
+
+    Cost: 55 µs per grant.
 
     Raises:
-        Refused: The chain does not lead from this mesh's genesis to *peer*.
+        Refused: The chain does not lead from this network's root key to *peer*.
     """
     notary = replica.admission.notary
     try:
@@ -352,7 +364,11 @@ def _verify_links(entries: tuple[Entry, ...], mesh_id: bytes, peer: NodeKey) -> 
 def _check_ticket_use(
     evidence: Evidence, signature: bytes, replica: Replica, caller: RemotePeer, now: Now
 ) -> None:
-    """Check the first use of a ticket, as the admitting node."""
+    """
+    Refuse a joining peer if its invitation is used up, has expired, or is not its own.
+
+    An invitation whose use the inviter has already confirmed is accepted even after it expires.
+    """
     member, join_grant = evidence.member, evidence.join_grant
     assert member is not None
     assert join_grant is not None
@@ -382,7 +398,7 @@ def _check_ticket_use(
 
 
 def _is_pinned(evidence: Evidence) -> bool:
-    """Whether a grant chain ends with the inviter's confirmation (pin) of the ticket's use."""
+    """Whether a peer's grants end with the inviter's signed confirmation that it joined."""
     last, member, join_grant = evidence.entries[-1], evidence.member, evidence.join_grant
     assert member is not None
     assert join_grant is not None

@@ -44,7 +44,11 @@ from mesh.worknode.voters import nearest_voters
 
 @frozen
 class Machines:
-    """The state machines in notification order. Some are also accessible by name."""
+    """
+    The node's auxiliary peer protocols: heartbeats, voting, file transfer, bootstrap, etc.
+
+    `all` lists their state machines in the order in which they are notified.
+    """
 
     all: tuple[LinkMachine, ...]
     beats: Beats
@@ -57,7 +61,7 @@ class Machines:
     def of(
         cls, replica: Replica, reader: LogReader, membership: Membership, config: EngineConfig
     ) -> Machines:
-        """Create the state machines of one node."""
+        """Create one node's state machines for heartbeats, voting, file transfer and the like."""
         beats = Beats(
             mesh_id=replica.mesh_id,
             signer=replica.signer,
@@ -115,7 +119,7 @@ class Machines:
     def handle_local(
         self, item: Idle | Confirm | Leave | Decide | DecideValue | PassOn | FileInput, now: Now
     ) -> list[Effect]:
-        """Route a local request to its state machine."""
+        """Route a local request to the protocol that serves it, such as voting or file transfer."""
         if isinstance(item, FileInput):
             return self.files.local(item, now)
         match item:
@@ -129,39 +133,39 @@ class Machines:
                 return self.voting.decide(item, now)
 
     def ready(self, link: int, key: NodeKey, hello: Hello, now: Now) -> list[Effect]:
-        """Notify all state machines that the hello of *key* was accepted."""
+        """Tell every peer protocol that the node *key* has connected and proved its membership."""
         peer = Peer(key, hello.features, hello.addresses, hello.region)
         return [effect for machine in self.all for effect in machine.ready(link, peer, now)]
 
     def closed(self, link: int) -> None:
-        """Notify all state machines of a closed link, which may never have been ready."""
+        """Tell every peer protocol that a connection closed, even if it did so mid-handshake."""
         for machine in self.all:
             machine.closed(link)
 
     def handles(self, message: object) -> bool:
-        """Whether one of the state machines handles this message."""
+        """Whether a peer's message is for one of these protocols, such as heartbeats or voting."""
         return any(isinstance(message, machine.message_types) for machine in self.all)
 
     def handle(self, link: int, message: object, now: Now) -> list[Effect]:
-        """Route a message to its state machine. Raises ProtocolViolation."""
+        """Pass a peer's message to the protocol for its type. Raises ProtocolViolation."""
         machine = next(
             candidate for candidate in self.all if isinstance(message, candidate.message_types)
         )
         return machine.handle(link, message, now)
 
     def tick(self, now: Now) -> list[Effect]:
-        """Do any work that is due after time has passed or the replica has changed."""
+        """Run each peer protocol's pending work, after a timer expired or the replica changed."""
         return [effect for machine in self.all for effect in machine.tick(now)]
 
     @property
     def deadline(self) -> int | None:
-        """When a `tick` is due, in monotonic ms."""
+        """The monotonic time in ms at which the earliest peer protocol timer is due, or None."""
         deadlines = (machine.deadline for machine in self.all)
         return min((due for due in deadlines if due is not None), default=None)
 
 
 def _is_over(replica: Replica, holding: ExclusiveClaim) -> bool:
-    """Whether the log shows that a claim has ended: released, finished or taken over."""
+    """Whether the replica shows that a task's claim has ended: released, finished or taken over."""
     store = replica.store
     record, state = store.worknodes.get(holding.node), store.task_state(holding.node)
     # Attempt numbers continue from those that earlier voters granted.
@@ -174,7 +178,7 @@ def _is_over(replica: Replica, holding: ExclusiveClaim) -> bool:
 
 
 def _may_claim(replica: Replica, author: NodeKey, request: ClaimRequest) -> bool:
-    """Whether a claim by *author* would be valid, and the lot matches the named task."""
+    """Whether *author* is allowed to claim the task, and the request has its right voting id."""
     claim = Op(OP_CLAIM, 0, request.node, (), Claim(1, 0))
     return _lot_matches(replica, request) and would_be_valid(replica, author, claim)
 
@@ -185,7 +189,11 @@ def _lot_matches(replica: Replica, request: ClaimRequest | HandoverRequest) -> b
 
 
 def _may_hand_over(replica: Replica, request: HandoverRequest) -> bool:
-    """Whether the lot matches the task, and the requested voters are its configured ones."""
+    """
+    Whether a request to change a task's voting nodes names those now configured for it.
+
+    The request must also carry the id by which the voting nodes know that task.
+    """
     try:
         read_voters(request.keys)
     except FormError:
@@ -198,7 +206,7 @@ def _may_hand_over(replica: Replica, request: HandoverRequest) -> bool:
 
 
 def _may_change(replica: Replica, author: NodeKey, request: ChangeRequest) -> bool:
-    """Whether these voters decide the field, and a write by *author* would be valid."""
+    """Whether the requested Raft group decides this field, and *author* is allowed to write it."""
     try:
         check_change(request)
     except FormError:
@@ -214,7 +222,11 @@ def _may_change(replica: Replica, author: NodeKey, request: ChangeRequest) -> bo
 
 
 def _decided(replica: Replica, request: ChangeRequest) -> int:
-    """Return the field's last decision in the log, or `INT_MAX` if other voters now decide."""
+    """
+    Return the Raft index of a field's last consensus decision that the replica has.
+
+    Returns `INT_MAX` if the field is no longer decided by the requested group of voting nodes.
+    """
     store, name = replica.store, request.name.decode()
     level = level_of(store, request.node, name)
     if level is None or level.voters is None or level.voters.lot != request.lot:

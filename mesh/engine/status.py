@@ -44,7 +44,7 @@ CLOCK_SET_MS_MIN: Final = 1_000
 
 @define
 class LinkState:
-    """One authenticated channel. `hello` is None until the peer's hello has been accepted."""
+    """The state of one peer connection. `hello` is None until the peer proves its membership."""
 
     peer: NodeKey
     outbound: bool
@@ -62,29 +62,29 @@ class LinkState:
 
     @classmethod
     def opened(cls, item: LinkOpened, now: Now) -> LinkState:
-        """Return the state of a newly opened channel."""
+        """Return the initial state of a newly opened peer connection."""
         state = cls(item.peer, item.outbound, item.address, item.handshake_hash)
         state.heard_ms, state.own_epoch_ms = now.mono_ms, now.wall_ms - now.mono_ms
         return state
 
     def on_hello(self, hello: Hello, now: Now) -> list[Effect]:
-        """Record the peer's accepted hello."""
+        """Record the peer's accepted handshake message, and check its clock for skew."""
         self.hello = hello
         return self.on_clock(hello.wall_ms, now)
 
     def on_clock(self, wall_ms: int, now: Now) -> list[Effect]:
-        """Record the peer's clock, and log a warning if the skew is large."""
+        """Record the peer's reported wall-clock time, and log a warning if the skew is large."""
         self.peer_epoch_ms = wall_ms - now.mono_ms
         if abs(skew_ms := self.skew_ms(now)) <= SKEW_MS_MAX:
             return []
         return [Log("warning", "clock.differs", (("peer", self.peer.hex()), ("skew_ms", skew_ms)))]
 
     def skew_ms(self, now: Now) -> int:
-        """Return the peer's clock minus this node's, allowing for later local adjustments."""
+        """Return the peer's wall clock minus this node's, in ms, even if ours was since reset."""
         return self.peer_epoch_ms - (now.wall_ms - now.mono_ms)
 
     def measured(self, rtt_ms: float, now: Now) -> Clock | None:
-        """Record a round trip. Return a message for the peer if this node's clock was adjusted."""
+        """Record a ping's round-trip time; return a clock update to send if our clock was reset."""
         self.rtt_ms, self.heard_ms = rtt_ms, now.mono_ms
         epoch_ms = now.wall_ms - now.mono_ms
         # Compare with the last reported value, so that small adjustments accumulate.
@@ -94,14 +94,14 @@ class LinkState:
         return Clock(max(now.wall_ms, 0))
 
     def log_fields(self) -> tuple[tuple[str, object], ...]:
-        """The log fields that identify this link at both ends."""
+        """Return the fields that identify this connection in log lines, on both of its nodes."""
         return ("link", self.handshake_hash[:LINK_NAME_BYTES]), ("peer", self.peer)
 
 
 def with_activity(
     links: Mapping[int, LinkState], heard_ms: Mapping[int, int]
 ) -> dict[int, LinkState]:
-    """Return the links with activity times that include keepalives, which bypass the engine."""
+    """Return the peer connections with last-activity times updated to include keepalives."""
     return {
         link: evolve(state, heard_ms=max(state.heard_ms, heard_ms.get(link, 0)))
         for link, state in links.items()
@@ -111,7 +111,7 @@ def with_activity(
 def exclude_backfilling(
     syncs: Iterable[LinkSync], backfilling: Collection[NodeKey]
 ) -> tuple[LinkSync, ...]:
-    """Report a new member that is still downloading the log as not in sync."""
+    """Return the peers' sync states, marking those still downloading the log as not in sync."""
     return tuple(
         evolve(sync, in_sync=sync.in_sync and sync.peer not in backfilling) for sync in syncs
     )
@@ -126,7 +126,7 @@ def status_of(
     goodbyes: Sequence[tuple[NodeKey, int, str]],
     now: Now,
 ) -> dict[str, object]:
-    """Return the node's view of itself and its peers. Scripts rely on the keys."""
+    """Build the node's status report on itself and its peers. Scripts rely on the keys."""
     counts = replica.counts()
     members = frozenset(replica.entry_store.ledger.members())
     is_member = replica.author in members
@@ -180,14 +180,14 @@ def status_of(
 
 
 def _bootstrap_status(replica: Replica) -> dict[str, object]:
-    """Return how much bootstrap data is unverified, and which peer is still sending the log."""
+    """Report how many log entries copied at join are unverified, and who is still sending them."""
     entries = replica.entry_store
     marker = entries.reader.meta(META_BACKFILL) if entries.is_behind else None
     return {"lent": entries.unverified_n, "lent_by": (marker or b"")[:PUBLIC_BYTES].hex()}
 
 
 def _revocations(replica: Replica, members: Collection[NodeKey]) -> list[dict[str, object]]:
-    """Return the subjects of the latest revocations, newest first."""
+    """List the most recently revoked members and agents for the status report, newest first."""
     ledger = replica.entry_store.ledger
     links, rows = ledger.links, {}
     if (rotation := ledger.rotation) is not None:
@@ -236,7 +236,11 @@ def _median(values: list[int]) -> int | None:
 
 
 def _fork(replica: Replica, author: NodeKey, lane: int) -> dict[str, object]:
-    """Describe a fork: author, lane, position and invalid entries. Cost: O(entries after it)."""
+    """
+    Describe an author's forked log for the status report: where, and how much is invalid.
+
+    Cost: O(entries after the fork).
+    """
     log, table = replica.entry_store.ledger.lane(author, lane), replica.table
     assert log is not None and log.fork_seq is not None, "a lane that has forked"
     numbers = (table.number[entry_id] for _, entry_id in log.stored_from(log.fork_seq))
@@ -285,7 +289,7 @@ def _peers(
 
 
 def _outdated(replica: Replica, links: Iterable[LinkState]) -> list[dict[str, str]]:
-    """Return the peers whose version ignores claims and revocations and relays no heartbeats."""
+    """List the peers on an old release that ignores claims, revocations and heartbeats."""
     old = {
         state.peer: state.hello.name or replica.label(state.peer)
         for state in links
@@ -295,7 +299,7 @@ def _outdated(replica: Replica, links: Iterable[LinkState]) -> list[dict[str, st
 
 
 def _dials(peers: Iterable[PeerView]) -> list[dict[str, object]]:
-    """Return the dialled addresses where no node, or an unexpected one (`node_id`), answered."""
+    """List the addresses this node tried where no node, or an unexpected one, answered."""
     return [
         {
             "address": _text_of(address),

@@ -110,7 +110,7 @@ Message = (
 
 @frozen
 class Unknown:
-    """A message from a newer protocol version."""
+    """A peer message whose type tag this version does not know; it is ignored."""
 
     tag: int
 
@@ -147,7 +147,7 @@ def _join(value: Value) -> Join | None:
 
 
 def _addresses(value: Value) -> tuple[Address, ...]:
-    """Decode the first, preferred addresses. Extra ones are ignored rather than rejected."""
+    """Decode a peer's list of addresses, keeping only the first few (its preferred ones)."""
     listed = array(value, "addresses", most=limits.ADDRESSES_RECEIVED_MAX)
     return tuple(map(_address, listed))[:ADDRESSES_MAX]
 
@@ -329,9 +329,11 @@ def _read_fork_proof(fields: Fields) -> ForkProof:
     first, second = map(decode_signed_header, record(fields, 2, "fork proof"))
     left, right = first.header, second.header
     if (left.author, left.lane, left.seq) != (right.author, right.lane, right.seq):
-        raise FormError("fork proof: the headers are not of one author, lane and number")
+        raise FormError(
+            "invalid fork proof: its two headers are not at the same position of one author's log"
+        )
     if not first.id < second.id:
-        raise FormError("fork proof: the headers are not ascending by id")
+        raise FormError("invalid fork proof: its two log entry headers are not ascending by id")
     return ForkProof(first, second)
 
 
@@ -422,16 +424,16 @@ def is_broadcast(data: bytes) -> bool:
 
 
 def encode_message(message: Message) -> bytes:
-    """Encode *message* for a channel."""
+    """Serialize a message for a peer as a MessagePack array: [type tag, fields…]."""
     return encode((TAGS[type(message)], *_WRITERS[type(message)](message)))
 
 
 def decode_message(data: bytes, *, size_max: int) -> Message | Unknown:
     """
-    Decode one message of at most *size_max* bytes.
+    Decode one message from a peer, of at most *size_max* bytes.
 
     Raises:
-        ProtocolViolation: The data is not canonical, has no tag, or has malformed fields.
+        ProtocolViolation: It is not canonical MessagePack, or its type tag or fields are malformed.
     """
     try:
         value = array(decode(data, size_max=size_max), "message", least=1, most=size_max)
@@ -439,4 +441,4 @@ def decode_message(data: bytes, *, size_max: int) -> Message | Unknown:
         reader = _READERS.get(tag)
         return Unknown(tag) if reader is None else reader(value[1:])
     except (CodecError, FormError) as error:
-        raise ProtocolViolation(f"message of {len(data)} bytes: {error}") from error
+        raise ProtocolViolation(f"invalid peer message of {len(data)} bytes: {error}") from error

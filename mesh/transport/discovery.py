@@ -59,13 +59,13 @@ CLOSE_S_MAX: Final = 2.0
 
 
 def mesh_tag(mesh_id: bytes) -> str:
-    """Return an 8-byte hash in hex that distinguishes meshes without revealing their ids."""
+    """Hash a network's id to a short tag for mDNS, which tells networks apart but hides the id."""
     return hashlib.blake2b(mesh_id, digest_size=8).hexdigest()
 
 
 @frozen
 class Request:
-    """An unauthenticated request to join from a machine on the local network."""
+    """An unauthenticated request to join, announced by mDNS from a machine on the local network."""
 
     name: str
     address: Address
@@ -73,7 +73,7 @@ class Request:
 
 @frozen
 class Announcement:
-    """The data that this node announces about itself."""
+    """What this node publishes about itself by mDNS: its network, its key and its addresses."""
 
     mesh_id: bytes
     node_key: NodeKey
@@ -87,10 +87,10 @@ class Announcement:
 
     def interfaces(self, own: Sequence[str]) -> tuple[str, ...]:
         """
-        Return the addresses to announce on: only loopback if the node listens only there.
+        Return the local addresses on which to send mDNS announcements.
 
-        IPv6 is used only if there is no IPv4, since one family suffices. Addresses that the machine
-        no longer has are omitted.
+        If the node listens only on loopback, only that is used. IPv6 is used only if there is no
+        IPv4, since one family suffices. Addresses that the machine no longer has are omitted.
         """
         hosts = [host for host, _ in self.addresses]
         is_loopback_only = bool(hosts) and all(is_loopback(host) for host in hosts)
@@ -98,7 +98,7 @@ class Announcement:
         return tuple(host for host in usable if ":" not in host) or tuple(usable)
 
     def info(self, interfaces: Sequence[str]) -> ServiceInfo | None:
-        """Return the record to register, or None if the node is unreachable."""
+        """Return this node's mDNS service record; None if it listens on none of *interfaces*."""
         from zeroconf import ServiceInfo  # noqa: PLC0415 - 85 ms that a node without mDNS saves
 
         usable = [(host, port) for host, port in self.addresses if host in interfaces]
@@ -126,7 +126,7 @@ class Announcement:
 
 
 def read(info: ServiceInfo, announcement: Announcement) -> tuple[Address, ...]:
-    """Return the addresses in a record of another member of this mesh."""
+    """Return the addresses in an mDNS record, if it is from another node of this node's network."""
     properties = info.properties
     if properties.get(b"mesh") != mesh_tag(announcement.mesh_id).encode():
         return ()
@@ -136,7 +136,7 @@ def read(info: ServiceInfo, announcement: Announcement) -> tuple[Address, ...]:
 
 
 def read_request(info: ServiceInfo, mesh_id: bytes) -> Request | None:
-    """Return the join request in a record, if it is for this mesh."""
+    """Return the request to join in an mDNS record, if it is addressed to the network *mesh_id*."""
     who, addresses = text_in(info, b"who"), addresses_in(info)
     if info.properties.get(b"wants") != mesh_tag(mesh_id).encode() or not who or not addresses:
         return None
@@ -144,13 +144,13 @@ def read_request(info: ServiceInfo, mesh_id: bytes) -> Request | None:
 
 
 def text_in(info: ServiceInfo, key: bytes) -> str:
-    """Return a name from a record, restricted to what is allowed in a name."""
+    """Return the text property *key* of an mDNS record, cut to 64 bytes; empty if it is missing."""
     value = info.properties.get(key) or b""
     return value[:_NAME_BYTES_MAX].decode(errors="ignore")
 
 
 def addresses_in(info: ServiceInfo) -> tuple[Address, ...]:
-    """Return the addresses that a record announces."""
+    """Return the (host, port) addresses in an mDNS record, without link-local IPv6 ones."""
     port = info.port
     if not isinstance(port, int) or not 0 < port < 65_536:
         return ()
@@ -165,11 +165,11 @@ def addresses_in(info: ServiceInfo) -> tuple[Address, ...]:
 @define(eq=False)
 class Discovery:
     """
-    Announces this node and reports other members as `Found`.
+    Announces this node by mDNS, and reports the addresses of other members that it finds.
 
     Attributes:
         found: Addresses seen, the least recently seen first.
-        requests: Join requests by record name, in the same order.
+        requests: Requests to join, by mDNS record name, in the same order.
         problem: Why discovery is not working, or None if it is.
     """
 
@@ -182,7 +182,7 @@ class Discovery:
     problem: str | None = None
 
     async def run(self) -> None:
-        """Run until cancelled, restarting after failures and address changes."""
+        """Run mDNS discovery until cancelled, restarting after failures and address changes."""
         retry_s = RETRY_S_MIN
         while True:
             started_s = trio.current_time()
@@ -197,7 +197,7 @@ class Discovery:
                 retry_s = min(retry_s * 2, RETRY_S_MAX)
 
     async def _session(self) -> None:
-        """Announce and browse on the current addresses until they change."""
+        """Announce this node and look for peers by mDNS until the machine's addresses change."""
         own = await trio.to_thread.run_sync(self._own_addresses)
         announcement = self._describe(own)
         interfaces = announcement.interfaces(own)
@@ -298,7 +298,7 @@ class Discovery:
             self.requests.popitem(last=False)
 
     def _on_removed(self, name: str) -> None:
-        """Handle a withdrawn record."""
+        """Forget a machine's request to join when its mDNS record is withdrawn."""
         self.requests.pop(name, None)
 
     async def _report(self, address: Address) -> None:

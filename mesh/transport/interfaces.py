@@ -61,10 +61,10 @@ def _is_bridge(name: str) -> bool:
 
 def reachable_at(bound: Sequence[Address], own: Sequence[str]) -> tuple[Address, ...]:
     """
-    Return the addresses at which peers can reach *bound*, in the order of *own*.
+    Return the addresses at which peers can reach the listening sockets *bound*.
 
-    A wildcard socket is reachable at each of the machine's addresses in its family. Loopback
-    addresses are included only if there are no others.
+    A wildcard socket is reachable at each of the machine's addresses (*own*) in its family, in that
+    order. Its loopback address is included only if there are no others.
     """
     specific = [(host, port) for host, port in bound if not _is_wildcard(host)]
     wildcards = [(host, port) for host, port in bound if _is_wildcard(host)]
@@ -85,5 +85,5 @@ def _is_wildcard(host: str) -> bool:
 
 
 def nearest_first(addresses: Sequence[Address], host: str) -> tuple[Address, ...]:
-    """Move the addresses on *host*, which a peer has already reached, to the front."""
+    """Sort *addresses* so that those on *host*, which a peer has already reached, come first."""
     return tuple(sorted(addresses, key=lambda address: address[0] != host))

@@ -29,7 +29,7 @@ _DETAILS_MS: Final = 1_500
 
 @frozen
 class Nearby:
-    """A mesh whose members were discovered; `tag` is a hash of its id."""
+    """A network (mesh) found by mDNS: a hash of its id, its name, and how many members answered."""
 
     tag: str
     name: str
@@ -38,7 +38,7 @@ class Nearby:
 
 @define(eq=False)
 class Network:
-    """One scan of the local network for meshes. Create it with `browse`."""
+    """One mDNS scan of the local network for meshes (groups of nodes) that could be joined."""
 
     zeroconf: Zeroconf
     own: tuple[str, ...]
@@ -46,14 +46,14 @@ class Network:
     _lock: threading.Lock = field(factory=threading.Lock)
 
     def resolve(self, name: str) -> None:
-        """Resolve an announced name."""
+        """Look up the mDNS service record with this name, and remember it if it answers."""
         info = self.zeroconf.get_service_info(SERVICE, name, _DETAILS_MS)
         if info is not None:
             with self._lock:
                 self._records[name] = info
 
     def meshes(self) -> list[Nearby]:
-        """Return the meshes discovered so far, sorted by name."""
+        """Return the networks (meshes) that the mDNS scan has found so far, sorted by name."""
         meshes: dict[str, Nearby] = {}
         with self._lock:
             records = list(self._records.values())
@@ -65,7 +65,7 @@ class Network:
         return sorted(meshes.values(), key=lambda mesh: (mesh.name, mesh.tag))[:MESHES_MAX]
 
     def ask(self, tag: str, who: str, port: int) -> None:
-        """Announce to a mesh's members that *who* is waiting at *port* to join."""
+        """Announce by mDNS that *who*, listening on *port*, wants to join the network *tag*."""
         from zeroconf import ServiceInfo  # noqa: PLC0415 - 85 ms
 
         token = os.urandom(8).hex()
@@ -83,7 +83,7 @@ class Network:
 @contextmanager
 def browse(own: Sequence[str] | None = None) -> Iterator[Network]:
     """
-    Browse for members, and withdraw any join request on exit.
+    Scan for nodes by mDNS within a `with` block, and withdraw any request to join on exit.
 
     Raises:
         OSError: This machine has no network.

@@ -47,7 +47,7 @@ class TokenBucket:
         self._tokens = self.burst
 
     def has_token(self, now_s: float) -> bool:
-        """Whether a token is available."""
+        """Refill the token bucket for the time passed, and return whether a token is available."""
         if now_s > self._refilled_s:
             gained = (now_s - self._refilled_s) * self.rate
             self._tokens = min(self.burst, self._tokens + gained)
@@ -55,7 +55,7 @@ class TokenBucket:
         return self._tokens >= 1
 
     def take(self) -> None:
-        """Take a token after `has_token` returned True."""
+        """Remove one token from the bucket. Call this only after `has_token` returned True."""
         assert self._tokens >= 1, "no token was left"
         self._tokens -= 1
 
@@ -66,7 +66,7 @@ def _overall() -> TokenBucket:
 
 @define(eq=False)
 class HandshakeRateLimiter:
-    """Decides whether an accepted connection may start a handshake."""
+    """Rate-limits the handshakes of incoming connections, in total and for each remote host."""
 
     now_s: Callable[[], float]
     refused: int = 0
@@ -77,7 +77,11 @@ class HandshakeRateLimiter:
         return len(self._hosts)
 
     def admits(self, host: str) -> bool:
-        """Take a token for *host*, or count a refusal, which uses no tokens. Cost: O(1)."""
+        """
+        Whether *host* may start a handshake now; if so, charge it to the rate limits.
+
+        A refusal is counted but not charged. Cost: O(1).
+        """
         now_s = self.now_s()
         # All of 127.0.0.0/8 is this one machine.
         name = "loopback" if is_loopback(host) else host

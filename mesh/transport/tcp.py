@@ -52,13 +52,13 @@ class AddressInUse(Conflict):
 
 
 class AddressUnusable(UsageError):
-    """The address is invalid or does not belong to this machine."""
+    """The address to listen on is invalid or does not belong to this machine."""
 
     code = "address_unusable"
 
 
 class DialError(Exception):
-    """The host did not answer or is unreachable. The message gives the cause."""
+    """A TCP connection to a peer could not be opened. The message gives the cause."""
 
 
 def text_of(address: Address) -> str:
@@ -123,7 +123,7 @@ async def bind(addresses: Sequence[Address]) -> list[trio.SocketListener]:
 
 
 async def _bind_everywhere(address: Address) -> list[trio.SocketListener]:
-    """Listen on the same port in both families, or in the only one available."""
+    """Listen on one port on all interfaces, for IPv4 and, if it is available, IPv6."""
     for attempt in range(_SAME_PORT_TRIES):
         listeners = await _bind_one((_EVERYWHERE_IPV4, address[1]))
         port = bound_addresses(listeners)[0][1]
@@ -136,7 +136,7 @@ async def _bind_everywhere(address: Address) -> list[trio.SocketListener]:
                 raise
         except AddressUnusable:
             return listeners
-    raise AssertionError("a loop that returns or raises")
+    raise AssertionError("unreachable: the last attempt to listen returns or raises")
 
 
 async def _bind_one(address: Address) -> list[trio.SocketListener]:
@@ -172,19 +172,21 @@ def bound_addresses(listeners: Sequence[trio.SocketListener]) -> list[Address]:
 
 async def dial(address: Address) -> trio.SocketStream:
     """
-    Connect within `DIAL_S_MAX`.
+    Open a TCP connection to a peer, giving up after `DIAL_S_MAX` seconds.
 
     Raises:
         DialError: Refused, unreachable, unresolvable or timed out. The caller may retry later.
     """
     host, port = address
     if not 0 < port <= PORT_MAX:
-        raise DialError(f"the port must be 1 to {PORT_MAX}")
+        raise DialError(f"cannot connect to port {port}: the port must be 1 to {PORT_MAX}")
     try:
         with trio.fail_after(DIAL_S_MAX):
             stream = await trio.open_tcp_stream(host, port)
     except trio.TooSlowError as error:
-        raise DialError(f"no answer within {DIAL_S_MAX:g} s") from error
+        raise DialError(
+            f"no answer within {DIAL_S_MAX:g} s to the TCP connection attempt"
+        ) from error
     except (OSError, ValueError) as error:
         raise DialError(describe(error)) from error
     tune(stream)
@@ -192,7 +194,7 @@ async def dial(address: Address) -> trio.SocketStream:
 
 
 def tune(stream: trio.SocketStream) -> None:
-    """Send small messages immediately and detect dead peers. Failures are ignored."""
+    """Set TCP_NODELAY, keepalive and a send timeout on a peer's socket, ignoring failures."""
     with contextlib.suppress(OSError):
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         stream.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -203,7 +205,7 @@ def tune(stream: trio.SocketStream) -> None:
 
 
 def own_host(stream: trio.abc.Stream) -> str:
-    """Return a connection's local host; empty if it is closed or not a network socket."""
+    """Return a connection's local IP address; empty if it is closed or not a network socket."""
     if not isinstance(stream, trio.SocketStream):
         return ""
     try:
@@ -241,13 +243,17 @@ async def serve(
     handle: Callable[[trio.SocketStream], Awaitable[object]],
     nursery: trio.Nursery,
 ) -> None:
-    """Accept connections forever, running *handle* in *nursery*. Waits if out of files."""
+    """
+    Accept TCP connections forever, running *handle* for each in *nursery*.
+
+    If the process runs out of file descriptors, it waits and tries again.
+    """
     await trio.serve_listeners(handle, list(listeners), handler_nursery=nursery)
 
 
 @define(eq=False)
 class HandshakeGate:
-    """Counts connections that are in their handshake, and drops the oldest at a limit."""
+    """Limits concurrent handshakes of incoming connections, dropping the oldest when full."""
 
     total_max: int = HANDSHAKES_MAX
     per_host_max: int = HANDSHAKES_PER_HOST_MAX
@@ -260,7 +266,11 @@ class HandshakeGate:
 
     @contextlib.contextmanager
     def enter(self, host: str) -> Iterator[trio.CancelScope]:
-        """Track one handshake. The scope is cancelled if a newer one needs its slot."""
+        """
+        Count a connection's handshake as in progress for the duration of a `with` block.
+
+        The yielded cancel scope is cancelled if a newer handshake needs the slot.
+        """
         self._make_room(host)
         with trio.CancelScope() as scope:
             self._active[scope] = host

@@ -129,7 +129,7 @@ def test_body_with_an_extra_or_missing_field_is_refused(name: str, data: st.Data
 )
 def test_out_of_range_genesis_is_not_encoded(change: dict[str, Any]) -> None:
     GENESIS.encode()
-    with pytest.raises(FormError, match=r"^genesis"):
+    with pytest.raises(FormError, match=r"^(malformed|cannot decode) .*genesis"):
         evolve(GENESIS, **change).encode()
 
 
@@ -174,7 +174,7 @@ def test_grant_with_unknown_caveats_and_permissions_decodes() -> None:
 
 
 def test_oversized_body_is_not_encoded() -> None:
-    with pytest.raises(FormError, match="a body of"):
+    with pytest.raises(FormError, match="too large for a log entry"):
         evolve(GRANT, caveats=((99, bytes(BODY_BYTES_MAX)),)).encode()
 
 
@@ -197,7 +197,7 @@ def test_the_longest_pin_fits_a_body() -> None:
 def test_a_pin_names_each_author_once_and_no_seq_zero() -> None:
     row = PinRow(KEY, None, None)
     for bad in ((row, row), (PinRow(KEY, (0, KEY), None),), (PinRow(KEY, None, (1, b"")),)):
-        with pytest.raises(FormError, match=r"^pin"):
+        with pytest.raises(FormError, match=r"^(malformed|cannot decode) .*pin"):
             Pin(bad, 0).encode()
 
 
@@ -217,7 +217,7 @@ def test_limit_missing_from_the_genesis_has_the_default() -> None:
 def test_only_reserved_kinds_have_a_reserved_body() -> None:
     assert reserved.decode_reserved(7, encode((3,))) == reserved.Rules(3)
     for kind in (0, 1, 3, 10, 16):
-        with pytest.raises(FormError, match="no reserved body"):
+        with pytest.raises(FormError, match="not an administrative type"):
             reserved.decode_reserved(kind, encode((3,)))
 
 

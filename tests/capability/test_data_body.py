@@ -207,7 +207,7 @@ def test_every_op_except_an_event_is_loose_or_strict() -> None:
 def test_oversized_body_is_not_encoded() -> None:
     row = (3, 0, 0, (), 0, 0, bytes(250_000))
     encode_data(evolve(EMPTY, ops=(row,)))
-    with pytest.raises(FormError, match="a body of"):
+    with pytest.raises(FormError, match="too large for a log entry"):
         encode_data(evolve(EMPTY, ops=(row, row)))
 
 

@@ -154,7 +154,7 @@ def test_unknown_lane_is_refused() -> None:
 )
 def test_a_header_with_one_bad_field_is_refused(index: int, value: Value) -> None:
     decode_header(encode(GOOD))
-    with pytest.raises(FormError, match=r"^header: "):
+    with pytest.raises(FormError, match=r"header|format version"):
         decode_header(encode((*GOOD[:index], value, *GOOD[index + 1 :])))
 
 
@@ -170,7 +170,7 @@ def test_maximum_numbers_decode() -> None:
 
 def test_authority_lane_has_a_length_limit() -> None:
     entry_with(kind=KIND_GRANT, seq=AUTHORITY_SEQ_MAX)
-    with pytest.raises(FormError, match="authority seq"):
+    with pytest.raises(FormError, match="log of permission changes is too long"):
         entry_with(kind=KIND_GRANT, seq=AUTHORITY_SEQ_MAX + 1)
 
 

@@ -78,7 +78,7 @@ def test_values_within_limits_are_returned(check: Check, value: Value) -> None:
 
 @pytest.mark.parametrize(("check", "value"), BAD)
 def test_values_outside_limits_are_refused_by_name(check: Check, value: Value) -> None:
-    with pytest.raises(FormError, match=r"^what: expected"):
+    with pytest.raises(FormError, match=r"^malformed what: expected"):
         check(value)
 
 
@@ -86,7 +86,7 @@ def test_rows_must_ascend_strictly() -> None:
     for good in ([], [1], [1, 2, 9], [b"a", b"b"]):
         ascending(good, "what")  # type: ignore[type-var]
     for bad in ([1, 1], [2, 1], [1, 3, 2], [b"b", b"a"]):
-        with pytest.raises(FormError, match=r"^what: rows"):
+        with pytest.raises(FormError, match=r"^malformed what: the list"):
             ascending(bad, "what")  # type: ignore[type-var]
 
 
@@ -101,7 +101,7 @@ def test_body_decodes_as_a_fixed_number_of_fields_or_as_items() -> None:
         (b"\xc1", 2),
         (encode(nested(DEPTH_MAX), depth_max=99)[:-1] + b"\x91\x90", None),
     ):
-        with pytest.raises(FormError, match=r"^what: "):
+        with pytest.raises(FormError, match=r"^cannot decode .* what record: "):
             open_body(bad, count, "what")
 
 
@@ -110,9 +110,9 @@ def test_body_encodes_up_to_its_maximum_size() -> None:
     body = close_body((bytes(fill),), "what")
     assert len(body) == BODY_BYTES_MAX
     assert open_body(body, 1, "what") == (bytes(fill),)
-    with pytest.raises(FormError, match=r"^what: a body of"):
+    with pytest.raises(FormError, match=r"^the what record is too large"):
         close_body((bytes(fill + 1),), "what")
-    with pytest.raises(FormError, match=r"^what: "):
+    with pytest.raises(FormError, match=r"^cannot decode .* what record: "):
         open_body(encode((bytes(fill + 1),)), 1, "what")
-    with pytest.raises(FormError, match=r"^what: "):
+    with pytest.raises(FormError, match=r"^malformed what: "):
         close_body((1.5,), "what")  # type: ignore[arg-type]

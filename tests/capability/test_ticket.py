@@ -250,7 +250,7 @@ def test_neither_repr_nor_errors_show_the_seed() -> None:
     assert SEED.hex() not in repr(TICKET)
     assert repr(SEED) not in repr(TICKET)
     secret = b"secret seed: of a wrong size"
-    with pytest.raises(TicketError, match=r"\(seed\)") as caught:
+    with pytest.raises(TicketError, match=r"\(malformed seed\)") as caught:
         evolve(TICKET, seed=secret).encode()
     assert "secret" not in str(caught.value)
     assert caught.value.__suppress_context__
@@ -258,7 +258,7 @@ def test_neither_repr_nor_errors_show_the_seed() -> None:
 
 def test_a_chain_of_another_mesh_is_refused() -> None:
     other = founded(STRANGER, by=STRANGER)
-    with pytest.raises(TicketError, match="genesis"):
+    with pytest.raises(TicketError, match="founding record"):
         verify_ticket(ticket_of(other, LINK, JOIN_LINK))
     # With the mesh id changed too, the links are not signed for that mesh.
     both = founded(ROOT, STRANGER)
@@ -272,7 +272,7 @@ def test_chain_must_start_with_a_genesis() -> None:
     first = issued(ROOT, ZERO_ID, body, prev=ZERO_ID)
     first = issued(ROOT, first.id, body, prev=ZERO_ID)
     link = issued(ROOT, first.id, grant_to(JOINER, first.id, akind=JOIN))
-    with pytest.raises(TicketError, match="genesis"):
+    with pytest.raises(TicketError, match="founding record"):
         verify_ticket(ticket_of(first, link, mesh=first.id, inviter=ROOT.public))
 
 
@@ -353,7 +353,7 @@ def test_a_join_proof_holds_for_one_channel_node_mesh_and_key() -> None:
     proof = join_proof(TICKET.signer(), **where)
     verify_join_proof(JOINER.public, proof, **where)
     for name in where:
-        with pytest.raises(SignatureRefused, match="holds the ticket"):
+        with pytest.raises(SignatureRefused, match="has the invitation ticket"):
             verify_join_proof(JOINER.public, proof, **{**where, name: b"x" * 32})
     with pytest.raises(SignatureRefused):
         verify_join_proof(INVITER.public, proof, **where)

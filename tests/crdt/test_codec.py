@@ -301,7 +301,7 @@ def test_header_scan_enforces_the_exact_nesting_limit() -> None:
     for depth in range(1, 20):
         data = encode((1, nested(depth - 1), 2), depth_max=20)
         _walk_headers(data, depth)
-        with pytest.raises(CodecError, match=f"nested deeper than {depth - 1} at offset"):
+        with pytest.raises(CodecError, match=f"nested deeper than {depth - 1} levels at offset"):
             _walk_headers(data, depth - 1)
 
 
@@ -330,7 +330,7 @@ def test_the_header_walk_refuses_types_outside_the_format() -> None:
     for head in range(256):
         data = bytes((0x92, head)) + bytes(40)
         if head in foreign:
-            with pytest.raises(CodecError, match="no value of the format"):
+            with pytest.raises(CodecError, match="truncated or has an unsupported type"):
                 _walk_headers(data, DEPTH_MAX)
         else:
             _walk_headers(data, DEPTH_MAX)

@@ -235,7 +235,7 @@ BREAKS: Final = (
         "P4",
         "values nest without limit",
         "crdt/codec.py",
-        '    raise CodecError(f"nested deeper than {depth_max}")',
+        '    raise CodecError(f"arrays are nested deeper than {depth_max} levels")',
         "    return",
         ("tests/crdt/test_codec.py",),
     ),

@@ -308,7 +308,7 @@ def test_ends_that_disagree_about_rekeying_fail() -> None:
     left.send(b"1")
     left.send(b"2")
     left.send(b"3")
-    with pytest.raises(FrameError, match="wrong tag") as caught:
+    with pytest.raises(FrameError, match="wrong authentication tag") as caught:
         right.receive(left.take_output())
     assert caught.value.events == (Message(b"1"), Message(b"2"))
 

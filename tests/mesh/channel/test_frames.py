@@ -126,7 +126,7 @@ def test_repeated_skipped_and_reordered_frames_are_refused() -> None:
         _, opener = make_ends()
         for content in order[:-1]:
             opener.open(content)
-        with pytest.raises(FrameError, match="wrong tag"):
+        with pytest.raises(FrameError, match="wrong authentication tag"):
             opener.open(order[-1])
 
 
@@ -134,5 +134,5 @@ def test_frame_from_before_the_change_of_keys_is_refused() -> None:
     sealer, opener = make_ends(1)
     wire = sealer.seal(Flag.LAST, b"once")
     opener.open(wire[2:])
-    with pytest.raises(FrameError, match="wrong tag"):
+    with pytest.raises(FrameError, match="wrong authentication tag"):
         opener.open(wire[2:])

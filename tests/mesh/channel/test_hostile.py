@@ -247,14 +247,16 @@ def test_recorded_connection_cannot_be_replayed_to_fresh_keys() -> None:
 def test_frames_reflected_to_their_sender_are_refused() -> None:
     left, _ = open_pair()
     left.send(b"hello")
-    with pytest.raises(FrameError, match="wrong tag"):
+    with pytest.raises(FrameError, match="wrong authentication tag"):
         left.receive(left.take_output())
 
 
 def test_another_prologue_fails_the_handshake_before_any_payload_is_read() -> None:
     left, right = make_initiator(), make_responder(prologue=b"worknode-mesh/v1\0" + b"x" * 32)
     assert right.receive(left.take_output()) == []
-    with pytest.raises(HandshakeFailed, match="message 2 refused: wrong tag") as caught:
+    with pytest.raises(
+        HandshakeFailed, match=r"message 2 refused: .* wrong authentication tag"
+    ) as caught:
         left.receive(right.take_output())
     assert caught.value.events == ()
 
@@ -330,7 +332,7 @@ def rule_breaker() -> tuple[FrameSealer, Channel]:
         ([(Flag.PING, bytes(9))], "ping token of 9"),
         ([(Flag.PONG, b"")], "ping token of 0"),
         ([(Flag.MORE, b"")], "empty part"),
-        ([(Flag.MORE, b"begun"), (Flag.CLOSE, b"")], "close within a message"),
+        ([(Flag.MORE, b"begun"), (Flag.CLOSE, b"")], "in the middle of a message"),
         ([(Flag.CLOSE, bytes(CLOSE_REASON_BYTES_MAX + 1))], "close reason of 201"),
         ([(Flag.CLOSE, b"\xff")], "not UTF-8"),
         ([*chunks(bytes(MESSAGE_BYTES_MAX + 1))], f"limit {MESSAGE_BYTES_MAX}"),

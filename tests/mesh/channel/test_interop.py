@@ -92,5 +92,5 @@ def test_rekey_is_understood(connect: Any) -> None:
 def test_peer_that_does_not_rekey_is_refused() -> None:
     peer, channel = with_other_initiator(rekey_frames=2)
     channel.receive(frame(bytes(peer.encrypt(b"\0one"))) + frame(bytes(peer.encrypt(b"\0two"))))
-    with pytest.raises(FrameError, match="wrong tag"):
+    with pytest.raises(FrameError, match="wrong authentication tag"):
         channel.receive(frame(bytes(peer.encrypt(b"\0three"))))

@@ -108,7 +108,7 @@ def test_zero_dh_result_is_refused_by_the_initiator(key: bytes) -> None:
 def test_another_prologue_fails_at_message_two() -> None:
     left, right = start(is_initiator=True), start(is_initiator=False, prologue=b"another")
     right.read_message(left.write_message(b""))
-    with pytest.raises(NoiseError, match="wrong tag"):
+    with pytest.raises(NoiseError, match="wrong authentication tag"):
         left.read_message(right.write_message(b""))
 
 
@@ -127,9 +127,9 @@ def test_message_over_the_noise_limit_is_refused() -> None:
 def test_wrong_tag_does_not_advance_the_nonce() -> None:
     sending, receiving = (state.split() for state in finished_pair())
     ciphertext = sending[0].encrypt(b"", b"hello")
-    with pytest.raises(NoiseError, match="wrong tag"):
+    with pytest.raises(NoiseError, match="wrong authentication tag"):
         receiving[1].decrypt(b"", ciphertext[:-1] + bytes([ciphertext[-1] ^ 1]))
-    with pytest.raises(NoiseError, match="cannot hold a tag"):
+    with pytest.raises(NoiseError, match="too short for its 16-byte authentication tag"):
         receiving[1].decrypt(b"", ciphertext[:15])
     assert receiving[1].nonce == 0
     assert receiving[1].decrypt(b"", ciphertext) == b"hello"
@@ -138,7 +138,7 @@ def test_wrong_tag_does_not_advance_the_nonce() -> None:
 def test_associated_data_is_authenticated() -> None:
     sending, receiving = CipherState(bytes(32)), CipherState(bytes(32))
     ciphertext = sending.encrypt(b"this", b"hello")
-    with pytest.raises(NoiseError, match="wrong tag"):
+    with pytest.raises(NoiseError, match="wrong authentication tag"):
         receiving.decrypt(b"that", ciphertext)
 
 

@@ -168,18 +168,18 @@ def a_chain_of_noise(world: World, caller: Caller, ticket: Ticket) -> Hello:
     return caller.hello(Join((b"\x93\x01\x02\x03", b""), b""))
 
 
-@case(GoodbyeCode.BAD_PROOF, "does not show that it holds the ticket")
+@case(GoodbyeCode.BAD_PROOF, "did not prove that it has the invitation ticket")
 def no_proof(world: World, caller: Caller, ticket: Ticket) -> Hello:
     return caller.hello(Join((*ticket.chain, grant_of(world, ticket).encode()), b""))
 
 
-@case(GoodbyeCode.BAD_PROOF, "does not show that it holds the ticket")
+@case(GoodbyeCode.BAD_PROOF, "did not prove that it has the invitation ticket")
 def a_proof_by_another_key(world: World, caller: Caller, ticket: Ticket) -> Hello:
     chain = (*ticket.chain, grant_of(world, ticket).encode())
     return caller.hello(Join(chain, caller.proof(NEW)))
 
 
-@case(GoodbyeCode.BAD_PROOF, "does not show that it holds the ticket")
+@case(GoodbyeCode.BAD_PROOF, "did not prove that it has the invitation ticket")
 def a_proof_over_another_handshake(world: World, caller: Caller, ticket: Ticket) -> Hello:
     chain = (*ticket.chain, grant_of(world, ticket).encode())
     return caller.hello(Join(chain, caller.proof(ticket.signer(), handshake_hash=bytes(32))))
@@ -315,7 +315,10 @@ def test_a_second_hello_ends_the_link(world: World) -> None:
     caller = Caller(ann, NEW)
     hello = caller.hello(join_of(caller, ticket, grant_of(world, ticket)))
     caller.tell(hello)
-    assert caller.refusal(hello) == (GoodbyeCode.PROTOCOL_VIOLATION, "hello comes first, once")
+    assert caller.refusal(hello) == (
+        GoodbyeCode.PROTOCOL_VIOLATION,
+        "the hello message must be sent first, and only once",
+    )
 
 
 def test_an_unknown_message_before_the_hello_is_ignored(world: World) -> None:

@@ -107,7 +107,7 @@ def test_broadcast_messages_before_hello_are_ignored() -> None:
     first.close()
     caller = Caller(ann, first.signer, first.link + 1)
     code, text = caller.refusal(Graft((GraftItem(ann.signer.public, 1, 0),)))
-    assert (code, text) == (9, "hello comes first, once")
+    assert (code, text) == (9, "the hello message must be sent first, and only once")
 
 
 def test_relayed_entry_keeps_its_hop_count_and_the_duplicate_is_pruned() -> None:

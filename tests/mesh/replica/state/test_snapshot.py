@@ -250,8 +250,8 @@ def test_old_layout_snapshot_is_rebuilt_from_the_log() -> None:
 @pytest.mark.parametrize(
     ("nodes", "parents", "message"),
     [
-        ("ab", (("b", 1), ("a", 1)), "birth ancestor"),
-        ("a", (("a", 1),), "birth ancestor"),
+        ("ab", (("b", 1), ("a", 1)), "under its own descendant"),
+        ("a", (("a", 1),), "under its own descendant"),
         ("aa", (("b", 2),), "have a duplicate item"),
         ("ab", (("c", 1),), "parents for 1 items, but has 2"),
         ("ab", (("c", 3), ("d", -1)), "invalid child count: -1"),
