@@ -95,7 +95,7 @@ class Permissions:
     wall_ms: int
 
     def of(self, member: NodeKey) -> Iterator[Authority]:
-        """Yield the member's valid grants, except those restricted by extra conditions."""
+        """Yield a member's currently valid permission grants, except those with caveats."""
         ledger = self.ledger
         if ledger.leads(member) and (root := ledger.authority(b"", member)) is not None:
             yield root
@@ -194,7 +194,7 @@ class Delegation:
     """Decides which idle nodes get, or lose, temporary access to another region's task group."""
 
     backlog: Backlog
-    #: Worknodes that have the opt-in register, and those not yet checked for it.
+    #: Items that have the opt-in register, and those not yet checked for it.
     _opted_in: set[WorknodeId] = field(factory=set)
     _changed: set[WorknodeId] | None = None
     #: When each unanswered request was first seen, in monotonic ms.

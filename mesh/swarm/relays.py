@@ -56,7 +56,12 @@ class Relays:
     missing: dict[NodeKey, int | None] = field(factory=dict)
 
     def opened(self, link: int, peer: NodeKey) -> Relay | None:
-        """Return a request that a new peer not forward heartbeats that already arrive here."""
+        """
+        Return the request that asks a newly connected peer not to forward certain heartbeats.
+
+        These are the heartbeats that other connections already deliver. Returns None if there are
+        none.
+        """
         sourced = sorted(author for author in self.source if author != peer)
         self.fallback.update(dict.fromkeys(sourced, link))
         return Relay(wanted=False, authors=tuple(sourced)) if sourced else None

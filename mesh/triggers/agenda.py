@@ -8,7 +8,7 @@ from typing import Final, TypeAlias
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 
-#: A trigger and its subject Worknode, if it has one.
+#: A trigger and its subject item, if it has one.
 Item: TypeAlias = tuple[WorknodeId, WorknodeId]
 #: Stands in for the second id of an item. It is not None because items must be sortable.
 NO_WORKNODE: Final = WorknodeId(b"")

@@ -1,4 +1,4 @@
-"""A per-step cache of the Worknode views on which controllers evaluate conditions."""
+"""A per-step cache of the item views on which controllers evaluate conditions."""
 
 from __future__ import annotations
 

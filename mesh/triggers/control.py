@@ -67,7 +67,7 @@ class Controller(Protocol):
 
     @property
     def deadline_ms(self) -> int | None:
-        """When to call `decide` even if nothing changes, in wall-clock ms."""
+        """When this automation must next run even if nothing changes, in wall-clock ms."""
 
     def decide(self, view: View, now: Now) -> list[Action]:
         """

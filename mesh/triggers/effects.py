@@ -1,7 +1,7 @@
 """
-The effects of a firing: Worknodes whose ids are derived from the trigger and the cause.
+The effects of a firing: items whose ids are derived from the trigger and the cause.
 
-Two partitioned nodes that fire the same trigger therefore create the same Worknodes. The fields are
+Two partitioned nodes that fire the same trigger therefore create the same items. The fields are
 backdated to the trigger's timestamp, so later edits win even if a partitioned node delivers the
 initial values afterwards.
 """
@@ -44,7 +44,7 @@ from mesh.worknode.text import Json, id_text, node_value
 _KEY: Final = b"worknode-mesh firing"
 #: The origin key of the folder of processes below the root.
 PROCESSES: Final = "processes"
-#: The field that names the trigger that created a Worknode.
+#: The field that names the trigger that created an item.
 CREATED_BY: Final = "trigger"
 #: A recipient that stands for the subject's assignees.
 ASSIGNEES: Final = "assignees"

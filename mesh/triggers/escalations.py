@@ -35,7 +35,7 @@ from mesh.worknode.view import kind_of
 KIND: Final = "alert"
 #: The field that sets the escalation path for a subtree.
 PATH: Final = "escalation"
-#: Changed Worknodes scanned for escalations per step, which keeps a step to a few milliseconds.
+#: Changed items scanned for escalations per step, which keeps a step to a few milliseconds.
 CHANGES_PER_STEP_MAX: Final = 2_000
 _KEY: Final = b"worknode-mesh escalation"
 

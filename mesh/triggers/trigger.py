@@ -1,5 +1,5 @@
 """
-Reading a trigger from its Worknode.
+Reading a trigger from its item.
 
 Any member who may write can change a trigger's ordinary fields, and replicas cannot refuse that.
 A trigger that starts a program therefore keeps a copy of its settings in a register that only its

@@ -2,7 +2,7 @@
 The trigger controller: follows the store and returns the firings that are due.
 
 Firings are a function of the replica and the time, and have no stored state: a firing is done once
-its Worknodes exist. A restart therefore loses nothing, and firings on both sides of a partition
+its items exist. A restart therefore loses nothing, and firings on both sides of a partition
 merge into one.
 """
 
@@ -35,7 +35,7 @@ from mesh.worknode.view import kind_of
 
 #: Active triggers per mesh. Further ones do not fire.
 TRIGGERS_MAX: Final = 1_024
-#: Worknodes examined per step (about 20 ms), so that other work is not starved.
+#: Items examined per step (about 20 ms), so that other work is not starved.
 EVALUATIONS_MAX: Final = 200
 #: Actions per step. Each one costs a commit.
 ACTIONS_MAX: Final = 50
@@ -62,7 +62,7 @@ class Triggers:
     known: dict[WorknodeId, Trigger] = field(factory=dict)
     _agenda: Agenda = field(factory=Agenda)
     _changed: set[WorknodeId] = field(init=False, repr=False)
-    #: Changed Worknodes that triggers may be watching.
+    #: Changed items that triggers may be watching.
     _candidates: set[WorknodeId] = field(factory=set, repr=False)
     #: Evicted tasks that have not been candidates yet. There may be too many to queue at once.
     _history: Iterator[WorknodeId] | None = field(default=None, repr=False)

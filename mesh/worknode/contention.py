@@ -3,7 +3,7 @@ Contention: how often a field was written concurrently.
 
 A writer of a field with the consistency level `auto` also writes a tally, which replaces the
 tallies that it has seen. Several live tallies therefore mean concurrent writes. This can be read
-from the Worknode alone, without the log.
+from the item alone, without the log.
 """
 
 from __future__ import annotations

@@ -128,7 +128,11 @@ def _time(clock: re.Match[str]) -> time:
 
 
 def _index(word: str, names: tuple[str, ...], length_min: int) -> int | None:
-    """Return the index of the name that starts with *word*, of at least *length_min* letters."""
+    """
+    Return the index of the only one of *names* that *word* abbreviates; else None.
+
+    An abbreviation needs at least *length_min* letters.
+    """
     matches = [
         at for at, name in enumerate(names) if len(word) >= length_min and name.startswith(word)
     ]

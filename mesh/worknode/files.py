@@ -1,7 +1,7 @@
 """
 File records: what the log knows about a file whose bytes are stored outside it.
 
-A file is an `artefact` Worknode below its task. Its `content` field is an attachment value: the
+A file is an `artefact` item below its task. Its `content` field is an attachment value: the
 SHA-256 hash, the size and the media type. Everything else is in hidden fields, which nodes without
 file support replicate and ignore. Whether the bytes are present never affects the replicated state.
 """

@@ -61,7 +61,7 @@ _TYPO_SIMILARITY: Final = 0.75
 
 
 def as_choice(text: str) -> str:
-    """Normalize a choice for comparison, ignoring case, spaces and dashes."""
+    """Normalize an enum value for comparison: `In Progress` becomes `in_progress`."""
     return "_".join(text.lower().replace("-", " ").replace("_", " ").split())
 
 

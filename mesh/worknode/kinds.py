@@ -3,7 +3,7 @@ Kinds: the built-in schemas, and the registry that adds those that users define.
 
 A user's kind is a register `kind:NAME` in the root's `config` namespace. It replaces a built-in
 kind of that name if its version is higher. An unreadable definition is skipped and reported, so
-that a peer's mistake cannot break this node. Worknodes of an undefined kind are still stored and
+that a peer's mistake cannot break this node. Items of an undefined kind are still stored and
 shown, with the common fields.
 """
 

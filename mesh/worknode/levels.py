@@ -2,8 +2,8 @@
 Consistency levels: how the writes to a field are coordinated, by subtree, kind and field.
 
 A level is a register `level:KIND.FIELD`, or `level:FIELD` for all kinds, in the `config` namespace
-of a Worknode. The nearest ancestor's applies. For consensus it names the voters, and their signed
-decisions are stored in the target Worknode's set `_decided`.
+of an item. The nearest ancestor's applies. For consensus it names the voters, and their signed
+decisions are stored in the target item's set `_decided`.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ DEFAULT_LEVEL: Final[LevelName] = "eventual"
 
 #: The prefix of the registers that set levels.
 LEVEL_PREFIX: Final = "level:"
-#: The cell with the voters' decisions about a Worknode's fields.
+#: The cell with the voters' decisions about an item's fields.
 DECISIONS: Final[CellKey] = (NS_PLAIN, "_decided", SET)
 #: Voter groups per field. An earlier group's decision applies until a later one decides. An
 #: estimate: voters rarely change.
 GROUPS_MAX: Final = 4
-#: The latest decisions that are read per Worknode. Honest nodes leave a few per field.
+#: The latest decisions that are read per item. Honest nodes leave a few per field.
 SIGNED_MAX: Final = 256
 #: Decisions whose field is cached. A guess.
 _FIELDS_MAX: Final = 4_096

@@ -1,4 +1,4 @@
-"""List lines: the few columns of a Worknode that a short listing shows."""
+"""List lines: the few columns of an item that a short listing shows."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 """
-Names of a Worknode: its short id, its name within a path, and its path.
+Names of an item: its short id, its name within a path, and its path.
 
 A path is made of titles, so it changes with them; an id never changes. A name is a title reduced to
 one line of limited length, without slashes.
@@ -23,7 +23,7 @@ from mesh.worknode.text import ID_CHARACTERS, SHORT_CHARACTERS, TRASH_NAME, id_t
 
 #: A longer title is truncated in paths.
 NAME_CHARACTERS_MAX: Final = 80
-#: Names in one path: the depth to which a node creates Worknodes.
+#: Names in one path: the depth to which a node creates items.
 PATH_NAMES_MAX: Final = TREE_DEPTH_MAX
 #: Replaces the start of a longer path.
 _ELLIPSIS: Final = "…"

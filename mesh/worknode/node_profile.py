@@ -1,5 +1,5 @@
 """
-Node profiles: the Worknode in the agents folder in which a node publishes facts about itself.
+Node profiles: the item in the agents folder in which a node publishes facts about itself.
 
 Its id is derived from the node's key, so no other node can create it or write its own fields. It is
 created on first use.

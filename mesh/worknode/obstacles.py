@@ -1,7 +1,7 @@
 """
 Why a task cannot be started: typed reasons, and the rules that replica and solo mode share.
 
-The backlog adds what follows from other Worknodes, and `mesh.features.tasks.eligibility` what
+The backlog adds what follows from other items, and `mesh.features.tasks.eligibility` what
 depends on the caller.
 """
 
@@ -15,7 +15,7 @@ from capability.ids import WorknodeId
 from crdt.classes import frozen
 from mesh.worknode.task_state import ENDED, FREE, STARTED
 
-#: Worknodes that a search of the dependency graph visits. A guess: more than people link by hand.
+#: Items that a search of the dependency graph visits. A guess: more than people link by hand.
 SEARCH_MAX: Final = 4_096
 Column: TypeAlias = Literal["ready", "claimed", "later", "waiting", "stuck"]
 

@@ -1,5 +1,5 @@
 """
-Origins: the parent and key with which each Worknode was created. Its id commits to both.
+Origins: the parent and key with which each item was created. Its id commits to both.
 
 Grants are scoped by origin, not by the current position, so a move cannot change who may write.
 """
@@ -59,7 +59,7 @@ class Stops:
         """
         fresh = [node for node in nodes if node not in self.nodes]
         self.nodes.update(fresh)
-        # No walk has passed a Worknode of unknown origin, since it would have ended there.
+        # No walk has passed an item of unknown origin, since it would have ended there.
         if any(map(origins.knows, fresh)):
             self.ends.clear()
 

@@ -39,7 +39,7 @@ class OrphanIndex:
 
         Those whose parent is itself such an item are left out.
         """
-        # Reading the tree applies queued moves, which may change more Worknodes.
+        # Reading the tree applies queued moves, which may change more items.
         tree = self.store.tree
         changed = set(self._changed)
         self._changed.clear()

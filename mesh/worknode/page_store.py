@@ -63,7 +63,7 @@ class PageStore:
         return tuple((_disk_number(number), data) for number, data in self.unsaved.items())
 
     def release_saved(self) -> None:
-        """Drop the last snapshot's pages from memory, if that snapshot has been committed."""
+        """Free the in-memory copies of pages once the snapshot that saves them is committed."""
         last = self._in_snapshot - 1
         if last in self.unsaved and self.read(_disk_number(last)) == self.unsaved[last]:
             self.unsaved = {n: data for n, data in self.unsaved.items() if n > last}

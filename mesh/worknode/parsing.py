@@ -62,7 +62,9 @@ def parse(field: Field, raw: Json, parsing: ParseContext) -> Value:
         return _PARSERS[field.value](field, raw, parsing)
     except UsageError as error:
         hint = error.hint if not field.help else f"{error.hint}; {field.help}".lstrip("; ")
-        raise UsageError(f"field {field.name!r}: {error.message}", hint=hint) from error
+        raise UsageError(
+            f"invalid value for field {field.name!r}: {error.message}", hint=hint
+        ) from error
 
 
 def text_of(raw: Json) -> str:

@@ -1,5 +1,5 @@
 """
-Conditions on Worknodes, as in `mesh list --where 'status != done and due < now + 2d'`.
+Conditions on items, as in `mesh list --where 'status != done and due < now + 2d'`.
 
     CONDITION   NAME OPERATOR VALUE, or NAME alone: the field is set
     OPERATOR    = == != < <= > >=, ~ for "contains", !~ for the opposite, `in (VALUE, …)`
@@ -71,7 +71,7 @@ _VIEW_FIELDS: Final = {name: (get, Field(name, value=value)) for name, get, valu
 
 @frozen
 class FieldRef:
-    """A field that a condition or a sort order refers to."""
+    """A field named in a filter or sort order, with a function that reads it from an item."""
 
     name: str
     get: Callable[[View], Json]
@@ -120,7 +120,7 @@ class Predicate:
 
     text: str
     parsing: ParseContext
-    #: Names that no kind declares. A Worknode may still have such fields.
+    #: Names that no kind declares. An item may still have such fields.
     unknown: list[str] = field(factory=list, init=False)
     #: Every field that the condition reads.
     names: set[str] = field(factory=set, init=False)

@@ -1,4 +1,4 @@
-"""The record of one Worknode: objects while it is in use, and packed bytes otherwise."""
+"""The record of one item: objects while it is in use, and packed bytes otherwise."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ class Worknode:
     moves: dict[tuple[object, ...], Move[WorknodeId]] = field(factory=dict)
     #: The (hlc, entry number) of the latest valid operation.
     updated: tuple[int, int] = (0, 0)
-    #: Its task operations. Most Worknodes have one manual status change, or none.
+    #: Its task operations. Most items have one manual status change, or none.
     steps: list[Step] = field(factory=list)
     _task_state: TaskState | None = field(default=None, eq=False, repr=False)
     #: What the cached state of an exclusive task was computed from: steps, certificates and voters.
@@ -118,7 +118,7 @@ class Worknode:
                 self._state_inputs = made_of
             return self._task_state
         if not self.steps:
-            # Do not cache it: most Worknodes have no steps, and it would add half to their size.
+            # Do not cache it: most items have no steps, and it would add half to their size.
             return TaskState(order)
         if self._task_state is None or self._state_inputs:
             self._task_state, self._state_inputs = TaskState.replay(self.steps, order), ()

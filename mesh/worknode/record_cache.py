@@ -1,7 +1,7 @@
 """
-The record cache: recently changed Worknodes as objects, and all others packed into bytes.
+The record cache: recently changed items as objects, and all others packed into bytes.
 
-A Worknode with ten fields takes 3 KiB as Python objects and 0.5 KiB packed. Everything is packed at
+An item with ten fields takes 3 KiB as Python objects and 0.5 KiB packed. Everything is packed at
 start-up, and `cool` later packs the least recently changed records. Records from a snapshot stay in
 its pages (`mesh.worknode.pages`), and finished tasks are evicted to disk
 (`mesh.worknode.finished_tasks`). Readers get a temporary copy; only a record from `warm` may be
@@ -39,7 +39,7 @@ _DECODE_ERRORS: Final = (
 HOT_MAX: Final = 16_384
 #: Records that one `cool` packs, so that it takes at most 20 ms.
 COOLED_AT_ONCE: Final = 1_024
-#: Recently read records, so that one view does not unpack a Worknode ten times.
+#: Recently read records, so that one view does not unpack an item ten times.
 _RECENT_MAX: Final = 256
 #: Each snapshot leaves a partly filled page. Beyond this many, they are merged.
 _SHORT_PAGES_MAX: Final = 8

@@ -1,7 +1,7 @@
 """
-Name resolution: from an id, a unique id prefix or a path to a Worknode.
+Name resolution: from an id, a unique id prefix or a path to an item.
 
-Ids take precedence: a text that is the prefix of an existing id means that Worknode. A path starts
+Ids take precedence: a text that is the prefix of an existing id means that item. A path starts
 at the root (`/acme/engineering/x`, with or without the mesh's name), and its components are titles
 as `mesh.worknode.names.safe_name` writes them.
 """

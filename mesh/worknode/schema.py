@@ -152,7 +152,7 @@ class Kind:
     help: str = ""
 
     def field(self, name: str) -> Field | None:
-        """Return the declared field with that old or new name, or None. Cost: O(fields)."""
+        """Return this type's field *name*, by its current or its pre-rename name; else None."""
         return next(
             (field for field in self.fields if name in (field.name, field.renamed or None)), None
         )
@@ -204,7 +204,9 @@ def _pairs(mapping: Mapping[str, Value]) -> Value:
 
 def _mapping(value: Value, label: str) -> dict[str, Value]:
     if not isinstance(value, tuple) or not value or value[0] != TAG_PAIRS:
-        raise SchemaError(f"{label}: {value!r:.80} is not a mapping from names to values")
+        raise SchemaError(
+            f"invalid definition of {label}: {value!r:.80} is not a mapping from names to values"
+        )
     mapping: dict[str, Value] = {}
     for pair in value[1:]:
         assert isinstance(pair, tuple) and isinstance(pair[0], str), "the codec checked pairs"
@@ -214,13 +216,13 @@ def _mapping(value: Value, label: str) -> dict[str, Value]:
 
 def _list(value: Value, label: str) -> tuple[Value, ...]:
     if not isinstance(value, tuple) or not value or value[0] != TAG_LIST:
-        raise SchemaError(f"{label}: {value!r:.80} is not a list")
+        raise SchemaError(f"invalid definition of {label}: {value!r:.80} is not a list")
     return value[1:]
 
 
 def _text(value: Value, label: str, *, length_min: int = 1) -> str:
     if not isinstance(value, str) or len(value) < length_min:
-        raise SchemaError(f"{label}: {value!r:.80} is empty or is not text")
+        raise SchemaError(f"invalid definition of {label}: {value!r:.80} is empty or is not text")
     return value
 
 

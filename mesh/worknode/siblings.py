@@ -15,7 +15,7 @@ from typing import Any, Final
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 
-#: Parents whose order is cached. Together, the lists hold each Worknode at most once.
+#: Parents whose order is cached. Together, the lists hold each item at most once.
 PARENTS_MAX: Final = 4_096
 #: Fewer children than this are sorted on every read, in about 20 µs.
 KEPT_MIN: Final = 16

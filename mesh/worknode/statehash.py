@@ -107,7 +107,7 @@ class StateHash:
         self, store: Store, *, most: int | None = None, only: Iterable[WorknodeId] | None = None
     ) -> None:
         """Rehash the changed tree items: all, up to *most* of them, or those in *only*."""
-        tree = store.tree  # Applies queued moves, which may mark more Worknodes as dirty.
+        tree = store.tree  # Applies queued moves, which may mark more items as dirty.
         assert tree is not None
         leaves, dirty, finished = self.leaves, store.dirty, store.worknodes.finished
         if only is not None:

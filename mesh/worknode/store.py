@@ -1,9 +1,9 @@
 """
-The store: the materialized state of all Worknodes, built from the valid operations.
+The store: the materialized state of all items, built from the valid operations.
 
 The store knows local dots, but neither entries nor authority. The replica decides which operations
 are valid, and applies each exactly once. All these updates commute, so the state is a function of
-the set of applied operations. An origin (`birth`) is committed to by the Worknode's id, so it
+the set of applied operations. An item's origin is committed to by its id, so it
 cannot conflict.
 
 Source: Almeida, Shoker, Baquero, "Delta state replicated data types", JPDC 2018; Kleppmann et al.,

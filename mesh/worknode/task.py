@@ -1,4 +1,4 @@
-"""Backlog rows: the facts about one Worknode that decide whether and when it is offered."""
+"""Backlog rows: the facts about one item that decide whether and when it is offered."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def _no_order(_n: int) -> tuple[NodeKey, int, bytes]:
     raise AssertionError("the log entry order was requested for a task that has no operations")
 
 
-#: The state of every Worknode without task operations. Never modified.
+#: The state of every item without task operations. Never modified.
 _INITIAL_STATE: Final = TaskState(_no_order)
 
 

@@ -29,7 +29,7 @@ STARTED: Final = frozenset({"claimed", "in_progress"})
 #: exhaust the numbers.
 ATTEMPTS_SKIPPED_MAX: Final = 1_000
 
-#: The outcomes of a step. For a claim, this is what its agent is told.
+#: The outcomes of a step. For a claim, the outcome is reported to its agent.
 HOLDS: Final = "holds"
 COUNTS: Final = "counts"
 LOST: Final = "lost"

@@ -27,7 +27,7 @@ from mesh.core.errors import UsageError
 #: Whatever `json.dumps` accepts. A precise type would force every reader of a view to cast.
 Json: TypeAlias = Any
 
-#: Characters in a whole Worknode id, and in a short one unless that is ambiguous.
+#: Characters in a whole item id, and in a short one unless that is ambiguous.
 ID_CHARACTERS: Final = 26
 SHORT_CHARACTERS: Final = 8
 TRASH_NAME: Final = ".trash"
@@ -169,10 +169,10 @@ def to_json(value: Value) -> Json:
 
 def from_json(document: Json, *, depth: int = _JSON_DEPTH_MAX) -> Value:
     """
-    Convert JSON to a stored value: arrays to lists, objects to pairs, floats to decimals.
+    Convert a JSON value to the tagged-tuple form in which fields are stored.
 
     Raises:
-        UsageError: It is nested too deeply, or has a key that is not text.
+        UsageError: The value is nested too deeply, or is of a type that JSON does not have.
     """
     if isinstance(document, list | tuple | Mapping) and depth == 0:
         raise UsageError(f"a JSON value nests deeper than {_JSON_DEPTH_MAX} levels")

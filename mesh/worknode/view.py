@@ -1,5 +1,5 @@
 """
-Views: a Worknode as the JSON document that people and programs see.
+Views: an item as the JSON document that people and programs see.
 
 A view omits nothing that users wrote. Fields without a schema appear under their own names, and two
 cells of one name but different namespace or type appear side by side. Names that start with `_` are
@@ -127,7 +127,7 @@ class Views:
     _author_names: dict[NodeKey, str] = field(factory=dict, init=False)
     _declared_cells: dict[str, frozenset[CellKey]] = field(factory=dict, init=False)
     _renamed: dict[str, dict[CellKey, str]] = field(factory=dict, init=False)
-    #: The paths of the Worknodes viewed so far, and of their ancestors.
+    #: The paths of the items viewed so far, and of their ancestors.
     _places: dict[WorknodeId, PathInfo] = field(factory=dict, init=False)
 
     def __attrs_post_init__(self) -> None:

@@ -24,7 +24,7 @@ from mesh.worknode.view import WorknodeSummary, kind_of
 
 #: Kinds that count as artifacts.
 _DOCUMENTS: Final = frozenset({"artefact", "document", "report", "result"})
-#: Worknodes in one response. A person does not read more; the rest are omitted.
+#: Items in one response. A person does not read more; the rest are omitted.
 TREE_MAX: Final = 1_000
 #: Characters of one artifact, about as much as an agent reads. `mesh show` has the full text.
 TEXT_CHARACTERS_MAX: Final = 65_536
@@ -39,7 +39,7 @@ class DependencyView(WorknodeSummary):
 
 
 class _ArtifactSource(TypedDict):
-    """The task that produced an artifact."""
+    """The task that produced a result, document or file, and that task's git branch."""
 
     task: TaskRef
     branch: Json

@@ -172,7 +172,8 @@ def _has_reached(context: Context, worknode_id: WorknodeId, wanted: str) -> bool
         status = describe_obstacle(replica, obstacle).removeprefix("is ")
     if status in _ENDS:
         raise Precondition(
-            f"{short_id(replica, worknode_id)} has ended with the status {status}",
+            f"{short_id(replica, worknode_id)} has ended with the status {status}, so it will "
+            "not reach the awaited status",
             hint="`mesh show` has the details",
         )
     return False

@@ -331,7 +331,8 @@ def _require_reviewer(context: Context, task_id: WorknodeId, action: str) -> Non
         )
     if is_agent(context) or (is_own_delivery(context, task_id) and not context.is_person):
         raise Denied(
-            f"only a person can {action} {short}", hint="use a terminal or the web UI: mesh ui"
+            f"this review decision cannot be made by an agent: only a person can {action} {short}",
+            hint="use a terminal or the web UI: mesh ui",
         )
 
 

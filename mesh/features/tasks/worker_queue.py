@@ -69,7 +69,7 @@ class WorkerStatus(TypedDict):
 
 
 class Recalled(TypedDict):
-    """The number of a worker's pending requests for a task that were told to stop waiting."""
+    """The response to a worker that cancels its waiting requests for a task: their number."""
 
     recalled: int
 

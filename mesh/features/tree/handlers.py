@@ -1,4 +1,4 @@
-"""Operations on Worknodes: create, show, update, comment, move, archive."""
+"""Operations on items: create, show, update, comment, move, archive."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ async def create(context: Context, args: CreateArgs) -> Created:
         writes = exclusive_task_writes(
             composed, nearest_voters(replica.store, parent)[1], why, has_key=has_key
         )
-    # The same parent and key give the same id, so an existing Worknode is returned unchanged.
+    # The same parent and key give the same id, so an existing item is returned unchanged.
     if existed := replica.store.exists(composed.node):
         # It may have been created a moment ago, and not be durable yet.
         await context.node.settled()

@@ -58,7 +58,7 @@ async def redact(context: Context, args: RedactArgs) -> Redaction:
     elif not existing:
         if len(redacted) >= REDACTIONS_MAX:
             raise Precondition(
-                f"the mesh already has {REDACTIONS_MAX} redactions",
+                f"the mesh already has {REDACTIONS_MAX} redactions, which is the limit",
                 hint="remove one whose secret has been replaced: mesh redact ITEM --undo --file -",
             )
         writes.append(AddToSet(root, *REDACTIONS[:2], _pointer(replica, item, secret)))

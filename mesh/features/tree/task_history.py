@@ -17,7 +17,7 @@ from mesh.operations.context import Context
 from mesh.worknode.reading import read_fields
 from mesh.worknode.task import QUESTION
 
-#: `show` adds up the usage of a subtree of at most this many Worknodes; `report` has no limit.
+#: `show` adds up the usage of a subtree of at most this many items; `report` has no limit.
 SUMMED_WORKNODES_MAX: Final = 2_000
 
 
@@ -55,7 +55,7 @@ def costs_of(context: Context, worknode_id: WorknodeId) -> Costs:
 
 
 async def history_of(context: Context, task_id: WorknodeId) -> TaskHistory:
-    """Return the attempts, questions and open escalations of a task."""
+    """Return a task's attempts, its agents' questions, and the open alerts about it."""
     alerts = await open_escalations(context, task_id)
     replica, questions = context.node.replica, questions_of(context, task_id)
     return {
