@@ -101,7 +101,7 @@ def test_body_decodes_as_a_fixed_number_of_fields_or_as_items() -> None:
         (b"\xc1", 2),
         (encode(nested(DEPTH_MAX), depth_max=99)[:-1] + b"\x91\x90", None),
     ):
-        with pytest.raises(FormError, match=r"^cannot decode .* what record: "):
+        with pytest.raises(FormError, match=r"^malformed what: |^cannot decode .* what record: "):
             open_body(bad, count, "what")
 
 
@@ -114,5 +114,5 @@ def test_body_encodes_up_to_its_maximum_size() -> None:
         close_body((bytes(fill + 1),), "what")
     with pytest.raises(FormError, match=r"^cannot decode .* what record: "):
         open_body(encode((bytes(fill + 1),)), 1, "what")
-    with pytest.raises(FormError, match=r"^malformed what: "):
+    with pytest.raises(FormError, match=r"^cannot encode .* what record: "):
         close_body((1.5,), "what")  # type: ignore[arg-type]
