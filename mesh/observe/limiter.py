@@ -25,14 +25,18 @@ class _Count:
 
 @define(eq=False)
 class LogLimiter:
-    """Passes the first lines of each event in every period, and counts the rest."""
+    """Limits how many log lines each event name may produce per period, and counts the rest."""
 
     lines_max: int = LINES_PER_PERIOD_MAX
     period_s: float = PERIOD_S
     _counts: OrderedDict[str, _Count] = field(factory=OrderedDict)
 
     def filter(self, line: Log, *, now_s: float) -> Log | None:
-        """Return *line* with the last period's suppressed count, or None to suppress it."""
+        """
+        Return the log line to write, or None if its event has exceeded the rate limit.
+
+        The first line of a new period reports how many lines the previous one suppressed.
+        """
         count = self._counts.get(line.event)
         suppressed = 0
         if count is None or now_s - count.since_s >= self.period_s:

@@ -72,7 +72,7 @@ class RotatingFile:
 
 
 def safe(name: str, value: object) -> object:
-    """Return *value* with secrets removed and long data truncated."""
+    """Return a log field's value, hidden if its *name* suggests a secret and truncated if long."""
     if any(word in name.lower() for word in SECRET_WORDS):
         return "(hidden)"
     if isinstance(value, bytes | bytearray | memoryview):
@@ -89,7 +89,7 @@ def safe(name: str, value: object) -> object:
 
 @define(eq=False)
 class NodeLog:
-    """Writes `Log` effects. Each node has its own, even if several share a process."""
+    """Writes a node's diagnostic messages as JSON lines to its own rotating log file."""
 
     file: RotatingFile
     level_min: int = logging.INFO

@@ -38,7 +38,11 @@ _OPEN_KEY: Final = re.compile(rf"{_KEY_BEGIN}{_KEY_BODY}\Z")
 
 
 def _token(prefix: str, rest: str) -> str:
-    """A token at the start of a word. The literal prefix comes first, which makes searches fast."""
+    """
+    Return a regex for an API token that begins a word with *prefix*, followed by *rest*.
+
+    The literal prefix comes first in the pattern, which makes searches fast.
+    """
     return rf"{prefix}(?:(?<![A-Za-z0-9-]{prefix})|(?<=\\[nt]{prefix})){rest}"
 
 
@@ -63,7 +67,7 @@ _FORMATS: Final = (
 
 
 class Masker:
-    """Masks the secrets of one environment."""
+    """Hides secrets in text: values of secret environment variables, and known token formats."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
         values = sorted(set(_secret_values(environment)))
@@ -78,7 +82,7 @@ class Masker:
 
     def spans(self, text: str, *, with_context: bool = False) -> list[tuple[int, int]]:
         """
-        Return the ranges of secrets in order, with overlapping ones merged.
+        Return the (start, end) ranges of the secrets in *text*, sorted and with overlaps merged.
 
         *with_context* includes the text by which a secret was recognised, such as `Bearer`.
         """
@@ -97,14 +101,18 @@ class Masker:
 
 
 class MaskedStream:
-    """Masks text that arrives in chunks, in constant memory."""
+    """Hides secrets in text that arrives in chunks, even across chunks, in constant memory."""
 
     def __init__(self, masker: Masker) -> None:
         self._masker = masker
         self._buffer = ""
 
     def feed(self, chunk: str) -> str:
-        """Return the masked text that is safe to release: normally the complete lines."""
+        """
+        Add a chunk, and return the text that is ready, with secrets hidden.
+
+        An incomplete last line or private key is kept back until the rest arrives.
+        """
         text = self._buffer + chunk
         cut = max(text.rfind("\n"), text.rfind("\r")) + 1
         if open_key := _OPEN_KEY.search(text, 0, cut):
@@ -117,7 +125,7 @@ class MaskedStream:
         return self._masker.mask(text[:cut])
 
     def flush(self) -> str:
-        """Return the rest, at the end of the stream."""
+        """Return the text that is still buffered at the end of the stream, with secrets hidden."""
         text, self._buffer = self._buffer, ""
         return self._masker.mask(text)
 

@@ -31,10 +31,10 @@ WORKER_MARKER: Final = "MESH_WORKER"
 
 class ProcessTree(NamedTuple):
     """
-    A command and all its descendants.
+    The OS process of a command, and all processes that it started.
 
     Attributes:
-        marker: The variable that they inherit, as `NAME=VALUE`.
+        marker: An environment variable that identifies them by inheritance, as `NAME=VALUE`.
         leader: The command's own process, if known. It may have exited.
     """
 
@@ -46,7 +46,11 @@ class ProcessTree(NamedTuple):
         return cls(f"{WORKER_MARKER}={session}", leader)
 
     def members(self) -> list[int]:
-        """Return the live processes, except the caller. Cost: O(processes on the machine)."""
+        """
+        Return the PIDs of the tree's live processes, except the caller's.
+
+        Cost: O(processes on the machine).
+        """
         session = self._session()
         children: defaultdict[int, list[int]] = defaultdict(list)
         pids = []
@@ -59,14 +63,14 @@ class ProcessTree(NamedTuple):
         return sorted(set(pids) - {os.getpid()})
 
     def _session(self) -> int | None:
-        """The leader's session id, unless an unrelated process has reused that number."""
+        """Return the Unix session id of the tree's first process; None if unknown or reused."""
         if self.leader is None:
             return None
         current = inspect_process(self.leader.pid)
         return self.leader.pid if current is None or current.process == self.leader else None
 
     def send(self, number: int) -> bool:
-        """Signal every member; return whether there was one."""
+        """Send signal *number* to every process in the tree; return whether there was any."""
         members = self.members()
         for pid in members:
             with suppress(ProcessLookupError, PermissionError):
@@ -77,9 +81,10 @@ class ProcessTree(NamedTuple):
         self, grace_s: float = GRACE_S, *, wait: Callable[[float], object] = time.sleep
     ) -> bool:
         """
-        Send SIGTERM, and SIGKILL after *grace_s*. Blocks; returns whether the tree has ended.
+        Stop all processes in the tree with SIGTERM, and SIGKILL after *grace_s* seconds.
 
-        *wait* passes the time between checks, so that the caller can keep reading output.
+        Blocks, and returns whether all have exited. *wait* is called to sleep between checks, so
+        that the caller can keep reading output.
         """
         if grace_s:
             deadline_s = time.monotonic() + grace_s

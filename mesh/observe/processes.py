@@ -21,7 +21,11 @@ _ZOMBIE: Final = "Z"
 
 
 class ProcessInfo(NamedTuple):
-    """A snapshot of one process. A tuple, because agents' commands load this module at start-up."""
+    """
+    The identity, parent, command line and zombie state of one OS process.
+
+    It is a named tuple to keep imports cheap: agents' commands load this module at start-up.
+    """
 
     process: Process
     parent: int
@@ -35,7 +39,7 @@ class ProcessInfo(NamedTuple):
 
 
 class TableEntry(NamedTuple):
-    """A live process and its relations."""
+    """One row of the OS process table: a live process's PID, parent PID and Unix session id."""
 
     pid: int
     parent: int
@@ -43,7 +47,7 @@ class TableEntry(NamedTuple):
 
 
 class Usage(NamedTuple):
-    """The resource use of a process and its descendants."""
+    """The total memory, CPU time and number of the OS processes in one Unix session."""
 
     memory_bytes: int
     cpu_s: float
@@ -51,7 +55,7 @@ class Usage(NamedTuple):
 
 
 def inspect_process(pid: int) -> ProcessInfo | None:
-    """Return the process with this id, or None if there is none."""
+    """Return information about the OS process with this PID, or None if there is none."""
     if not _has_proc():
         return _inspect_by_psutil(pid) if _psutil() else _inspect_by_ps(pid)
     fields, arguments = _stat(pid), _read(pid, "cmdline")
@@ -63,7 +67,11 @@ def inspect_process(pid: int) -> ProcessInfo | None:
 
 
 def identity(pid: int) -> Process:
-    """Identify the current process, or a child that has not been waited for."""
+    """
+    Return a process's PID and start time, which identify it even if the PID is reused.
+
+    Call it only for this process, or for a child that has not been waited for.
+    """
     info = inspect_process(pid)
     return Process(pid, "?") if info is None else info.process
 
@@ -75,7 +83,7 @@ def is_running(process: Process) -> bool:
 
 
 def user_of(process: Process) -> int | None:
-    """Return the owner's user id, or None if the process has ended."""
+    """Return the user id that owns an OS process, or None if the process has ended."""
     try:
         return (_PROC / str(process.pid)).stat().st_uid
     except OSError:
@@ -97,7 +105,11 @@ def reads_terminal(process: Process) -> bool:
 
 
 def usage(leader: int) -> Usage | None:
-    """Sum the resource use of *leader*'s session; None if unknown. Cost: O(all processes)."""
+    """
+    Sum the memory and CPU use of the Unix session led by PID *leader*; None if unknown.
+
+    Cost: O(all processes).
+    """
     if not _has_proc():
         return _usage_by_psutil(leader) if _psutil() else None
     memory = ticks = count = 0
@@ -134,7 +146,7 @@ def process_table() -> Iterator[TableEntry]:
 
 
 def has_variable(pid: int, variable: str) -> bool:
-    """Whether a process was started with *variable*, given as `NAME=VALUE`. False if unknown."""
+    """Whether a process started with the environment variable `NAME=VALUE`; False if unknown."""
     if (environment := _read(pid, "environ")) is not None:
         return b"\0%s\0" % os.fsencode(variable) in b"\0" + environment
     if psutil := _psutil():

@@ -28,7 +28,7 @@ _RANDOM: Final = re.compile(r"\b(?=[A-Za-z]*\d)(?=\d*[A-Za-z])[A-Za-z0-9]{16,}")
 
 
 def redacted(arguments: Sequence[str]) -> str:
-    """Join the arguments *arguments* into one redacted line."""
+    """Join command-line arguments into one line for display, with likely secrets hidden."""
     shown: list[str] = []
     is_value = False
     for argument in arguments:

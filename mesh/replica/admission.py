@@ -45,7 +45,7 @@ _REFUSED: Final = {
 
 @frozen
 class Refusal:
-    """A permanently rejected entry and the reason."""
+    """A received log entry that was permanently rejected: its log position and the reason."""
 
     author: NodeKey
     lane: int
@@ -55,7 +55,7 @@ class Refusal:
 
 @define
 class Outcome:
-    """The result of admitting one batch of entries."""
+    """The result of processing a batch of a peer's log entries: what was stored or rejected."""
 
     held: list[Entry] = field(factory=list)
     records: list[Record] = field(factory=list)
@@ -74,18 +74,18 @@ class Outcome:
     refused: list[Refusal] = field(factory=list)
     #: (author, lane, seq) of each well-formed entry that was already stored or buffered.
     shown: list[tuple[NodeKey, int, int]] = field(factory=list)
-    #: The same for entries that are newly stored or buffered.
+    #: (author, lane, seq) of each entry that is newly stored or buffered.
     new_positions: list[tuple[NodeKey, int, int]] = field(factory=list)
     #: A peer has entries of this node's own log that this node did not write.
     own_branch: bool = False
 
     @property
     def divergences(self) -> list[tuple[tuple[int, NodeKey], int]]:
-        """The positions at which a peer's logs diverge from ours, keyed by (lane, author)."""
+        """Where a peer's copies of logs differ from ours, as ((log type, author), sequence)."""
         return sorted(((lane, author), seq) for (author, lane), seq in self.mismatches.items())
 
     def note(self, change: Change) -> None:
-        """Merge in the ledger's result for one entry or fork proof."""
+        """Add the new authors, forks and ended logs that storing an entry or proof revealed."""
         self.introduced.extend(change.introduced)
         self.settled.update(change.lanes)
         self.ended.update(change.ended)
@@ -94,7 +94,7 @@ class Outcome:
 
 @define
 class Admission:
-    """Verifies received entries, then stores, buffers or rejects them."""
+    """Verifies the signed log entries received from peers, then stores, buffers or rejects them."""
 
     entry_store: EntryStore
     mesh_id: bytes
@@ -111,7 +111,7 @@ class Admission:
 
     def receive(self, batch: Sequence[bytes], *, wall_ms: int) -> Outcome:
         """
-        Admit encoded entries, in any order and with duplicates.
+        Verify and store a peer's encoded log entries, which may be unordered or duplicated.
 
         Raises:
             ProtocolViolation: An entry is malformed or has a bad signature. Earlier entries of the
@@ -138,10 +138,10 @@ class Admission:
 
     def receive_proof(self, first: SignedHeader, second: SignedHeader) -> Outcome:
         """
-        Admit a fork proof: two signed headers for the same position of one log.
+        Verify and store proof that a log forked: two signed headers for the same position.
 
         Raises:
-            ProtocolViolation: The headers prove no fork, or a signature is invalid.
+            ProtocolViolation: The headers do not conflict, or a signature is invalid.
         """
         outcome = Outcome()
         try:
@@ -158,7 +158,11 @@ class Admission:
         return outcome
 
     def _note_earlier_fork(self, signed: SignedHeader, outcome: Outcome) -> None:
-        """Note an earlier fork if a fork proof's predecessor differs from the stored entry."""
+        """
+        Record a mismatch if a header from a fork proof shows that its log forked even earlier.
+
+        That is the case if the header's predecessor is not the entry stored at that position.
+        """
         key, before = (signed.header.author, signed.header.lane), signed.header.seq - 1
         lane = self.entry_store.ledger.lane(*key)
         if lane is None or lane.lacks(before) or lane.holds(before, signed.header.prev):
@@ -176,7 +180,7 @@ class Admission:
         )
 
     def admit_new_authors(self, *, wall_ms: int) -> Outcome:
-        """Retry the buffered entries of authors introduced since the last admission."""
+        """Retry log entries that were buffered for lack of a grant, if it has since arrived."""
         outcome = Outcome()
         self._admit(self._take_new_authors(), outcome, wall_ms)
         return outcome
@@ -189,7 +193,7 @@ class Admission:
                 queue.extend(self._take_new_authors())
 
     def _take_new_authors(self) -> list[Entry]:
-        """Remove the new authors' entries from the buffer, in reverse order of placement."""
+        """Remove and return the buffered log entries of newly authorized authors, last first."""
         if not self.entry_store.new_authors:
             return []
         authors, self.entry_store.new_authors = self.entry_store.new_authors, []
@@ -205,7 +209,7 @@ class Admission:
         return [self.deferred.take(entry_id) for entry_id in waiting]
 
     def _place(self, entry: Entry, outcome: Outcome, wall_ms: int) -> bool:
-        """Store, buffer or reject one entry. Return whether it is newly stored."""
+        """Store, buffer or reject one verified log entry. Return whether it is newly stored."""
         header = entry.header
         key = (header.author, header.lane)
         placement = self.entry_store.ledger.place(header, entry.id)
@@ -240,12 +244,12 @@ class Admission:
         return False
 
     def _forks_earlier(self, key: LaneKey, seq: int) -> bool:
-        """Whether a conflicting entry at *seq* reveals an earlier fork than the known one."""
+        """Whether a conflict at position *seq* of a log precedes any fork already known in it."""
         lane = self.entry_store.ledger.lane(*key)
         return lane is not None and (lane.fork_seq is None or seq < lane.fork_seq)
 
     def refuse(self, entry: Entry, reason: str, outcome: Outcome) -> None:
-        """Report a permanently rejected entry."""
+        """Record in *outcome*, and in the recent rejections, that a log entry was rejected."""
         refusal = Refusal(entry.header.author, entry.header.lane, entry.header.seq, reason)
         outcome.refused.append(refusal)
         self.refusals.append(refusal)
@@ -253,7 +257,11 @@ class Admission:
 
 
 class BadEntry(ProtocolViolation):
-    """A peer sent data that no honest node would. `outcome` covers the entries before it."""
+    """
+    A peer sent a malformed or badly signed log entry or fork proof.
+
+    `outcome` is the result for the valid entries that preceded it in the same batch.
+    """
 
     code = "bad_entry"
 

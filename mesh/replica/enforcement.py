@@ -36,21 +36,25 @@ _UNSTABLE = frozenset({"path", "short", "children", "updated", "updated_by", "st
 
 @define(eq=False)
 class Enforcement:
-    """Decides which completed tasks of one replica lack a required approval."""
+    """Finds tasks marked completed without an approval that policy (a gate) requires."""
 
     replica: Replica
     #: Tasks whose answer depends on entries that have not arrived, and the log's size at the time.
     _undecided: dict[WorknodeId, int] = field(factory=dict)
 
     def is_unapproved(self, task_id: WorknodeId) -> bool:
-        """Return whether a task whose status is `completed` is still in review."""
+        """Whether a task marked `completed` lacks a required approval, and so stays in review."""
         unmet = unmet_gates(self.replica.store, task_id)
         return unmet is not None and any(
             self._applies(gate, task_id, unmet.hlc, unmet.dot) for gate in unmet.gates
         )
 
     def stale(self) -> list[WorknodeId]:
-        """Return the undecided tasks to ask about again, because the log has grown."""
+        """
+        Return the tasks whose approval check lacked log entries and should now be repeated.
+
+        A task is returned, once, when the log has grown since its check.
+        """
         if not self._undecided:
             return []
         size = self._log_size()
@@ -91,7 +95,11 @@ class Enforcement:
         )
 
     def _written_after(self, task_id: WorknodeId, hlc: int) -> set[str]:
-        """Return the fields written after *hlc*, from the log, since sets forget removals."""
+        """
+        Return the names of a task's fields that were written after the timestamp *hlc*.
+
+        This reads the log, because the state of a set field keeps no trace of removals.
+        """
         entry_store, names = self.replica.entry_store, set[str]()
         for n in entry_store.touching(task_id):
             data = (

@@ -20,7 +20,11 @@ LaneKey = tuple[NodeKey, int]
 
 @define
 class EntryBuffer:
-    """A bounded buffer of entries in arrival order, indexed by log, with each author's share."""
+    """
+    A size-limited buffer for received log entries that cannot be stored yet.
+
+    When it is full, the oldest entry of the author using the most space is evicted.
+    """
 
     entries_max: int
     bytes_max: int
@@ -39,7 +43,7 @@ class EntryBuffer:
         return len(self.entries)
 
     def put(self, entry: Entry) -> bool:
-        """Buffer an entry, possibly evicting others. Return whether it is new. Cost: O(log n)."""
+        """Buffer a log entry, evicting others if full. Return whether it is new. Cost: O(log n)."""
         if entry.id in self.entries:
             return False
         author = entry.header.author
@@ -62,7 +66,7 @@ class EntryBuffer:
             heappush(self._greatest, (-total, author))
 
     def _largest_author(self) -> NodeKey:
-        """Return the author using the most space; the lowest key wins a tie."""
+        """Return the author whose entries use the most buffer space; the lowest key wins a tie."""
         if len(self._greatest) > 4 * len(self.entries) + 4:
             self._greatest = sorted((-total, author) for author, total in self._charged.items())
         while self._charged.get(self._greatest[0][1]) != -self._greatest[0][0]:
@@ -70,7 +74,7 @@ class EntryBuffer:
         return self._greatest[0][1]
 
     def take(self, entry_id: bytes) -> Entry:
-        """Remove and return one entry."""
+        """Remove the log entry with this id from the buffer and return it."""
         entry = self.entries.pop(entry_id)
         self.size -= len(entry.body)
         author = entry.header.author
@@ -89,7 +93,7 @@ class EntryBuffer:
         return entry
 
     def at(self, key: LaneKey, seq: int) -> list[bytes]:
-        """Return the ids buffered at this position."""
+        """Return the ids of the buffered entries with sequence number *seq* in the log *key*."""
         return list(self._lanes.get(key, {}).get(seq, ()))
 
     def lowest_seq(self, author: NodeKey, lane: int) -> int:
@@ -97,7 +101,7 @@ class EntryBuffer:
         return min(self._lanes.get((author, lane), ()), default=0)
 
     def of_author(self, author: NodeKey) -> list[bytes]:
-        """Return one author's buffered ids, ascending by lane and seq."""
+        """Return the ids of an author's buffered entries, ordered by log and sequence number."""
         ids: list[bytes] = []
         for lane in (0, 1):
             seqs = self._lanes.get((author, lane), {})
@@ -106,5 +110,5 @@ class EntryBuffer:
         return ids
 
     def lanes(self) -> list[LaneKey]:
-        """Return the logs, as (author, lane), that have buffered entries, ascending."""
+        """Return the logs that have buffered entries, as sorted (author, log type) pairs."""
         return sorted(self._lanes)

@@ -68,7 +68,11 @@ _RELEASE_BYTES: Final = 256
 
 @define
 class Replica:
-    """One node's state. Reads are plain calls; changes return effects."""
+    """
+    One node's copy of the mesh: the signed logs, and the tree of items built from them.
+
+    It does no I/O. Reads are plain calls; changes return effects for the caller to execute.
+    """
 
     mesh_id: bytes
     signer: Signer
@@ -89,10 +93,10 @@ class Replica:
         cls, reader: LogReader, *, signer: Signer, now: Now, notary: Verifier = ED25519
     ) -> Replica:
         """
-        Build the state from storage.
+        Load the replica from the node's stored log and latest snapshot.
 
         Raises:
-            StorageError: The home contains no mesh, or its log is damaged.
+            StorageError: The node does not belong to a mesh, or its log is damaged.
         """
         mesh_id = reader.meta("mesh_id")
         if mesh_id is None:
@@ -150,7 +154,7 @@ class Replica:
 
     @property
     def name(self) -> str:
-        """The mesh's name, from its genesis."""
+        """The mesh's name, as recorded in its first log entry."""
         genesis = self.entry_store.ledger.genesis
         return genesis.name if genesis is not None else ""
 
@@ -163,7 +167,11 @@ class Replica:
         return self.writer.pending
 
     def state_hash(self) -> bytes:
-        """Return the hash of the state from signed entries. Cost: O(changes since last call)."""
+        """
+        Return a hash of the replicated state, which is equal on nodes that have converged.
+
+        Buffered writes are not included. Cost: O(changes since the last call).
+        """
         self.entry_store.hash.update(self.store)
         return self.entry_store.hash.value(RULES_VERSION)
 
@@ -172,7 +180,7 @@ class Replica:
         return self.port.frontier.auth_root[:16] + self.port.frontier.data_root[:16]
 
     def counts(self) -> dict[str, int]:
-        """Return the numbers of stored and waiting items, by reason."""
+        """Return status counters: stored log entries and items, and what waits to be applied."""
         entry_store = self.entry_store
         return {
             "entries": entry_store.table.last,
@@ -185,17 +193,21 @@ class Replica:
         }
 
     def forked(self) -> list[LaneKey]:
-        """Return the logs, as (author, lane), that are proven to have forked."""
+        """Return the logs proven to have two conflicting versions, as (author, log type) pairs."""
         ledger = self.entry_store.ledger
         lanes = ((key, ledger.lane(*key)) for key in ledger.lanes())
         return [key for key, lane in lanes if lane is not None and lane.fork_seq is not None]
 
     def label(self, author: NodeKey) -> str:
-        """Return an author's own name, else the one in its member grant, else an empty string."""
+        """Return a member's display name: from its profile, else its membership grant, else ""."""
         return profile_name(self.store, author) or label_of(self.entry_store.ledger, author)
 
     def operations_on(self, node: WorknodeId) -> list[Op]:
-        """Return all operations on *node*, valid or not; none while the log is still arriving."""
+        """
+        Return all logged operations on a tree item, valid or not.
+
+        The list is empty while a new member is still downloading the log.
+        """
         if self.entry_store.is_behind:
             return []
         bodies = filter(None, map(self.entry_store.data_at, self.entry_store.touching(node)))
@@ -203,15 +215,19 @@ class Replica:
         return [op for op in parsed if op is not None and op.node == node]
 
     def body_of(self, entry_id: bytes) -> bytes:
-        """Return the body of an entry; empty if it has not arrived."""
+        """Return the encoded body of the log entry with this id; empty if it has not arrived."""
         n = self.table.number.get(entry_id)
         return b"" if n is None or self.entry_store.is_behind else self.entry_store.read(n).body
 
     # -- changing -------------------------------------------------------------------------------
 
     def receive(self, batch: Sequence[bytes], now: Now) -> tuple[Outcome, list[Effect], str]:
-        """Admit a peer's entries. Return the outcome, effects and any protocol violation."""
-        assert self.writer.group is None, "nothing is folded between a group's opening and its seal"
+        """
+        Verify, store and apply log entries from a peer.
+
+        Return the outcome, the effects, and a description of the peer's protocol violation, if any.
+        """
+        assert self.writer.group is None, "no entry is applied while a write batch is open"
         offence = ""
         try:
             outcome = self.admission.receive(batch, wall_ms=now.wall_ms)
@@ -222,7 +238,7 @@ class Replica:
     def receive_proof(
         self, first: SignedHeader, second: SignedHeader, now: Now
     ) -> tuple[Outcome, list[Effect], str]:
-        """Admit a peer's fork proof: two signed headers for the same position of one log."""
+        """Verify and store a peer's proof that a log forked: two headers for the same position."""
         try:
             outcome = self.admission.receive_proof(first, second)
         except BadEntry as error:
@@ -253,24 +269,24 @@ class Replica:
         return effects + self.finish()
 
     def _proofs(self, outcome: Outcome) -> list[Record]:
-        """Return records for the new fork proofs whose two entries are not both in the log."""
+        """Return storage records for new proofs of log forks that the log alone cannot show."""
         records: list[Record] = []
         for author, lane in sorted(outcome.settled):
             author_log = self.entry_store.ledger.lane(author, lane)
             if author_log is None or not any(author_log.witness(half) for half in author_log.proof):
                 continue
             proof = self.port.fork_proof(author, lane)
-            assert proof is not None, "a lane with a proof has forked"
+            assert proof is not None, "a log with a fork proof has forked"
             data = encode((proof[0].value(), proof[1].value()))
             records.append(PutProof(author, lane, data))
         return records
 
     def submit(self, request: Submit, now: Now) -> list[Effect]:
-        """Apply a local session's writes. The reply follows when their batch is signed."""
+        """Apply a local agent's writes. The reply is sent once they are durable."""
         return self.writer.submit(request, now)
 
     def issue_grant(self, request: IssueGrant, now: Now) -> tuple[list[Effect], bytes]:
-        """Issue a grant. Return the effects and its id."""
+        """Sign a grant of permissions and append it to the log. Return the effects and its id."""
         effects, grant_id = self.writer.issue_grant(request, now)
         outcome = self.admission.admit_new_authors(wall_ms=now.wall_ms)
         self.writer.fresh += outcome.held
@@ -282,30 +298,38 @@ class Replica:
         return self.writer.seal() + self.finish()
 
     def seal_pending(self, now: Now, only: set[WorknodeId] | None = None) -> list[Effect]:
-        """Append all buffered writes to the log, or those of the Worknodes *only*."""
+        """Append all buffered writes to the log, or only those to the tree items in *only*."""
         self.entry_store.report_displaced()  # This is the last call before a node stops.
         return self.writer.seal_pending(now, only=only) + self.writer.seal() + self.finish()
 
     def finish(self) -> list[Effect]:
-        """Update the frontier and the materialized state, and emit events."""
+        """Complete a change to the log: update the version vector and the tree, and emit events."""
         self.port.refresh()
         effects = self._recover()
         self.entry_store.fold.fold_due(self.entry_store.clock.last)
         return effects + self.events()
 
     def track_clocks(self, now: Now) -> None:
-        """Track clock adjustments, which move the deadline of entries with future timestamps."""
+        """
+        Record the offset between wall and monotonic time, used to schedule future-dated entries.
+
+        Also schedule a check for items that concurrent moves have relocated.
+        """
         self.clock_offset_ms = now.wall_ms - now.mono_ms
         self.entry_store.schedule_displacement_check(now.mono_ms)
 
     def wake(self, now: Now) -> list[Effect]:
-        """Apply future-dated entries that are due, and report items displaced by moves."""
+        """Apply future-dated log entries now due; report items relocated by concurrent moves."""
         self.track_clocks(now)
         self.entry_store.wake(now)
         return self.events()
 
     def _pin_joins(self, now: Now) -> list[Effect]:
-        """As the inviter, confirm (pin) a ticket key's log on first sight, to detect theft."""
+        """
+        Record in this node's log the first use of each invitation ticket that it issued.
+
+        The record (a pin) names the joiner's entry, so that a second use by a thief is detected.
+        """
         keys = self.entry_store.ledger.join_keys
         by_leaf: dict[bytes, list[PinRow]] = {}
         for row in keys.pins_wanted(self.author):
@@ -316,7 +340,7 @@ class Replica:
         return effects
 
     def events(self) -> list[Effect]:
-        """Assign cursors to the events of applied entries, and persist them before emitting."""
+        """Number the pending change events, and return effects that store and then publish them."""
         drafts, parked = self.entry_store.fold.drafts, self.entry_store.note_parked()
         if not drafts:
             return [Persist(tuple(parked))] if parked else []
@@ -328,7 +352,11 @@ class Replica:
 
     @property
     def wake_mono_ms(self) -> int | None:
-        """When a future-dated entry or a reissue step is due, in monotonic ms."""
+        """
+        The monotonic time in ms of the replica's next timed work, or None if there is none.
+
+        That is applying a future-dated entry, rewriting an old key's entries, or checking moves.
+        """
         wake, dues = (
             self.entry_store.next_wake_ms(),
             [self.reissue.due_ms, self.entry_store.displacement_due_ms],
@@ -339,9 +367,10 @@ class Replica:
 
     def own_chain(self) -> tuple[bytes, ...]:
         """
-        Return this node's membership chain, with the pin of its join if that is stored.
+        Return the encoded chain of grants that proves this node's membership to a peer.
 
-        Empty until the ledger has the chain.
+        It includes the inviter's confirmation of the join, if stored. Empty until the chain's
+        entries are stored.
         """
         ledger = self.entry_store.ledger
         if ledger.leads(self.author):
@@ -350,16 +379,16 @@ class Replica:
         return self.port.chain_of(grant_id) + self.port.pin_of(grant_id) if grant_id else ()
 
     def lowest_deferred(self, author: NodeKey, lane: int) -> int:
-        """Return the lowest sequence number that is buffered behind a gap in this log."""
+        """Return the lowest sequence number buffered behind a gap in an author's log, or 0."""
         return self.admission.deferred.lowest_seq(author, lane)
 
     def take_new_entries(self) -> list[Entry]:
-        """Return this node's entries since the last call, for broadcast."""
+        """Return the log entries that this node has written since the last call, for broadcast."""
         fresh, self.writer.fresh = self.writer.fresh, []
         return fresh
 
     def snapshot(self, *, least: int = SNAPSHOT_ENTRIES) -> list[Effect]:
-        """Take a snapshot if at least *least* entries have arrived since the last one."""
+        """Snapshot the state if *least* entries are new, or many evicted tasks await saving."""
         n = self.entry_store.table.last
         if n - self.snapshot_n < least and len(self.store.pages.unsaved) < UNSAVED_PAGES_MAX:
             return []
@@ -373,7 +402,7 @@ class Replica:
         self.recovery.unsaved.append(PutMeta(META_BLOCKED, reason.encode()))
 
     def _recover(self) -> list[Effect]:
-        """Unblock the writer once this node's log is fully recovered."""
+        """Advance the recovery of a restored node; allow writes once it has its own log back."""
         recovery = self.recovery
         if not (recovery.is_active or recovery.unsaved or self.found.unsaved):
             return []
@@ -398,7 +427,12 @@ class Replica:
         return effects + finish_effects + ([Persist(tuple(dropped))] if dropped else [])
 
     def resume_reissue(self, equal: Callable[[], Iterable[NodeKey]], now: Now) -> list[Effect]:
-        """Release lost claims; with enough *equal* peers, also resume held and stranded writes."""
+        """
+        Resume the work that waits for peers to be in sync, and release this node's lost claims.
+
+        That work is appending writes buffered before start-up, and rewriting a replaced key's
+        entries. *equal* returns the peers that are in sync.
+        """
         if self.found.is_waiting and not self.writer.blocked and any(equal()):
             self.found.release()
         if not self.reissue.is_active or not self.reissue.is_due(equal(), now):
@@ -409,10 +443,11 @@ class Replica:
         self, heads: Sequence[SignedHeader | None], peer: NodeKey = _UNKNOWN_PEER
     ) -> str:
         """
-        Check the heads of this node's logs that a peer has. Return "" if they are known.
+        Compare a peer's latest entries (heads) of this node's logs with the local logs.
 
-        If the peer has more than this node has written, the home was restored from an old copy or
-        is running twice. Writing is then blocked, because it would fork the log.
+        Return "" if all is well, else the reason to disconnect. If the peer has entries that this
+        node lacks, the node was restored from an old copy or is running twice. Writing is then
+        blocked, because it would fork the log.
         """
         for lane, head in enumerate(heads):
             if head is None:
@@ -440,11 +475,11 @@ class Replica:
 
 def release_dead_claims(writer: Writer, now: Now) -> list[Effect]:
     """
-    Release each of this node's lost claims, in the session that made it.
+    Log a release for each task claim that this node has lost, so that it cannot revive.
 
-    The group stays open, as after a submit. Nothing is written until the log has grown since
-    start-up, through a user's write or a peer's entries, because a copied home must not write on
-    its own.
+    Each is written as the agent session that made the claim, and the write batch stays open.
+    Nothing is written until the log has grown since start-up, through a user's write or a peer's
+    entries, because a node started from a copied data directory must not write unprompted.
     """
     entry_store = writer.entry_store
     entry_store.claims.look()

@@ -9,7 +9,7 @@ from mesh.replica.state.authorize import VALID, authorize_op
 
 
 def would_be_valid(replica: Replica, author: NodeKey, op: Op) -> bool:
-    """Whether *op* would be valid if the default session of *author* wrote it."""
+    """Whether a grant of the member *author* permits operation *op* without a named session."""
     origins, ledger = replica.store.authorization_origins(), replica.entry_store.ledger
     # The founder has no grant.
     root = ledger.authority(b"", author) if ledger.leads(author) else None

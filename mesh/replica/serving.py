@@ -24,7 +24,11 @@ _ENTRIES_AT_ONCE_MAX: Final = 4_096
 
 @define
 class Serving:
-    """Serves the log to peers, with one frontier row (the known head) for each author's log."""
+    """
+    Gives the gossip protocol read access to the stored logs and their version vector.
+
+    The version vector (frontier) has one row per author's log, which names its latest entry.
+    """
 
     entry_store: EntryStore
     mesh_id: bytes
@@ -33,11 +37,11 @@ class Serving:
 
     @property
     def version(self) -> int:
-        """A counter, local to this process, that increases when a frontier row changes."""
+        """A counter, local to this process, that increases when the version vector changes."""
         return self.frontier.version
 
     def refresh(self) -> None:
-        """Update the frontier rows of the logs that may have changed."""
+        """Update the version vector (frontier) for the logs that may have changed."""
         if not self.entry_store.moved:
             return
         for author, lane in sorted(self.entry_store.moved):
@@ -45,25 +49,29 @@ class Serving:
         self.entry_store.moved.clear()
 
     def roots(self) -> tuple[bytes, bytes]:
-        """Return the frontier's root hashes: of all authority logs, and of all data logs."""
+        """Return two hashes of the version vector: over all permission logs and all data logs."""
         return self.frontier.auth_root, self.frontier.data_root
 
     def rows(self, lane: int) -> Sequence[FrontierRow]:
-        """Return the frontier rows of all authority logs, or all data logs, ascending by author."""
+        """Return the version vector's rows for one log type (*lane*), ascending by author."""
         return list(self.frontier.rows(lane))
 
     def rows_since(self, version: int) -> Sequence[FrontierRow]:
-        """Return the frontier rows that changed after *version*, ascending by (lane, author)."""
+        """Return the version vector's rows changed after *version*, by log type and author."""
         moved = self.frontier.rows_since(version)
         return sorted(moved, key=lambda row: (row.lane, row.author))
 
     def row(self, author: NodeKey, lane: int) -> FrontierRow:
-        """Return the frontier row of one log. Its seq is 0 if no entry is stored."""
+        """Return the version vector's row for one author's log; its `seq` is 0 if that is empty."""
         row = self.frontier.row(author, lane)
         return row or FrontierRow(author, lane, 0, self.mesh_id, b"")
 
     def own_heads(self, author: NodeKey) -> tuple[int, int]:
-        """Return the lengths of an author's two logs, including entries beyond the frontier."""
+        """
+        Return how many entries are stored of an author's permission log and of its data log.
+
+        This includes entries that the version vector does not advertise.
+        """
         # Called for every input, so the loop is unrolled.
         ledger = self.entry_store.ledger
         authority, data = ledger.lane(author, LANE_AUTHORITY), ledger.lane(author, LANE_DATA)
@@ -73,7 +81,11 @@ class Serving:
         )
 
     def _id_at(self, author: NodeKey, lane: int, seq: int) -> bytes | None:
-        """Return the entry id at *seq* on the frontier's branch, else on the first branch."""
+        """
+        Return the id of a log's entry at position *seq*, or None.
+
+        In a forked log, the branch confirmed by other members is preferred to the first one stored.
+        """
         return self._ids_at(author, lane, (seq,))[0]
 
     def _ids_at(self, author: NodeKey, lane: int, seqs: Sequence[int]) -> list[bytes | None]:
@@ -90,7 +102,11 @@ class Serving:
         ]
 
     def _forwardable(self, n: int) -> Entry | None:
-        """Return an entry that may be forwarded. Unverified bootstrap entries are checked first."""
+        """
+        Return stored log entry *n* for sending to a peer; None if unavailable or forged.
+
+        The signature is checked first if the entry came from a not yet verified bootstrap transfer.
+        """
         try:
             entry = self.entry_store.read(n)
         except NotHereYet:
@@ -105,7 +121,11 @@ class Serving:
     def read_range(
         self, author: NodeKey, lane: int, first: int, last: int, bytes_max: int
     ) -> Sequence[bytes]:
-        """Return one log's encoded entries first..last, as far as frontier and budget allow."""
+        """
+        Return the encoded entries *first* to *last* of an author's log, for sending to a peer.
+
+        The result stops at the log's advertised end, and at *bytes_max* unless it would be empty.
+        """
         encoded: list[bytes] = []
         size = 0
         first, last = max(first, 1), min(last, self.row(author, lane).seq)
@@ -124,12 +144,12 @@ class Serving:
         return encoded
 
     def header_at(self, author: NodeKey, lane: int, seq: int) -> SignedHeader | None:
-        """Return the signed header at *seq*."""
+        """Return the signed header of the entry at position *seq* of an author's log, or None."""
         entry_id = self._id_at(author, lane, seq)
         return None if entry_id is None else self.signed_header(author, lane, entry_id)
 
     def signed_header(self, author: NodeKey, lane: int, entry_id: bytes) -> SignedHeader | None:
-        """Return the header of a stored entry, or of one half of a stored fork proof."""
+        """Return the signed header with this entry id, from the log or a stored fork proof."""
         n = self.entry_store.table.number.get(entry_id)
         if n is not None:
             entry = self._forwardable(n)
@@ -138,7 +158,7 @@ class Serving:
         return author_log.witness(entry_id) if author_log is not None else None
 
     def entries_by_id(self, ids: Sequence[bytes], bytes_max: int) -> Sequence[bytes]:
-        """Return the stored entries among *ids*, encoded and in order, within the budget."""
+        """Return the stored log entries among *ids*, encoded, up to about *bytes_max* in total."""
         encoded: list[bytes] = []
         size = 0
         for entry_id in ids:
@@ -163,7 +183,11 @@ class Serving:
         return None if first is None or second is None else (first, second)
 
     def chain_of(self, grant_id: bytes) -> tuple[bytes, ...]:
-        """Return the encoded chain from the genesis to this grant; empty if it is unknown."""
+        """
+        Return the encoded delegation chain from the mesh's first entry to this grant.
+
+        Empty if any part of it is not stored.
+        """
         chain: list[bytes] = []
         leaf = grant_id
         while leaf:
@@ -179,13 +203,13 @@ class Serving:
         return (self.entry_store.read(genesis).encode(), *reversed(chain))
 
     def pin_of(self, grant_id: bytes) -> tuple[bytes, ...]:
-        """Return the encoded entry in which the inviter confirmed this grant's join, if any."""
+        """Return the encoded entry in which an inviter confirmed this membership grant, if any."""
         pin_id = self.entry_store.ledger.join_keys.confirmation(grant_id)
         n = self.entry_store.table.number.get(pin_id) if pin_id is not None else None
         return () if n is None else (self.entry_store.read(n).encode(),)
 
     def heads_of(self, author: NodeKey) -> tuple[SignedHeader | None, SignedHeader | None]:
-        """Return the signed headers of the last stored entries in the author's two logs."""
+        """Return the latest signed entry headers of an author's permission and data logs."""
         authority, data = (
             self.header_at(author, lane, self.row(author, lane).seq)
             for lane in (LANE_AUTHORITY, LANE_DATA)
@@ -193,20 +217,28 @@ class Serving:
         return authority, data
 
     def end(self, author: NodeKey, lane: int) -> int | None:
-        """Return the last seq of a log that accepts no more entries; None if it is open."""
+        """Return the final sequence number of a log that accepts no more entries, else None."""
         return self.entry_store.ledger.end(author, lane)
 
     def holds(self, author: NodeKey, lane: int, seq: int, entry_id: bytes) -> bool:
-        """Whether this exact entry is stored on any branch. True for the predecessor of seq 1."""
+        """
+        Whether an author's log has this entry at position *seq*, on any branch of a fork.
+
+        Position 0 matches the mesh id, which precedes every log's first entry.
+        """
         if seq == 0:
             return entry_id == self.mesh_id
         author_log = self.entry_store.ledger.lane(author, lane)
         return author_log is not None and author_log.holds(seq, entry_id)
 
     def awaits(self, row: FrontierRow) -> bool:
-        """Whether another entry confirms (pins) the row's last entry, which is not stored yet."""
+        """
+        Whether the latest entry in a peer's version vector row is one that this node needs.
+
+        That is so if a stored entry confirms (pins) it, but it is not stored itself.
+        """
         return self.entry_store.ledger.awaits(row.author, row.lane, row.seq, row.head)
 
     def expect(self, ids: Sequence[bytes]) -> None:
-        """Accept these entries, which a pin confirms, even though their log is full."""
+        """Accept these entries on arrival even if their log is full, as a member confirmed them."""
         self.entry_store.expect(ids)

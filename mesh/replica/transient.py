@@ -26,12 +26,12 @@ _FORGOTTEN: Final = (NS_CONFIG, "_forgotten")
 
 
 def ephemeral_label(role: str) -> str:
-    """Return the label of a ticket for an ephemeral machine."""
+    """Return the label that marks an invitation ticket as being for a short-lived machine."""
     return role.encode()[: LABEL_BYTES_MAX - len(_EPHEMERAL)].decode(errors="ignore") + _EPHEMERAL
 
 
 def is_ephemeral(replica: Replica, member: NodeKey) -> bool:
-    """Whether the member joined with an ephemeral ticket."""
+    """Whether the member joined with an invitation ticket for a short-lived (ephemeral) machine."""
     tickets = (authority.parent for _, authority in replica.entry_store.ledger.grants_to(member))
     return any(
         ticket and ticket.akind == JOIN and ticket.grant and ticket.grant.label.endswith(_EPHEMERAL)
@@ -40,12 +40,12 @@ def is_ephemeral(replica: Replica, member: NodeKey) -> bool:
 
 
 def forget_write(replica: Replica, member: NodeKey) -> Write:
-    """Return the write that makes every node forget the member."""
+    """Return the write that tells all nodes not to expect this member back. It keeps its grants."""
     return AddToSet(replica.store.root, *_FORGOTTEN, member)
 
 
 def forgotten(replica: Replica) -> dict[bytes, int]:
-    """Return when each member was last forgotten mesh-wide, in wall ms."""
+    """Return, by member key, when it was last marked as not expected back, in wall-clock ms."""
     cell = replica.store.cell(replica.store.root, (*_FORGOTTEN, SET))
     forgotten_ms: dict[bytes, int] = {}
     for hlc, key in cell.dots.values() if isinstance(cell, DotCell) else ():
@@ -55,7 +55,12 @@ def forgotten(replica: Replica) -> dict[bytes, int]:
 
 
 def current_members(replica: Replica, listed: Collection[NodeKey]) -> list[NodeKey]:
-    """Return the members that have not left. Transient ones count only while they are *listed*."""
+    """
+    Return the keys of the members that have not left the mesh.
+
+    Other members that are short-lived (ephemeral) or marked as forgotten are included only if they
+    are in *listed*.
+    """
     marks = forgotten(replica)
     return [
         key

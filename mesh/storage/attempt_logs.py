@@ -24,12 +24,12 @@ KEEP_DAYS: Final = 30
 
 
 def log_path(home: Path, task: str, attempt: int) -> Path:
-    """Return the location of a log. *task* is the full id."""
+    """Return the path of the output log for one run (attempt) of a task, given its full id."""
     return home / FOLDER / task / f"{attempt}.log"
 
 
 def attempts_of(home: Path, task: str) -> list[int]:
-    """Return the attempts of a task that have a log here, in order."""
+    """Return the numbers of a task's runs (attempts) whose output this node has, ascending."""
     stems = (path.stem for path in (home / FOLDER / task).glob("*.log"))
     return sorted(int(stem) for stem in stems if stem.isdecimal())
 
@@ -44,7 +44,11 @@ def is_being_written(path: Path) -> bool:
 
 
 class LogWriter:
-    """Writes one log. Disk errors lose output, but never fail the attempt."""
+    """
+    Writes the output of one task run to a size-limited file.
+
+    Disk errors lose output, but never fail the run.
+    """
 
     def __init__(self, path: Path) -> None:
         self._descriptor: int | None = None
@@ -85,7 +89,7 @@ class LogWriter:
 
 
 def prune(home: Path, now_s: float) -> None:
-    """Delete finished logs beyond the age and size limits, oldest first."""
+    """Delete the output logs of finished task runs beyond the age and size limits, oldest first."""
     logs = []
     for path in (home / FOLDER).glob("*/*.log"):
         with suppress(OSError):

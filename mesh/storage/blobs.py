@@ -51,7 +51,7 @@ class BlobWriter:
 
     @property
     def digest(self) -> bytes:
-        """The hash of what has been written so far."""
+        """The SHA-256 hash of the bytes written to the blob so far."""
         return self._hash.digest()
 
     def write(self, data: bytes) -> None:
@@ -66,7 +66,7 @@ class BlobWriter:
         self._store.install(self._path, self.digest)
 
     def close(self) -> None:
-        """Discard whatever was not committed."""
+        """Close the blob's temporary file, and delete it unless `commit` has stored it."""
         with suppress(OSError):
             self._file.close()
         self._path.unlink(missing_ok=True)
@@ -74,7 +74,7 @@ class BlobWriter:
 
 @frozen
 class BlobStore:
-    """The blobs of one home. The folder is created by the first write."""
+    """A node's content-addressed file store. Its folder is created by the first write."""
 
     folder: Path
 
@@ -86,7 +86,7 @@ class BlobStore:
         return self.folder / digest.hex()
 
     def has(self, digest: bytes) -> bool:
-        """Whether the blob is stored. This does not verify it."""
+        """Whether a blob with this hash is stored. Its content is not verified."""
         return self.path(digest).is_file()
 
     def scan(self) -> dict[bytes, BlobInfo]:
@@ -102,7 +102,7 @@ class BlobStore:
         return blobs
 
     def free_bytes(self) -> int:
-        """Return the free space on the home's disk."""
+        """Return the free bytes on the disk that contains the blob store."""
         return shutil.disk_usage(self.folder.parent).free
 
     def verify(self, digest: bytes) -> bool:
@@ -157,7 +157,7 @@ class BlobStore:
             return 0
 
     def extend(self, digest: bytes, offset: int, data: bytes) -> int:
-        """Append *data* to a download if that ends at *offset*, and return the download's size."""
+        """Append *data* to a partly downloaded blob if its size is *offset*; return its size."""
         self.partial_folder()
         with self._partial(digest).open("ab") as file:
             if file.tell() == offset:
@@ -165,7 +165,7 @@ class BlobStore:
             return file.tell()
 
     def finish(self, digest: bytes) -> bool:
-        """Store a download if it matches its hash, and discard it otherwise."""
+        """Store a fully downloaded blob if it matches its hash, else delete it; True if stored."""
         partial = self._partial(digest)
         if _hash_of(partial) != digest:
             partial.unlink()
@@ -184,7 +184,7 @@ class BlobStore:
 
 
 def has_content(path: Path, digest: bytes) -> bool:
-    """Whether *path* is a regular file with this hash."""
+    """Whether *path* is a regular file whose SHA-256 hash is *digest*."""
     return path.is_file() and _hash_of(path) == digest
 
 

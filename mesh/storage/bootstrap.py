@@ -43,9 +43,10 @@ _INSERT_BY_KIND: Final = {
 
 def export_all(log: Log, saved: tuple[int, bytes] | None, until: int) -> Iterator[bytes]:
     """
-    Yield the log up to the last committed entry, *until*; nothing without a snapshot.
+    Yield the log up to entry *until* and the snapshot *saved*, as chunks for a new member.
 
-    Pages are read on demand, and existing bundles are sent as they are.
+    Nothing is yielded without a snapshot. Data is read on demand, and entries that are already
+    compressed are sent as they are.
     """
     kept, data = saved if saved and 0 < saved[0] <= until else (0, b"")
     if not kept:
@@ -58,7 +59,7 @@ def export_all(log: Log, saved: tuple[int, bytes] | None, until: int) -> Iterato
 
 
 def table_page(log: Log, number: int) -> bytes:
-    """See `mesh.core.ports.LogReader`."""
+    """Return a numbered page of snapshot data from the database; empty if missing or damaged."""
     rows = log.rows("SELECT data FROM page WHERE number = ?", number)
     return rows[0][0] if rows and isinstance(rows[0][0], bytes) else b""
 
@@ -73,7 +74,12 @@ def _pages(log: Log) -> Iterator[bytes]:
 
 
 def export_state(log: Log, saved: tuple[int, bytes] | None, until: int) -> Iterator[bytes]:
-    """Yield the snapshot, the genesis and the entries from the snapshot to *until*, if any."""
+    """
+    Yield, as chunks, the minimum that a new member needs to start without the whole log.
+
+    That is the snapshot, the mesh's first log entry, and the entries from the snapshot to *until*.
+    Nothing is yielded without a snapshot.
+    """
     kept, data = saved if saved and 0 < saved[0] <= until else (0, b"")
     numbers = sorted({1, *range(kept, until + 1)})
     while kept and numbers:
@@ -87,7 +93,11 @@ def export_state(log: Log, saved: tuple[int, bytes] | None, until: int) -> Itera
 
 
 def export_log(log: Log, after: int, until: int) -> Iterator[bytes]:
-    """Yield the entries after *after* up to *until*, and the whole index."""
+    """
+    Yield log entries in (*after*, *until*] as chunks for a new member.
+
+    They are followed by the index of which entries affect which tree items.
+    """
     while after < until:
         row = log.row_at(after + 1)
         if row is not None and is_bundle(row) and row[0] == after + 1 and row[5] <= until:
@@ -109,12 +119,12 @@ def import_all(
     connection: sqlite3.Connection, pieces: Iterable[tuple[Any, ...]], first: Entry
 ) -> int:
     """
-    Replace the log with a transferred one, inside the caller's transaction.
+    Replace a new member's log with one received from a peer, in the caller's transaction.
 
     Args:
         connection: The new member's database.
         pieces: The chunks in the order received.
-        first: The genesis, with which the log must start.
+        first: The mesh's first log entry, with which the received log must start.
 
     Returns:
         The number of the last entry.
@@ -127,13 +137,16 @@ def import_all(
     keys: dict[bytes, int] = {}
     for kind, *fields in pieces:
         if covered >= 0:
-            raise ValueError("unexpected data after the snapshot")
+            raise ValueError("the peer sent unexpected data after the snapshot")
         if kind == ENTRIES:
             begin, end, data = fields
             if begin != last + 1 or not begin <= end < begin + BUNDLE_ENTRIES:
-                raise ValueError(f"entries {begin} to {end} follow entry {last}")
+                raise ValueError(
+                    f"received log entries {begin} to {end}, but expected at most "
+                    f"{BUNDLE_ENTRIES} that follow entry {last}"
+                )
             if begin == 1 and unpack_entries(data, end)[0] != first:
-                raise ValueError("the first entry is not this mesh's genesis")
+                raise ValueError("the received log does not start with this mesh's first entry")
             row = (begin, b"", 0, end, bundle_checksum(begin, data), b"", b"", data)
             execute(_INSERT, row)
             last = end
@@ -147,9 +160,12 @@ def import_all(
             covered, data = fields
             put_snapshot(connection, covered, data)
         else:
-            raise ValueError(f"unexpected chunk kind {kind}")
+            raise ValueError(f"the peer sent a chunk of the unexpected type {kind}")
     if not 0 < covered <= last:
-        raise ValueError(f"the snapshot covers {covered} of {last} entries")
+        raise ValueError(
+            f"the received snapshot is missing or does not fit the log: it covers {covered} of "
+            f"{last} entries"
+        )
     connection.executemany("INSERT INTO worknode (id, k) VALUES (?, ?)", keys.items())
     return last
 
@@ -158,7 +174,9 @@ def import_state(
     connection: sqlite3.Connection, pieces: Iterable[tuple[Any, ...]], first: Entry
 ) -> int:
     """
-    Like `import_all`, for the output of `export_state`. The resulting log has gaps.
+    Replace a new member's log with a peer's snapshot and latest entries, from `export_state`.
+
+    The older entries are missing until they are downloaded. Return the last entry's number.
 
     Raises:
         ValueError: The chunks are malformed or out of order.
@@ -167,7 +185,7 @@ def import_state(
     last, covered = 0, -1
     for kind, *fields, data in pieces:
         if covered >= 0:
-            raise ValueError("unexpected data after the snapshot")
+            raise ValueError("the peer sent unexpected data after the snapshot")
         if kind == SNAPSHOT:
             (covered,) = fields
             put_snapshot(connection, covered, data)
@@ -176,18 +194,23 @@ def import_state(
         elif kind == STARTUP_ENTRIES:
             entries = unpack_entries(data, len(fields))
             if not last and (fields[0], entries[0]) != (1, first):
-                raise ValueError("the first entry is not this mesh's genesis")
+                raise ValueError("the received log does not start with this mesh's first entry")
             for n, entry in zip(fields, entries, strict=True):
                 if not last < n:
-                    raise ValueError(f"entry {n} follows entry {last}")
+                    raise ValueError(
+                        f"received log entries out of order: entry {n} follows entry {last}"
+                    )
                 connection.execute(_INSERT, entry_row(n, entry))
                 last = n
         else:
-            raise ValueError(f"unexpected chunk kind {kind}")
+            raise ValueError(f"the peer sent a chunk of the unexpected type {kind}")
     held = "SELECT count(*) FROM log WHERE n > ?"
     ((tail,),) = connection.execute(held, (covered,)).fetchall()
     if not 0 < covered <= last or tail != last - covered:
-        raise ValueError(f"the snapshot covers {covered} of {last} entries, and {tail} follow it")
+        raise ValueError(
+            f"the received snapshot is missing or does not fit the log: it covers {covered} of "
+            f"{last} entries, and {tail} later ones were received"
+        )
     return last
 
 

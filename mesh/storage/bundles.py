@@ -35,7 +35,7 @@ _DEPTH_MAX: Final = 3
 
 def pack_entries(entries: Sequence[Entry]) -> bytes:
     """
-    Pack entries into the data of one row.
+    Compress consecutive log entries into one blob (a bundle), for a single database row.
 
     Raises:
         ValueError: Unpacking would not reproduce them exactly.
@@ -68,18 +68,22 @@ def pack_entries(entries: Sequence[Entry]) -> bytes:
     # Signatures are incompressible.
     data = b"".join([*(entry.signature for entry in entries), packed])
     if unpack_entries(data, len(entries)) != list(entries):
-        raise ValueError("these entries do not survive packing unchanged")
+        raise ValueError("cannot compress these log entries: decompressing would change them")
     return data
 
 
 class Bundle:
-    """The entries of one row, kept as columns until a complete entry is needed."""
+    """
+    Consecutive log entries that were compressed into one database row.
+
+    They are kept as columns of fields until complete entries are needed.
+    """
 
     __slots__ = ("_columns", "_ends", "_entries", "_signatures")
 
     def __init__(self, data: bytes, count: int) -> None:
         """
-        Decode the *count* entries in *data*.
+        Decompress a bundle of *count* log entries from *data*.
 
         Raises:
             ValueError: The data is not a valid bundle.
@@ -100,16 +104,20 @@ class Bundle:
                 map(len, (author_indexes, leaf_indexes, lanes, kinds, seqs, stamps, prevs, sizes))
             )
         except (CodecError, TypeError, ValueError, zlib.error) as error:
-            raise ValueError(f"{type(error).__name__}: {error}") from error
+            raise ValueError(
+                f"cannot decode compressed log entries: {type(error).__name__}: {error}"
+            ) from error
         if counts != {count}:
-            raise ValueError(f"expected {count} entries, found {sorted(counts)}")
+            raise ValueError(
+                f"expected {count} entries in a compressed log row, found {sorted(counts)}"
+            )
         self._columns = columns
 
     def __len__(self) -> int:
         return len(self._ends) - 1
 
     def peek(self, at: int) -> Entry:
-        """Return one entry's header and body, without the fields derived from other entries."""
+        """Return the log entry at index *at* cheaply: without timestamp, hashes or signature."""
         authors, author_indexes, leaves, leaf_indexes, lanes, kinds, seqs, _, _, sizes, bodies = (
             self._columns
         )
@@ -129,7 +137,7 @@ class Bundle:
 
     def entries(self) -> list[Entry]:
         """
-        Return all entries with recomputed hashes. Cost: 18 µs each, once.
+        Return the bundle's complete log entries, recomputing hashes. Cost: 18 µs each, once.
 
         Raises:
             ValueError: The data is not a valid bundle.
@@ -138,7 +146,9 @@ class Bundle:
             try:
                 self._entries = list(self._rebuild())
             except (CodecError, FormError, LookupError, TypeError, OverflowError) as error:
-                raise ValueError(f"{type(error).__name__}: {error}") from error
+                raise ValueError(
+                    f"cannot decode compressed log entries: {type(error).__name__}: {error}"
+                ) from error
         return self._entries
 
     def _rebuild(self) -> Iterator[Entry]:
@@ -174,12 +184,12 @@ class Bundle:
 
 
 def unpack_entries(data: bytes, count: int) -> list[Entry]:
-    """Unpack the *count* entries of one row. Raises ValueError if the data is invalid."""
+    """Decompress the *count* log entries in a bundle. Raises ValueError if it is invalid."""
     return Bundle(data, count).entries()
 
 
 def count_fitting(entries: Sequence[Entry]) -> int:
-    """Return how many of these consecutive entries fit one row; at least one."""
+    """Return how many of these log entries, from the first, fit in one bundle; at least one."""
     size = 0
     for count, entry in enumerate(entries):
         size += len(entry.body)

@@ -30,20 +30,24 @@ _AT_FDCWD, _RENAME_EXCHANGE = -100, 2
 
 
 def staging_folder(home: Home) -> Path:
-    """Return the staging folder: first the encrypted copy, then the plain home to be deleted."""
+    """
+    Return the temporary folder used while a node's data directory is being encrypted.
+
+    It first contains the encrypted copy and, after the swap, the plaintext to be deleted.
+    """
     return home.path.with_name(f".{home.path.name}.encrypting")
 
 
 def encrypt(home: Home, passphrase: bytes) -> None:
     """
-    Encrypt *home*, or the folder for a future home, and leave it unlocked.
+    Encrypt a node's data directory, or an empty one for a future node, and leave it unlocked.
 
-    If interrupted at any point, the home is intact, either plain or encrypted, and a second call
-    finishes the work.
+    If interrupted at any point, the directory is intact, either plain or encrypted, and a second
+    call finishes the work.
 
     Raises:
-        Precondition: The file system does not support it, or the folder is not a home.
-        Conflict: The home is in use or already encrypted.
+        Precondition: The file system does not support it, or the folder has unrelated contents.
+        Conflict: The directory is in use or already encrypted.
         OSError: Disk I/O failed.
     """
     if sys.platform != "linux":
@@ -96,7 +100,7 @@ def _begin(staging: Path, key: bytes) -> None:
         raise Precondition(
             f"the file system of {staging.parent} does not encrypt folders",
             hint="on ext4, run `sudo tune2fs -O encrypt DEVICE` (`df` names the device); "
-            "on other file systems, put the home on an encrypted disk",
+            "on other file systems, put the data directory on an encrypted disk",
         ) from error
 
 
@@ -113,7 +117,11 @@ def _exchange(first: Path, second: Path) -> None:
     rename = ctypes.CDLL(None, use_errno=True).renameat2
     if rename(_AT_FDCWD, bytes(first), _AT_FDCWD, bytes(second), _RENAME_EXCHANGE):
         code = ctypes.get_errno()
-        raise OSError(code, f"it cannot be replaced: {os.strerror(code)}", str(first))
+        raise OSError(
+            code,
+            f"cannot replace the folder with its encrypted copy: {os.strerror(code)}",
+            str(first),
+        )
     sync_folder(first.parent)
 
 
@@ -124,7 +132,11 @@ def _store_key(folder: Path, key: bytes, passphrase: bytes) -> None:
 
 
 def state(home: Home) -> str:
-    """Like `fscrypt.state`, but raises HomeMissing for a plain folder without a node."""
+    """
+    Return a data directory's encryption state: "off", "locked", "unlocked" or "locking".
+
+    Raises HomeMissing for an unencrypted folder that contains no node.
+    """
     current = fscrypt.state(home.path)
     if current == fscrypt.OFF:
         Home.open(home.path)
@@ -132,7 +144,7 @@ def state(home: Home) -> str:
 
 
 def require_encrypted(home: Home) -> None:
-    """Raise HomeMissing or Precondition unless this program encrypted *home*."""
+    """Raise HomeMissing or Precondition unless this program encrypted the data directory."""
     if state(home) == fscrypt.OFF:
         raise Precondition(f"{home.path} is not encrypted", hint="encrypt it: mesh encryption on")
     if _ATTRIBUTE not in os.listxattr(home.path):
@@ -148,23 +160,31 @@ def _key(home: Home, passphrase: bytes) -> bytes:
     except WrongPassphrase as error:
         raise Denied(
             f"wrong passphrase for {home.path}",
-            hint="try again; if it is lost, restore a backup or join again with a new home",
+            hint="try again; if it is lost, restore a backup or join again with a new --home",
         ) from error
 
 
 def unlock(home: Home, passphrase: bytes) -> None:
-    """Unlock *home* until it is locked or the machine stops. Raises Denied or Precondition."""
+    """
+    Make an encrypted data directory readable until it is locked or the machine restarts.
+
+    Raises Denied for a wrong passphrase, or Precondition if this program did not encrypt it.
+    """
     fscrypt.add_key(home.path, _key(home, passphrase))
 
 
 def change_passphrase(home: Home, *, old: bytes, new: bytes) -> None:
-    """Change the passphrase without rewriting any file. Raises Denied or Precondition."""
+    """
+    Change an encrypted data directory's passphrase without rewriting any file.
+
+    Raises Denied if *old* is wrong, or Precondition if this program did not encrypt it.
+    """
     _store_key(home.path, _key(home, old), new)
 
 
 def lock(home: Home) -> None:
     """
-    Lock *home*, making it unreadable.
+    Make an encrypted data directory unreadable, by removing its key from the kernel.
 
     Raises:
         Precondition: It is not encrypted.

@@ -10,31 +10,31 @@ from mesh.core.errors import Conflict, NotFound, Precondition, StorageError
 
 
 class HomeMissing(NotFound):
-    """The folder contains no node."""
+    """The data directory (home) has not been initialized: it has no node key."""
 
     code = "no_home"
 
 
 class HomeExists(Conflict):
-    """The folder already contains a node, whose identity is never overwritten."""
+    """The data directory (home) already has a node's key, which is never overwritten."""
 
     code = "home_exists"
 
 
 class HomeInUse(Conflict):
-    """Another process is using this home. Running one identity twice would fork its log."""
+    """Another process is using this data directory. Running one node twice would fork its log."""
 
     code = "home_in_use"
 
 
 class HomeRefused(Precondition):
-    """Another user could read or replace the folder's contents."""
+    """The data directory (home) is inaccessible, or other users could read or change it."""
 
     code = "home_refused"
 
 
 class HomeLocked(HomeRefused):
-    """The folder is encrypted and has not been unlocked."""
+    """The data directory (home) is encrypted and has not been unlocked."""
 
     code = "home_locked"
 

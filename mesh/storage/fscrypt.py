@@ -70,7 +70,7 @@ def refuse_locked(folder: Path) -> None:
 
 
 def add_key(folder: Path, key: bytes) -> bytes:
-    """Add a key to the file system of *folder* until it is unmounted, and return its id."""
+    """Load an encryption key into the file system of *folder*, until unmount. Return its id."""
     argument = struct.pack(f"{_SPECIFIER}I36x", _BY_IDENTIFIER, b"", len(key)) + key
     identifier: bytes = struct.unpack_from(_SPECIFIER, _call(folder, _ADD_KEY, argument))[1]
     return identifier[:_IDENTIFIER_BYTES]
@@ -82,7 +82,7 @@ def encrypt(folder: Path, key: bytes) -> None:
 
 
 def remove_key(folder: Path) -> None:
-    """Remove the key that this user added for *folder*."""
+    """Unload the encryption key that this user added for *folder*, which locks the folder."""
     argument = struct.pack(f"{_SPECIFIER}24x", _BY_IDENTIFIER, _identifier(folder))
     # Opening the folder itself would keep its key in use.
     _call(folder.parent, _REMOVE_KEY, argument)

@@ -33,7 +33,7 @@ _LOCK_BYTES_MAX: Final = 32
 
 
 def default_home() -> Path:
-    """Return `MESH_HOME` if it is set, else the platform's user data folder."""
+    """Return the default data directory: `MESH_HOME`, else one in the user's data folder."""
     configured = os.environ.get("MESH_HOME")
     if configured:
         return Path(configured)
@@ -55,7 +55,7 @@ def _user_folder() -> Path:
 
 
 class HomeLock:
-    """An exclusive lock on a home. The kernel releases it however the process ends."""
+    """An exclusive file lock on a node's data directory, released whenever the process ends."""
 
     __slots__ = ("__weakref__", "_handle")
 
@@ -102,12 +102,16 @@ os.register_at_fork(after_in_child=_release_locks)
 
 
 class Home:
-    """One node's folder. The constructor does not validate it; `open` and `create` do."""
+    """
+    A node's data directory, with its key, database and socket.
+
+    The constructor does not validate the directory; `open` and `create` do.
+    """
 
     __slots__ = ("path",)
 
     def __init__(self, path: Path) -> None:
-        """Raise HomeRefused if the path cannot be resolved, as with a symlink loop."""
+        """Resolve the data directory's path. Raises HomeRefused on failure, as for a link loop."""
         try:
             # The socket's location is derived from the path, so the path must be canonical.
             self.path = path.expanduser().resolve()
@@ -123,7 +127,7 @@ class Home:
     @classmethod
     def create(cls, path: Path) -> Home:
         """
-        Create the folder (0700) and a new identity in it.
+        Create a data directory (mode 0700) with a new node key in it.
 
         Raises:
             HomeExists: The folder already contains a node. Nothing is changed.
@@ -144,7 +148,7 @@ class Home:
     @classmethod
     def prepare(cls, path: Path) -> Home:
         """
-        Create the folder (0700) if it does not exist.
+        Create an empty data directory (mode 0700) if it does not exist, without a node key.
 
         Raises:
             HomeRefused: The folder exists and is not private to this user.
@@ -169,7 +173,7 @@ class Home:
     @classmethod
     def open(cls, path: Path) -> Home:
         """
-        Open the home in an existing folder.
+        Open an existing node's data directory, checking that it is private.
 
         Raises:
             HomeMissing: The folder contains no node.
@@ -178,7 +182,7 @@ class Home:
         home = cls(path)
         if not home.exists:
             raise HomeMissing(
-                f"{home.path} has no node",
+                f"the data directory {home.path} has no node",
                 hint="run `mesh init` for a new mesh or `mesh join`, or choose another --home",
             )
         _refuse_exposed_folder(home.path)
@@ -187,7 +191,7 @@ class Home:
     @property
     def exists(self) -> bool:
         """
-        Whether the folder contains a node: something exists at the key's path.
+        Whether the data directory has been initialized, that is, its key file exists.
 
         Raises:
             HomeRefused: The folder is inaccessible.
@@ -228,10 +232,10 @@ class Home:
     @property
     def socket_path(self) -> Path:
         """
-        The path of `run/node.sock`, short enough for the operating system.
+        The path of the node's Unix socket, `run/node.sock`, within the OS length limit.
 
-        For a home with a long path, it leads through a link in a short folder; see `_link_to_run`.
-        It depends only on the home's path, not on the caller's environment.
+        If the data directory's path is too long, this goes through a symlink in /tmp. It depends
+        only on that path, not on the caller's environment.
         """
         inside = self._run_path / "node.sock"
         return inside if self._is_short else self._short_folder / self._hashed / "node.sock"
@@ -256,7 +260,11 @@ class Home:
         return Path(f"/tmp/{NAME}-{os.geteuid()}")  # noqa: S108 - checked to be ours
 
     def _link_to_run(self) -> None:
-        """Create the short link. Each caller does so, because a service may have a private /tmp."""
+        """
+        Create a short symlink in /tmp to the socket's folder, if its real path is too long.
+
+        Every caller does so, because a service may have a private /tmp.
+        """
         if self._is_short:
             return
         self._short_folder.mkdir(mode=0o700, exist_ok=True)
@@ -265,13 +273,17 @@ class Home:
             (self._short_folder / self._hashed).symlink_to(self._run_path)
 
     def _legacy_sockets(self) -> list[Path]:
-        """Return where version 0.1 put the socket of a home with a long path."""
+        """Return where version 0.1 put the node's socket if the data directory's path was long."""
         runtime = (os.environ.get("XDG_RUNTIME_DIR", ""), f"/run/user/{os.geteuid()}")
         folders = [Path(candidate) / NAME for candidate in runtime if Path(candidate).is_absolute()]
         return [folder / f"{self._hashed}.sock" for folder in (*folders, self._short_folder)]
 
     def seed(self) -> bytes:
-        """Return the identity's 32-byte seed. Raises KeyFileRefused unless the file is private."""
+        """
+        Return the node's 32-byte private key seed.
+
+        Raises KeyFileRefused if the key file is missing, damaged or accessible to other users.
+        """
         from mesh.storage.keyfile import read_key  # noqa: PLC0415 - see above
 
         return read_key(self.key_path)
@@ -296,7 +308,7 @@ class Home:
 
     def find_socket(self) -> Path | None:
         """
-        Return the socket of the running node, or one left by a killed node; else None.
+        Return the path of the node's Unix socket, or None. A killed node may have left it.
 
         Raises:
             HomeRefused: Another user may have put it there.
@@ -319,7 +331,9 @@ class Home:
 
     def lock(self) -> HomeLock:
         """
-        Lock the home until release or exit. Forked children do not keep the lock.
+        Lock the data directory against other processes, until release or exit.
+
+        Forked children do not keep the lock.
 
         Raises:
             HomeInUse: Another process holds the lock.
@@ -344,23 +358,23 @@ class Home:
             ) from error
         except OSError as error:
             os.close(handle)
-            raise _folder_error(self.lock_path, "lock the home", error) from error
+            raise _folder_error(self.lock_path, "lock the data directory", error) from error
         return HomeLock(handle)
 
     def keep(self, lock: HomeLock) -> None:
-        """Hold *lock*, possibly inherited, until exit, and share it within this process."""
+        """Keep the data directory's *lock* until exit; later `lock` calls here share it."""
         _record_holder(lock.fileno())
         _PROCESS_LOCKS[self.path] = lock
 
 
 def _record_holder(handle: int) -> None:
-    """Record the holder in the lock file."""
+    """Write this process's PID into the lock file, so that others can report who has it."""
     os.ftruncate(handle, 0)
     os.pwrite(handle, f"{os.getpid()}\n".encode(), 0)
 
 
 def _make_private_if_empty(path: Path) -> None:
-    """Adopt an empty folder of this user, as `mkdir` makes it, unless anyone can write to it."""
+    """Set mode 0700 on an empty folder that this user owns, unless it is world-writable."""
     info = path.stat()
     is_own = stat.S_ISDIR(info.st_mode) and info.st_uid == os.geteuid()
     if is_own and info.st_mode & 0o077 and not info.st_mode & 0o002 and not any(path.iterdir()):
@@ -376,7 +390,7 @@ def _refuse_exposed_folder(path: Path) -> None:
         raise HomeRefused(f"{path} is not a folder", hint="move it away, or choose another --home")
     if status.st_uid != os.geteuid():
         raise HomeRefused(
-            f"{path} belongs to user {status.st_uid}, this is user {os.geteuid()}",
+            f"{path} belongs to user {status.st_uid}, but you are user {os.geteuid()}",
             hint="run as its owner, or choose another --home",
         )
     if status.st_mode & _OTHERS:

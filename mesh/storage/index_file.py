@@ -28,7 +28,7 @@ _PRAGMAS: Final = """
 
 
 class IndexReset(StorageError):
-    """The index failed and was discarded. Repeating the query rebuilds it."""
+    """The query index failed and was discarded. Repeating the query rebuilds it."""
 
     code = "unavailable"
     exit_code = 7
@@ -37,7 +37,9 @@ class IndexReset(StorageError):
 
 def open_index(home: Path | None, schema: Sequence[str]) -> sqlite3.Connection:
     """
-    Open or create the index of *home*, or an empty one in memory if that is None.
+    Open or create the SQLite query index in the directory *home*, or in memory if None.
+
+    An index with a different *schema* is replaced by an empty one.
 
     Raises:
         OSError, sqlite3.Error: The file cannot be used.
@@ -66,7 +68,7 @@ def open_index(home: Path | None, schema: Sequence[str]) -> sqlite3.Connection:
 
 
 def delete_index(home: Path) -> None:
-    """Delete the index of *home* and its write-ahead log. Raises OSError."""
+    """Delete the SQLite query index in the directory *home*, with its WAL. Raises OSError."""
     for suffix in ("-wal", "-shm", ""):
         (home / (NAME + suffix)).unlink(missing_ok=True)
 

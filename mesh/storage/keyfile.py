@@ -55,10 +55,12 @@ def disable_core_dumps() -> None:
 
 def create_key(path: Path) -> bytes:
     """
-    Generate a seed and write it durably to *path*. The caller must hold the home's lock.
+    Generate a node's private key, and write it durably to *path*.
+
+    The caller must hold the lock on the data directory.
 
     Returns:
-        The seed.
+        The Ed25519 seed.
 
     Raises:
         HomeExists: The file already exists. It is not modified.
@@ -77,7 +79,9 @@ def create_key(path: Path) -> bytes:
             new.unlink(missing_ok=True)
         sync_folder(path.parent)
     except FileExistsError as error:
-        raise HomeExists(f"{path} exists", hint="use it, or choose another --home") from error
+        raise HomeExists(
+            f"the node's key file {path} exists already", hint="use it, or choose another --home"
+        ) from error
     except OSError as error:
         raise StorageError(
             f"{path}: cannot write the key: {error.strerror}",
@@ -88,7 +92,7 @@ def create_key(path: Path) -> bytes:
 
 def read_key(path: Path) -> bytes:
     """
-    Return the seed in a key file.
+    Return the node's private key, an Ed25519 seed, from its key file.
 
     Raises:
         KeyFileRefused: The file is missing, a link, not private to this user, or not a key file.
@@ -112,7 +116,7 @@ def read_key(path: Path) -> bytes:
 
 
 def sync_folder(path: Path) -> None:
-    """Make the creation and removal of a folder's entries durable."""
+    """Fsync a directory, so that the creation and removal of files in it are durable."""
     handle = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         full_fsync(handle)
@@ -138,7 +142,8 @@ def _open_error(path: Path, error: OSError) -> KeyFileRefused | StorageError:
     match error.errno:
         case errno.ENOENT:
             return KeyFileRefused(
-                f"{path} does not exist", hint="restore it, or make a new home with `mesh init`"
+                f"the key file {path} does not exist",
+                hint="restore it, or create a new node with `mesh init`",
             )
         case errno.ELOOP:
             return KeyFileRefused(
@@ -156,7 +161,7 @@ def _refuse_exposed(path: Path, status: os.stat_result) -> None:
         raise KeyFileRefused(f"{path} is not a regular file", hint="restore the key file")
     if status.st_uid != os.geteuid():
         raise KeyFileRefused(
-            f"{path} belongs to user {status.st_uid}, this is user {os.geteuid()}",
+            f"{path} belongs to user {status.st_uid}, but you are user {os.geteuid()}",
             hint=f"run as its owner, or `chown {os.geteuid()} {path}` if the key is yours",
         )
     if status.st_mode & _OTHERS:
@@ -178,13 +183,13 @@ def _encode(seed: bytes) -> bytes:
 
 def _decode(path: Path, data: bytes) -> bytes:
     # Never include the file's bytes in a message: they may still be a key.
-    hint = "restore the key file from a copy that never ran, or make a new home with `mesh init`"
+    hint = "restore the key file from an unused backup, or create a new node with `mesh init`"
     if not data.startswith(MAGIC):
         raise KeyFileRefused(f"{path} is not a key file", hint=hint)
     version, kdf = data[len(MAGIC) : len(MAGIC) + 2].ljust(2, b"\0")
     if version > VERSION or kdf != KDF_NONE:
         raise KeyFileRefused(
-            f"{path} is of a newer format (version {version}, kdf {kdf})",
+            f"the key file {path} is of a newer format (version {version}, kdf {kdf})",
             hint="upgrade worknode-mesh on this machine",
         )
     if version != VERSION or len(data) != FILE_BYTES or _check(data[:-4]) != data[-4:]:

@@ -43,35 +43,39 @@ def read_entry(row: tuple[object, ...]) -> Entry:
         assert isinstance(body, bytes)
         header = decode_header(header_bytes)
     except (AssertionError, FormError) as error:
-        raise ValueError(f"entry {n} cannot be read: {error}") from error
+        raise ValueError(f"stored log entry {n} cannot be read: {error}") from error
     if entry_id(header_bytes) != key or body_hash(body) != header.body_hash:
-        raise ValueError(f"entry {n} is not the one that was written")
+        raise ValueError(f"log entry {n} is not the one that was written: its hash is wrong")
     return Entry(key, header, header_bytes, signature, body)
 
 
 def entry_row(n: int, entry: Entry) -> tuple[object, ...]:
-    """Return the table row for a single entry."""
+    """Return the values of the `log` table row that stores *entry* as entry number *n*."""
     header = entry.header
     at = header.author, header.lane, header.seq
     return n, *at, entry.id, entry.header_bytes, entry.signature, entry.body
 
 
 def is_bundle(row: tuple[Any, ...]) -> bool:
-    """Whether a row is a bundle of entries, which has no header."""
+    """Whether a `log` table row contains many compressed entries (a bundle) instead of one."""
     return bool(row[2] == b"")
 
 
 def read_bundle(row: tuple[Any, ...]) -> Bundle:
-    """Decode a bundle row. Raises ValueError if it is damaged."""
+    """Decode a `log` table row of compressed entries (a bundle). Raises ValueError if damaged."""
     first, checksum, _, _, data, last = row
-    description = f"entries {first} to {last}"
+    description = f"log entries {first} to {last}"
     if not isinstance(data, bytes) or bundle_checksum(first, data) != checksum:
-        raise ValueError(f"{description} are not those that were written")
+        raise ValueError(f"{description} are not those that were written: the checksum is wrong")
     return Bundle(data, last - first + 1)
 
 
 def bundle_row(first: int, entries: Sequence[Entry]) -> tuple[object, ...]:
-    """Return the table row that bundles *entries*. Raises ValueError if they cannot be packed."""
+    """
+    Return one `log` table row that stores *entries* compressed, numbered from *first*.
+
+    Raises ValueError if they cannot be compressed without loss.
+    """
     data = pack_entries(entries)
     last = first + len(entries) - 1
     return first, b"", 0, last, bundle_checksum(first, data), b"", b"", data
@@ -79,14 +83,18 @@ def bundle_row(first: int, entries: Sequence[Entry]) -> tuple[object, ...]:
 
 @define(eq=False)
 class Log:
-    """The log in one database. `rows` runs a query against it."""
+    """
+    Reads signed log entries from a node's database, whether stored singly or compressed.
+
+    `rows` is the function that runs an SQL query.
+    """
 
     path: Path
     rows: Rows
     _open: dict[int, Bundle] = field(factory=dict)
 
     def entries(self, after: int) -> Iterator[StoredEntry]:
-        """Yield all entries above *after*, including those committed during the iteration."""
+        """Yield the log entries numbered above *after*, including any committed meanwhile."""
         while True:
             row = self.row_at(after + 1)
             if row is not None and is_bundle(row) and row[5] > after:
@@ -105,7 +113,7 @@ class Log:
                 yield StoredEntry(after, self._read(row))
 
     def entry(self, n: int) -> Entry | None:
-        """Return the entry with this local number."""
+        """Return the log entry stored at position *n*, or None if there is none."""
         located = self._find(n)
         return (
             self._bundle_entries(located[1])[n - located[0]]
@@ -114,12 +122,12 @@ class Log:
         )
 
     def peek(self, n: int) -> Entry | None:
-        """Return only an entry's kind and body; see `mesh.core.ports`."""
+        """Return log entry *n* cheaply, perhaps without its timestamp, hashes and signature."""
         located = self._find(n)
         return located[1].peek(n - located[0]) if isinstance(located, tuple) else located
 
     def _find(self, n: int) -> tuple[int, Bundle] | Entry | None:
-        """Return the entry, or the bundle that contains it and the bundle's first number."""
+        """Return log entry *n*, or (first number, bundle) if it is compressed; None if absent."""
         for first, bundle in self._open.items():
             if first <= n < first + len(bundle):
                 return first, bundle
@@ -132,7 +140,7 @@ class Log:
         return self._read(row) if row[0] == n else None
 
     def by_id(self, ids: Sequence[bytes]) -> list[StoredEntry]:
-        """Return the stored entries among *ids*. Only for tests: bundled ones cost a full scan."""
+        """Return the stored log entries with these ids. Only for tests: it may scan the log."""
         by_id = {
             key: StoredEntry(row[0], self._read(row))
             for key in ids
@@ -145,7 +153,7 @@ class Log:
         return [by_id[key] for key in ids if key in by_id]
 
     def row_at(self, n: int) -> tuple[Any, ...] | None:
-        """Return the last row that starts at or before *n*: the entry, or its possible bundle."""
+        """Return the last `log` table row that starts at or before entry *n*, so may contain it."""
         rows = self.rows(_AT, n)
         return rows[0] if rows else None
 

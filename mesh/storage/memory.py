@@ -36,7 +36,11 @@ Key = TypeVar("Key", str, NodeKey)
 
 
 class MemoryStore:
-    """A log in memory; implements `mesh.core.ports.LogReader`."""
+    """
+    An in-memory substitute for a node's database, for tests and the simulator.
+
+    It implements `mesh.core.ports.LogReader`.
+    """
 
     __slots__ = (
         "_entries",
@@ -123,7 +127,7 @@ class MemoryStore:
             if isinstance(record, PutEntry):
                 assert record.n == last_n + 1, f"entry {record.n} after {last_n}"
                 entry_id = record.entry.id
-                assert entry_id not in self._numbers, f"entry {record.n} is held already"
+                assert entry_id not in self._numbers, f"entry {record.n} is stored already"
                 assert entry_id not in ids, f"entry {record.n} is put twice"
                 ids.add(entry_id)
                 last_n = record.n
@@ -177,7 +181,7 @@ class MemoryStore:
         return len(self._entries)
 
     def entries(self, after: int = 0) -> Iterator[StoredEntry]:
-        """Yield all entries above *after*, including those committed during the iteration."""
+        """Yield the log entries numbered above *after*, including any committed meanwhile."""
         while after < len(self._entries):
             after += 1
             yield StoredEntry(after, self._entries[after - 1])
@@ -189,7 +193,7 @@ class MemoryStore:
         return self.entry(n)
 
     def export_all(self) -> Iterator[bytes]:
-        """Yield nothing: the in-memory store does not support bootstrap."""
+        """Yield nothing: the in-memory store cannot send its log to a new member in bulk."""
         return iter(())
 
     def export_state(self) -> Iterator[bytes]:

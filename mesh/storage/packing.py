@@ -41,7 +41,7 @@ def _expand_runs(runs: Any) -> Iterator[Value]:
 
 
 def pack_events(events: Sequence[Event]) -> list[EventRow]:
-    """Pack events with ascending cursors into rows of (first cursor, last cursor, data)."""
+    """Pack change events into database rows of (first sequence number, last one, data)."""
     rows = []
     for at in range(0, len(events), EVENTS_PER_ROW):
         chunk = events[at : at + EVENTS_PER_ROW]
@@ -54,14 +54,14 @@ def pack_events(events: Sequence[Event]) -> list[EventRow]:
 
 
 def pack_gap(last: int) -> EventRow:
-    """Return a row without events, so that cursors continue after *last*."""
+    """Return an empty row for the events table, so that event numbering continues after *last*."""
     empty = _runs(())
     return last, last, encode((empty, empty, (), empty, empty, empty), depth_max=_DEPTH_MAX)
 
 
 def unpack_events(first: int, data: bytes) -> list[Event]:
     """
-    Unpack the events of one row.
+    Decode the change events in one database row, numbering them from *first*.
 
     Raises:
         CodecError: The data is not a valid row.
@@ -73,7 +73,9 @@ def unpack_events(first: int, data: bytes) -> list[Event]:
         columns = (_expand_runs(hlcs), _expand_runs(types), nodes, *map(_expand_runs, others))
         return [Event(first + i, *fields) for i, fields in enumerate(zip(*columns, strict=True))]
     except (TypeError, ValueError) as error:
-        raise CodecError(f"events from {first}: {error}") from error
+        raise CodecError(
+            f"the stored events from number {first} on are malformed: {error}"
+        ) from error
 
 
 def pack_numbers(numbers: Sequence[int]) -> bytes:
@@ -83,7 +85,11 @@ def pack_numbers(numbers: Sequence[int]) -> bytes:
 
 
 def unpack_numbers(first: int, data: bytes) -> list[int]:
-    """Decode the ascending numbers of one row. Raises ValueError if they are damaged."""
+    """
+    Decode ascending numbers stored as *first* and four-byte offsets from it.
+
+    Raises ValueError if the data is damaged.
+    """
     if len(data) % 4:
-        raise ValueError(f"{len(data)} bytes are not a valid list of numbers")
+        raise ValueError(f"{len(data)} bytes are not a valid list of four-byte numbers")
     return [first, *(first + step for step in struct.unpack(f">{len(data) // 4}I", data))]

@@ -18,7 +18,7 @@ _SNAPSHOT_DOMAIN: Final = b"worknode-mesh/v1/snapshot\0"
 
 
 def events_kept_from(first: int, last: int) -> int | None:
-    """Return the lowest cursor to keep among *first*..*last*, or None if no trim is due."""
+    """Return the oldest event number to keep of *first*..*last*; None if no trimming is due."""
     events_max = limits.EVENTS_KEPT_MAX
     if last - first + 1 <= events_max + events_max // TRIM_SLACK_DIVISOR:
         return None
@@ -31,14 +31,14 @@ def snapshot_checksum(n: int, data: bytes) -> bytes:
 
 
 def is_undamaged(n: int, data: bytes, checksum: object) -> bool:
-    """Whether a snapshot matches the checksum *checksum*."""
+    """Whether a snapshot's log position *n* and *data* match its stored checksum."""
     is_quick = isinstance(checksum, bytes) and len(checksum) == _CRC_BYTES
     # Earlier versions used the BLAKE2b checksum.
     return checksum == (snapshot_checksum if is_quick else bundle_checksum)(n, data)
 
 
 def bundle_checksum(n: int, data: bytes) -> bytes:
-    """Return the BLAKE2b checksum of an entry number and the data stored under it."""
+    """Return the BLAKE2b checksum of compressed log entries and their first entry's number."""
     hashed = hashlib.blake2b(_SNAPSHOT_DOMAIN, digest_size=CHECKSUM_BYTES)
     hashed.update(n.to_bytes(8, "big"))
     hashed.update(data)

@@ -53,7 +53,7 @@ META_KEYS: Final = (
 
 @define
 class Salvage:
-    """The readable contents of a database."""
+    """Whatever could be read from a node's damaged database, and a count of what could not."""
 
     entries: list[Entry] = field(factory=list)
     meta: dict[str, bytes] = field(factory=dict)
@@ -66,7 +66,7 @@ class Salvage:
 
     @staticmethod
     def is_signed(entry: Entry, mesh_id: bytes) -> bool:
-        """Whether an entry belongs to this mesh and is signed by its author."""
+        """Whether a log entry belongs to this mesh and has a valid signature by its author."""
         try:
             verify_entry(entry, mesh_id)
         except CapabilityError:
@@ -74,13 +74,13 @@ class Salvage:
         return True
 
     def signed(self, mesh_id: bytes) -> list[Entry]:
-        """Return the authentic entries, and count the others as unreadable."""
+        """Return the salvaged log entries with valid signatures; count the others as unreadable."""
         good = [entry for entry in self.entries if self.is_signed(entry, mesh_id)]
         self.unreadable += len(self.entries) - len(good)
         return good
 
     def mesh_id(self) -> bytes | None:
-        """Return the mesh id from the genesis, which unlike metadata is self-verifying."""
+        """Return the mesh id, taken from its first log entry since metadata cannot be verified."""
         stored_id = self.meta.get("mesh_id")
         ids = [e.id for e in self.entries if e.header.kind == KIND_GENESIS]
         return stored_id if stored_id in ids else next(iter(ids), None)
@@ -88,11 +88,11 @@ class Salvage:
 
 def copy_events(path: Path, salvaged: Salvage, *, wall_ms: int) -> None:
     """
-    Copy the events into the new database at *path*, keeping their cursors.
+    Copy salvaged change events into the repaired database at *path*, keeping their numbers.
 
-    An unknown number of later events may be lost. Reusing their cursors would make subscribers miss
-    events, so numbering continues from the time of the repair, far beyond any real count. A
-    subscriber that resumes from an earlier cursor is told about the gap.
+    An unknown number of later events may be lost. Reusing their numbers (cursors) would make
+    subscribers miss events, so numbering continues from the time of the repair, far beyond any real
+    count. A subscriber that resumes from an earlier number is notified of the gap.
     """
     last = max((row[1] for row in salvaged.events), default=0)
     rows = [*salvaged.events, pack_gap(max(wall_ms, last + 1))]
@@ -101,7 +101,11 @@ def copy_events(path: Path, salvaged: Salvage, *, wall_ms: int) -> None:
 
 
 def salvage(path: Path) -> Salvage:
-    """Read the copy at *path*. Raises OSError or sqlite3.Error only if its disk fails."""
+    """
+    Read whatever is intact from a copy of a damaged database, modifying the copy.
+
+    Raises OSError or sqlite3.Error only if its disk fails.
+    """
     if wal_of(path).exists():
         heal(path)
     salvaged = Salvage()
@@ -134,7 +138,11 @@ def _has_tables(path: Path) -> bool:
 
 
 def _replace_first_page(path: Path) -> None:
-    """Replace the first page, which is the same for every database except for the length."""
+    """
+    Overwrite a damaged SQLite file's first page (header and schema) with a fresh one.
+
+    That page is the same in every node's database, except for the file's length.
+    """
     from mesh.storage.sqlite import SqliteStore  # noqa: PLC0415 - it imports the schema in turn
 
     if not path.exists() or path.stat().st_size < _PAGE:
@@ -196,7 +204,11 @@ def _read_log(connection: sqlite3.Connection, path: Path, salvaged: Salvage) -> 
 
 
 def _read_chain(salvaged: Salvage) -> None:
-    """Read the ticket's chain, which is stored outside the log and starts with the genesis."""
+    """
+    Add the log entries that came with the node's invitation ticket to the salvaged ones.
+
+    They are stored outside the log table, and include the mesh's first entry.
+    """
     try:
         chain = decode(salvaged.meta.get("join_chain", b""), size_max=_CHAIN_BYTES_MAX)
         items = chain if isinstance(chain, tuple) else ()
@@ -208,7 +220,7 @@ def _read_chain(salvaged: Salvage) -> None:
 
 
 def _entries(n: int, row: tuple[Any, ...]) -> tuple[list[Entry], int]:
-    """Return the intact entries of a row or bundle, and the number of damaged ones."""
+    """Return the intact log entries in one database row, and the number of damaged ones."""
     header, _, data, last = row
     if header != b"" or not isinstance(last, int) or not n <= last < n + BUNDLE_ENTRIES:
         entry = _entry(row[:3])

@@ -144,7 +144,11 @@ def _pack_rows(connection: sqlite3.Connection) -> None:
 
 
 def _allow_bundles(_: sqlite3.Connection) -> None:
-    """Change no table, but lock out earlier versions, which would take bundles for damage."""
+    """
+    A migration that only raises the schema version, to keep older releases out.
+
+    They would mistake rows of compressed log entries (bundles) for damage.
+    """
 
 
 def _add_pages(connection: sqlite3.Connection) -> None:
@@ -156,7 +160,7 @@ MIGRATIONS: Final[tuple[Migration, ...]] = (_create_tables, _pack_rows, _allow_b
 
 
 def is_environment_error(error: sqlite3.Error | OSError) -> bool:
-    """Whether *error* comes from the environment rather than the file's contents."""
+    """Whether *error* is due to the system, such as a full disk, rather than a damaged file."""
     if isinstance(error, OSError):
         return error.errno != errno.EIO
     code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_ERROR)
@@ -190,8 +194,8 @@ def storage_error(path: Path, action: str, error: sqlite3.Error | OSError) -> St
 
 
 def damaged(path: Path, problem: str) -> StorageError:
-    """Return the error for damage that SQLite did not detect."""
-    return StorageError(f"{path}: {problem}", hint=DAMAGED_HINT)
+    """Return the error, with a repair hint, for database damage that SQLite did not detect."""
+    return StorageError(f"the database {path} is damaged: {problem}", hint=DAMAGED_HINT)
 
 
 def repair_marker(path: Path) -> Path:
@@ -206,7 +210,11 @@ def _refuse_damaged_log(path: Path) -> None:
         raise storage_error(path, "read the write-ahead log", error) from error
     if lost:
         # Check before SQLite opens the file and discards everything after the damage.
-        raise damaged(path, f"the write-ahead log is damaged before {lost} committed transactions")
+        raise damaged(
+            path,
+            f"the write-ahead log is damaged before {lost} committed transactions, which "
+            "would be lost",
+        )
 
 
 def _refuse_half_repaired(path: Path) -> None:
@@ -293,18 +301,18 @@ def open_reader(path: Path) -> sqlite3.Connection:
 def _no_shared_memory(path: Path) -> DatabaseRefused:
     return DatabaseRefused(
         f"{path}: the file system has no shared memory for a write-ahead log",
-        hint="put the home on a local disk: --home or MESH_HOME",
+        hint="put the data directory on a local disk: --home or MESH_HOME",
     )
 
 
 def _refuse_foreign_database(connection: sqlite3.Connection, path: Path, newest: int) -> None:
-    """Check, before any change, that the file is empty or ours and not from a newer version."""
+    """Raise StorageError if the database belongs to another program or a newer version."""
     version = _pragma(connection, "user_version")
     application = _pragma(connection, "application_id")
     is_empty = _pragma(connection, "schema_version") == 0
     if not is_empty and application != APPLICATION_ID:
         raise StorageError(
-            f"{path}: a database of another program (application id {application})",
+            f"{path} is a database of another program (application id {application})",
             hint="move it away, or choose another --home",
         )
     assert isinstance(version, int)

@@ -22,11 +22,13 @@ FOLDER: Final = "spool"
 
 class SpoolEntry(NamedTuple):
     """
-    The operations that conclude one attempt, each as a name and its arguments.
+    The outcome of one task run, saved on disk until the worker has reported it to its node.
+
+    Each API call that reports it is stored as an operation name and its arguments.
 
     Attributes:
-        records: Idempotent operations, such as the attempt's cost.
-        final: The operation that ends the claim, if one is needed.
+        records: Idempotent calls, such as recording the run's cost.
+        final: The call that ends the claim on the task, if one is needed.
     """
 
     session: str
@@ -37,7 +39,7 @@ class SpoolEntry(NamedTuple):
 
 
 def save(home: Path, worker: Process, entry: SpoolEntry) -> Path:
-    """Store an entry durably and return its path. Raises OSError."""
+    """Durably save a task run's unreported outcome, and return the file. Raises OSError."""
     folder = home / FOLDER
     folder.mkdir(mode=0o700, exist_ok=True)
     path = folder / f"{worker.text()}+{entry.task}-{entry.attempt}.json"
@@ -55,7 +57,7 @@ def save(home: Path, worker: Process, entry: SpoolEntry) -> Path:
 
 
 def files(home: Path) -> Iterator[tuple[Process, Path]]:
-    """Yield each file in the spool with the worker that wrote it."""
+    """Yield (worker process, path) for each saved task outcome that is not reported yet."""
     with suppress(FileNotFoundError):
         for path in sorted((home / FOLDER).iterdir()):
             if worker := read_process(path.name.partition("+")[0]):
@@ -67,7 +69,7 @@ def contains(home: Path, task: str, attempt: int) -> bool:
 
 
 def load(path: Path) -> SpoolEntry | None:
-    """Read an entry; return None if its writer died before completing it."""
+    """Read a task run's saved outcome; None if its worker died before writing all of it."""
     try:
         return SpoolEntry(**json.loads(path.read_bytes()))
     except (ValueError, TypeError):

@@ -45,7 +45,11 @@ PROBLEMS_MAX: Final = 20
 
 
 class SqliteStore:
-    """The committed log and related tables in one file. Implements `mesh.core.ports.LogReader`."""
+    """
+    A node's durable storage: its log, snapshot, events and metadata in one SQLite file.
+
+    It implements `mesh.core.ports.LogReader`.
+    """
 
     __slots__ = ("_keys", "_lock", "_log", "_path", "_reader", "_writer", "commits")
 
@@ -115,7 +119,7 @@ class SqliteStore:
                 self.commits.add(perf_counter() - began_s)
             except sqlite3.IntegrityError as error:
                 self._roll_back(fenced=False)
-                raise AssertionError(f"a record breaks the order of the store: {error}") from error
+                raise AssertionError(f"a record violates a database constraint: {error}") from error
             except sqlite3.ProgrammingError:
                 # The store is closed, which is a bug rather than a disk error.
                 raise
@@ -133,7 +137,7 @@ class SqliteStore:
 
     def replace_log(self, write: Callable[[sqlite3.Connection], None]) -> None:
         """
-        Atomically replace the log with the one that *write* stores.
+        Replace the whole stored log in one transaction, by calling *write* with the connection.
 
         Raises:
             StorageError: Disk I/O failed.
@@ -176,7 +180,11 @@ class SqliteStore:
             self._reader = open_reader(self._path)
 
     def _roll_back(self, *, fenced: bool) -> bool:
-        """Roll back. Return whether the failed transaction cannot reappear after a crash."""
+        """
+        Roll back the transaction. Return whether it is sure not to reappear after a crash.
+
+        *fenced* also commits a dummy row, to overwrite WAL frames that a failed COMMIT left.
+        """
         self._keys.clear()
         try:
             if self._writer.in_transaction:
@@ -217,11 +225,13 @@ class SqliteStore:
     def _typed(
         self, types: tuple[type, ...], statement: str, *values: object
     ) -> list[tuple[Any, ...]]:
-        """Return rows checked against *types*: a damaged SQLite column can hold any type."""
+        """Run a query and check its column *types*, since a damaged file can yield any type."""
         rows = self._rows(statement, *values)
         for row in rows:
             if tuple(map(type, row)) != types:
-                raise damaged(self._path, f"a row cannot be read: {statement}")
+                raise damaged(
+                    self._path, f"a row cannot be read: wrong column types in {statement}"
+                )
         return rows
 
     def _number(self, statement: str) -> int:
@@ -233,7 +243,7 @@ class SqliteStore:
         return self._number(LAST_N)
 
     def entries(self, after: int = 0) -> Iterator[StoredEntry]:
-        """Yield all entries above *after*, including those committed during the iteration."""
+        """Yield the log entries numbered above *after*, including any committed meanwhile."""
         return self._log.entries(after)
 
     def entry(self, n: int) -> Entry | None:
@@ -243,16 +253,16 @@ class SqliteStore:
         return self._log.peek(n)
 
     def export_all(self) -> Iterator[bytes]:
-        """Yield all committed data as chunks for a new member (`mesh.storage.bootstrap`)."""
+        """Yield the whole log and the snapshot as chunks, for transfer to a new member."""
         # The last entry is determined when the first chunk is requested.
         yield from export_all(self._log, self._saved(), self.last_n())
 
     def export_state(self) -> Iterator[bytes]:
-        """Yield only the snapshot and recent entries, so that a new member can start at once."""
+        """Yield the snapshot and latest log entries as chunks, for a new member's quick start."""
         yield from export_state(self._log, self._saved(), self.last_n())
 
     def export_log(self, after: int, until: int) -> Iterator[bytes]:
-        """Yield the part of the log that `export_state` omits."""
+        """Yield log entries in (*after*, *until*] as chunks, for a new member with a snapshot."""
         yield from export_log(self._log, after, until)
 
     def entries_by_id(self, ids: Sequence[bytes]) -> list[StoredEntry]:
@@ -267,7 +277,9 @@ class SqliteStore:
             for first, later_numbers in self._typed((int, bytes), query, node):
                 numbers += unpack_numbers(first, later_numbers)
         except ValueError as error:
-            raise damaged(self._path, f"an index of {node.hex()[:8]}: {error}") from error
+            raise damaged(
+                self._path, f"the log index of item {node.hex()[:8]} cannot be read: {error}"
+            ) from error
         return numbers
 
     def pending(self) -> list[tuple[int, bytes]]:
@@ -294,7 +306,7 @@ class SqliteStore:
             return None
 
     def _saved(self) -> tuple[int, bytes] | None:
-        """Return the snapshot in its stored form."""
+        """Return the snapshot's log position and compressed data; None if absent or damaged."""
         if self._rows("SELECT one, typeof(data) FROM snapshot") != [(1, "blob")]:
             return None
         try:
@@ -362,12 +374,18 @@ class SqliteStore:
 
 
 def copy_database(source_path: Path, path: Path) -> None:
-    """See `SqliteStore.backup_to`. The process must have *source_path* open or hold the lock."""
+    """
+    Write a consistent, owner-only copy of the database *source_path* to the new file *path*.
+
+    This process must have the source open, or hold the lock on its data directory.
+    """
     try:
         flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
         os.close(os.open(path, flags, 0o600))
     except FileExistsError as error:
-        raise Conflict(f"{path} exists", hint="choose a new file name") from error
+        raise Conflict(
+            f"cannot copy the database: {path} exists", hint="choose a new file name"
+        ) from error
     except OSError as error:
         raise storage_error(path, "create the copy", error) from error
     try:

@@ -48,18 +48,22 @@ LAST_CURSOR: Final = "SELECT coalesce((SELECT last FROM events ORDER BY first DE
 
 
 def put_snapshot(connection: sqlite3.Connection, n: int, data: bytes) -> None:
-    """Write the snapshot row, with *data* unchanged."""
+    """Store a snapshot of the state up to log entry *n*, with a checksum, replacing the last."""
     row = (n, snapshot_checksum(n, data), data)
     connection.execute("INSERT OR REPLACE INTO snapshot VALUES (1, ?, ?, ?)", row)
 
 
 class Transaction:
-    """One commit in progress."""
+    """Writes the records of one commit to the node's database, inside an open transaction."""
 
     __slots__ = ("_connection", "_entries", "_keys", "_last_cursor", "_last_n", "_touched")
 
     def __init__(self, connection: sqlite3.Connection, keys: dict[bytes, int]) -> None:
-        """*keys* caches the Worknodes' integer keys. The caller clears it after a rollback."""
+        """
+        Prepare to write on *connection*, whose transaction the caller has begun.
+
+        *keys* caches the integer row keys of tree items. The caller clears it after a rollback.
+        """
         self._connection = connection
         if len(keys) > KEYS_MAX:
             keys.clear()
@@ -94,7 +98,7 @@ class Transaction:
             self._pack_old()
 
     def _pack_old(self) -> None:
-        """Bundle the oldest individual entries, a few bundles at a time."""
+        """Compress the oldest log entries into multi-entry rows (bundles), a few per commit."""
         execute = self._connection.execute
         for _ in range(BUNDLES_AT_ONCE_MAX):
             first = self._first_loose()
@@ -116,7 +120,7 @@ class Transaction:
             self._keys[_LOOSE] = first + len(batch)
 
     def _first_loose(self) -> int:
-        """Return the first unbundled entry. Cost: O(bundles), once."""
+        """Return the number of the first log entry not yet compressed. Cost: O(bundles), once."""
         first = self._keys.get(_LOOSE, 1)
         while True:
             row = self._connection.execute(_KIND, (first,)).fetchone()
@@ -228,7 +232,7 @@ class Transaction:
                 self._connection.executemany(insert, pack_events(remaining))
 
     def _join_events(self, last: int) -> None:
-        """Merge the event rows of small commits up to *last* into one, a tenth of the size."""
+        """Merge the small rows of change events ending at number *last* into one compressed row."""
         clause = "FROM events WHERE first > ? AND last <= ?"
         at = last - EVENTS_PER_ROW, last
         rows = self._connection.execute(f"SELECT first, last, data {clause} ORDER BY first", at)

@@ -59,7 +59,7 @@ def lost_commits(database: Path) -> int:
 
 
 def heal(database: Path) -> None:
-    """Rewrite the WAL of a salvage copy so that SQLite reads every acknowledged commit."""
+    """Rewrite the damaged WAL of a database copy so that SQLite reads every acknowledged commit."""
     path = wal_of(database)
     log = _Log.read(path.read_bytes(), _page_bytes(database))
     if log is not None:
@@ -135,7 +135,7 @@ class _Log:
         return first, second
 
     def _intact(self) -> tuple[int, Sum]:
-        """Return the number of frames before the first break, and their final checksum."""
+        """Return the number of WAL frames before the first invalid one, and their checksum."""
         seen = self._header_checksum()
         count = 0
         while self.has_header and count < self.count and self._is_current_generation(count):
@@ -151,7 +151,11 @@ class _Log:
         return max(0, self._after_break(broken, seen)[1] - 1)
 
     def _after_break(self, broken: int, seen: Sum) -> tuple[int, int]:
-        """Return the end of the frames that continue the broken one, and their commit count."""
+        """
+        Find the run of valid WAL frames after the damaged frame *broken*.
+
+        Return the index at which the run ends, and how many commits it has.
+        """
         if broken >= self.count:
             return broken, 0
         # The next frame shows whether the frame or its checksum was damaged.
@@ -182,7 +186,7 @@ class _Log:
 
     def _acknowledged(self) -> int:
         """
-        Return the number of frames up to the last commit known to be acknowledged.
+        Return how many WAL frames to keep: the valid ones, and damaged ones that were committed.
 
         Later frames may be torn or left by a failed commit, and contain stale or invalid pages.
         """
@@ -216,7 +220,7 @@ class _Log:
         return b"".join(parts)
 
     def _lacks_header(self, index: int) -> bool:
-        """Whether both salts of a frame are destroyed, and with them its page number."""
+        """Whether a WAL frame's header is destroyed, page number included: both salts are wrong."""
         at = self._at(index) + 8
         return (
             self.data[at : at + 4] != self.salts[:4]
@@ -225,7 +229,7 @@ class _Log:
 
 
 def _repeated_salts(data: bytes, step: int) -> bytes:
-    """Return the salts of the first two frames that agree; header damage may have reached one."""
+    """Recover a damaged WAL header's salts from the first two adjacent frames that agree."""
     salts = [data[at + 8 : at + 16] for at in range(_HEADER, len(data) - _FRAME, step)]
     return next((first for first, second in pairwise(salts) if first == second), salts[0])
 

@@ -19,7 +19,7 @@ _DRAINING: Final = ".draining"
 
 
 class Registration(NamedTuple):
-    """The entry of one worker."""
+    """The file by which a running `mesh work` process is listed on its machine."""
 
     home: Path
     process: Process
@@ -28,7 +28,7 @@ class Registration(NamedTuple):
         return self.home / FOLDER / f"{self.process.text()}{suffix}"
 
     def write(self, pause_reason: str = "") -> None:
-        """Create or update the entry. Raises OSError."""
+        """Create or update the worker's registry file, with any pause reason. Raises OSError."""
         (self.home / FOLDER).mkdir(mode=0o700, exist_ok=True)
         self._path(_ACTIVE).write_bytes(pause_reason.encode(errors="replace"))
 
@@ -52,6 +52,6 @@ class Registration(NamedTuple):
 
 
 def registrations(home: Path) -> list[Registration]:
-    """Return all entries, including those that killed workers have left behind."""
+    """Return the workers registered in a data directory, including killed ones not removed."""
     processes = {read_process(path.stem) for path in (home / FOLDER).glob("*")}
     return [Registration(home, process) for process in sorted(filter(None, processes))]

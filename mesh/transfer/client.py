@@ -37,7 +37,7 @@ ROUTES_MAX: Final = 64
 
 
 class Phase(Enum):
-    """What a transfer is waiting for."""
+    """What a file transfer is waiting for: a peer that has the file, a chunk, or the disk."""
 
     LOCATING = auto()
     READING = auto()
@@ -47,12 +47,12 @@ class Phase(Enum):
 @define(eq=False)
 class Transfer:
     """
-    One download or remote read.
+    The state of one file download from a peer, or of one read of a range of a peer's file.
 
     Attributes:
-        awaited: The numbers of the queries, or of the disk job, whose response moves it on.
-        suppliers: Who sent the stored bytes. None stands for an earlier download.
-        corrupt: Holders whose copy is known to be wrong.
+        awaited: The ids of the requests, or of the disk job, whose response it waits for.
+        suppliers: The peers that sent the stored bytes. None means an earlier download.
+        corrupt: Peers whose copy is known to be wrong.
     """
 
     spec: FetchFile | ReadRemote
@@ -71,7 +71,11 @@ class Transfer:
 
 @define
 class Client:
-    """The transfers of this node. *dial* asks for a direct link to a member."""
+    """
+    Fetches files from peers: finds one with a copy, reads it in chunks, and fails over.
+
+    *dial* requests a direct connection to a member.
+    """
 
     neighbours: Neighbours
     dial: Callable[[NodeKey, Now], list[Effect]]
@@ -83,14 +87,17 @@ class Client:
         return min((t.due_ms for t in self.transfers if t.due_ms is not None), default=None)
 
     def start(self, spec: FetchFile | ReadRemote, now: Now) -> list[Effect]:
-        """Begin a transfer. Requests for the same content share one download."""
+        """Start downloading or reading a peer's file. Requests for one file share a download."""
         digest = spec.digest if isinstance(spec, FetchFile) else None
         for other in self.transfers:
             if isinstance(other.spec, FetchFile) and other.spec.digest == digest:
                 other.requests.append(spec.request)
                 return []
         if len(self.transfers) >= TRANSFERS_MAX:
-            busy = BackPressure(f"{TRANSFERS_MAX} transfers are in progress", hint="try again")
+            busy = BackPressure(
+                f"the limit of {TRANSFERS_MAX} concurrent file transfers is reached",
+                hint="try again when one has finished",
+            )
             return [Reply(spec.request, error=busy)]
         transfer = Transfer(spec, [spec.request])
         self.transfers.append(transfer)
@@ -100,12 +107,12 @@ class Client:
         return self._read(transfer, now)
 
     def linked(self, peer: NodeKey) -> list[Effect]:
-        """Include a new neighbour in the searches that are in progress."""
+        """Send the searches for files that are in progress to a newly connected peer."""
         searching = (t for t in self.transfers if t.phase is Phase.LOCATING)
         return [sent for t in searching for sent in self.neighbours.send(peer, self._query(t))]
 
     def unlinked(self) -> None:
-        """Stop waiting for chunks whose first hop is gone."""
+        """After a peer disconnects, time out the file reads that were routed through it."""
         for transfer in self.transfers:
             if transfer.phase is Phase.READING and not self.neighbours.has(transfer.route[1]):
                 transfer.due_ms = 0
@@ -121,7 +128,7 @@ class Client:
         return effects
 
     def chunk(self, message: Chunk, now: Now) -> list[Effect]:
-        """Handle a response. Late, repeated and unsolicited ones are ignored."""
+        """Handle a peer's response to a file search or read; ignore late or unsolicited ones."""
         transfer = self._awaiting(message.query)
         if transfer is None or transfer.phase is Phase.STORING:
             return []
@@ -148,7 +155,7 @@ class Client:
         if transfer is None:
             return []
         if result.error:
-            hint = "check the free space on the disk of the node's home"
+            hint = "check the free space on the disk of the node's data directory"
             return self._finish(transfer, error=StorageError(result.error, hint=hint))
         if result.is_complete:
             return self._finish(transfer)
@@ -240,7 +247,7 @@ class Client:
 
 
 def _length(transfer: Transfer) -> int:
-    """How many bytes the next read asks for."""
+    """Return how many bytes of the file the transfer's next read request asks for."""
     spec = transfer.spec
     remaining = spec.size - transfer.offset if isinstance(spec, FetchFile) else spec.length
     return min(remaining, CHUNK_BYTES)

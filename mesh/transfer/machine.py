@@ -16,12 +16,12 @@ from mesh.transfer.messages import FEATURE_FILES, Chunk, Locate, Read, Route, Tr
 from mesh.transfer.neighbours import Neighbours
 from mesh.transfer.server import Server
 
-_WRONG_ROUTE: Final = "the route of a file message does not fit the link that it came by"
+_WRONG_ROUTE: Final = "the route in a file transfer message does not match the peer that sent it"
 
 
 @frozen
 class FileTransfer:
-    """The file transfer state machine. It talks only to peers that announced `FEATURE_FILES`."""
+    """The state machine that sends and receives files between peers that support it."""
 
     neighbours: Neighbours
     server: Server
@@ -56,7 +56,7 @@ class FileTransfer:
         return self.client.tick(now)
 
     def local(self, item: FileInput, now: Now) -> list[Effect]:
-        """Handle a request of this node, or the result of a disk job."""
+        """Handle a local request for a peer's file, or the result of a disk read or write."""
         match item:
             case FetchFile() | ReadRemote():
                 return self.client.start(item, now)
@@ -68,10 +68,16 @@ class FileTransfer:
                 assert_never(item)
 
     def handle(self, link: int, message: TransferMessage, now: Now) -> list[Effect]:
-        """Handle a peer's message. Raises ProtocolViolation if its route does not fit the link."""
+        """
+        Answer, forward or consume a peer's file transfer message.
+
+        Raises ProtocolViolation if the route in the message does not match the sending peer.
+        """
         peer, own = self.neighbours.links.get(link), self.neighbours.own
         if peer is None:
-            raise ProtocolViolation("a file message from a peer that announced no file support")
+            raise ProtocolViolation(
+                "a peer sent a file transfer message, but announced no file support"
+            )
         match message:
             case Locate(route):
                 if route[-1] != peer or own in route:
@@ -89,7 +95,7 @@ class FileTransfer:
 
 
 def _position(route: Route, first: NodeKey, second: NodeKey) -> int:
-    """Return the index of *first*, which *second* must follow directly."""
+    """Return the index of node *first* in a message's route, checking that *second* is next."""
     if first not in route or second not in route or route.index(second) != route.index(first) + 1:
         raise ProtocolViolation(_WRONG_ROUTE)
     return route.index(first)

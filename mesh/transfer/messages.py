@@ -29,7 +29,11 @@ Route: TypeAlias = tuple[NodeKey, ...]
 
 @frozen
 class Locate:
-    """A search for a node that has *subject*. The route ends with the sender; at most *hops*."""
+    """
+    A flooded search for a node that has the file named by *subject*.
+
+    *route* lists the nodes passed so far, ending with the sender. It travels at most *hops* hops.
+    """
 
     route: Route
     query: int
@@ -39,7 +43,7 @@ class Locate:
 
 @frozen
 class Read:
-    """Asks the last node of the route for a range of *subject*."""
+    """A request to the last node on *route* for a byte range of the file named by *subject*."""
 
     route: Route
     query: int
@@ -51,10 +55,10 @@ class Read:
 @frozen
 class Chunk:
     """
-    The response to either request, which travels the route backwards.
+    The response to a file search (`Locate`) or `Read`, relayed back along the request's route.
 
-    *size* is that of the whole subject. None means that the holder does not have it, or that a
-    relay cannot reach the holder. The response to `Locate` has no data.
+    *size* is that of the whole file. None means that the last node does not have it, or that a
+    relay cannot reach that node. The response to a search has no data.
     """
 
     route: Route
@@ -95,7 +99,7 @@ def _route(value: Value, *, least: int) -> Route:
     items = array(value, "route", least=least, most=HOPS_MAX + 1)
     route = tuple(NodeKey(fixed(item, PUBLIC_BYTES, "route node")) for item in items)
     if len(set(route)) < len(route):
-        raise FormError("route: a node appears twice")
+        raise FormError("a node appears twice in the route of a file transfer message")
     return route
 
 

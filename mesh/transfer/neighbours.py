@@ -13,7 +13,7 @@ from mesh.transfer.messages import Locate, TransferMessage
 
 @define
 class Neighbours:
-    """The peers that have announced file support, by link."""
+    """The directly connected peers that support file transfer, by connection id."""
 
     own: NodeKey
     encode: Callable[[TransferMessage], bytes]
@@ -21,7 +21,7 @@ class Neighbours:
     _number: int = 0
 
     def next_number(self, now: Now) -> int:
-        """Return a number for a query or a disk job. The clock keeps it unique across restarts."""
+        """Return a new id for a file request or disk job; the clock keeps it unique on restart."""
         self._number = max(self._number + 1, now.wall_ms * 1000)
         return self._number
 
@@ -29,11 +29,11 @@ class Neighbours:
         return peer in self.links.values()
 
     def send(self, peer: NodeKey, message: TransferMessage) -> list[Effect]:
-        """Send on the newest link to *peer*. Returns no effect if there is none."""
+        """Send a message on the newest connection to *peer*; no effects if there is none."""
         link = max((link for link, key in self.links.items() if key == peer), default=None)
         return [] if link is None else [Send(link, self.encode(message))]
 
     def flood(self, message: Locate) -> list[Effect]:
-        """Send to every neighbour that the message has not passed."""
+        """Send a file search to every connected peer that it has not already passed through."""
         data = self.encode(message)
         return [Send(link, data) for link, key in self.links.items() if key not in message.route]

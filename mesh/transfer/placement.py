@@ -29,13 +29,15 @@ def copy_delay_s(
     own: NodeKey, digest: bytes, size: int, *, copies: int, candidates: Collection[NodeKey]
 ) -> float | None:
     """
-    Return how long *own* waits before it fetches a copy, or None if there are enough.
+    Return how many seconds this node waits before replicating a file; None if not needed.
+
+    Members are ranked by rendezvous hashing, and each waits for those ranked before it.
 
     Args:
         own: This node, which has no copy.
         digest: The file's hash.
         size: The file's size.
-        copies: How many members have confirmed one.
+        copies: How many members have confirmed that they store a copy.
         candidates: The reachable members that have none.
     """
     missing = COPIES - copies

@@ -25,7 +25,12 @@ from mesh.replica.write.writer import Writer
 def adoptable_entries(
     entry_store: EntryStore, author: NodeKey, node: WorknodeId | None
 ) -> list[int]:
-    """Return the adoptable entries of *author*, ascending; only those touching *node* if given."""
+    """
+    Return the numbers of an author's invalid log entries that can be made valid again.
+
+    They are in ascending order. If *node* is given, only entries that write that tree item are
+    returned.
+    """
     table, lane = entry_store.table, entry_store.ledger.lane(author, LANE_DATA)
     covered = entry_store.ledger.covered(author, LANE_DATA)
     if lane is None or covered is None:
@@ -42,7 +47,11 @@ def adoptable_entries(
 
 
 def may_adopt(writer: Writer, author: NodeKey, now: Now) -> Authority | None:
-    """Return the authority under which this node can adopt entries of *author*, or None."""
+    """
+    Return a grant that lets this node restore (adopt) the invalid writes of *author*.
+
+    The grant must be above one of the author's in the delegation chain. None if there is none.
+    """
     granted = [passes for _, passes in writer.entry_store.ledger.grants_to(author)]
     candidates = (
         authority
@@ -61,7 +70,9 @@ def may_adopt(writer: Writer, author: NodeKey, now: Now) -> Authority | None:
 
 def adopt(writer: Writer, request: Adopt, now: Now) -> tuple[list[Effect], bytes]:
     """
-    Make another member's invalid entries valid. Return the effects and the adoption's id.
+    Sign a log entry that makes another member's invalid writes valid, as after a revocation.
+
+    Return the effects and the id of the new entry.
 
     Raises:
         Denied: This node is not above the author in the grant chain. Nothing was changed.

@@ -15,7 +15,11 @@ from mesh.replica.replica import Replica
 def issue(
     replica: Replica, request: IssueGrant | Revoke | Adopt | TakeIn, now: Now
 ) -> list[Effect]:
-    """Carry out an authority request. The reply contains the ids of the new entries."""
+    """
+    Carry out a request that changes permissions, such as issuing or revoking a grant.
+
+    The effects end with the reply: the error, or the ids of the log entries that this node signed.
+    """
     result: object = None
     try:
         match request:
@@ -34,19 +38,19 @@ def issue(
 
 def _store_signed(replica: Replica, request: TakeIn, now: Now) -> list[Effect]:
     """
-    Store entries signed locally by another key, and broadcast them like this node's own.
+    Store and broadcast log entries signed on this machine by another key (the recovery key).
 
     Raises:
-        Precondition: They do not continue the stored log. Nothing was changed.
+        Precondition: They do not continue that key's stored log. Nothing was changed.
     """
     first = decode_entry(request.entries[0])
     # A conflicting entry would fork that key's log and invalidate both branches.
     if replica.entry_store.ledger.continues(first.header, first.id) is not Placement.NEXT:
         raise Precondition(
-            "another node has already made this change",
+            "another node has already used this recovery code to take over the mesh",
             hint="see which node controls the mesh now: mesh status",
         )
     outcome, effects, offence = replica.receive(request.entries, now)
-    assert not offence, "what was signed here is well signed"
+    assert not offence, "locally signed entries have valid signatures"
     replica.writer.fresh += outcome.held
     return effects

@@ -33,13 +33,13 @@ from mesh.replica.write.writer import Writer
 @frozen
 class RevocationPlan:
     """
-    The content and consequences of revoking one grant.
+    What revoking one grant would record, and which writes it would invalidate.
 
     Attributes:
-        rows: The last valid entry of each author.
-        authors: The authors who lose the grant, starting with its audience.
+        rows: The revocation cutoff: the last log entries of each author that stay valid.
+        authors: The authors who lose the grant, starting with its recipient.
         grants: The grant and all grants delegated from it.
-        lost: Local numbers of the stored entries that will become invalid.
+        lost: Numbers of the stored log entries that will become invalid.
     """
 
     grant: bytes
@@ -51,10 +51,10 @@ class RevocationPlan:
 
 def membership_of(entry_store: EntryStore, author: NodeKey) -> list[bytes]:
     """
-    Return the grants to revoke in order to end the membership of *author*.
+    Return the grants to revoke in order to remove the member *author* from the mesh.
 
-    For a single-use ticket this is the ticket's grant, because its key could otherwise admit
-    another node.
+    If it joined with a single-use invitation ticket, this is the ticket's own grant, because the
+    ticket's key could otherwise admit another node.
     """
     grants = []
     for issued in entry_store.ledger.grants_held(author):
@@ -68,7 +68,7 @@ def membership_of(entry_store: EntryStore, author: NodeKey) -> list[bytes]:
 
 
 def session_grants_of(entry_store: EntryStore, author: NodeKey, session: bytes) -> list[bytes]:
-    """Return the grants to revoke so that a named session of *author* can no longer write."""
+    """Return the grants to revoke to stop one agent session on node *author* from writing."""
     return [
         issued.id
         for issued in entry_store.ledger.grants_held(author)
@@ -81,7 +81,11 @@ def session_grants_of(entry_store: EntryStore, author: NodeKey, session: bytes) 
 
 
 def plan_revocation(entry_store: EntryStore, grant: bytes, since_ms: int | None) -> RevocationPlan:
-    """Plan the revocation of a stored grant from the current state. Cost: O(delegated grants)."""
+    """
+    Compute the cutoff for revoking a grant, and which stored writes would become invalid.
+
+    With *since_ms*, writes from that time on are invalidated too. Cost: O(delegated grants).
+    """
     delegated = list(delegated_grants(entry_store, grant))
     authors = {
         issued.grant.audience: issued.grant.akind
@@ -122,7 +126,12 @@ def delegated_grants(entry_store: EntryStore, grant: bytes) -> Iterator[Authorit
 
 
 def tip_of(entry_store: EntryStore, author: NodeKey, lane: int, before: int | None) -> Tip | None:
-    """Return the last required entry of one of an author's logs that is older than *before*."""
+    """
+    Return the (sequence number, id) at which a revocation should cut off an author's log.
+
+    This is the last replicated entry that is older than the timestamp *before*, if that is given.
+    None if there is no such entry.
+    """
     covered, log = entry_store.ledger.covered(author, lane), entry_store.ledger.lane(author, lane)
     if covered is None or log is None:
         return None
@@ -138,7 +147,7 @@ def tip_of(entry_store: EntryStore, author: NodeKey, lane: int, before: int | No
 
 
 def may_revoke(writer: Writer, grant: bytes, now: Now) -> Authority | None:
-    """Return the authority under which this node can revoke a grant, or None."""
+    """Return a grant of this node that entitles it to revoke *grant*, or None."""
     issued = writer.entry_store.ledger.links.acts.get(grant)
     if issued is None or issued.passes is None:
         return None
@@ -151,10 +160,10 @@ def may_revoke(writer: Writer, grant: bytes, now: Now) -> Authority | None:
 
 def revocable(writer: Writer, grant: bytes, member: NodeKey | None, now: Now) -> list[bytes]:
     """
-    Return what this node can revoke so that *member* loses a stored grant.
+    Return the ids of grants that this node can revoke so that *member* loses *grant*.
 
-    This is the grant itself or, for a ticket issued by a node of equal rank, the grants that the
-    ticket's key has issued.
+    This is *grant* itself if possible. For an invitation ticket that this node cannot revoke, it is
+    the grants that the ticket's key has issued to the member.
     """
     if may_revoke(writer, grant, now):
         return [grant]
@@ -169,7 +178,7 @@ def revocable(writer: Writer, grant: bytes, member: NodeKey | None, now: Now) ->
 
 def revoke(writer: Writer, request: Revoke, now: Now) -> tuple[list[Effect], tuple[bytes, ...]]:
     """
-    Revoke grants. Return the effects and the ids of the revocations.
+    Sign a revocation for each requested grant. Return the effects and the revocations' ids.
 
     Raises:
         Denied: This node cannot revoke one of the grants. Nothing was changed.

@@ -36,13 +36,14 @@ from mesh.replica.state.entry_store import EntryStore
 @frozen
 class Takeover:
     """
-    What the recovery key will sign, and the consequences.
+    The plan for taking control of a mesh with its recovery key, and the consequences.
 
     Attributes:
-        rows: The last valid entries of each founder key; none for a key that is already retired.
-        leaders: The grants of nodes that took over the mesh earlier.
+        rows: For each key of the mesh's founder, its last log entries that stay valid. Empty if
+            an earlier takeover has retired those keys.
+        leaders: The grants of nodes that took over the mesh earlier, which will be revoked.
         out: Keys that lose all permissions.
-        lost: Local numbers of the stored entries that will become invalid.
+        lost: Numbers of the stored log entries that will become invalid.
     """
 
     rows: tuple[PinRow, ...]
@@ -54,7 +55,12 @@ class Takeover:
 def plan_takeover(
     entry_store: EntryStore, key: bytes, own_key: NodeKey, since_ms: int | None
 ) -> Takeover:
-    """Plan a takeover with the recovery key *key* from the current state."""
+    """
+    Compute who loses access, and which writes become invalid, if this node takes over.
+
+    A takeover uses the mesh's recovery key *key* to replace the founder, or an earlier successor,
+    as the node with all permissions.
+    """
     ledger = entry_store.ledger
     if ledger.rotation is not None:
         recovery_grants = (
@@ -91,7 +97,7 @@ def plan_takeover(
 
 
 def _grants_after(entry_store: EntryStore, rows: Iterable[PinRow]) -> Iterable[AuthorityEntry]:
-    """Return the grants that founders issued after these cutoffs, and their descendants."""
+    """Yield the grants issued after these revocation cutoffs, and those delegated from them."""
     for row in rows:
         log = entry_store.ledger.lane(row.author, LANE_AUTHORITY)
         last = row.auth[0] if row.auth is not None else 0
@@ -108,7 +114,11 @@ def sign_takeover(
     reason: str,
     now: Now,
 ) -> tuple[bytes, ...]:
-    """Return the entries, signed by the recovery key, with which this node takes over."""
+    """
+    Return the log entries, signed by the recovery key, that give this node control of the mesh.
+
+    They retire the founder's key or revoke earlier successors, and grant this node all permissions.
+    """
     entry_store, author = replica.entry_store, signer.public
     grant = Grant(
         audience=replica.author,

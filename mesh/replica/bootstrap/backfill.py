@@ -41,13 +41,17 @@ _NUMBER_BYTES: Final = 8
 
 
 def backfill_record(sender_key: NodeKey, after: int) -> PutMeta:
-    """Return the record that marks the log after entry *after* as still due from *sender*."""
+    """Return the storage record of download progress: which peer sends the log, and from where."""
     return PutMeta(META_BACKFILL, sender_key + after.to_bytes(_NUMBER_BYTES, "big"))
 
 
 @define
 class Backfill:
-    """Requests the missing part of the log. Idle on a node that has all of it."""
+    """
+    Downloads the log history for a new member that started from a peer's state snapshot.
+
+    It is idle on a node that has the whole log.
+    """
 
     replica: Replica
     encode: Callable[[RangeRequest], bytes]
@@ -72,13 +76,13 @@ class Backfill:
         encode: Callable[[RangeRequest], bytes],
         reach: Callable[[NodeKey, Now], list[Effect]],
     ) -> Backfill:
-        """Restore the backfill position from storage."""
+        """Create the log downloader, resuming from the position saved in storage, if any."""
         marker = reader.meta(META_BACKFILL) or b""
         sender, after = NodeKey(marker[:PUBLIC_BYTES]), int.from_bytes(marker[PUBLIC_BYTES:], "big")
         return cls(replica, encode, reach, sender, after, deadline=0 if sender else None)
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
-        """Schedule a request if the new link leads to the sender."""
+        """Note a new peer connection; resume the log download if that peer sent the snapshot."""
         if not self.sender_key:
             return []
         if not peer.features & FEATURE_STATES:
@@ -97,7 +101,11 @@ class Backfill:
             self.deadline = 0
 
     def tick(self, now: Now) -> list[Effect]:
-        """Send a request if one is due, or try to reach a peer that can answer it."""
+        """
+        Start the log download when it is due, or reconnect to the peer that sent the snapshot.
+
+        If that peer stays unreachable, ask the other peers whether they have the whole log.
+        """
         if self.deadline is None or now.mono_ms < self.deadline:
             return []
         if self.link is not None:
@@ -122,7 +130,7 @@ class Backfill:
         return [Send(self.link, self.encode(self._asked))]
 
     def handle(self, link: int, message: BootstrapData, now: Now) -> list[Effect]:
-        """Handle the next part of the log, or its end."""
+        """Store a downloaded part of the log and request the next, or finish the download."""
         if link in self.others and self.link is None and self.sender_key and not message.done:
             return self._give_up("the peer that sent the state is gone")
         if link != self.link or self._asked is None:
@@ -140,24 +148,34 @@ class Backfill:
         return [*kept, *self.reach(self.sender_key, now), *self._ask()]
 
     def _read(self, pieces: bytes) -> list[Record]:
-        """Decode chunks into records. Raises TypeError or ValueError if they are malformed."""
+        """
+        Decode downloaded chunks of the log into records to store, and advance the position.
+
+        Raises TypeError or ValueError if they are malformed or out of order.
+        """
         if len(self._partial_chunk) > CHUNK_BYTES_MAX:
-            raise ValueError(f"chunk larger than {CHUNK_BYTES_MAX} bytes")
+            raise ValueError(f"a downloaded log chunk is larger than {CHUNK_BYTES_MAX} bytes")
         records: list[Record] = []
         until = self.replica.entry_store.unverified_n
         for kind, *fields, data in read_chunks(BytesIO(pieces)):
             if kind == ENTRIES:
                 first, last = fields
                 if first != self.after + 1 or not first <= last <= until:
-                    raise ValueError(f"entries {first} to {last} follow entry {self.after}")
+                    raise ValueError(
+                        f"received log entries {first} to {last}, but expected entries from "
+                        f"{self.after + 1} up to at most {until}"
+                    )
                 records.append(PutLent(first, last, data))
                 self.after = last
             elif kind == TOUCHES:
                 if any(len(node) != WORKNODE_BYTES or n > until for node, n, _ in fields):
-                    raise ValueError("the index refers to other entries")
+                    raise ValueError(
+                        "the downloaded log index has a malformed item id, or refers to an entry "
+                        "beyond the snapshot"
+                    )
                 records.append(PutTouches(tuple(fields)))
             else:
-                raise ValueError(f"unexpected chunk kind {kind}")
+                raise ValueError(f"a downloaded log chunk has the unexpected type {kind}")
         return records
 
     def _end(self, now: Now) -> list[Effect]:

@@ -43,12 +43,16 @@ BACKFILL_TIMEOUT_MS: Final = 30_000
 
 @frozen
 class BootstrapRequest:
-    """A request for the next part."""
+    """A new member's request for the next part of a peer's complete log and state snapshot."""
 
 
 @frozen
 class RangeRequest:
-    """A request for the next part of the log in (*after*, *until*], or of the state if 0."""
+    """
+    A new member's request for the next part of a peer's log entries in (*after*, *until*].
+
+    If *until* is 0, it requests the next part of the peer's state snapshot instead.
+    """
 
     after: int
     until: int
@@ -56,35 +60,39 @@ class RangeRequest:
 
 @frozen
 class BootstrapData:
-    """The next part of the stream. *done*, with no data, marks the end or a refusal."""
+    """
+    One part of the snapshot or log that a peer streams to a new member.
+
+    *done*, with no data, means that the stream has ended or the request was declined.
+    """
 
     data: bytes
     done: bool
 
 
 def read_bootstrap_request(fields: tuple[Value, ...]) -> BootstrapRequest:
-    """Decode a `BootstrapRequest`. Raises FormError."""
+    """Decode a new member's request for the whole log and state. Raises FormError if malformed."""
     record(fields, 0, "borrow")
     return BootstrapRequest()
 
 
 def read_range_request(fields: tuple[Value, ...]) -> RangeRequest:
-    """Decode a `RangeRequest`. Raises FormError."""
+    """Decode a request for a log range or the state snapshot. Raises FormError if malformed."""
     after, until = record(fields, 2, "borrow part")
     return RangeRequest(unsigned(after, "after"), unsigned(until, "until"))
 
 
 def read_bootstrap_data(fields: tuple[Value, ...]) -> BootstrapData:
-    """Decode a `BootstrapData`. Raises FormError."""
+    """Decode a message with part of a peer's snapshot or log. Raises FormError if malformed."""
     data, done = record(fields, 2, "lent")
     if type(done) is not bool:
-        raise FormError(f"done: expected a flag, got {done!r:.80}")
+        raise FormError(f"a bootstrap message's `done` must be a boolean, got {done!r:.80}")
     return BootstrapData(binary(data, "lent", most=MESSAGE_BYTES_MAX), done)
 
 
 @define
 class BootstrapSender:
-    """Serves bootstrap requests."""
+    """Streams this node's state snapshot and log to new members that request them."""
 
     replica: Replica
     reader: LogReader
@@ -112,7 +120,11 @@ class BootstrapSender:
         self.peers.pop(link, None)
 
     def backfilling_members(self, now: Now) -> frozenset[NodeKey]:
-        """Return the members that report a full frontier but are still backfilling the log."""
+        """
+        Return the new members that are still downloading the log history from this node.
+
+        Their version vectors already include those entries, although they cannot serve them yet.
+        """
         since_ms = now.mono_ms - BACKFILL_TIMEOUT_MS
         return frozenset(key for key, at_ms in self.asked_ms.items() if at_ms > since_ms)
 
@@ -125,7 +137,11 @@ class BootstrapSender:
         message: BootstrapRequest | RangeRequest,
         now: Now,
     ) -> list[Effect]:
-        """Send the next part. The first request gets no data, and takes a snapshot if needed."""
+        """
+        Respond to a new member's request with the next part of the snapshot or log.
+
+        The first request of a transfer gets an empty part, and triggers a fresh snapshot if needed.
+        """
         peer = self.peers[link].key
         if peer in self.asked_ms:
             self.asked_ms[peer] = now.mono_ms

@@ -41,17 +41,17 @@ _SENT_BYTES_MAX: Final = 64
 @frozen
 class SalvagedHome:
     """
-    The readable contents of a home.
+    Everything that could be read from a damaged or outdated data directory (home).
 
     Attributes:
-        mesh_id: The hash of the genesis.
-        entries: In log order, each verified by its hash and signature.
+        mesh_id: The hash of the mesh's first log entry.
+        entries: The log entries in order, each verified by its hash and signature.
         meta: Metadata values.
-        pending: Pending LOCAL rows.
-        peers: Peer records.
-        proofs: Fork proofs, each with its author and lane.
+        pending: Buffered local writes that are not in the log yet.
+        peers: The stored records of known peers.
+        proofs: Proofs that a log has forked, each with that log's author and type.
         unreadable: The number of unreadable records.
-        is_damaged: Whether anything may be missing. Otherwise the home is intact but stale.
+        is_damaged: Whether anything may be missing. Otherwise the data is intact but outdated.
     """
 
     mesh_id: bytes
@@ -66,20 +66,20 @@ class SalvagedHome:
 
 @frozen
 class RebuildResult:
-    """The records of the new home, with a summary."""
+    """The records to write into a repaired node's new database, with counts for the report."""
 
     records: tuple[Record, ...]
     entries: int
     #: Own entries set aside until the log is complete.
     kept: int
     unreadable: int
-    #: Whether the home must hear from peers before it writes again.
+    #: Whether the node must contact its peers before it writes again.
     waits: bool
 
 
 @define
 class PlacedLog:
-    """The readable entries that continue the log, in order."""
+    """Sorts salvaged log entries into those that extend a log without a gap, and the rest."""
 
     ledger: Ledger
     placed: list[Entry] = field(factory=list)
@@ -105,16 +105,18 @@ def rebuild(
     salvaged: SalvagedHome, *, author: NodeKey, mode: bytes, is_signed: Callable[[Entry], bool]
 ) -> RebuildResult:
     """
-    Return the records of a new home.
+    Build the records of a repaired database from what was salvaged of a node's old one.
 
     Args:
-        salvaged: The readable contents of the old home.
-        author: The home's key.
-        mode: Which peers to wait for: `WAIT_FOR_ALL` or `WAIT_FOR_ONE`.
-        is_signed: Verifies the signature of an entry that an earlier repair set aside.
+        salvaged: The readable contents of the old data directory.
+        author: The node's key.
+        mode: Which peers must report their copy of this node's log before it writes again:
+            `WAIT_FOR_ALL` or `WAIT_FOR_ONE`.
+        is_signed: Verifies the signature of a log entry that an earlier repair set aside.
 
     Raises:
-        StorageError: More than `SET_ASIDE_BYTES_MAX` would have to be set aside.
+        StorageError: The node's own entries that must be set aside, to be appended again later,
+            exceed `SET_ASIDE_BYTES_MAX`.
     """
     sent = sent_heights(salvaged)
     unsent: list[Entry] = []
@@ -157,7 +159,7 @@ def _place_entries(salvaged: SalvagedHome, unsent: Iterable[Entry]) -> PlacedLog
 
 def _orphans(log: PlacedLog, author: NodeKey, sent: Sequence[int] | None) -> list[Entry]:
     """
-    Return own unsent data entries, starting at the first whose session grant was lost.
+    Return this node's unsent data entries, from the first whose grant was lost in the damage.
 
     They could never become valid as they are, but can be re-signed under another grant.
     """
@@ -175,7 +177,7 @@ def _orphans(log: PlacedLog, author: NodeKey, sent: Sequence[int] | None) -> lis
 def records_of(
     salvaged: SalvagedHome, placed: Sequence[Entry], author: NodeKey, metas: Mapping[str, bytes]
 ) -> tuple[Record, ...]:
-    """Return all records of a new home: the log, the metadata and the side tables."""
+    """Return all records of a repaired database: log, metadata, buffered writes, peers, proofs."""
     records: list[Record] = [
         PutEntry(n, entry, touched_by(data_of(entry)), own=entry.header.author == author)
         for n, entry in enumerate(placed, start=1)
@@ -194,7 +196,11 @@ def earlier_set_aside(
     *,
     key: str = META_SET_ASIDE,
 ) -> tuple[list[Entry], int]:
-    """Return the entries set aside by an unfinished earlier repair, and the unreadable count."""
+    """
+    Return the log entries that an unfinished earlier repair saved for appending again later.
+
+    Also return the number of unreadable records, which is one higher if they cannot be decoded.
+    """
     try:
         entries = decode_set_aside(salvaged.meta.get(key, encode_set_aside(())))
     except (CapabilityError, CodecError):
@@ -204,7 +210,11 @@ def earlier_set_aside(
 
 
 def sent_heights(salvaged: SalvagedHome) -> tuple[int, int] | None:
-    """Return how far this home's two logs may have been sent to peers, or None if unknown."""
+    """
+    Return the highest sequence numbers that this node may have sent to peers, or None if unknown.
+
+    There is one for its authority (permissions) log and one for its data log.
+    """
     data = salvaged.meta.get("sent")
     if data is None:
         # These positions are persisted before the first entry is sent.
@@ -220,7 +230,7 @@ def sent_heights(salvaged: SalvagedHome) -> tuple[int, int] | None:
 
 
 def may_be_replicated(entry: Entry, sent: Sequence[int] | None) -> bool:
-    """Whether another node may have one of this node's entries."""
+    """Whether one of this node's log entries may have been sent to a peer, judging by *sent*."""
     # If the sent positions are unreadable, assume that all was sent. The genesis defines the mesh.
     if sent is None or entry.header.kind == KIND_GENESIS:
         return True

@@ -80,14 +80,18 @@ ORIGINAL_RUNNING: Final = (
 
 
 def member_name(author: NodeKey, label: str) -> str:
-    """Name a member in a message. Copies of a home share a name, so the key is included."""
+    """Format a member as "name (key prefix)" for a message, since names need not be unique."""
     key = author.hex()[:8]
     return f"{label} ({key})" if label else key
 
 
 @define
 class Recovery:
-    """Tracks what a recovery still waits for. Idle in a healthy home."""
+    """
+    Tracks a restored or repaired node while it fetches its own log back from its peers.
+
+    Writes stay blocked until then, because they could fork the log. Idle on a healthy node.
+    """
 
     entry_store: EntryStore
     author: NodeKey
@@ -105,7 +109,7 @@ class Recovery:
 
     @classmethod
     def load(cls, reader: LogReader, entry_store: EntryStore, author: NodeKey) -> Recovery:
-        """Restore the recovery state from storage."""
+        """Load from storage whether this node is still fetching its own log back from peers."""
         set_aside = read_set_aside(reader, META_SET_ASIDE)
         former = former_keys(reader.meta(META_FORMER_KEYS))
         has_no_peers = not reader.peers() and reader.meta("sent") is None
@@ -119,7 +123,11 @@ class Recovery:
         return bool(self.mode)
 
     def note(self, peer: NodeKey, heads: Sequence[SignedHeader | None]) -> bool:
-        """Record the heads of this node's logs that a peer has. Return whether they match ours."""
+        """
+        Record the latest entries (heads) that a peer has of this node's logs.
+
+        Return False if one differs from the local entry at the same position.
+        """
         self.reported_heads[peer] = tuple(heads)
         return not any(head and self._conflicts(head) for head in heads)
 
@@ -132,7 +140,11 @@ class Recovery:
         return lane is not None and lane.holds(head.header.seq, head.id)
 
     def is_original_running(self) -> bool:
-        """Whether own entries have arrived that were written while this writer was blocked."""
+        """
+        Whether the node from whose backup this one was restored is still running.
+
+        It is if peers sent entries signed with this node's key and dated after the restore.
+        """
         if self.restored_ms is None:
             return False
         lanes = (
@@ -143,7 +155,7 @@ class Recovery:
         return any(milliseconds(last) > self.restored_ms for last in last_stamps)
 
     def absent(self) -> list[NodeKey]:
-        """Return the members that have not yet reported their heads of this node's log."""
+        """Return the members that have not yet reported how much of this node's log they have."""
         own = {self.author, *self.former_keys}
         members = self.entry_store.ledger.members()
         return [
@@ -151,7 +163,7 @@ class Recovery:
         ]
 
     def is_over(self) -> bool:
-        """Whether every own entry that peers have is stored locally again."""
+        """Whether enough peers have reported, and this node has its own log back from them."""
         if self.is_original_running():
             return False
         if self.mode == WAIT_FOR_NOBODY:
@@ -164,12 +176,16 @@ class Recovery:
         return self.has_all_reported()
 
     def has_all_reported(self) -> bool:
-        """Whether every own entry that peers have reported so far is stored locally again."""
+        """Whether this node again stores every entry of its own that peers have reported so far."""
         heads = (head for stated in self.reported_heads.values() for head in stated if head)
         return all(map(self._holds, heads))
 
     def explain(self, names: Sequence[str]) -> str:
-        """Explain why writes are blocked. *names* are the members that have not reported."""
+        """
+        Return the message that explains why a recovering node cannot write yet.
+
+        *names* are the members that have not yet reported how much of its log they have.
+        """
         if self.is_original_running():
             return ORIGINAL_RUNNING
         if names:
@@ -183,11 +199,13 @@ class Recovery:
         self, signer: Signer, mesh_id: bytes, body_of: Callable[[Entry], bytes]
     ) -> tuple[list[Effect], list[Entry]]:
         """
-        Append the set-aside entries and end recovery in one commit. Also return the new entries.
+        End recovery, appending this node's log entries that a repair set aside, in one commit.
+
+        Return the effects and the appended entries.
 
         Args:
             signer: This node's key.
-            mesh_id: The predecessor of a lane's first entry.
+            mesh_id: The mesh's id, which serves as the predecessor of a log's first entry.
             body_of: Returns the part of an entry that the recovered log does not already contain.
         """
         records: list[Record] = []
@@ -207,7 +225,11 @@ class Recovery:
 
 @define
 class _Resigner:
-    """Appends set-aside entries to this node's log, re-signing those that no longer fit."""
+    """
+    Prepares log entries that a repair set aside for appending to the recovered log.
+
+    An entry that no longer fits at the end of the log is signed again with a new position.
+    """
 
     entry_store: EntryStore
     signer: Signer
@@ -219,7 +241,7 @@ class _Resigner:
     _first: dict[int, int] = field(factory=dict)
 
     def place(self, entry: Entry) -> Entry | None:
-        """Return the entry in a form that can be appended, or None if it is already stored."""
+        """Return a log entry ready to append, re-signed if needed; None if it is already stored."""
         placement = self.entry_store.ledger.continues(entry.header, entry.id)
         if placement is Placement.HELD:
             return None
@@ -263,7 +285,11 @@ class _Resigner:
         return resigned
 
     def _grant_to_cite(self, entry: Entry, hlc: int | None = None) -> bytes:
-        """Return the grant to cite: the original one, unless it has been lost."""
+        """
+        Return the id of the grant that should authorize a log entry when it is re-signed.
+
+        This is its original grant, unless that was lost or is not valid at the timestamp *hlc*.
+        """
         old = entry.header
         leaf = self._ids.get(old.leaf, old.leaf)
         if old.kind != KIND_DATA or not leaf or self._authorizes(leaf, old.author, hlc):
@@ -285,14 +311,18 @@ class _Resigner:
             return known[0].leaf if known else leaf
 
     def _authorizes(self, leaf: bytes, author: NodeKey, hlc: int | None) -> bool:
-        """Whether a grant is stored and authorizes an entry re-signed with timestamp *hlc*."""
+        """Whether grant *leaf* is stored and, if *hlc* is given, valid for *author* then."""
         if hlc is None:
             return self.entry_store.ledger.grant(leaf) is not None
         authority = self.entry_store.ledger.authority(leaf, author)
         return authority is not None and authority.nbf_ms <= milliseconds(hlc) < authority.exp_ms
 
     def _renumbered(self, data: Data, *, age: int, first: int, old: int, new: int) -> bytes:
-        """Return the same operations, adjusted for an entry at seq *new*."""
+        """
+        Re-encode an entry's operations for its move from log position *old* to *new*.
+
+        References to other operations, and relative timestamps, are adjusted to keep their meaning.
+        """
 
         def shift_dot(dot: Value) -> Value:
             r, index = cast("tuple[int, int]", dot)
@@ -333,7 +363,7 @@ def _origin(create: Create) -> Origin:
 
 
 def former_keys(data: bytes | None) -> frozenset[NodeKey]:
-    """Decode the value of `META_FORMER_KEYS`."""
+    """Decode the stored list of public keys that this node used before its current one."""
     data = data or b""
     return frozenset(
         NodeKey(data[at : at + PUBLIC_BYTES]) for at in range(0, len(data), PUBLIC_BYTES)
@@ -341,21 +371,21 @@ def former_keys(data: bytes | None) -> frozenset[NodeKey]:
 
 
 def add_former_key(data: bytes | None, key: NodeKey) -> bytes:
-    """Return the value of `META_FORMER_KEYS` with *key* added."""
+    """Append *key* to the encoded list of this node's previous keys; drop the oldest if full."""
     return ((data or b"") + key)[-FORMER_KEYS_MAX * PUBLIC_BYTES :]
 
 
 def encode_set_aside(entries: Sequence[Entry]) -> bytes:
-    """Encode the value of `META_SET_ASIDE`."""
+    """Encode the log entries that a repair sets aside for appending later, as a metadata value."""
     return encode(tuple(entry.encode() for entry in entries))
 
 
 def read_set_aside(reader: LogReader, key: str) -> tuple[Entry, ...]:
     """
-    Return the entries set aside under *key*.
+    Read the log entries that a repair or key change saved under the metadata key *key*.
 
     Raises:
-        StorageError: They cannot be read.
+        StorageError: They cannot be decoded.
     """
     data = reader.meta(key)
     try:
@@ -365,7 +395,7 @@ def read_set_aside(reader: LogReader, key: str) -> tuple[Entry, ...]:
 
 
 def set_aside_error(error: Exception) -> StorageError:
-    """Return the error for damaged data left by a repair or a key change."""
+    """Return the error for unreadable log entries that a repair or key change had saved."""
     return StorageError(
         f"the entries that the repair set aside cannot be read: {error}",
         hint="the log is damaged; run `mesh doctor`",
@@ -373,7 +403,7 @@ def set_aside_error(error: Exception) -> StorageError:
 
 
 def decode_set_aside(data: bytes) -> tuple[Entry, ...]:
-    """Decode the value of `META_SET_ASIDE`. Raises CodecError or CapabilityError if damaged."""
+    """Decode the log entries that a repair set aside. Raises CodecError or CapabilityError."""
     encoded_entries = decode(data, size_max=len(data))
     items = encoded_entries if isinstance(encoded_entries, tuple) else ()
     return tuple(decode_entry(item) for item in items if isinstance(item, bytes))

@@ -64,7 +64,11 @@ _DIGEST_BYTES: Final = 16
 
 @define
 class Reissue:
-    """Tracks the entries still to be reissued. Idle in a home that has its first key."""
+    """
+    After a node's key is replaced, rewrites the old key's lost writes under the new key.
+
+    These are the log entries that never reached the mesh or became invalid. Idle if there are none.
+    """
 
     entry_store: EntryStore
     writer: Writer
@@ -92,7 +96,11 @@ class Reissue:
 
     @classmethod
     def load(cls, reader: LogReader, entry_store: EntryStore, writer: Writer) -> Reissue:
-        """Restore the state left by a key change. Raises StorageError if it is unreadable."""
+        """
+        Load the old key's log entries that may need rewriting under the new key, and the progress.
+
+        Raises StorageError if they are unreadable.
+        """
         entries = read_set_aside(reader, META_STRANDED)
         former = former_keys(reader.meta(META_FORMER_KEYS))
         reissue = cls(
@@ -112,7 +120,7 @@ class Reissue:
         return bool(self.entries)
 
     def absent(self) -> list[NodeKey]:
-        """Return the members that this node has not synced with yet."""
+        """Return the mesh members that this node has not been in sync with since start-up."""
         # Include keys that were replaced before they wrote anything or met any peer.
         own = {
             self.writer.author,
@@ -123,7 +131,12 @@ class Reissue:
         return [member for member in members if member not in own and member not in self.synced]
 
     def is_due(self, equal: Iterable[NodeKey], now: Now) -> bool:
-        """Whether enough members are in sync to determine which entries are stranded."""
+        """
+        Whether the old key's lost writes can now be rewritten under this node's new key.
+
+        This node must first have synced with enough members to know which writes the mesh lacks.
+        *equal* are the peers that are in sync now.
+        """
         # Writing while blocked would fork the log.
         if self.writer.write_barrier() or not self.writer.session_grants.candidates(b"", now):
             return False
@@ -135,8 +148,12 @@ class Reissue:
         return bool(self.synced) and (self.mode == WAIT_FOR_ONE or not self.absent())
 
     def run(self, now: Now) -> list[Effect]:
-        """Reissue the next stranded entries and record the progress, in one commit."""
-        assert self.writer.group is None, "what was open is sealed"
+        """
+        Rewrite the next batch of the old key's missing or invalid entries under the new key.
+
+        The progress is stored in the same commit.
+        """
+        assert self.writer.group is None, "the open write batch was signed first"
         effects: list[Effect] = []
         rewriter = self._rewriter = self._rewriter or self._restore_rewriter()
         before = rewriter.lost
@@ -172,7 +189,7 @@ class Reissue:
         self.runs.append((at, seq, 1))
 
     def _restore_rewriter(self) -> _Rewriter:
-        """Return the rewriter, with its state from before a restart."""
+        """Create the rewriter for a replaced key's log entries, restoring its saved progress."""
         if self.is_in_doubt:
             for at, seq in already_reissued(self.row_filter, self.writer.author, self.entries):
                 self._record_run(at, seq)
@@ -181,7 +198,7 @@ class Reissue:
         rewriter = _Rewriter(self.entry_store, self.writer, self.entries, self.row_filter)
         lane = self.entry_store.ledger.lane(self.writer.author, LANE_DATA)
         for position, seq, count in self.runs:
-            assert lane is not None, "it was written with the same commit"
+            assert lane is not None, "progress is committed together with the entries"
             for k in range(count):
                 rewriter.remember(
                     self.entries[position + k], self.entry_store.table.number[lane.at(seq + k)]
@@ -190,12 +207,17 @@ class Reissue:
 
 
 def reissue_order(entries: Iterable[Entry]) -> tuple[Entry, ...]:
-    """Sort entries into reissue order."""
+    """Sort an old key's log entries into the order of rewriting: by author, then position."""
     return tuple(sorted(entries, key=lambda e: (e.header.author, e.header.seq, e.id)))
 
 
 def decode_progress(data: bytes | None) -> tuple[int, int, list[tuple[int, int, int]]]:
-    """Decode `META_REISSUED` as (done, lost, runs). Raises CodecError if it is damaged."""
+    """
+    Decode the saved progress of rewriting an old key's log entries under the new key.
+
+    Return the number of entries done, the number of operations lost, and the rewritten ranges.
+    Raises CodecError if it is damaged.
+    """
     if not data:
         return 0, 0, []
     done, lost, runs = cast(
@@ -206,7 +228,7 @@ def decode_progress(data: bytes | None) -> tuple[int, int, list[tuple[int, int, 
 
 @define
 class _Rewriter:
-    """Turns entries of the old key into entries of the new one."""
+    """Copies the operations in a replaced key's log entries into the log of this node's new key."""
 
     entry_store: EntryStore
     writer: Writer
@@ -233,13 +255,17 @@ class _Rewriter:
                     self._names.setdefault(session_id(authority.grant.label), authority.grant.label)
 
     def remember(self, entry: Entry, n: int) -> None:
-        """Record that *entry* was reissued as the entry with local number *n*."""
+        """Record that old *entry* was rewritten as entry number *n*, to translate references."""
         data = self.entry_store.data_of(entry)
         for new_index, (index, _) in enumerate(self.row_filter.left(entry, data) if data else ()):
             self._new_dots[entry.id, index] = dot(n, new_index)
 
     def write(self, entry: Entry, now: Now) -> tuple[int, list[Effect]]:
-        """Reissue one entry. Return the new seq (0 if nothing was written) and the effects."""
+        """
+        Rewrite one log entry of the old key under the new key.
+
+        Return its new sequence number (0 if nothing was written) and the effects.
+        """
         data = self.entry_store.data_of(entry)
         if data is None:
             self.lost += 1
@@ -266,7 +292,11 @@ class _Rewriter:
         return group.facts.seq, effects + self.writer.seal()
 
     def _open(self, draft: Sequence[Op], data: Data, size: int, now: Now) -> list[Effect]:
-        """Open a group for one entry's operations, under the grant that covers the most."""
+        """
+        Open a write batch for an old entry's operations, under a grant that covers them.
+
+        If no grant covers them all, the first valid grant is used.
+        """
         fresh = {
             op.node: Origin(op.payload.parent, op.payload.key_class, op.payload.key)
             for op in draft
@@ -303,7 +333,11 @@ class _Rewriter:
         data: Data,
         cite: Callable[[Sequence[Dot]], tuple[WireDot, ...]],
     ) -> tuple[WireDot, ...]:
-        """Translate references to operations for the new entry, dropping those that no node has."""
+        """
+        Translate operation ids (dots) in an old key's entry for use in its rewritten copy.
+
+        References to entries that are neither rewritten nor stored are dropped.
+        """
         translated: set[Dot] = set()
         for r, index in dots:
             entry_id = self._entry_at(r, entry, data)
@@ -328,12 +362,12 @@ def already_reissued(
     row_filter: SealedRowFilter, author: NodeKey, entries: Sequence[Entry]
 ) -> list[tuple[int, int]]:
     """
-    Return (position, seq), ascending, for those of *entries* that *author* has reissued.
+    Find which of an old key's *entries* already have a rewritten copy in the log of *author*.
 
-    The stored progress of a restored or damaged home can be older than the log that its peers
-    return, and trusting it would reissue entries twice. After a repair, progress is therefore
-    derived from the log: a reissue writes one entry per original, in order, with the same
-    operations and, for non-strict operations, the same timestamps.
+    Return ascending pairs of (index in *entries*, sequence number of the copy). After a restore or
+    repair, the saved progress can be older than the log that peers return, and trusting it would
+    rewrite entries twice. Copies are therefore recognized in the log: there is one per original, in
+    order, with the same operations and the same timestamps of field writes.
 
     Cost: O(log of *author* + entries), each read once.
     """
@@ -367,7 +401,11 @@ def already_reissued(
 
 
 def _fingerprint(data: Data, operations: Sequence[Op]) -> bytes:
-    """Hash the operations, ignoring timestamps and references, which differ between the logs."""
+    """
+    Hash a log entry's operations so that a copy rewritten under a new key has the same hash.
+
+    Timestamps and references to other operations are left out, because they may differ.
+    """
     ops = [evolve(op, age=0, cites=(), payload=_payload_without_dots(op)) for op in operations]
     body = encode_data(build_data(ops, session=data.session))
     return hashlib.blake2b(body, digest_size=_DIGEST_BYTES).digest()
@@ -382,5 +420,5 @@ def _payload_without_dots(op: Op) -> Payload:
 
 
 def _stamps(entry: Entry, operations: Sequence[Op]) -> list[int]:
-    """Return the timestamps that a reissue preserves."""
+    """Return the timestamps of an entry's field writes, which a rewrite under a new key keeps."""
     return [entry.header.hlc - op.age for op in operations if op.code not in STRICT]

@@ -69,7 +69,7 @@ _PROOF_BYTES_MAX: Final = 2048
 
 @frozen
 class RetiredKeyData:
-    """The contents of a home whose key is retired: the log to keep, and the entries set aside."""
+    """A node's data during a key replacement: log entries to keep, and those to rewrite later."""
 
     salvaged: SalvagedHome
     placed: tuple[Entry, ...]
@@ -88,13 +88,13 @@ class RetiredKeyData:
         is_signed: Callable[[Entry], bool],
     ) -> RetiredKeyData:
         """
-        Divide the old home's contents into entries to keep and entries to set aside.
+        Divide a node's log entries into those to keep and those to rewrite under its new key.
 
         Args:
-            salvaged: The readable contents of the old home.
-            old: Its key, used to end its log if the clock ran ahead.
+            salvaged: The readable contents of the old data directory.
+            old: The old key, used to invalidate its future-dated entries if the clock ran ahead.
             wall_ms: The current time. The clock must have been corrected.
-            is_signed: Verifies the signature of an entry that was set aside earlier.
+            is_signed: Verifies the signature of an entry that an earlier repair set aside.
         """
         sent = sent_heights(salvaged)
         own = [e for e in salvaged.entries if e.header.author == old.public]
@@ -136,15 +136,15 @@ class RetiredKeyData:
         self, author: NodeKey, metas: Mapping[str, bytes], mode: bytes
     ) -> tuple[Record, ...]:
         """
-        Return the records of the new home.
+        Return the records of the database with which the node starts under its new key.
 
         Args:
             author: The new key.
-            metas: The metadata of a new member's home.
-            mode: Which peers to wait for before reissuing.
+            metas: The metadata that a newly joined member starts with.
+            mode: Which peers to sync with before rewriting the old key's entries.
 
         Raises:
-            StorageError: More than `SET_ASIDE_BYTES_MAX` would have to be set aside.
+            StorageError: The entries to rewrite exceed `SET_ASIDE_BYTES_MAX`.
         """
         set_aside = encode_set_aside(self.stranded)
         if len(set_aside) > SET_ASIDE_BYTES_MAX:
@@ -164,7 +164,7 @@ class RetiredKeyData:
 
 
 def _reissued_ids(salvaged: SalvagedHome) -> set[bytes]:
-    """Return the entries that an unfinished reissue already rewrote into the old key's log."""
+    """Return the ids of the entries that an unfinished earlier key change has already processed."""
     try:
         entries = reissue_order(
             decode_set_aside(salvaged.meta.get(META_STRANDED, encode_set_aside(())))
@@ -176,13 +176,13 @@ def _reissued_ids(salvaged: SalvagedHome) -> set[bytes]:
 
 
 def _first_future_entry(own: Iterable[Entry], wall_ms: int) -> Entry | None:
-    """Return the old key's first entry with a future timestamp, judging by the local clock."""
+    """Return the first log entry dated later than *wall_ms* plus the allowed clock skew, if any."""
     ahead = [e for e in own if e.header.hlc > pack(wall_ms + SKEW_MS_MAX, 0)]
     return min(ahead, key=lambda entry: entry.header.seq, default=None)
 
 
 def _is_in_doubt(salvaged: SalvagedHome, old: NodeKey) -> bool:
-    """Whether the old key's log may differ from the peers' copy."""
+    """Whether the log of the key being replaced may differ from the peers' copy of it."""
     if salvaged.meta.get(META_BLOCKED) or salvaged.meta.get(META_RECOVER):
         return True
     log = PlacedLog(Ledger(salvaged.mesh_id))
@@ -204,7 +204,12 @@ def _proof_headers(row: tuple[NodeKey, int, bytes]) -> tuple[SignedHeader, Signe
 
 
 def _closing_proof(ahead: Entry, old: Signer, mesh_id: bytes) -> bytes:
-    """Return the fork proof with which the old key ends its log before *ahead*."""
+    """
+    Return a deliberate fork proof that invalidates the old key's log from entry *ahead* on.
+
+    The old key signs a second header for that position, so that peers never apply the future-dated
+    entries.
+    """
     header = ahead.header
     other = make_entry(
         old,

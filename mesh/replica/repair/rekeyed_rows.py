@@ -40,13 +40,17 @@ META_STRANDED_ROWS: Final = "stranded_rows"
 
 
 def parsed_operations(data: Data) -> list[tuple[int, Op]]:
-    """Return the operations that this version can parse, each with its index."""
+    """Return the operations of a log entry that this version can parse, each with its index."""
     return [(i, op) for i in range(len(data.ops)) if (op := parse_op(data, i)) is not None]
 
 
 @define
 class SealedRowFilter:
-    """Omits from a reissue the buffered writes that the old key's log already contains."""
+    """
+    Keeps buffered writes from being applied twice when a node's key is replaced.
+
+    Writes that the old key's log already contains are left out of the rewrite under the new key.
+    """
 
     entry_store: EntryStore
     ids: frozenset[bytes] = frozenset()
@@ -57,12 +61,17 @@ class SealedRowFilter:
 
     @classmethod
     def load(cls, entry_store: EntryStore, marker: bytes | None) -> Self:
-        """Decode a value written by `encode_row_marker`."""
+        """Create the duplicate filter from the saved ids of entries made from buffered writes."""
         ids, until, oldest = _decode_marker(marker)
         return cls(entry_store, frozenset(ids), until, oldest)
 
     def left(self, entry: Entry, data: Data) -> list[tuple[int, Op]]:
-        """Return the parseable operations of *entry* that the old log does not contain."""
+        """
+        Return the operations of an old key's *entry* that need rewriting, with their indexes.
+
+        Unparseable operations are omitted, and so are buffered writes that the old log already
+        contains.
+        """
         operations = parsed_operations(data)
         if entry.id not in self.ids:
             return operations
@@ -75,7 +84,7 @@ class SealedRowFilter:
         return [(at, op) for at, op in operations if at not in duplicates]
 
     def _log_of(self, author: NodeKey) -> SealedWrites:
-        """Return the buffered writes in an old key's valid entries. Cost: O(recent entries)."""
+        """Index the field writes in an old key's valid log entries. Cost: O(recent entries)."""
         sealed = self._sealed.get(author)
         if sealed is None:
             sealed = self._sealed[author] = SealedWrites()
@@ -96,7 +105,12 @@ class SealedRowFilter:
 def entries_of(
     rows: Sequence[tuple[int, bytes]], old: Signer, mesh_id: bytes, *, after: int
 ) -> Iterator[Entry]:
-    """Convert buffered writes to entries of the old key after *after*, never to be sent."""
+    """
+    Pack buffered writes into entries signed by the old key, numbered from *after* + 1.
+
+    The entries are never sent. They only carry the writes until these are rewritten under the
+    node's new key.
+    """
     group: list[Row] = []
     size = 0
     for row in sorted((decode_row(data) for _, data in rows), key=lambda row: row.session):
@@ -132,17 +146,20 @@ def encode_row_marker(
     meta: Mapping[str, bytes], rows: Sequence[Entry], stranded: Sequence[Entry]
 ) -> bytes:
     """
-    Encode the value of `META_STRANDED_ROWS`.
+    Encode, for a key change, which of the entries to rewrite were made from buffered writes.
+
+    The result is stored under `META_STRANDED_ROWS`, and used to skip writes that are already in the
+    log.
 
     Args:
-        meta: The old home's metadata.
-        rows: The entries made from its rows.
-        stranded: All set-aside entries.
+        meta: The metadata of the old data directory.
+        rows: The entries made from its buffered writes.
+        stranded: All entries that may need rewriting under the new key.
     """
     before, until, _ = _decode_marker(meta.get(META_STRANDED_ROWS))
     last = max((entry.header.hlc for entry in rows), default=0)
     stored_until = meta.get(META_STARTUP_ROWS)
-    # As in `FoundRows.load`: rows written after start-up and before a repair are this home's own.
+    # As in `StartupRows.load`: rows written after start-up and before a repair are this home's own.
     is_own = stored_until is not None and (META_BLOCKED in meta or META_RECOVER in meta)
     until = max(
         until,
@@ -156,7 +173,11 @@ def encode_row_marker(
 
 
 def _decode_marker(marker: bytes | None) -> tuple[tuple[bytes, ...], int, int]:
-    """Decode `META_STRANDED_ROWS`. If unreadable it names no entries, so no write is dropped."""
+    """
+    Decode the ids of the entries made from buffered writes, and two timestamps that limit them.
+
+    An unreadable value yields no ids, so that no write is dropped as a duplicate.
+    """
     try:
         value = decode(marker, size_max=len(marker)) if marker else None
     except CodecError:

@@ -46,7 +46,7 @@ CoalescingKey = tuple[bytes, WorknodeId, CellKey]
 
 @define
 class SealedWrites:
-    """The buffered writes in this node's log, indexed by coalescing key and individually."""
+    """An index of the field writes in this node's log, used to detect duplicate buffered writes."""
 
     latest: dict[CoalescingKey, int] = field(factory=dict)
     writes: set[tuple[CoalescingKey, int, bytes]] = field(factory=set)
@@ -56,7 +56,7 @@ class SealedWrites:
         self.writes.add((key, stamp, encode(value)))
 
     def has(self, key: CoalescingKey, stamp: int, value: Value, *, may_be_coalesced: bool) -> bool:
-        """Whether the log has this write, either as it is or coalesced with later ones."""
+        """Whether the log contains this buffered write, unchanged or merged with later ones."""
         # A later write by the same session to the same cell either coalesced with this one or was
         # sealed after it, because each key is sealed in timestamp order.
         if may_be_coalesced and key[2][2] != LOG:
@@ -66,10 +66,10 @@ class SealedWrites:
 
 def load_rows(reader: LogReader) -> PendingRows:
     """
-    Load the pending rows from storage.
+    Load from storage the buffered local writes that are not in the log yet.
 
     Raises:
-        StorageError: A row cannot be read.
+        StorageError: One of them cannot be read.
     """
     pending = PendingRows()
     try:
@@ -84,7 +84,11 @@ def load_rows(reader: LogReader) -> PendingRows:
 
 @define
 class StartupRows:
-    """Holds back buffered writes pending at start-up until it is known whether the log has them."""
+    """
+    Holds back the buffered writes found at start-up until a peer shows that they are new.
+
+    If the node was restored from a copy, they may already be in its log on other nodes.
+    """
 
     entry_store: EntryStore
     author: NodeKey
@@ -106,7 +110,12 @@ class StartupRows:
         pending: PendingRows,
         now: Now,
     ) -> StartupRows:
-        """Restore the state from storage. In a mesh with no other member, rows do not wait."""
+        """
+        Decide at start-up whether the stored buffered writes must wait for a peer's report.
+
+        They may be duplicates if the node was restored from a copy. In a mesh with no other member
+        they do not wait.
+        """
         startup_rows = cls(entry_store, author, pending)
         mark = reader.meta(META_EARLY)
         pending.early += decode_ids(mark or b"")
@@ -130,7 +139,11 @@ class StartupRows:
         return startup_rows
 
     def note_peer_heads(self, heads: Sequence[SignedHeader | None]) -> None:
-        """Note that a peer reported heads of this node's logs, all of which are stored locally."""
+        """
+        Stop holding back start-up writes when a peer's copy of our log has nothing new.
+
+        *heads* are the peer's latest entries of this node's logs. All must be stored locally.
+        """
         lane = self.entry_store.ledger.lane(self.author, LANE_DATA)
         # A peer that has none of a non-empty log proves nothing.
         if lane is None or len(lane) == 0 or heads[LANE_DATA] is not None:
@@ -138,11 +151,11 @@ class StartupRows:
 
     @property
     def is_waiting(self) -> bool:
-        """Whether any rows or entries still wait for a peer's report."""
+        """Whether writes buffered before start-up still await a peer's proof that they are new."""
         return bool(self.pending.startup_until or self.pending.early)
 
     def release(self) -> None:
-        """Let the writes pending at start-up be appended as ordinary entries."""
+        """Stop holding back the writes buffered before start-up, so that they enter the log."""
         if self.is_waiting:
             self.pending.startup_until = self.old_until = 0
             self.pending.early.clear()
@@ -150,7 +163,7 @@ class StartupRows:
             self.pending.due_ms = 0 if self.pending.rows else None
 
     def note_log_recovered(self) -> None:
-        """Note that the log is fully recovered, so its contents were sealed earlier."""
+        """Index the writes in this node's recovered log, to detect duplicate buffered writes."""
         self._sealed = SealedWrites()
         if not self.is_waiting and not self.pending.rows:
             return
@@ -167,7 +180,7 @@ class StartupRows:
                 self._sealed.add(key, stamp, value)
 
     def without_sealed(self, entry: Entry) -> bytes:
-        """Return the body of a set-aside entry, without the writes that the log already has."""
+        """Return the body of a log entry to re-append, minus writes that the recovered log has."""
         data = self.entry_store.data_of(entry) if entry.id in self.pending.early else None
         sealed = self._sealed
         if data is None or sealed is None:
@@ -185,7 +198,11 @@ class StartupRows:
         return encode_data(evolve(data, ops=ops, registers=None, parsed=None))
 
     def recovered(self) -> list[Record]:
-        """Drop start-up writes that the log has, once set-aside entries are appended."""
+        """
+        After log recovery, drop the buffered writes that the log has, and release the rest.
+
+        Return the records to persist.
+        """
         sealed, until = self._sealed or SealedWrites(), self.old_until
         slots = [
             slot
@@ -202,7 +219,11 @@ class StartupRows:
 def local_writes(
     entry: Entry, data: Data | None
 ) -> Iterator[tuple[int, CoalescingKey, int, Value]]:
-    """Yield (index, key, timestamp, value) for operations that may come from buffered writes."""
+    """
+    Yield (index, merge key, timestamp, value) for each bufferable write in a log entry.
+
+    These are register writes, increments and appends.
+    """
     for index in range(len(data.ops) if data is not None else 0):
         assert data is not None
         op = parse_op(data, index)
@@ -226,13 +247,13 @@ def _write_in(op: Op, data: Data) -> tuple[CoalescingKey, Value] | None:
 
 def _write_of(row: Row) -> tuple[CoalescingKey, int, Value]:
     op = row.operation(0)
-    assert isinstance(op.payload, Register | Append | Increment), "a row is one of these"
+    assert isinstance(op.payload, Register | Append | Increment), "only these writes are buffered"
     value = op.payload.amount if isinstance(op.payload, Increment) else op.payload.value
     return (session_id(row.session), *row.cell), row.hlc, value
 
 
 def decode_ids(data: bytes) -> list[bytes]:
-    """Decode a stored list of entry ids. An unreadable one is empty, so no write is dropped."""
+    """Decode a stored list of log entry ids; return an empty list if it is unreadable."""
     try:
         items = decode(data, size_max=len(data)) if data else ()
     except CodecError:
@@ -241,7 +262,7 @@ def decode_ids(data: bytes) -> list[bytes]:
 
 
 def decode_stamp(data: bytes, *, default: int) -> int:
-    """Decode a stored timestamp. If it is unreadable, any row may have come from a copy."""
+    """Decode a stored HLC timestamp; return *default* if it is unreadable."""
     try:
         stamp = decode(data, size_max=_STAMP_BYTES_MAX)
     except CodecError:

@@ -63,7 +63,11 @@ _OWNED: Final = frozenset({NS_PLAIN, NS_WORK, NS_COMMENT, NS_SELF})
 
 @frozen
 class Authorization:
-    """The verdict on one operation, the reason, and any Worknode whose origin is missing."""
+    """
+    Whether one operation is permitted: valid, rejected with a reason, or undecided.
+
+    If it is undecided, `missing` is the tree item whose creation must arrive first.
+    """
 
     verdict: Verdict
     reason: str = ""
@@ -71,6 +75,7 @@ class Authorization:
 
 
 VALID: Final = Authorization(Verdict.COUNTS)
+_ORIGIN_UNKNOWN: Final = "the item, or an ancestor of it, is not known on this node"
 
 
 def _permission_names(perms: int) -> str:
@@ -87,7 +92,7 @@ def _within(births: Origins, authority: Authority, node: WorknodeId) -> Authoriz
         return VALID
     if missing is None:
         return _rejected("outside the grant's scope")
-    return Authorization(Verdict.UNDECIDED, "birth path unknown", missing)
+    return Authorization(Verdict.UNDECIDED, _ORIGIN_UNKNOWN, missing)
 
 
 def _field(
@@ -101,7 +106,7 @@ def _field(
         if not owner:
             return _rejected(f"permission to {_permission_names(needed)} is not granted")
         if not births.knows(op.node):
-            return Authorization(Verdict.UNDECIDED, "birth path unknown", op.node)
+            return Authorization(Verdict.UNDECIDED, _ORIGIN_UNKNOWN, op.node)
         if not births.owned_by(op.node, author):
             return _rejected("the Worknode's birth key does not name the author")
     return _within(births, authority, op.node)
@@ -142,13 +147,14 @@ def authorize_op(
     op: Op, *, authority: Authority, author: NodeKey, session: bytes, seq: int, births: Origins
 ) -> Authorization:
     """
-    Authorize one well-formed operation of a valid entry.
+    Check one operation of a valid log entry against the permissions and scope of its grant.
 
     Returns:
-        COUNTS, VOID with a reason, or UNDECIDED with the Worknode whose origin is missing.
-        A reserved operation is VOID: it is stored but has no effect.
+        `COUNTS` if it is permitted; `VOID` with a reason if not; or `UNDECIDED` with a tree item
+        whose creation has not arrived, so that the scope cannot be checked. An operation type
+        reserved for later versions is `VOID`: it is stored but has no effect.
 
-    Cost: O(depth of the origin path).
+    Cost: O(depth at which the item was created).
     """
     if op.code in STRICT and op.age != 0:
         return _rejected("a strict operation is stamped at sealing")

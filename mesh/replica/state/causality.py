@@ -27,9 +27,12 @@ _NEAR: Final = 256
 
 def heads_of(entry_store: EntryStore, author: NodeKey, *, before: int) -> tuple[bytes, ...]:
     """
-    Return up to `HEADS_MAX` heads for a new entry by *author* with local number *before*.
+    Return the causal dependencies (heads) to list in a new log entry by *author*.
 
-    Cost: O(entries since the author's last one), or O(lanes) if there are many.
+    These are the ids of the latest valid data entries of up to `HEADS_MAX` other authors that
+    arrived since its previous one. *before* is the new entry's number in the local log.
+
+    Cost: O(entries since the author's last one), or O(logs) if there are many.
     """
     table, found = entry_store.table, dict[NodeKey, bytes]()
     for n in _backwards(entry_store, author, before):
@@ -43,7 +46,11 @@ def heads_of(entry_store: EntryStore, author: NodeKey, *, before: int) -> tuple[
 
 
 def _backwards(entry_store: EntryStore, author: NodeKey, before: int) -> Iterator[int]:
-    """Yield numbers below *before*: all recent ones, then those that may end a lane."""
+    """
+    Yield log entry numbers below *before*, newest first, in search of each log's latest entry.
+
+    All recent entries are yielded; of the older ones, only those that may be the last of a log.
+    """
     table, far = entry_store.table, max(before - 1 - _NEAR, 0)
     yield from range(before - 1, far, -1)
     last: list[int] = []
@@ -56,17 +63,18 @@ def _backwards(entry_store: EntryStore, author: NodeKey, before: int) -> Iterato
 
 
 def has_seen(entry_store: EntryStore, later: int, earlier: int) -> bool:
-    """Return whether entry *earlier* is known to be in the causal past of entry *later*."""
+    """Return whether log entry number *earlier* is known to causally precede entry *later*."""
     return seen_before(entry_store, later, earlier) is True
 
 
 def seen_before(entry_store: EntryStore, later: int, earlier: int) -> bool | None:
     """
-    Return whether the author of entry *later* had seen *earlier*; both are local numbers.
+    Return whether the author of log entry number *later* had already seen entry *earlier*.
 
-    None means that the answer depends on an entry that has not arrived. For entries that name no
-    heads, as those of the first release, only the author's own log is known.
-    Cost: at worst O(entries stamped between the two).
+    None means that this depends on an entry that has not arrived. For entries that list no causal
+    dependencies, such as those of the first release, only the author's own log is considered.
+
+    Cost: at worst O(entries with timestamps between the two).
     """
     table = entry_store.table
     author, seq, hlc = table.authors[earlier], table.seqs[earlier], table.hlcs[earlier]

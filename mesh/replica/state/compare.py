@@ -30,7 +30,11 @@ _COLUMNS: Final = {
 
 
 def difference(one: EntryStore, other: EntryStore) -> str:
-    """Describe how *one*, from a snapshot, differs from *other*; empty if equal. Cost: O(both)."""
+    """
+    Name the first part in which state loaded from a snapshot differs from a full log replay.
+
+    *one* is from the snapshot. The result is empty if they are equal. Cost: O(size of both).
+    """
     for column, what in _COLUMNS.items():
         if getattr(one.table, column) != getattr(other.table, column):
             return what.format(column)
@@ -44,7 +48,11 @@ def difference(one: EntryStore, other: EntryStore) -> str:
 
 
 def _directory_difference(one: EntryStore, other: EntryStore) -> str:
-    """Compare page directories: a sender could omit a page to hide it from a revocation."""
+    """
+    Name a difference between a snapshot's index of log entries and the replayed log, or "".
+
+    A malicious sender could omit a page from the index to hide its entries from a revocation.
+    """
     if any(entry != other.read(n) for n, entry in one.kept.items()):
         return "the authority entries or the heads of the logs"
     if one.table.past.count:
@@ -84,7 +92,7 @@ def _state_difference(one: EntryStore, other: EntryStore) -> str:
 
 
 def _has_all_links(store: Store) -> bool:
-    """Return whether the dependencies of the evicted tasks are in their index."""
+    """Return whether the index of finished tasks on disk lists all their dependency links."""
     finished = store.worknodes.finished
     indexed = cache(lambda target, by_field: set(finished.naming(target, by_field)))
     return all(
@@ -109,7 +117,7 @@ def _rows(entry_store: EntryStore) -> list[object]:
 
 
 def _normalized(record: Worknode) -> object:
-    """Return a record's packed form, independent of the order in which its steps arrived."""
+    """Return a copy of a tree item for comparison, with its task history in a canonical order."""
     rested = unpack_record(pack_record(record))
     rested.steps.sort(key=lambda step: step.at)
     return rested
@@ -117,10 +125,11 @@ def _normalized(record: Worknode) -> object:
 
 def same_waiting_ops(one: EntryStore, other: EntryStore) -> bool:
     """
-    Whether the same operations wait for the same origins.
+    Whether two loads of a log have the same operations waiting for the same items' creation.
 
-    Two correct loads can differ in this alone. After origins are forgotten, an operation may wait
-    for several missing ancestors, and is authorized again when the first arrives.
+    Two correct loads can differ in this alone: after a fork or revocation removes item creations,
+    an operation may wait for several missing ancestors, and is checked again when the first
+    arrives.
     """
     return _waiting(one) == _waiting(other)
 

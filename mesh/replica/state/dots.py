@@ -17,16 +17,17 @@ from mesh.worknode.task_state import Step
 
 def is_status_echo(op: Op) -> bool:
     """
-    Whether a status write only echoes a task operation in its entry, for older nodes.
+    Whether a status write merely repeats the result of a task operation in the same log entry.
 
-    Claims, releases and results also write the resulting status, and that write cites them.
+    Claims, releases and results are followed by such a write, for older nodes that read only the
+    status field.
     """
     return any(r == 0 for r, _ in op.cites)
 
 
 @frozen
 class Dots:
-    """Resolves the dots that operations refer to."""
+    """Translates the operation ids (dots) in log entries from wire form to this replica's form."""
 
     table: EntryTable
     ledger: Ledger
@@ -34,7 +35,11 @@ class Dots:
     def named(
         self, dots: Iterable[WireDot], facts: EntryInfo, refs: Sequence[bytes]
     ) -> list[tuple[Dot | None, bytes]]:
-        """Return each dot as (local dot if its entry is stored, global name)."""
+        """
+        Resolve a log entry's references to other operations into (local id, global id) pairs.
+
+        The local id is None if the referenced entry is not stored.
+        """
         found: list[tuple[Dot | None, bytes]] = []
         for r, index in dots:
             if r == 0:
@@ -48,9 +53,9 @@ class Dots:
 
     def _own_ancestor(self, facts: EntryInfo, back: int) -> bytes:
         """
-        Return the id of the author's entry *back* positions earlier on the same branch.
+        Return the id of the entry *back* positions before this one in its author's log.
 
-        Cost: O(1), or O(branch length) off the main chain.
+        Cost: O(1), or O(branch length) if the entry is on a side branch of a forked log.
         """
         lane = self.ledger.lane(facts.author, LANE_DATA)
         assert lane is not None and back < facts.seq
@@ -70,15 +75,15 @@ class Dots:
         may_release: bool,
     ) -> Step:
         """
-        Convert an operation to a step in its Worknode's task history.
+        Convert a logged operation to a `Step`, one event in a task's claim history.
 
         Args:
             op: A claim, release, result or status write.
-            at: Its local dot.
-            facts: The metadata of its entry.
-            refs: The references of its entry.
-            session: The session of its entry.
-            may_release: Whether its author may release other holders' claims.
+            at: The operation's local id.
+            facts: The metadata of its log entry.
+            refs: The ids of the entries that its entry refers to.
+            session: The agent session that wrote it.
+            may_release: Whether its author may release other agents' claims.
         """
         dots, attempt = op.cites, 0
         value: Value
@@ -90,7 +95,7 @@ class Dots:
             case Result(attempt, ok, account):
                 dots, value = (), (ok, account)
             case payload:
-                assert isinstance(payload, Register), "a word is a write of the status"
+                assert isinstance(payload, Register), "any other step is a status write"
                 session, value = b"", payload.value
         cites = tuple(name if at is None else at for at, name in self.named(dots, facts, refs))
         return Step(facts.hlc - op.age, at, op.code, session, attempt, value, cites)

@@ -31,7 +31,11 @@ _PREFIX: Final = "I"
 
 
 class Numbers(dict[bytes, int]):
-    """Local entry numbers by id. The dict holds the recent ones; the rest are found in pages."""
+    """
+    Maps a log entry's id to its number, the position at which this replica stored it.
+
+    The dict itself has the recent entries; older ones are looked up in index pages on disk.
+    """
 
     __slots__ = ("_open", "_past", "_prefixes")
 
@@ -52,14 +56,18 @@ class Numbers(dict[bytes, int]):
         return isinstance(entry_id, bytes) and self.get(entry_id) is not None
 
     def get(self, entry_id: bytes, default: Any = None) -> Any:
-        """Return a stored entry's number. Cost: O(1) if it is recent, else 0.5 µs per page."""
+        """
+        Return the local position of the log entry with this id, or *default*.
+
+        Cost: O(1) if it is recent, else 0.5 µs per page of the on-disk index.
+        """
         found = super().get(entry_id)
         if found is None and self._past.count and len(entry_id) == ID_BYTES:
             found = self._search(entry_id)
         return default if found is None else found
 
     def forget_page(self, page: int) -> None:
-        """Drop what is cached about a page, because it has grown."""
+        """Drop the cached id lookups for one page of the entry index, because it has grown."""
         self._prefixes.pop(page, None)
         self._open.pop(page, None)
 
@@ -92,7 +100,11 @@ class Numbers(dict[bytes, int]):
 
 
 class Column(Generic[Item]):
-    """Values by local number. *pick* reads older ones from their page in *past*."""
+    """
+    One metadata field of all stored log entries, indexed by entry number.
+
+    Recent values are in memory; *pick* reads older ones from the on-disk pages in *past*.
+    """
 
     __slots__ = ("_past", "_pick", "fresh")
 
@@ -126,7 +138,11 @@ class Column(Generic[Item]):
 
 @define
 class EntryTable:
-    """Columns indexed by local number; row 0 is unused."""
+    """
+    The metadata and validity of every stored log entry, in columns indexed by entry number.
+
+    Entries are numbered from 1 in the order in which this replica stored them; row 0 is unused.
+    """
 
     past: PagedEntries = field(init=False, eq=False)
     ids: Column[bytes] = field(init=False)
@@ -152,7 +168,11 @@ class EntryTable:
         self.begin_after(PagedEntries(lanes=self.lanes))
 
     def begin_after(self, past: PagedEntries) -> None:
-        """Continue an empty table after *past*. The caller fills the single-byte columns."""
+        """
+        Make an empty table continue after the on-disk entries in *past*.
+
+        The caller must fill the columns `lanes`, `verdicts` and `required` for them.
+        """
         self.past, self.number, self._cited = past, Numbers(past), past.count
         self.ids = Column(past, TablePage.id, [b""])
         self.authors = Column(past, TablePage.author, [NodeKey(b"")])
@@ -162,11 +182,11 @@ class EntryTable:
 
     @property
     def last(self) -> int:
-        """The greatest local number, or 0 if the table is empty."""
+        """The number of the most recently stored log entry, or 0 if there is none."""
         return len(self.lanes) - 1
 
     def append(self, entry_id: bytes, header: Header) -> int:
-        """Assign the next local number to an entry. Its id is empty while its group is open."""
+        """Add a row for a log entry and return its number. An unsigned entry's id is empty."""
         n, shared = len(self.lanes), self._names.setdefault
         self.ids.fresh.append(entry_id)
         self.authors.fresh.append(NodeKey(shared(header.author, header.author)))
@@ -181,7 +201,11 @@ class EntryTable:
         return n
 
     def citing(self, leaf: bytes) -> list[int]:
-        """Return the entries citing a grant, ascending. Cost: O(result + new entries)."""
+        """
+        Return the numbers of the log entries written under the grant *leaf*, ascending.
+
+        Cost: O(result + entries added since the last call).
+        """
         n = self._cited + 1
         # A grant is usually cited by many consecutive entries.
         for cited, run in groupby(self.leaves.fresh[n - self.past.count :]):
@@ -192,7 +216,7 @@ class EntryTable:
         return [*self.past.citing(leaf), *self._by_leaf.get(leaf, ())]
 
     def count_since(self, hlc: int) -> int:
-        """Count the entries at or after this timestamp. Cost: O(pages that straddle it)."""
+        """Count the log entries dated *hlc* or later. Cost: O(index pages that span that time)."""
         count, full = 0, self.past.contents.full
         mixed = [range(numbers_of(len(full)).start, self.last + 1)]
         for page, summary in enumerate(full):
@@ -203,7 +227,11 @@ class EntryTable:
         return count + sum(self.hlcs[n] >= hlc for numbers in mixed for n in numbers)
 
     def paged(self, contents: PageDirectory) -> tuple[tuple[tuple[int, bytes], ...], bytes]:
-        """Update *contents*. Return the newly filled pages by number, and the partial page."""
+        """
+        Encode the rows that are not in a full disk page yet, and list them in *contents*.
+
+        Return the newly filled pages with their numbers, and the last, partly filled page.
+        """
         filled: list[tuple[int, bytes]] = []
         while (whole := numbers_of(number := len(contents.full))).start <= self.last:
             rows = range(whole.start, min(whole.stop, self.last + 1))
@@ -215,13 +243,13 @@ class EntryTable:
 
     def page_out(self, keep: Container[int]) -> dict[NodeKey, int]:
         """
-        Free the rows of the full pages that a committed snapshot has stored.
+        Free the memory of the table rows whose pages a committed snapshot has saved to disk.
 
         Args:
-            keep: Entries whose numbers are often looked up by id, and so stay in memory.
+            keep: Numbers of log entries that are often looked up by id, and so stay in memory.
 
         Returns:
-            For each author of those rows, the last seq of its data among them.
+            For each author of the freed rows, the last sequence number of its data log among them.
         """
         past, pages = self.past, len(self.past.contents.full)
         count = numbers_of(pages).start - 1
@@ -241,14 +269,14 @@ class EntryTable:
         return last_seqs
 
     def starting_with(self, digits: str) -> Iterator[int]:
-        """Yield the entries whose ids start with these hex digits. Cost: O(entries)."""
+        """Yield the numbers of log entries whose hex id starts with *digits*. Cost: O(entries)."""
         prefix = bytes.fromhex(digits[: len(digits) // 2 * 2])
         for n, entry_id in enumerate(self.ids):
             if n and entry_id.startswith(prefix) and entry_id.hex().startswith(digits):
                 yield n
 
     def judged(self, n: int, verdict: Verdict, reason: Reason) -> None:
-        """Record the ledger's verdict on an entry."""
+        """Record whether log entry *n* is valid, and whether only because a member restored it."""
         self.verdicts[n] = verdict
         if reason is Reason.ADOPTED:
             self.adopted.add(n)
@@ -256,17 +284,17 @@ class EntryTable:
             self.adopted.discard(n)
 
     def name(self, n: int, entry: Entry) -> None:
-        """Set the id of a provisional row once its group is sealed."""
-        assert not self.ids[n], f"entry {n} is named already"
+        """Set the id of locally written log entry *n*, which is known only once it is signed."""
+        assert not self.ids[n], f"entry {n} already has an id"
         self.ids.fresh[n - self.past.count] = entry.id
         self.number[entry.id] = n
 
     def counts(self, n: int) -> bool:
-        """Whether the entry's operations should currently be applied."""
+        """Whether log entry *n* should be applied now: it is valid and not dated in the future."""
         return self.verdicts[n] == Verdict.COUNTS and n not in self.parked
 
     def order(self, n: int) -> tuple[NodeKey, int, bytes]:
-        """Return (author, seq, id), the tie-breaker for equal timestamps."""
+        """Return (author, sequence number, id) of log entry *n*, to break timestamp ties."""
         if 0 < n <= self.past.count:
             page, row = self.past.row(n)
             return page.author(row), page.seqs[row], page.id(row)
@@ -274,16 +302,16 @@ class EntryTable:
         return self.authors.fresh[at], self.seqs.fresh[at], self.ids.fresh[at]
 
     def dot_id(self, at: Dot) -> bytes:
-        """Return a dot's global name: entry id ‖ two-byte index."""
+        """Convert a local operation id (dot) to its global form: entry id and two-byte index."""
         # `dot_entry` and `dot_index` inlined, because the state hash calls this once per value.
         return self.ids[at >> DOT_INDEX_BITS] + (at & DOT_INDEX_MASK).to_bytes(2, "big")
 
     def header_facts(self, n: int) -> TableRow:
-        """Return (author, lane, seq, hlc, leaf)."""
+        """Return (author, log type, sequence number, timestamp, grant id) of log entry *n*."""
         return self.authors[n], self.lanes[n], self.seqs[n], self.hlcs[n], self.leaves[n]
 
     def header(self, n: int) -> Header:
-        """Return the header fields needed for validation and clocks, without reading the log."""
+        """Return a partial header of entry *n*, enough to validate it without reading the log."""
         author, lane, seq, hlc, leaf = self.header_facts(n)
         kind = KIND_DATA if lane == LANE_DATA else KIND_GRANT
         return Header(author, lane, seq, ZERO_ID, hlc, kind, leaf, 0, ZERO_ID)

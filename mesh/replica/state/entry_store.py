@@ -64,7 +64,7 @@ META_BOOTSTRAP_FAILED: Final = "lent_false"
 
 @define
 class EntryStore:
-    """All stored entries, their validity and the materialized state."""
+    """All log entries that a replica stores, their validity, and the tree state built from them."""
 
     ledger: Ledger
     table: EntryTable
@@ -116,7 +116,7 @@ class EntryStore:
     # -- reading --------------------------------------------------------------------------------
 
     def read(self, n: int) -> Entry:
-        """Return the entry with a local number, from memory or the log."""
+        """Return the log entry stored at local position *n*, from memory or disk."""
         entry = self.uncommitted.get(n) or self.recent.get(n) or self.kept.get(n)
         if entry is None:
             entry = self._found(n, self.reader.entry(n))
@@ -124,7 +124,11 @@ class EntryStore:
         return entry
 
     def data_at(self, n: int) -> Data | None:
-        """Return only an entry's decoded body. Cost: a tenth of `read` for an old entry."""
+        """
+        Return the decoded operations of log entry *n*; None if it has no valid data body.
+
+        Cost: a tenth of `read` for an entry that is not cached.
+        """
         entry = self.uncommitted.get(n) or self.recent.get(n) or self.kept.get(n)
         return self.data_of(entry or self._found(n, self.reader.peek(n)))
 
@@ -135,13 +139,13 @@ class EntryStore:
         return entry
 
     def remember(self, n: int, entry: Entry) -> None:
-        """Cache an entry that will be read soon."""
+        """Put log entry *n* into the cache of recent entries, because it will be read soon."""
         if len(self.recent) >= _RECENT_MAX:
             self.recent.pop(next(iter(self.recent)))
         self.recent[n] = entry
 
     def touching(self, node: WorknodeId) -> list[int]:
-        """Return the numbers of the stored entries that touch *node*, ascending."""
+        """Return the numbers of the stored log entries that affect a tree item, ascending."""
         if self.is_behind:
             raise NotHereYet(_STILL_DOWNLOADING, hint="try again in a moment")
         found = self.reader.touching(node)
@@ -151,7 +155,7 @@ class EntryStore:
         return found + [n for n in self.touch_uncommitted.get(node, ()) if n > last]
 
     def committed(self) -> None:
-        """Note that all uncommitted entries are now in the log, and free what was saved."""
+        """After a database commit, free the in-memory copies of what is now on disk."""
         if self.uncommitted:
             for n, entry in self.uncommitted.items():
                 self.remember(n, entry)
@@ -161,11 +165,15 @@ class EntryStore:
         self.store.pages.release_saved()
         for author, seq in self.table.page_out(keep=self.kept).items():
             lane = self.ledger.lane(author, LANE_DATA)
-            assert lane is not None, "its entries are in the table"
+            assert lane is not None, "an author with indexed entries has a log"
             lane.page_out(seq, PagedLane(self.table.past, author))
 
     def expect(self, ids: Iterable[bytes]) -> None:
-        """Accept these entries when they arrive. Beyond `EXPECTED_MAX`, the oldest are dropped."""
+        """
+        Mark log entries to be accepted on arrival even if their author's log is full.
+
+        Only the latest `EXPECTED_MAX` ids are kept.
+        """
         for entry_id in ids:
             self.expected.pop(entry_id, None)
             self.expected[entry_id] = None
@@ -175,7 +183,12 @@ class EntryStore:
     # -- holding --------------------------------------------------------------------------------
 
     def hold(self, entry: Entry, *, wall_ms: int) -> tuple[int, tuple[WorknodeId, ...], Change]:
-        """Add an entry to the required set. Return its number, Worknodes and ledger change."""
+        """
+        Store a verified log entry, and apply it if it is valid.
+
+        Return its number, the tree items that it affects, and its effect on other entries'
+        validity.
+        """
         change = self.ledger.add(entry)
         self.has_revocation |= entry.header.kind in (KIND_REVOKE, KIND_SEAL, KIND_ROTATE)
         self.moved.add((entry.header.author, entry.header.lane))
@@ -194,13 +207,17 @@ class EntryStore:
         return has_cut
 
     def note_uncommitted(self, n: int, entry: Entry, touched: Iterable[WorknodeId]) -> None:
-        """Serve entry *n* from memory until it is committed."""
+        """Keep log entry *n* readable from memory until it is committed to the database."""
         self.uncommitted[n] = entry
         for node in touched:
             self.touch_uncommitted.setdefault(node, []).append(n)
 
     def settle(self, n: int, entry: Entry, data: Data | None, *, wall_ms: int) -> None:
-        """Record the origins in an entry that the ledger accepted, then park or apply it."""
+        """
+        Decide whether newly stored log entry *n* is valid, and apply it unless future-dated.
+
+        The parents of the items that it creates are recorded even if it is invalid.
+        """
         header = entry.header
         if self.ledger.requires(header, entry.id):
             self.fold.learn_origins(data)
@@ -219,10 +236,11 @@ class EntryStore:
 
     def observe(self, n: int, header: Header, *, wall_ms: int) -> bool:
         """
-        Advance the clock, or park an entry that is too far ahead. Return whether to apply it.
+        Advance the HLC to a log entry's timestamp, or defer (park) it if it is too far ahead.
 
-        Timestamps increase along a chain, so the successors of a parked entry are parked too. This
-        node's own entries are never parked, because it must not reuse one of its timestamps.
+        Return whether to apply it now. Timestamps increase along a log, so the successors of a
+        deferred entry are deferred too. This node's own entries are never deferred, because it must
+        not reuse one of its timestamps.
         """
         if milliseconds(header.hlc) <= wall_ms + SKEW_MS_MAX or header.author == self.author:
             self.clock.observe(header.hlc)
@@ -236,7 +254,7 @@ class EntryStore:
     # -- parking --------------------------------------------------------------------------------
 
     def wake_parked(self, wall_ms: int) -> int:
-        """Apply parked entries that are no longer in the future, and return their count."""
+        """Apply the future-dated (parked) log entries that are now due. Return how many."""
         table = self.table
         due = []
         while self._parked_heap and milliseconds(self._parked_heap[0][0]) <= wall_ms + SKEW_MS_MAX:
@@ -252,11 +270,11 @@ class EntryStore:
         return len(due)
 
     def next_wake_ms(self) -> int | None:
-        """Return the wall time at which the next parked entry can be applied."""
+        """Return the wall time in ms at which the next future-dated log entry can be applied."""
         return milliseconds(self._parked_heap[0][0]) - SKEW_MS_MAX if self._parked_heap else None
 
     def note_parked(self) -> list[Record]:
-        """Return the record that persists the lowest parked timestamp, if it has changed."""
+        """Return a record that saves the earliest future-dated entry's timestamp, if it changed."""
         least = self._parked_heap[0][0] if self._parked_heap else 0
         if least == self.parked_from:
             return []
@@ -266,19 +284,19 @@ class EntryStore:
     # -- places ---------------------------------------------------------------------------------
 
     def schedule_displacement_check(self, mono_ms: int) -> None:
-        """At the end of a batch, schedule `report_displaced` if any moves have arrived."""
+        """Schedule a check for tree items relocated by concurrent moves, if any moves arrived."""
         if self.displacement_due_ms is None and self.store.may_displace:
             pause_ms = DISPLACEMENT_CHECK_MS + self.store.move_count // _MOVES_PER_MS
             self.displacement_due_ms = mono_ms + pause_ms
 
     def wake(self, now: Now) -> None:
-        """Do any work that is due on either clock."""
+        """Apply future-dated log entries and report relocated tree items, if either is due."""
         self.wake_parked(now.wall_ms)
         if self.displacement_due_ms is not None and self.displacement_due_ms <= now.mono_ms:
             self.report_displaced()
 
     def report_displaced(self) -> None:
-        """Emit events for Worknodes whose position differs from the one last reported."""
+        """Queue update events for tree items that concurrent moves have relocated unreported."""
         self.displacement_due_ms = None
         hlc = self.clock.last
         self.fold.drafts += [correction(node, hlc) for node in self.store.displaced()]
@@ -286,7 +304,11 @@ class EntryStore:
     # -- verdicts -------------------------------------------------------------------------------
 
     def apply_change(self, change: Change) -> None:
-        """Revalidate the entries that *change* affects. `Fold.fold_due` rebuilds their state."""
+        """
+        Revalidate the log entries affected by a new grant, revocation or fork.
+
+        The tree items that they wrote are scheduled for a rebuild by `Fold.fold_due`.
+        """
         self.new_authors.extend(change.introduced)
         self.moved.update(change.lanes, change.forked, change.ended)
         for author in (*change.introduced, *map(NodeKey, change.dropped)):
@@ -300,7 +322,7 @@ class EntryStore:
             self.fold.learn_origins(self.data_at(n))
 
     def _suspects(self, change: Change) -> set[int]:
-        """Return the entries whose verdict may have changed."""
+        """Return the numbers of the log entries whose validity a grant or fork may have changed."""
         suspects: set[int] = set()
         for leaf in change.leaves:
             suspects.update(self.table.citing(leaf))
@@ -310,7 +332,7 @@ class EntryStore:
         return suspects
 
     def _revalidate(self, suspects: Iterable[int]) -> set[WorknodeId]:
-        """Revalidate entries. Return the Worknodes touched by those whose validity changed."""
+        """Revalidate these log entries. Return the tree items of those whose validity changed."""
         nodes: set[WorknodeId] = set()
         for n in sorted(suspects):
             # Use the table's header: most verdicts are unchanged, and need no read of the log.
@@ -332,7 +354,11 @@ class EntryStore:
         return nodes
 
     def _update_required(self, change: Change) -> tuple[list[int], list[int]]:
-        """Return the data entries that have entered and left the required set."""
+        """
+        Recompute which data entries all replicas must store, after a fork or permission change.
+
+        Return the numbers of the entries that became required, and of those that no longer are.
+        """
         authors = (*change.introduced, *map(NodeKey, change.dropped))
         found = [n for author in authors for n in self._from(author, LANE_DATA, 1)]
         found += self._between_ends(change)
@@ -349,14 +375,22 @@ class EntryStore:
         return gained, lost
 
     def cover(self, n: int) -> set[WorknodeId]:
-        """Forget the origins in an entry that was assumed to be required but is not."""
+        """
+        If peers need not store local log entry *n* after all, forget the items that it created.
+
+        Return the tree items to rebuild.
+        """
         if self.ledger.requires(self.table.header(n), self.table.ids[n]):
             return set()
         self.table.required[n] = 0
         return self.forget([n])
 
     def forget(self, lost: Iterable[int]) -> set[WorknodeId]:
-        """Forget origins stated only by these entries. Return the Worknodes to rebuild."""
+        """
+        Forget the item creations that only the log entries *lost* record.
+
+        Return the tree items to rebuild.
+        """
         # Decode one body at a time: a lane may be long, and decoding expands it 17 times.
         gone = {node for n in lost for node in self._created_in(n)}
         others = {n for node in gone for n in self.touching(node) if self.table.required[n]}
@@ -368,7 +402,7 @@ class EntryStore:
         return (node for node, _ in origins_in(self.data_at(n)))
 
     def _between_ends(self, change: Change) -> list[int]:
-        """Return the entries between a lane's previous end and its current one."""
+        """Return the log entries whose validity may differ because their log's cutoff has moved."""
         ended = zip(change.ended, change.between, strict=True)
         return [n for key, (low, high) in ended for n in self._from(*key, low + 1, high)]
 

@@ -16,7 +16,11 @@ _ENDED: Final = {True: "task.completed", False: "task.failed"}
 
 
 class Draft(NamedTuple):
-    """An event without a cursor. A tuple for speed: nearly every change creates one."""
+    """
+    A change event that has no sequence number (cursor) yet.
+
+    It is a tuple for speed: nearly every change creates one.
+    """
 
     hlc: int
     type: str
@@ -27,7 +31,11 @@ class Draft(NamedTuple):
 
 
 def correction(node: WorknodeId, hlc: int) -> Draft:
-    """Return an event saying that *node* changed because a write's validity did."""
+    """
+    Return an update event for a tree item that changed without a new write to it.
+
+    The cause is an earlier write that became valid or invalid, or a concurrent move.
+    """
     return Draft(hlc, "node.updated", node, NodeKey(b""), b"", ())
 
 
@@ -37,7 +45,7 @@ _new_draft: Final[Callable[[Iterable[object]], Draft]] = partial(tuple.__new__, 
 
 @frozen
 class EntryInfo:
-    """The metadata of an entry that applying its operations requires."""
+    """The metadata of a log entry that is needed to apply its operations."""
 
     n: int
     id: bytes
@@ -48,7 +56,11 @@ class EntryInfo:
 
 
 class EventDrafts:
-    """Collects the changes of one entry into one event per Worknode and type."""
+    """
+    Turns the operations of one log entry into change events.
+
+    All field writes to the same tree item are combined into one `node.updated` event.
+    """
 
     __slots__ = ("_facts", "_fields", "_others", "_session")
 
@@ -77,7 +89,7 @@ class EventDrafts:
             names[getattr(payload, "name", "")] = None
 
     def note_fields(self, written: Iterable[tuple[WorknodeId, str]]) -> None:
-        """Record plain writes, given as (Worknode, field name)."""
+        """Add field writes, given as (item id, field name), to the items' update events."""
         fields = self._fields
         for node, name in written:
             names = fields.get(node)

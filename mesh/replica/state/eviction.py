@@ -23,7 +23,11 @@ _STEP_RECORDS: Final = 32
 
 
 def prepare_snapshot(entry_store: EntryStore) -> Iterator[None]:
-    """Do the work of a snapshot that depends on the number of changes, yielding after each step."""
+    """
+    Evict finished tasks from memory and pack changed items, in preparation for a snapshot.
+
+    It yields after each short step, so that the caller can do other work in between.
+    """
     yield from _evict_finished(entry_store)
     records = entry_store.store.worknodes
     nodes = records.unpaged()

@@ -30,17 +30,21 @@ _NOTHING: Final = frozenset[WorknodeId]()
 @define
 class Coverage:
     """
-    A cache of the Worknodes known to be within a grant's scopes.
+    A cache of the tree items known to lie within each grant's scope.
 
-    Origins and grants are immutable, so a positive result is permanent. Negative results are not
-    cached.
+    Scope depends on where an item was created, which never changes, so a positive result is
+    permanent. Negative results are not cached.
     """
 
     _covered: dict[bytes, set[WorknodeId]] = field(factory=dict)
     _count: int = 0
 
     def covers(self, authority: Authority, nodes: tuple[WorknodeId, ...], births: Origins) -> bool:
-        """Whether all *nodes* are in scope. Cost: O(nodes), and O(depth) per uncached one."""
+        """
+        Whether all these tree items are within a grant's scope.
+
+        Cost: O(items), and O(tree depth) for each one that is not cached.
+        """
         known = self._covered.get(authority.leaf, _NOTHING)
         if known.issuperset(nodes):
             return True
@@ -59,7 +63,7 @@ class Coverage:
 def may_write_fields(
     authority: Authority, fields: Iterable[tuple[int, str]], *, session: bytes, seq: int
 ) -> bool:
-    """Whether the authority can write each (namespace, name) without owning the Worknode."""
+    """Whether a grant permits writing each (namespace, field name) on items that others own."""
     for ns, name in fields:
         # Only the owner can write the SELF namespace, whatever else is granted.
         if ns == NS_SELF or not authority.perms & NAMESPACE_PERMS[ns]:
@@ -72,7 +76,7 @@ def may_write_fields(
 
 @define
 class PlainFold:
-    """Applies the plain register writes of an entry if all of them are valid."""
+    """Applies a log entry's last-writer-wins field writes in bulk, if all are authorized."""
 
     store: Store
     coverage: Coverage = field(factory=Coverage)
@@ -81,10 +85,10 @@ class PlainFold:
         self, facts: EntryInfo, data: Data, authority: Authority, births: Origins
     ) -> Iterator[tuple[WorknodeId, str]] | None:
         """
-        Apply the plain register writes of a valid entry.
+        Authorize and apply a valid log entry's last-writer-wins field writes in bulk.
 
         Returns:
-            The written fields as (Worknode, name). None, with nothing changed, if there are no
+            The written fields as (item id, field name). None, with nothing changed, if there are no
             such writes or one may be invalid.
 
         Cost: 1 µs per operation.

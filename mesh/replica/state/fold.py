@@ -57,19 +57,19 @@ _BODIES_MAX: Final = 8
 
 
 def entry_info(n: int, entry: Entry) -> EntryInfo:
-    """Return the metadata of a stored entry."""
+    """Return the metadata of log entry number *n* that is needed to apply its operations."""
     header = entry.header
     return EntryInfo(n, entry.id, header.author, header.seq, header.hlc, header.leaf)
 
 
 def touched_by(data: Data | None) -> tuple[WorknodeId, ...]:
-    """Return the Worknodes whose state depends on this body."""
+    """Return the ids of the tree items that a log entry's operations affect."""
     return () if data is None else data.nodes
 
 
 @frozen
 class Context:
-    """The state of one entry while it is applied. Collects `moves` and `events`."""
+    """Working state while one log entry is applied, including its tree moves and change events."""
 
     facts: EntryInfo
     session: bytes
@@ -82,7 +82,7 @@ class Context:
 
 
 def _names_before_first(op: Op, seq: int) -> bool:
-    """Whether the operation refers to an entry of its author before seq 1."""
+    """Whether an operation refers to a position before the start of its author's log."""
     # Dots are sorted, so the first one reaches furthest back.
     if op.cites and -op.cites[0][0] >= seq:
         return True
@@ -92,7 +92,12 @@ def _names_before_first(op: Op, seq: int) -> bool:
 
 @define
 class Fold:
-    """The Worknode store and the waiting operations. *data_at* reads stored entry bodies."""
+    """
+    Applies (folds) the authorized operations of log entries to the store of tree items.
+
+    An operation waits here if its item's creation, or an ancestor's, has not arrived. *data_at*
+    reads the body of a stored entry.
+    """
 
     store: Store
     table: EntryTable
@@ -128,22 +133,22 @@ class Fold:
 
     @property
     def undecided(self) -> int:
-        """Return the number of operations waiting for an origin."""
+        """The number of operations that cannot be authorized until an item's creation arrives."""
         # After origins are forgotten, an operation may wait for two missing ancestors.
         counts = self.table.counts
         return len({op for ops in self.waiting.values() for op in ops if counts(op[0])})
 
     def learn_origins(self, data: Data | None) -> None:
-        """Record the origins stated in a required body, whether or not it is valid."""
+        """Record the parent and key (origin) of each item that a log entry tries to create."""
         for node, payload in origins_in(data):
             self.learn_origin(node, payload)
 
     def forget_origins(self, gone: set[WorknodeId]) -> set[WorknodeId]:
         """
-        Forget origins that no required body states any more. Return the Worknodes to rebuild.
+        Forget the creation records (origins) of these items. Return the items to rebuild.
 
-        Cost: O(descendant origins + moves). This happens only after a fork or revocation of an
-        author who wrote below a Worknode that nobody else created.
+        This happens only when a fork or revocation drops all log entries that create an item. Cost:
+        O(descendants + moves).
         """
         touched = self.store.forget_origins(gone)
         if self._stops is not None:
@@ -154,7 +159,7 @@ class Fold:
         return touched
 
     def learn_origin(self, node: WorknodeId, payload: Create) -> None:
-        """Record one origin, and authorize the operations that waited for it."""
+        """Record a new item's parent and key (origin), and retry operations that waited for it."""
         birth = Origin(payload.parent, payload.key_class, payload.key)
         if self.store.birth(node, birth):
             self._wake(node)
@@ -174,10 +179,11 @@ class Fold:
 
     def _wait_above(self, node: WorknodeId, waiting: dict[tuple[int, int], None]) -> bool:
         """
-        Move the operations waiting for *node* to its nearest unknown ancestor, if any.
+        Make operations waiting for item *node* wait for its nearest unknown ancestor instead.
 
-        They are not authorized again unless a scope lies in between. Otherwise a member could queue
-        thousands at the bottom of a chain and then reveal the chain from below, one step at a time.
+        Return False if there is none, or if a grant's scope lies in between, so that they must be
+        authorized again. Without this shortcut, a member could queue thousands of operations at the
+        bottom of a long ancestor chain, and have them rechecked for each ancestor that it reveals.
         """
         if self._stops is None:
             stops = {self.births.root}
@@ -202,7 +208,7 @@ class Fold:
         return EntryInfo(n, self.table.ids[n], author, seq, hlc, leaf)
 
     def _body(self, n: int) -> Data | None:
-        """Return a body through a small cache: the origins an entry needs often arrive together."""
+        """Return the decoded body of log entry *n*, cached for retries of its operations."""
         if n not in self._bodies:
             if len(self._bodies) >= _BODIES_MAX:
                 self._bodies.pop(next(iter(self._bodies)))
@@ -217,7 +223,11 @@ class Fold:
         indexes: Iterable[int] | None = None,
         only: Collection[WorknodeId] | None = None,
     ) -> None:
-        """Apply a valid entry's operations: all, those at *indexes*, or those on *only*."""
+        """
+        Authorize and apply the operations of a valid log entry to the tree.
+
+        *indexes* restricts this to certain operations, and *only* to certain items.
+        """
         authority = self._authority(facts)
         if authority is None:
             return
@@ -258,7 +268,7 @@ class Fold:
         return allowed
 
     def fold_op(self, context: Context, index: int, op: Op) -> None:
-        """Authorize one operation and apply it if valid. The caller applies moves."""
+        """Authorize one operation and apply it if permitted; a move is queued for the caller."""
         facts = context.facts
         hlc = facts.hlc - op.age
         if hlc < 0:
@@ -280,7 +290,11 @@ class Fold:
             context.events.note(op)
 
     def _is_authorized(self, context: Context, index: int, op: Op) -> bool:
-        """Whether the operation is valid. If that is still unknown, queue it."""
+        """
+        Whether the entry's grant permits this operation.
+
+        If that depends on an item whose creation has not arrived, queue it and return False.
+        """
         facts, authority = context.facts, context.authority
         # Without caveats, a field's authorization depends only on its Worknode and namespace.
         plain = op.code in LOOSE and not authority.caveats
@@ -352,18 +366,19 @@ class Fold:
             case Append(ns, name, value):
                 store.add(node, (ns, name, LOG), hlc, at, value)
             case _:
-                raise AssertionError(f"{op.payload!r} was judged to count")
+                raise AssertionError(f"an authorized operation cannot be applied: {op.payload!r}")
 
     def fold_later(self, nodes: Iterable[WorknodeId]) -> None:
         """
-        Schedule these Worknodes for `fold_due`. They must not be read until then.
+        Schedule tree items to be rebuilt from the log by `fold_due`; do not read them until then.
 
-        One message may bring many forks that each change one entry of the same Worknode.
+        Deferring avoids repeated rebuilds when one message invalidates many writes to the same
+        item.
         """
         self._due.update(nodes)
 
     def fold_due(self, hlc: int) -> None:
-        """Rebuild the Worknodes scheduled by `fold_later`. *hlc* stamps the correction events."""
+        """Rebuild the scheduled tree items from the log, and queue update events dated *hlc*."""
         if self._due:
             due, self._due = self._due, set()
             self.fold_again(due)
@@ -373,9 +388,10 @@ class Fold:
 
     def fold_again(self, nodes: Iterable[WorknodeId]) -> None:
         """
-        Clear these Worknodes and rebuild them, emitting events only for `unheard` entries.
+        Clear these tree items and rebuild them from the valid log entries.
 
-        Cost: O(entries that touch them). Each entry is read once.
+        Only the entries in `unreported` produce events. Cost: O(entries that affect the items);
+        each is read once.
         """
         again = set(nodes)
         self.store.clear_all(sorted(again))

@@ -33,7 +33,7 @@ TableRow = tuple[NodeKey, int, int, int, bytes]
 
 @define(eq=False)
 class TablePage:
-    """Columns indexed by row, from 0."""
+    """One on-disk page of the entry index: the metadata of consecutive log entries, in columns."""
 
     ids: bytes
     names: Sequence[bytes]
@@ -46,7 +46,7 @@ class TablePage:
 
     @classmethod
     def of(cls, ids: Sequence[bytes], rows: Sequence[TableRow]) -> TablePage:
-        """Build the page for one or more entries."""
+        """Build an index page from the ids and metadata of one or more consecutive log entries."""
         authors, lanes, seqs, hlcs, leaves = zip(*rows, strict=True)
         names = sorted({*authors, *leaves})
         place = {name: at for at, name in enumerate(names)}.__getitem__
@@ -60,7 +60,7 @@ class TablePage:
     @classmethod
     def decode(cls, data: bytes, count: int) -> TablePage:
         """
-        Decode a page of *count* entries from untrusted *data*. Cost: 0.1 µs per row.
+        Decode an index page of *count* log entries from untrusted *data*. Cost: 0.1 µs per row.
 
         Raises:
             CodecError, TypeError, ValueError: The data is not a valid page.
@@ -70,16 +70,18 @@ class TablePage:
         names, packed = fields
         plain = inflate(packed, count * _ROW_BYTES + 1)
         if len(plain) != count * _ROW_BYTES or set(map(type, names)) != {bytes}:
-            raise ValueError(f"{len(data)} bytes are not a valid page of {count} entries")
+            raise ValueError(f"{len(data)} bytes are not a valid index page of {count} log entries")
         if len(set(names)) < len(names):
-            raise ValueError("a page contains a duplicate name")
+            raise ValueError("a log index page lists an author or grant id twice")
         columns = []
         for code in _TYPES:
             columns.append(column := _column(code, plain, count))
             plain = plain[count * column.itemsize :]
         page = cls(ids, names, *columns)
         if max(page.authors + page.leaves) >= len(names):
-            raise ValueError("an entry refers to a missing name")
+            raise ValueError(
+                "a log index page refers to an author or grant id that it does not list"
+            )
         return page
 
     def id(self, row: int) -> bytes:
@@ -98,7 +100,7 @@ class TablePage:
         return self.hlcs[row]
 
     def written(self) -> dict[NodeKey, array[int]]:
-        """Return the rows of data entries by author. Cost: O(rows), once."""
+        """Return the rows of this index page's data entries, by author. Cost: O(rows), once."""
         if not self._written:
             rows = [array("H") for _ in self.names]
             for row, (author, lane) in enumerate(zip(self.authors, self.lanes, strict=True)):
@@ -110,7 +112,7 @@ class TablePage:
         return self._written
 
     def citing(self, leaf: bytes) -> list[int]:
-        """Return the rows of the entries that cite a grant."""
+        """Return the row numbers of this page's log entries written under the grant *leaf*."""
         return [row for row, at in enumerate(self.leaves) if self.names[at] == leaf]
 
 

@@ -44,12 +44,12 @@ def load_entry_store(
     notary: Verifier = ED25519,
 ) -> EntryStore:
     """
-    Load the stored entries, their validity and the materialized state.
+    Load the stored log entries, their validity and the tree state, using a snapshot if possible.
 
     Raises:
         StorageError: The log is inconsistent.
 
-    Cost: O(entries after the snapshot), or O(log) if there is no snapshot or a lane has forked.
+    Cost: O(entries after the snapshot), or O(log) if there is no snapshot or a log has forked.
     """
     saved = reader.snapshot()
     if saved is None or not 0 < saved[0] <= reader.last_n():
@@ -106,7 +106,7 @@ def _load(
 
 
 def _fold_tail(entry_store: EntryStore, basis: snapshot.Basis, tail: Iterable[int]) -> None:
-    """Apply the entries after the snapshot, and rebuild what depended on changed verdicts."""
+    """Apply the log entries after the snapshot, and rebuild items whose writes changed validity."""
     try:
         for n in tail:
             _fold_one(entry_store, n)
@@ -114,11 +114,15 @@ def _fold_tail(entry_store: EntryStore, basis: snapshot.Basis, tail: Iterable[in
     except snapshot.DECODE_ERRORS as error:
         # Snapshot records are decoded lazily, so damage surfaces here. A bug in the fold itself
         # will be raised again by the full replay.
-        raise snapshot.Unreadable(f"{type(error).__name__}: {error}") from error
+        raise snapshot.Unreadable.because(error) from error
 
 
 def _load_ledger(entry_store: EntryStore, *, after: int) -> list[Change]:
-    """Feed the log after *after* to the ledger and table. Return the verdict changes."""
+    """
+    Index the stored log entries after number *after*, and check their hash chains and grants.
+
+    Return the changes that they cause to the validity of a snapshot's entries.
+    """
     changes: list[Change] = []
     total = entry_store.reader.last_n() - after
     for stored in with_progress("reading the log (1/3)", entry_store.reader.entries(after), total):
@@ -136,7 +140,7 @@ def _load_ledger(entry_store: EntryStore, *, after: int) -> list[Change]:
             entry_store.remember(n, entry)
         if n != stored.n:
             raise StorageError(
-                f"log entry {stored.n} is stored at position {n}",
+                f"the stored log has a gap: expected entry {n}, but found entry {stored.n}",
                 hint="the log is damaged; run `mesh doctor`",
             )
     return changes
@@ -147,7 +151,7 @@ def _involves_fork(change: Change) -> bool:
 
 
 def _suspects(entry_store: EntryStore, changes: Iterable[Change], *, until: int) -> list[int]:
-    """Return entries up to *until* whose validity later grants or members may have changed."""
+    """Return log entries up to number *until* whose validity later grants may have changed."""
     table = entry_store.table
     leaves = {leaf for change in changes for leaf in change.leaves}
     found = {n for leaf in leaves for n in table.citing(leaf) if n <= until}
@@ -159,7 +163,7 @@ def _suspects(entry_store: EntryStore, changes: Iterable[Change], *, until: int)
 
 
 def _load_proofs(entry_store: EntryStore) -> bool:
-    """Feed the fork proofs to the ledger. Return whether there are any."""
+    """Load the stored proofs of forked logs into the ledger. Return whether there are any."""
     found = entry_store.reader.proofs()
     for data in found:
         entry_store.ledger.add_proof(*read_proof(data), was_held=True)
@@ -167,7 +171,7 @@ def _load_proofs(entry_store: EntryStore) -> bool:
 
 
 def read_proof(data: bytes) -> tuple[SignedHeader, SignedHeader]:
-    """Decode the two headers of a stored fork proof. Raises StorageError."""
+    """Decode a stored proof of a log fork into its two conflicting headers. Raises StorageError."""
     try:
         first, second = record(decode(data, size_max=_PROOF_BYTES_MAX), 2, "fork proof")
         return decode_signed_header(first), decode_signed_header(second)
@@ -181,7 +185,11 @@ def read_proof(data: bytes) -> tuple[SignedHeader, SignedHeader]:
 def _set_verdicts(
     entry_store: EntryStore, wall_ms: int, *, after: int, again: Iterable[int] = ()
 ) -> None:
-    """Set the verdicts of entries after *after* and of those in *again*; park future entries."""
+    """
+    Decide the validity of the log entries after number *after* and of those in *again*.
+
+    New entries that are dated in the future are deferred.
+    """
     table = entry_store.table
     if after:
         _observe(entry_store, wall_ms, until=after)
@@ -196,7 +204,7 @@ def _set_verdicts(
 
 
 def _observe(entry_store: EntryStore, wall_ms: int, *, until: int) -> None:
-    """Observe the timestamps up to *until*, individually only if one is in the future."""
+    """Advance the HLC past the log entries up to number *until*, deferring future-dated ones."""
     # Timestamps increase along a chain, and no lane has forked.
     lanes = (entry_store.ledger.lane(*key) for key in entry_store.ledger.lanes())
     table, last = entry_store.table, max(lane.stamp for lane in lanes if lane is not None)

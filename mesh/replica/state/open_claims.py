@@ -22,7 +22,11 @@ from mesh.worknode.task_state import Step
 
 @define
 class OwnClaims:
-    """Tracks open claims in the store. Cost: O(Worknodes changed since the last update)."""
+    """
+    Tracks this node's unfinished, unreleased task claims, and which of them it has lost.
+
+    Cost: O(items changed since the last update).
+    """
 
     store: Store
     author: NodeKey
@@ -35,11 +39,11 @@ class OwnClaims:
         self._changed = self.store.follow()
 
     def found(self, nodes: Iterable[WorknodeId]) -> None:
-        """Restore the Worknodes that had open claims when the node stopped."""
+        """Mark the tasks that had open claims in the snapshot, so the next update checks them."""
         self._changed.update(nodes)
 
     def look(self) -> None:
-        """Update from the Worknodes that have changed."""
+        """Update the sets of open and lost claims for the tasks changed since the last call."""
         for node in self._changed:
             self.open.discard(node)
             self.over.discard(node)
@@ -51,7 +55,7 @@ class OwnClaims:
         self._changed.clear()
 
     def _is_claimed(self, node: WorknodeId) -> bool:
-        """Whether *node* was ever claimed. Most changed Worknodes were not."""
+        """Whether any agent has ever claimed this tree item; a cheap filter, as most never are."""
         mark = self.store.worknodes.mark(node)
         if mark is not None:
             return is_claimed(mark)
@@ -59,7 +63,7 @@ class OwnClaims:
         return record is not None and any(step.code == OP_CLAIM for step in record.steps)
 
     def of(self, node: WorknodeId) -> list[Step]:
-        """Return the open claims on *node*."""
+        """Return this node's claims on a task that are neither finished nor released."""
         record = self.store.worknodes.get(node)
         own = [
             step
@@ -75,7 +79,7 @@ class OwnClaims:
         ]
 
     def take_over(self) -> list[tuple[WorknodeId, Step]]:
-        """Return the lost claims to be released. Each is returned once per loss."""
+        """Return (task id, claim) for this node's lost claims to release, once per loss."""
         nodes, self.over = sorted(self.over), set()
         return [
             (node, claim)

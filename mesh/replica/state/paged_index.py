@@ -26,7 +26,7 @@ _OPENED_MAX: Final = 32
 
 
 class Summary(NamedTuple):
-    """A full page's CRC-32 and its lowest and highest timestamps."""
+    """The CRC-32 and the lowest and highest timestamps of one full page of the log entry index."""
 
     checksum: int
     earliest: int
@@ -35,7 +35,11 @@ class Summary(NamedTuple):
 
 @define
 class PageDirectory:
-    """The page directory as of the last snapshot."""
+    """
+    Locates the pages of the on-disk log entry index by author, grant or time.
+
+    It reflects the last snapshot.
+    """
 
     full: list[Summary] = field(factory=list)
     #: By author: the first data seq in each page that has any, and those page numbers.
@@ -44,7 +48,7 @@ class PageDirectory:
     cited: dict[bytes, list[int]] = field(factory=dict)
 
     def add(self, page: TablePage) -> bytes:
-        """Add or update the page after the full ones, and return its encoding."""
+        """List the index page that follows the full ones in the directory; return its encoding."""
         number, data = len(self.full), page.encode()
         for author, rows in page.written().items():
             seqs, pages = self.starts.setdefault(author, ([], []))
@@ -62,7 +66,11 @@ class PageDirectory:
 
 @define(eq=False)
 class PagedEntries:
-    """Entries 1 to *count*, which are kept on disk. Any read may raise DamagedRecord."""
+    """
+    The on-disk metadata of log entries 1 to *count*, loaded one page at a time on demand.
+
+    Any read may raise DamagedRecord.
+    """
 
     count: int = 0
     contents: PageDirectory = field(factory=PageDirectory)
@@ -79,14 +87,14 @@ class PagedEntries:
         return range(-(-self.count // PAGE_ENTRIES))
 
     def page(self, number: int) -> TablePage:
-        """Return a page. Cost: one disk read, unless it is cached."""
+        """Return a page of the log entry index by number. Cost: one disk read, unless cached."""
         is_last = number == self.count // PAGE_ENTRIES
         page = self.partial if is_last else self.opened.get(number)
         if page is None:
             data = self.read(number) if number in self.pages else b""
             if not data or zlib.crc32(data) != self.contents.full[number].checksum:
                 raise DamagedRecord.of(
-                    "its entries", f"page {number} is not the one that was written"
+                    "the log index", f"index page {number} is missing or has a wrong checksum"
                 )
             if len(self.opened) >= _OPENED_MAX:
                 del self.opened[next(iter(self.opened))]
@@ -94,32 +102,40 @@ class PagedEntries:
         return page
 
     def is_stored(self, number: int) -> bool:
-        """Return whether a full page has been committed."""
+        """Return whether a full page of the log entry index is on disk with the right checksum."""
         return zlib.crc32(self.read(number)) == self.contents.full[number].checksum
 
     def grow_to(self, count: int) -> None:
-        """Cover the entries up to *count*, which ends a stored page."""
+        """Extend the on-disk index to log entry *count*, the last one of a saved full page."""
         self.count, self.partial = count, None
 
     def decode(self, number: int, data: bytes) -> TablePage:
-        """Decode a page, checking its lanes against those that bootstrap verifies."""
+        """Decode a page of the log entry index, and check each entry's log type against memory."""
         rows = numbers_of(number)
         lanes = self.lanes[rows.start : min(rows.stop, self.count + 1)]
         try:
             page = TablePage.decode(data, len(lanes))
         except (CodecError, TypeError, ValueError) as error:
-            raise DamagedRecord.of("its entries", f"page {number}: {error}") from error
+            raise DamagedRecord.of(
+                "the log index", f"index page {number} cannot be decoded: {error}"
+            ) from error
         if page.lanes.tobytes() != lanes:
-            raise DamagedRecord.of("its entries", f"page {number} has other lanes")
+            raise DamagedRecord.of(
+                "the log index", f"index page {number} disagrees with the snapshot about log types"
+            )
         return page
 
     def row(self, n: int) -> tuple[TablePage, int]:
-        """Return the page and row of the entry with this local number."""
+        """Return the index page, and the row in it, that describe log entry number *n*."""
         number, row = divmod(n - 1, PAGE_ENTRIES)
         return self.opened.get(number) or self.page(number), row
 
     def citing(self, leaf: bytes) -> Iterator[int]:
-        """Yield the entries that cite a grant, ascending. Cost: O(pages that contain any)."""
+        """
+        Yield the numbers of the log entries written under the grant *leaf*, ascending.
+
+        Cost: O(index pages that contain any).
+        """
         for number in self.contents.cited.get(leaf, ()):
             if number in self.pages:
                 first = numbers_of(number).start
@@ -128,7 +144,11 @@ class PagedEntries:
 
 @define(eq=False)
 class PagedLane:
-    """One author's data in *past*; implements `capability.lane.LanePrefix`."""
+    """
+    Looks up one author's older data log entries in the on-disk entry index.
+
+    It implements `capability.lane.LanePrefix`.
+    """
 
     past: PagedEntries
     author: NodeKey
@@ -141,7 +161,7 @@ class PagedLane:
             row = page.written()[self.author][seq - seqs[at]]
         except LookupError as error:
             raise DamagedRecord.of(
-                "its entries", f"no page has entry {seq} of {self.author.hex()[:8]}"
+                "the log index", f"no index page has entry {seq} of author {self.author.hex()[:8]}"
             ) from error
         return page.id(row), page.hlcs[row], page.leaf(row)
 
@@ -152,5 +172,5 @@ class PagedLane:
 
 
 def numbers_of(page: int) -> range:
-    """Return the local numbers of a full page."""
+    """Return the range of log entry numbers that a full page of the entry index covers."""
     return range(page * PAGE_ENTRIES + 1, (page + 1) * PAGE_ENTRIES + 1)

@@ -19,7 +19,7 @@ __all__ = ["origins_in"]
 
 
 def origins_in(data: Data | None) -> Iterator[tuple[WorknodeId, Create]]:
-    """Yield the origins that a body states, whether or not its creates are valid."""
+    """Yield (item id, payload) for each create operation in a log entry, valid or not."""
     if data is None or (data.registers is not None and data.registers.are_all):
         return
     for index, fields in enumerate(data.ops):

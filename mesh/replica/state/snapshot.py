@@ -49,7 +49,11 @@ DECODE_ERRORS: Final = (
 
 
 def dump(entry_store: EntryStore, *, rules: int) -> PutSnapshot:
-    """Evict finished tasks and encode the state. Cost: O(changes), and a copy of all ids."""
+    """
+    Evict finished tasks from memory, and return a snapshot of the replica's state to store.
+
+    Cost: O(changes), and a copy of all item ids.
+    """
     store = entry_store.store
     deque(prepare_snapshot(entry_store), maxlen=0)
     entry_store.hash.update(store)
@@ -77,7 +81,11 @@ def dump(entry_store: EntryStore, *, rules: int) -> PutSnapshot:
 
 @frozen
 class Basis:
-    """What a snapshot depends on, by local number: verdicts, required and parked entries."""
+    """
+    The status of each log entry when a snapshot was taken: valid, required or future-dated.
+
+    If an entry's status has changed since, the items that it wrote must be rebuilt.
+    """
 
     verdicts: bytes
     required: bytes
@@ -87,9 +95,13 @@ class Basis:
 class Unreadable(Exception):
     """The snapshot is malformed. Any state partly restored from it must be discarded."""
 
+    @classmethod
+    def because(cls, error: Exception) -> Unreadable:
+        return cls(f"the snapshot is malformed: {type(error).__name__}: {error}")
+
 
 def read(data: bytes, *, n: int, rules: int, is_unverified: bool) -> tuple[Any, ...] | None:
-    """Decode the parts of a snapshot covering the log up to *n*; None for another version."""
+    """Decode a snapshot of the log up to entry *n* into parts; None if incompatible or invalid."""
     try:
         value: Any = (
             decode_unsigned(data, depth_max=_DEPTH_MAX) if is_unverified else decode_trusted(data)
@@ -107,7 +119,9 @@ def read(data: bytes, *, n: int, rules: int, is_unverified: bool) -> tuple[Any, 
 
 def restore_log(entry_store: EntryStore, parts: tuple[Any, ...]) -> bool:
     """
-    Restore the table and ledger without the log. Return whether the snapshot allows that.
+    Restore the entry index and the grants from a snapshot, without reading the log.
+
+    Return False if the snapshot contains no index.
 
     Raises:
         Unreadable: The snapshot has an index, but it is malformed.
@@ -120,16 +134,17 @@ def restore_log(entry_store: EntryStore, parts: tuple[Any, ...]) -> bool:
             entry_store, found, verdicts=verdicts, required=required, adopted=_ADOPTED
         )
     except (*DECODE_ERRORS, AssertionError, FormError) as error:
-        raise Unreadable(f"{type(error).__name__}: {error}") from error
+        raise Unreadable.because(error) from error
     return True
 
 
 def restore(entry_store: EntryStore, parts: tuple[Any, ...]) -> Basis:
     """
-    Restore the parts of a snapshot into an empty store.
+    Restore the tree state from a decoded snapshot into an empty store.
 
     Returns:
-        What the snapshot depends on, for `settle` once the later entries are applied.
+        The status of each log entry at the time of the snapshot. Pass it to `settle` once the
+        later entries are applied.
 
     Raises:
         Unreadable: The snapshot has this version but is malformed.
@@ -146,7 +161,7 @@ def restore(entry_store: EntryStore, parts: tuple[Any, ...]) -> Basis:
         entry_store.claims.found(claimed)
         return Basis(bytes(verdicts), bytes(required), frozenset(parked))
     except DECODE_ERRORS as error:
-        raise Unreadable(f"{type(error).__name__}: {error}") from error
+        raise Unreadable.because(error) from error
 
 
 def _restore_on_disk(store: Store, checksums: Any, finished: Any, unapproved: Any) -> None:
@@ -178,12 +193,12 @@ def _restore_worknodes(entry_store: EntryStore, rows: Any) -> None:
     entry_store.store.worknodes.restore(pages)
     resident = len(entry_store.store.worknodes) - len(entry_store.store.worknodes.finished)
     if resident != sum(len(page.nodes) for page in pages):
-        raise ValueError("a Worknode has two records")
+        raise ValueError("the snapshot contains two records for the same tree item")
 
 
 def settle(entry_store: EntryStore, basis: Basis) -> None:
     """
-    Rebuild whatever depended on verdicts or parking that have since changed.
+    Rebuild the items written by log entries whose validity has changed since the snapshot.
 
     Apply the entries after the snapshot first, because a rebuild reads the whole log.
     """
@@ -206,7 +221,7 @@ def settle(entry_store: EntryStore, basis: Basis) -> None:
 
 
 def _possibly_changed(entry_store: EntryStore, basis: Basis) -> list[int]:
-    """Return the entries whose status may have changed. Cost: O(1) if there are none."""
+    """Return the numbers of the log entries whose validity may have changed since the snapshot."""
     table, count = entry_store.table, len(basis.verdicts)
     found = {n for n in basis.parked | table.parked | table.adopted if n < count}
     pairs = ((basis.verdicts, table.verdicts[:count]), (basis.required, table.required[:count]))

@@ -34,10 +34,10 @@ Pages = tuple[tuple[int, bytes], ...]
 
 def dump(entry_store: EntryStore) -> tuple[Value, Pages]:
     """
-    Return the input for `restore` (nil if a lane is not a plain chain) and newly full pages.
+    Serialize the index of log entries for a snapshot; also return its newly filled disk pages.
 
-    The pages are considered saved from now on. Cost: O(authority entries + lanes + entries since
-    the last call).
+    The index is None if any log is not a simple chain, as after a fork. The pages are considered
+    saved from now on. Cost: O(permission entries + logs + entries since the last call).
     """
     table, ledger = entry_store.table, entry_store.ledger
     lanes = [lane for key in ledger.lanes() if (lane := ledger.lane(*key)) is not None]
@@ -63,7 +63,7 @@ def restore(
     entry_store: EntryStore, found: Any, *, verdicts: bytes, required: bytes, adopted: int
 ) -> None:
     """
-    Restore *found* into an empty table and ledger.
+    Restore a snapshot's index of log entries, and its grants, into an empty entry store.
 
     Raises:
         LookupError, TypeError, ValueError, AssertionError, FormError: The data is malformed.
@@ -73,7 +73,10 @@ def restore(
     past = PagedEntries(len(verdicts) - 1, contents, entry_store.reader.table_page, table.lanes)
     last = numbers_of(len(contents.full))
     if past.count + 1 not in last:
-        raise ValueError(f"{len(contents.full)} pages of {past.count} entries")
+        raise ValueError(
+            f"the snapshot lists {len(contents.full)} full index pages, which does not match "
+            f"its {past.count} log entries"
+        )
     table.begin_after(past)
     table.lanes += bytes((LANE_DATA,)) * past.count
     table.required, table.verdicts = bytearray(required), bytearray(verdicts)
@@ -83,7 +86,7 @@ def restore(
     entry_store.kept = {n: decode_entry(data) for n, data in kept}
     for n, entry in entry_store.kept.items():
         if not 0 < entry.header.seq <= n <= table.last:
-            raise ValueError(f"there is no entry {n}")
+            raise ValueError(f"the snapshot has a log entry at the impossible position {n}")
         table.number[entry.id], table.lanes[n] = n, entry.header.lane
     if past.count in last:
         past.partial = past.decode(len(contents.full), rest)
@@ -91,7 +94,11 @@ def restore(
 
 
 def _contents(full: Any, starts: Any, cited: Any) -> PageDirectory:
-    """Decode the page directory, which may come from a peer. Raises TypeError for non-numbers."""
+    """
+    Decode a snapshot's directory of log index pages, which may come from an untrusted peer.
+
+    Raises TypeError if a number is not an integer.
+    """
     return PageDirectory(
         [Summary(*map(index, summary)) for summary in full],
         {by: ([*map(index, seqs)], [*map(index, pages)]) for by, seqs, pages in starts},
@@ -107,7 +114,7 @@ def _restore_ledger(entry_store: EntryStore) -> None:
         else:
             tips.append(entry)
     if len(entry_store.kept) - len(tips) + sum(tip.header.seq for tip in tips) != table.last:
-        raise ValueError(f"its lanes do not have {table.last} entries")
+        raise ValueError(f"the logs in the snapshot do not add up to its {table.last} entries")
     doubted = _invalid_or_adopted(table)
     for tip in tips:
         author = tip.header.author
@@ -116,7 +123,11 @@ def _restore_ledger(entry_store: EntryStore) -> None:
 
 
 def _invalid_or_adopted(table: EntryTable) -> dict[NodeKey, list[int]]:
-    """Return, by author, the seqs of data entries that are invalid or adopted."""
+    """
+    Return, by author, the sequence numbers of invalid data entries and of restored ones.
+
+    An entry is restored (adopted) if it is valid only because another member vouched for it.
+    """
     others = (verdict for verdict in Verdict if verdict is not Verdict.COUNTS)
     found: dict[NodeKey, list[int]] = {}
     for n in sorted(table.adopted.union(*(_positions_of(table.verdicts, one) for one in others))):
@@ -126,7 +137,7 @@ def _invalid_or_adopted(table: EntryTable) -> dict[NodeKey, list[int]]:
 
 
 def _positions_of(column: bytearray, value: int) -> Iterator[int]:
-    """Yield the local numbers at which a rare *value* occurs."""
+    """Yield the log entry numbers at which a per-entry byte *column* has a rare *value*."""
     n = 0
     while (n := column.find(value, n + 1)) > 0:
         yield n

@@ -45,9 +45,10 @@ def genesis_entry(
     signer: Signer, name: str, *, nonce: bytes, wall_ms: int, recovery: bytes = ZERO_ID
 ) -> Entry:
     """
-    Return the first entry of a new mesh with *signer* as its root. *nonce* is 16 random bytes.
+    Return the first log entry of a new mesh, which makes *signer* the root of all grants.
 
-    *recovery* is the result of `capability.recovery.recovery_of` for the key that can replace it.
+    *nonce* is 16 random bytes. *recovery* identifies the recovery key that can replace that root
+    (see `capability.recovery.recovery_of`).
     """
     body = Genesis(
         name=name,
@@ -79,7 +80,11 @@ def genesis_entry(
 
 
 def founder_records(genesis: Entry, n: int, *, mesh_name: str, name: str) -> list[Record]:
-    """Return the records of a founder's home, with the genesis at local number *n*."""
+    """
+    Return the initial database records of the node that creates a mesh.
+
+    *genesis*, the mesh's first log entry, is stored as entry number *n*.
+    """
     return [
         PutEntry(n, genesis, (), own=True),
         PutMeta(META_MESH, genesis.id),
@@ -91,7 +96,11 @@ def founder_records(genesis: Entry, n: int, *, mesh_name: str, name: str) -> lis
 def member_records(
     ticket: Ticket, facts: TicketFacts, grant: Entry, n: int, *, name: str
 ) -> list[Record]:
-    """Return the records of a new member's home, with the genesis at local number *n*."""
+    """
+    Return the initial database records of a node that joins with an invitation ticket.
+
+    The mesh's first log entry is stored as entry number *n*.
+    """
     # Only the genesis can be stored yet. The chain's other entries lack their predecessors, so they
     # are kept as metadata until anti-entropy has filled the gaps.
     chain = tuple(entry.encode() for entry in (*facts.entries, grant))
@@ -109,10 +118,10 @@ def member_grant(
     ticket: Ticket, facts: TicketFacts, node_key: NodeKey, name: str, wall_ms: int
 ) -> Entry:
     """
-    Return the first entry of the ticket key's authority log, which admits *node_key*.
+    Return the membership grant for *node_key*, signed with the key in an invitation ticket.
 
     Raises:
-        Denied: The ticket's chain does not allow it, so every peer would reject it.
+        Denied: The ticket's chain of grants does not allow it, so every peer would reject it.
     """
     join = facts.grant
     mask = join.caveat(CAVEAT_CHILD_PERMS)

@@ -20,7 +20,7 @@ LABEL_CHARACTERS = 16
 
 
 def may_issue(authority: Authority, perms: int) -> bool:
-    """Whether a grant of *perms* may be issued under *authority*."""
+    """Whether the holder of a grant (*authority*) may delegate the permissions *perms*."""
     return (
         not perms & ~authority.perms
         and bool(authority.perms & DELEGATE)
@@ -30,7 +30,7 @@ def may_issue(authority: Authority, perms: int) -> bool:
 
 
 def grant_under(authority: Authority, request: IssueGrant, store: Store) -> Grant | None:
-    """Return the requested grant as an attenuation of *authority*, or None if it is not one."""
+    """Build the requested grant as a delegation of *authority*; None if it would exceed that."""
     scopes = scopes_under(authority, request.scopes, store)
     if scopes is None or not may_issue(authority, request.perms):
         return None
@@ -50,7 +50,12 @@ def grant_under(authority: Authority, request: IssueGrant, store: Store) -> Gran
 def scopes_under(
     authority: Authority, nodes: Sequence[WorknodeId], store: Store
 ) -> tuple[Scope, ...] | None:
-    """Return scopes with their origin steps from the authority's scopes; None if one is outside."""
+    """
+    Return grant scopes for these subtrees, each with its path from a scope of *authority*.
+
+    The path follows the parents under which items were created. None if a subtree is outside the
+    authority's scopes.
+    """
     scopes = []
     for node in nodes:
         steps: list[tuple[int, bytes]] = []
@@ -66,7 +71,7 @@ def scopes_under(
 
 
 def session_grant(authority: Authority, audience: NodeKey, session: bytes, name: str) -> Grant:
-    """Return a local session's grant: the node's permissions, without delegation."""
+    """Return a grant that gives an agent session its node's permissions, except delegation."""
     order = sorted(enumerate(authority.scopes), key=lambda item: item[1])
     return Grant(
         audience=audience,
@@ -82,7 +87,7 @@ def session_grant(authority: Authority, audience: NodeKey, session: bytes, name:
 
 
 def label_of(ledger: Ledger, author: NodeKey) -> str:
-    """Return the name in an author's first stored member grant, or an empty string."""
+    """Return a member's name from its first valid membership grant, or an empty string."""
     # Any member can issue a later grant, which must not rename the author.
     granted = (issued.grant for issued in ledger.grants_held(author) if issued.counts)
     return next((grant.label for grant in granted if grant and grant.akind == MEMBER), "")
@@ -103,6 +108,6 @@ def revoked_by(ledger: Ledger, revocation: AuthorityEntry) -> str:
 
 
 def session_of(grant: Grant) -> bytes:
-    """Return the session that a session grant names; empty for other grants."""
+    """Return the id of the agent session that a grant is restricted to; empty if there is none."""
     caveat = grant.caveat(CAVEAT_SESSION)
     return caveat if isinstance(caveat, bytes) else b""

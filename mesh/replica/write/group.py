@@ -26,7 +26,7 @@ from mesh.replica.state.fold import Context
 
 @define
 class Group:
-    """The already applied operations of an entry that is not signed yet."""
+    """A batch of local operations that are already applied, and will be signed as one log entry."""
 
     facts: EntryInfo
     session: bytes
@@ -52,7 +52,7 @@ class Group:
         self.context = Context(self.facts, self.session, self.refs, self.authority, [], self.events)
 
     def fits(self, authority: Authority, session: bytes, writes: int, size: int) -> bool:
-        """Whether more writes with this grant and session fit into the group."""
+        """Whether more writes can join the batch: same grant and session, within size limits."""
         return (
             authority.leaf == self.authority.leaf
             and session == self.session
@@ -76,7 +76,7 @@ class Group:
         return at
 
     def body(self) -> tuple[bytes, tuple[WorknodeId, ...]]:
-        """Return the encoded body and the Worknodes that it touches."""
+        """Encode the batch as a log entry's body. Also return the tree items that it affects."""
         data = build_data(
             self.ops, session=self.session, refs=tuple(self.refs), nheads=len(self.heads)
         )

@@ -39,7 +39,7 @@ _ROW_BYTES_MAX = TEXT_BYTES_MAX + 1024
 
 @frozen
 class Row:
-    """One pending write, with its timestamp and session."""
+    """One buffered field write that is not in the log yet, with its timestamp and agent session."""
 
     session: str
     hlc: int
@@ -56,14 +56,14 @@ class Row:
         return self.session, *self.cell
 
     def encode(self) -> bytes:
-        """Encode the row for local storage."""
+        """Encode the buffered write for storage in the local database."""
         write = self.write
         value: Value = write.amount if isinstance(write, Increment) else write.value
         kind = self.cell[1][2]
         return encode((self.session, self.hlc, kind, write.node, write.ns, write.name, value))
 
     def operation(self, age: int) -> Op:
-        """Return the row as an operation of an entry that is *age* newer than it."""
+        """Convert the buffered write to an operation of a log entry dated *age* HLC ticks later."""
         match self.write:
             case SetRegister(node=node, ns=ns, name=name, value=value):
                 return Op(ops.OP_REGISTER, age, node, (), ops.Register(ns, name, value))
@@ -74,7 +74,7 @@ class Row:
 
 
 def decode_row(data: bytes) -> Row:
-    """Decode a stored row. Raises CodecError or FormError if it is damaged."""
+    """Decode a buffered write from the database. Raises CodecError or FormError if damaged."""
     value = decode(data, size_max=_ROW_BYTES_MAX)
     session, hlc, kind, node, ns, name, content = record(value, 7, "pending row")
     target = (
@@ -85,14 +85,14 @@ def decode_row(data: bytes) -> Row:
     write: LocalWrite
     if kind == COUNTER:
         if type(content) is not int:
-            raise FormError(f"pending amount: {content!r:.80} is not an integer")
+            raise FormError(f"a buffered increment must be an integer, got {content!r:.80}")
         write = Increment(*target, content)
     elif kind == LOG:
         write = Append(*target, content)
     elif kind == REGISTER:
         write = SetRegister(*target, content)
     else:
-        raise FormError(f"pending kind: {kind!r:.80} names no write")
+        raise FormError(f"a buffered write has the unknown type {kind!r:.80}")
     return Row(
         text(session, "pending session", most=_ROW_BYTES_MAX), unsigned(hlc, "pending hlc"), write
     )
@@ -100,7 +100,11 @@ def decode_row(data: bytes) -> Row:
 
 @define
 class PendingRows:
-    """All buffered writes that are not in the log yet, by slot, in the order of appending."""
+    """
+    The local writes that are durable but not in the log yet, each under a slot number.
+
+    Repeated writes to a field are merged here, so that they cost one log operation.
+    """
 
     rows: dict[int, Row] = field(factory=dict)
     next_slot: int = 1
@@ -121,12 +125,12 @@ class PendingRows:
 
     @property
     def deadline(self) -> int | None:
-        """When the next pending writes must be appended to the log, in monotonic ms."""
+        """When the next buffered writes must be appended to the log, in monotonic ms."""
         dues = (self.due_ms, next(iter(self.soft.values()), None))
         return min((due for due in dues if due is not None), default=None)
 
     def schedule(self, slot: int, now_ms: int, *, is_soft: bool) -> None:
-        """Set the time by which the write just added must be appended to the log."""
+        """Set when a new buffered write must enter the log; later for a (soft) progress report."""
         if is_soft:
             # Each has its own deadline, so a task that ends in time never needs an extra entry.
             self.soft.setdefault(slot, now_ms + SOFT_FLUSH_MS)
@@ -137,7 +141,7 @@ class PendingRows:
                 self.due_ms = now_ms + FLUSH_INTERVAL_MS
 
     def due(self, now_ms: int) -> set[WorknodeId] | None:
-        """Return the Worknodes whose rows are due at the `deadline`; None means all."""
+        """Return the tree items whose buffered writes are due to enter the log; None means all."""
         for slot in list(takewhile(lambda slot: self.soft[slot] <= now_ms, self.soft)):
             del self.soft[slot]
         if not self.soft:
@@ -146,7 +150,7 @@ class PendingRows:
         return {row.write.node for slot, row in self.rows.items() if slot not in self.soft}
 
     def unschedule(self) -> None:
-        """Cancel all deadlines, because the node cannot write. The rows are kept."""
+        """Cancel the flush deadlines but keep the buffered writes, as the node cannot write."""
         self.due_ms = None
         self.soft.clear()
 
@@ -159,13 +163,17 @@ class PendingRows:
         return progress
 
     def load(self, stored: list[tuple[int, bytes]]) -> None:
-        """Load the stored rows."""
+        """Load buffered writes from their stored (slot, encoded write) pairs."""
         for slot, data in stored:
             self._put(slot, decode_row(data))
             self.next_slot = slot + 1
 
     def add(self, row: Row) -> tuple[int, Row]:
-        """Coalesce or append a row. Return its slot and the row to store there."""
+        """
+        Buffer a write, merged into the same session's earlier one to that field if possible.
+
+        Return its slot number and the write to store there.
+        """
         if not isinstance(row.write, Append):
             for slot in self._by_node.get(row.write.node, ()):
                 old = self.rows[slot]
@@ -191,37 +199,38 @@ class PendingRows:
         self._by_node.setdefault(row.write.node, []).append(slot)
 
     def of_node(self, node: WorknodeId) -> list[Row]:
-        """Return the rows that overlay *node*, oldest first."""
+        """Return the buffered writes to a tree item, oldest first."""
         return [self.rows[slot] for slot in self._by_node.get(node, ())]
 
     def nodes(self) -> Collection[WorknodeId]:
-        """Return the Worknodes that have pending rows."""
+        """Return the ids of the tree items that have buffered writes."""
         return self._by_node.keys()
 
     def touches(self, node: WorknodeId) -> bool:
-        """Whether *node* has a pending row."""
+        """Whether a tree item has a buffered write that is not in the log yet."""
         return node in self._by_node
 
     def has_startup_rows(self) -> bool:
-        """Whether any rows found at start-up are still pending."""
+        """Whether any writes buffered before the node started are still held back from the log."""
         return self.startup_until > 0 and min(self.rows, default=INT_MAX) <= self.startup_until
 
     def last_hlc(self) -> int:
-        """Return the latest row timestamp, or 0 if there are no rows."""
+        """Return the timestamp of the latest buffered write, or 0 if there is none."""
         return max((row.hlc for row in self.rows.values()), default=0)
 
     def keep(self, slot: int, row: Row) -> None:
-        """Put back a drained write that could not be appended to the log."""
+        """Put a write back into the buffer, because it could not be appended to the log."""
         self._put(slot, row)
 
     def drain(
         self, *, with_startup_rows: bool, only: Collection[WorknodeId] | None = None
     ) -> list[tuple[int, Row]]:
         """
-        Remove all rows, or those of *only*: start-up rows first, then by session and slot.
+        Remove and return the buffered writes to append to the log: all, or those to items *only*.
 
-        Start-up rows are included only if *with_startup_rows*. Otherwise they stay, with later
-        writes to the same keys, because each key must be appended in timestamp order.
+        Writes held back since start-up come first, and only if *with_startup_rows* is set.
+        Otherwise they stay, together with later writes to the same fields, which must be appended
+        in timestamp order. The rest is sorted by session and slot.
         """
         until = self.startup_until
         slots = self.rows if only is None else [s for n in only for s in self._by_node.get(n, ())]
@@ -236,10 +245,10 @@ class PendingRows:
         return sorted(drained, key=lambda item: (item[0] > until, item[1].session, item[0]))
 
     def sealed(self, entry_id: bytes, slots: Sequence[int]) -> list[Record]:
-        """Return the records to commit with the entry made from these rows."""
+        """Return records that delete buffered writes, to commit with their new log entry."""
         records: list[Record] = [DeletePending(tuple(slots))]
         if min(slots) <= self.startup_until:
-            assert max(slots) <= self.startup_until, "what was found has an entry of its own"
+            assert max(slots) <= self.startup_until, "start-up writes get a separate entry"
             # Rows from a copy are sealed first; later starts find only rows written here.
             if len(self.early) < EARLY_ENTRIES_MAX:
                 self.early.append(entry_id)
@@ -247,7 +256,7 @@ class PendingRows:
         return records
 
     def drop(self, slots: list[int]) -> None:
-        """Discard these rows."""
+        """Remove the buffered writes with these slot numbers from memory."""
         for slot in slots:
             node = self.rows.pop(slot).write.node
             self.soft.pop(slot, None)

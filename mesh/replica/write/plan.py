@@ -52,14 +52,14 @@ def check_text(label: str, text: str, *, bytes_min: int = 1) -> None:
     try:
         size = len(text.encode())
     except UnicodeEncodeError as error:
-        raise UsageError(f"{label} {text!r:.80} is not valid text") from error
+        raise UsageError(f"{label} {text!r:.80} is not valid Unicode text") from error
     if not bytes_min <= size <= NAME_BYTES_MAX:
-        raise UsageError(f"{label} {text!r:.80} must have {bytes_min} to {NAME_BYTES_MAX} bytes")
+        raise UsageError(f"{label} {text!r:.80} must be {bytes_min} to {NAME_BYTES_MAX} bytes long")
 
 
 def _check_size(label: str, value: bytes, bytes_max: int) -> None:
     if len(value) > bytes_max:
-        raise UsageError(f"{label} of {len(value)} bytes is longer than {bytes_max}")
+        raise UsageError(f"the item's {label} is {len(value)} bytes long; the limit is {bytes_max}")
 
 
 def _checked_value(name: str, value: Value) -> None:
@@ -67,22 +67,22 @@ def _checked_value(name: str, value: Value) -> None:
         check_value(value)
         size = len(encode(value))
     except (FormError, CodecError, ValueError) as error:
-        raise UsageError(f"field {name!r}: {error}") from error
+        raise UsageError(f"field {name!r} has an invalid value: {error}") from error
     if size > TEXT_BYTES_MAX:
         raise UsageError(
-            f"field {name!r}: a value of {size} bytes is longer than {TEXT_BYTES_MAX}",
+            f"field {name!r}: a value of {size} bytes is longer than the limit of {TEXT_BYTES_MAX}",
             hint="put long text into a separate document, or attach it as a file",
         )
 
 
 def size_of(write: Write) -> int:
-    """Return how many bytes a write contributes to the size of an entry."""
+    """Return how many bytes a write contributes to the size of a log entry."""
     return len(encode(tuple(getattr(write, name) for name in type(write).__match_args__)))
 
 
 @define
 class Planner:
-    """Converts the writes of one request to operations against the current store."""
+    """Validates the writes of one local request, and converts them to log operations."""
 
     store: Store
     author: NodeKey
@@ -99,18 +99,23 @@ class Planner:
         self.task_ops = TaskOpPlanner(self.store, self.author, self.session)
 
     def allow(self, perms: int) -> None:
-        """Set the writer's permissions. Raises Denied if they are insufficient."""
+        """
+        Check the grant's permissions *perms* against the request's task operations.
+
+        Raises Denied if the request releases another node's claim without the right to. With write
+        permission, task operations will also write the task's status field.
+        """
         self.task_ops.check_permission(perms)
         self.echoes = bool(perms & WRITE)
 
     def check(self, writes: Sequence[Write]) -> None:
         """
-        Validate the writes without changing anything.
+        Validate a request's writes against the current tree, without changing anything.
 
         Raises:
             UsageError: A name, key, position or value is out of range.
-            NotFound: A write names a Worknode that does not exist here.
-            Precondition: A write moves the root, or moves a Worknode under itself.
+            NotFound: A write names a tree item that does not exist on this node.
+            Precondition: A write moves the root, or moves an item under itself.
             BackPressure: The tree would be deeper than `TREE_DEPTH_MAX`.
         """
         for write in writes:
@@ -134,10 +139,10 @@ class Planner:
 
     def draft(self, writes: Sequence[Write]) -> tuple[list[Op], int]:
         """
-        Return validated writes as operations without their references, and the size of those.
+        Convert validated writes to provisional operations, for checking permissions and size.
 
-        A dot is removed at most once, so the citations are bounded by the currently live dots plus
-        one per write.
+        They omit references to the earlier operations that they supersede. An upper limit on the
+        encoded size of those references is returned with them.
         """
         cited: set[Dot] = set()
 
@@ -150,7 +155,7 @@ class Planner:
         return operations, _DOT_BYTES * (len(cited) + len(writes)) + _REFERENCE_BYTES * len(entries)
 
     def origin_of(self, node: WorknodeId) -> Origin | None:
-        """Return the origin of *node*, which this request may be creating."""
+        """Return the parent and key with which an item was created, perhaps by this request."""
         return self.fresh.get(node) or self.store.births.get(node)
 
     def _check_create(self, write: Create) -> None:
@@ -190,7 +195,7 @@ class Planner:
         self._exists(node)
         check_text("field name", name)
         if not NS_PLAIN <= ns <= NS_CONFIG:
-            raise UsageError(f"field {name!r}: there is no namespace {ns}")
+            raise UsageError(f"field {name!r} is in the unknown field namespace {ns}")
 
     def _exists(self, node: WorknodeId) -> None:
         if not (self.store.exists(node) or node in self.fresh):
@@ -199,7 +204,7 @@ class Planner:
             )
 
     def identify(self, write: Create) -> tuple[WorknodeId, Origin]:
-        """Return the id and origin of the Worknode that a write creates."""
+        """Return the id of the tree item that a write creates, and its parent and key (origin)."""
         if write.shared_key is not None:
             origin = Origin(write.parent, CLASS_SHARED, write.shared_key)
         else:
@@ -208,7 +213,7 @@ class Planner:
         return worknode_id(origin.parent, origin.key_class, origin.key), origin
 
     def operation(self, write: Write, cite: Citer, hlc: int = 0) -> Op | None:
-        """Return a validated write's operation in an entry stamped *hlc*; None for a no-op."""
+        """Convert a validated write to an operation of a log entry dated *hlc*; None if no-op."""
         match write:
             case Create():
                 return self._create(write)
@@ -248,7 +253,11 @@ class Planner:
                 return Op(ops.OP_APPEND, 0, node, (), ops.Append(ns, name, value))
 
     def operations(self, write: Write, group: Group) -> Iterator[Op]:
-        """Yield a validated write's operations. Add each to *group* before taking the next."""
+        """
+        Yield the log operations for a validated write.
+
+        The caller must add each to the open batch *group* before taking the next.
+        """
         op = self.operation(write, group.cite, group.facts.hlc)
         if op is not None:
             yield op

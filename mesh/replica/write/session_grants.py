@@ -46,7 +46,7 @@ MEMBERSHIPS_MAX: Final = 16
 
 
 def _is_confined(issued: AuthorityEntry) -> bool:
-    """Whether a session grant has a narrower scope than its node's."""
+    """Whether an agent session's grant covers less of the tree than its node's grant."""
     return (
         issued.under is not None
         and issued.passes is not None
@@ -55,7 +55,7 @@ def _is_confined(issued: AuthorityEntry) -> bool:
 
 
 def _has_role(issued: AuthorityEntry) -> bool:
-    """Whether a session grant has fewer permissions than its node's."""
+    """Whether an agent session's grant has fewer permissions than its node's, delegation aside."""
     if issued.under is None or issued.passes is None:
         return False
     return bool(issued.under.perms & ~issued.passes.perms & ~DELEGATE)
@@ -63,7 +63,7 @@ def _has_role(issued: AuthorityEntry) -> bool:
 
 @define
 class SessionGrants:
-    """This node's permissions, evaluated again for every write."""
+    """Chooses the grant that authorizes each write by this node or one of its agent sessions."""
 
     entry_store: EntryStore
     author: NodeKey
@@ -82,27 +82,27 @@ class SessionGrants:
         self._ticket = SeedSigner(seed).public if seed else b""
 
     def tip(self, lane: int) -> tuple[int, bytes]:
-        """Return the last (seq, id) of this node's authority log or data log."""
+        """Return the last (sequence number, entry id) of this node's permission or data log."""
         own_log = self.entry_store.ledger.lane(self.author, lane)
         return own_log.tip if own_log is not None else (0, self.entry_store.ledger.mesh_id)
 
     def has_forked(self, lane: int) -> bool:
-        """Whether one of this node's two logs has forked, which invalidates further entries."""
+        """Whether this node's permission or data log has forked, which invalidates new entries."""
         own_log = self.entry_store.ledger.lane(self.author, lane)
         return own_log is not None and own_log.fork_seq is not None
 
     def end_reason(self, lane: int) -> str:
-        """Return why peers accept no more of this log of ours; empty if they do. Cost: O(1)."""
+        """Return why peers accept no more entries in this node's log *lane*; empty if they do."""
         if lane == LANE_DATA:
             return ENDED if self.entry_store.ledger.end(self.author, lane) is not None else ""
         return FULL if self.tip(lane)[0] >= self.entry_store.ledger.authority_seq_max else ""
 
     def stamp_ms(self, now: Now) -> int:
-        """Return the millisecond part of the timestamp that a new entry would get."""
+        """Return the millisecond part of the HLC timestamp that a new log entry would get."""
         return milliseconds(max(self.entry_store.clock.last + 1, now.wall_ms << COUNTER_BITS))
 
     def candidates(self, session: bytes, now: Now) -> list[Authority]:
-        """Return the currently valid grants: the session's own first, then the node's."""
+        """Return the grants that an agent session can write under now: its own, then the node's."""
         return list(self._unexpired(session, now))
 
     def _unexpired(self, session: bytes, now: Now) -> Iterator[Authority]:
@@ -123,16 +123,16 @@ class SessionGrants:
                 yield candidate
 
     def has_full_scope(self, session: bytes) -> bool:
-        """Whether a session has a grant with the node's full scope."""
+        """Whether an agent session has a grant that covers as much of the tree as its node's."""
         return any(not _is_confined(issued) for issued in self._of_session(session))
 
     def _of_node(self) -> Iterator[Authority]:
         """
-        Yield the grants to the node itself, lazily, because any member can issue more.
+        Yield the valid grants to this node itself, as opposed to its agent sessions.
 
-        Its ticket's grant comes first, then the others in arrival order. This keeps the node from
-        depending on a grant that another member controls, even if the peer that sends it its first
-        entries delivers that grant earlier.
+        The grant from its invitation ticket comes first, then the others in arrival order, so that
+        the node does not depend on a grant that another member controls. They are produced lazily,
+        because any member can issue more.
         """
         self._index_new_grants()
         granted = self.entry_store.ledger.grants_held(self.author)
@@ -144,19 +144,19 @@ class SessionGrants:
         )
 
     def _of_session(self, session: bytes) -> Sequence[AuthorityEntry]:
-        """Return the grants that this node has issued to one of its sessions."""
+        """Return the grants that this node has issued to one of its agent sessions."""
         self._index_new_grants()
         return self._sessions.get(session, ())
 
     def _valid_authorities(self, granted: Iterable[AuthorityEntry]) -> Iterator[Authority]:
-        """Yield the authorities of the valid, unrevoked grants, in order."""
+        """Yield the effective permissions of those grants that are valid and unrevoked."""
         cuts_of = self.entry_store.ledger.cuts_of
         return (
             a.passes for a in granted if a.counts and a.passes is not None and not cuts_of(a.id)
         )
 
     def _is_revoked(self, issued: AuthorityEntry) -> bool:
-        """Whether this grant itself was revoked, as opposed to an ancestor."""
+        """Whether this grant was revoked directly, rather than through a parent grant."""
         cuts = self.entry_store.ledger.cuts_of(issued.id)
         return any(cut.cut is not None and cut.cut.target == issued.id for cut in cuts)
 
@@ -174,10 +174,11 @@ class SessionGrants:
 
     def membership(self) -> bytes:
         """
-        Return the grant to present to peers that do not know this node; empty if none.
+        Return the id of the grant that proves this node's membership to peers; empty if none.
 
         Any member can issue a short-lived or narrow grant to this key, so the one that lasts
-        longest is chosen; a tie goes to the node's own. Cost: O(1) until the valid grants change.
+        longest is chosen; a tie goes to the one from its invitation. Cost: O(1) until the valid
+        grants change.
         """
         counting = self.entry_store.ledger.grants_to(self.author)
         if counting is not self._presented_from:
@@ -188,7 +189,11 @@ class SessionGrants:
         return self._presented
 
     def memberships(self) -> list[bytes]:
-        """Return its own and the first other grants that admit this node, longest-lived first."""
+        """
+        Return the ids of up to `MEMBERSHIPS_MAX` membership grants of this node.
+
+        They are ordered by expiry, latest first.
+        """
         member_grants = (e for e in self._of_node() if e.akind == MEMBER and e.perms & READ)
         first = sorted(
             islice(member_grants, MEMBERSHIPS_MAX), key=lambda candidate: -candidate.exp_ms
@@ -199,7 +204,9 @@ class SessionGrants:
         self, draft: Sequence[Op], session: bytes, now: Now, *, births: Origins, ahead: int = 0
     ) -> Authority:
         """
-        Return a grant of this node that covers all of *draft*, even *ahead* entries later.
+        Return a grant of this node or agent session that permits all operations in *draft*.
+
+        It must still permit them if *ahead* other log entries are appended first.
 
         Raises:
             Denied: There is none. The message gives the reason for the last grant tried.
@@ -221,12 +228,12 @@ class SessionGrants:
         )
 
     def revocation_reason(self) -> str:
-        """Describe this node's revocation; empty if it is not revoked."""
+        """Describe who revoked this node's access, when and why; empty if it is not revoked."""
         cut = self.revocation()
         return "" if cut is None else revoked_by(self.entry_store.ledger, cut)
 
     def revocation(self, session: bytes = b"") -> AuthorityEntry | None:
-        """Return the first revocation that stops this node, or one of its sessions, writing."""
+        """Return the first revocation that stops this node or session from writing, if any."""
         ledger = self.entry_store.ledger
         if ledger.retires(self.author):
             return ledger.rotation
@@ -266,7 +273,9 @@ class SessionGrants:
 
     def needed_grant(self, under: Authority, session: bytes, name: str, now: Now) -> Grant | None:
         """
-        Return the grant to issue before a session can act under *under*, or None.
+        Return the grant to issue to a named agent session, delegated from the node's (*under*).
+
+        None if the session needs no grant of its own, or none can be issued.
 
         Raises:
             BackPressure: `SESSIONS_MAX` sessions are in use.
@@ -293,7 +302,7 @@ class SessionGrants:
         return grant
 
     def may_delegate(self, under: Authority, grant: Grant, now: Now) -> bool:
-        """Whether the caveats of the whole chain allow this grant in the next authority entry."""
+        """Whether the restrictions on *under* and its parent grants allow issuing *grant* now."""
         seq, prev = self.tip(LANE_AUTHORITY)
         hlc = self.stamp_ms(now) << COUNTER_BITS
         header = Header(

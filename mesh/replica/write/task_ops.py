@@ -31,7 +31,11 @@ _LATE: Final = frozenset({LOST, "taken over", "released", "freed", COMPLETED})
 
 @define
 class TaskOpPlanner:
-    """Plans the task operations of one request. *session* is `H16(session, name)` or empty."""
+    """
+    Validates a request's task claims, releases and results, and converts them to operations.
+
+    *session* is the hash of the agent session's name; empty for the node's default session.
+    """
 
     store: Store
     author: NodeKey
@@ -47,15 +51,15 @@ class TaskOpPlanner:
     overrides: bool = False
 
     def undoes(self, n: int) -> bool:
-        """Whether a status write undoes an operation of entry *n*."""
+        """Whether a status write in this request undoes a claim or result in log entry *n*."""
         return any(dot_entry(at) == n for at in self.undone)
 
     def check(self, write: TaskWrite) -> None:
         """
-        Validate a task operation without changing anything.
+        Validate a claim, release or result against the task's state, without writing it.
 
         Raises:
-            Conflict: Another agent holds the task, or nobody does.
+            Conflict: Another agent has claimed the task, or this one lacks the claim that it needs.
             Precondition: The task has ended.
             UsageError: The lease is out of range.
         """
@@ -66,7 +70,7 @@ class TaskOpPlanner:
                     raise UsageError(f"a lease of {lease_ms} ms is out of range")
                 if task_state.is_ended:
                     raise Precondition(
-                        f"the task is {task_state.status}",
+                        f"the task is {task_state.status}, so it cannot be claimed",
                         hint="list the available tasks: mesh ready",
                     )
                 holder = task_state.holder
@@ -86,7 +90,7 @@ class TaskOpPlanner:
                     raise Conflict("this session has not claimed the task")
 
     def check_permission(self, perms: int) -> None:
-        """Raise Denied if a task is taken from another node without the permission to do so."""
+        """Raise Denied if the request releases another node's claim and *perms* lacks APPROVE."""
         if self.overrides and not perms & APPROVE:
             raise Denied(
                 "releasing another agent's task needs the permission APPROVE, which this node "
@@ -95,12 +99,16 @@ class TaskOpPlanner:
             )
 
     def is_own(self, claim: Step) -> bool:
-        """Whether this session made *claim*."""
+        """Whether the agent session that makes this request also made the task claim *claim*."""
         author = self.store.order(dot_entry(claim.at))[0]
         return author == self.author and claim.session == self.session
 
     def _attempt(self, task_state: TaskState, node: WorknodeId, *, ok: bool) -> int | None:
-        """Return a result's attempt number: the session's current claim, else its last."""
+        """
+        Return the number of the task attempt that this session's result belongs to, or None.
+
+        That is its current claim or, for a success, its latest ended claim that has no result yet.
+        """
         if task_state.holder is not None and self.is_own(task_state.holder):
             return task_state.holder.attempt
         if node in self.claimed:
@@ -118,7 +126,7 @@ class TaskOpPlanner:
         return max((attempt for attempt in late if attempt not in done), default=None)
 
     def operation(self, write: TaskWrite, cite: Citer) -> Op | None:
-        """Return the operation for a validated write, or None for a no-op."""
+        """Convert a validated task claim, release or result to an operation; None for a no-op."""
         task_state, node = self.store.task_state(write.node), write.node
         holder = task_state.holder
         match write:
@@ -143,15 +151,20 @@ class TaskOpPlanner:
                 return Op(ops.OP_RESULT, 0, node, (), ops.Result(attempt, ok, account))
 
     def echo(self, node: WorknodeId, index: int) -> Op:
-        """Return the status write that results from operation *index*, for older nodes."""
+        """
+        Return a write of the task's status field that mirrors task operation number *index*.
+
+        Older nodes read only that field, not claims and results.
+        """
         status = self.store.task_state(node).status
         return Op(ops.OP_REGISTER, 0, node, ((0, index),), ops.Register(*STATUS, status))
 
     def status_write(self, write: SetRegister, cite: Citer, age: int) -> Op:
         """
-        Return a manual status write, citing the current result or claim that it undoes.
+        Return the operation for setting a task's status by hand, undoing its result or claim.
 
-        A holder that sets the status to completed thereby delivers its work.
+        If the agent that has claimed the task sets it to completed, this is a successful result
+        instead.
         """
         task_state, value = self.store.task_state(write.node), write.value
         target = task_state.result or task_state.holder

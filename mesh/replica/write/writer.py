@@ -55,7 +55,11 @@ SUBMIT_BYTES_MAX: Final = 128 * 1024
 
 @frozen
 class Submitted:
-    """The result of a durable request. `entry` is empty for buffered writes and no-ops."""
+    """
+    The result of a write request, once durable: created item ids, timestamp and log entry id.
+
+    `entry` is empty for buffered writes and no-ops.
+    """
 
     created: tuple[WorknodeId, ...]
     hlc: int
@@ -64,7 +68,11 @@ class Submitted:
 
 @define
 class Writer:
-    """Creates this node's entries. Other components and the disk see them only as effects."""
+    """
+    Turns local writes into this node's signed log entries.
+
+    It does no I/O: storage and replies are returned as effects.
+    """
 
     entry_store: EntryStore
     signer: Signer
@@ -87,7 +95,7 @@ class Writer:
 
     def submit(self, request: Submit, now: Now) -> list[Effect]:
         """
-        Apply one session's writes immediately, and reply once they are durable.
+        Apply one agent session's writes immediately, and reply once they are durable.
 
         Raises:
             LocalError: The request was rejected, and nothing was changed.
@@ -142,7 +150,7 @@ class Writer:
         return effects
 
     def write_barrier(self, lane: int = LANE_DATA) -> str:
-        """Return why this log of ours is not writable, other than a fork; empty if it is."""
+        """Return why this node must not append to its log *lane*, or "". Forks are not checked."""
         return self.blocked or self.session_grants.end_reason(lane)
 
     def may_write(self, lane: int) -> None:
@@ -169,7 +177,11 @@ class Writer:
     def open(
         self, authority: Authority, session: bytes, writes: int, size: int, now: Now
     ) -> list[Effect]:
-        """Ensure that a batch with room for these operations is open for the grant and session."""
+        """
+        Ensure that a write batch with enough room is open for this grant and agent session.
+
+        An open batch that does not fit is first signed and appended to the log.
+        """
         effects: list[Effect] = []
         if self.group is not None and not self.group.fits(authority, session, writes, size):
             effects = self.seal()
@@ -187,7 +199,7 @@ class Writer:
         return effects
 
     def put(self, group: Group, op: Op) -> None:
-        """Apply an operation to the open batch. The caller must have authorized it."""
+        """Add an already authorized operation to the open write batch, and apply it."""
         index = len(group.ops)
         if isinstance(op.payload, ops.Create):
             self.entry_store.fold.learn_origin(op.node, op.payload)
@@ -202,7 +214,7 @@ class Writer:
     # -- sealing --------------------------------------------------------------------------------
 
     def seal(self) -> list[Effect]:
-        """Sign the open batch of writes, if any, as one entry, persisted before its replies."""
+        """Sign the open batch of writes, if any, as one log entry; persist it, then reply."""
         group, self.group = self.group, None
         if group is None:
             return []
@@ -221,7 +233,7 @@ class Writer:
         )
         change = self.entry_store.ledger.add(entry)
         self.entry_store.moved.add((self.author, LANE_DATA))
-        assert not change, "an own entry continues its lane"
+        assert not change, "a local entry extends its log and invalidates nothing"
         self.entry_store.table.name(facts.n, entry)
         self._rename_moves(group, entry)
         self.entry_store.note_uncommitted(facts.n, entry, touched)
@@ -274,7 +286,7 @@ class Writer:
         return effects
 
     def _seal_overlaid(self, request: Submit, now: Now) -> list[Effect]:
-        """Append the buffered writes of the request's Worknodes first, in the same commit."""
+        """Append to the log any buffered writes to the items that a request is about to change."""
         nodes = self._overlays(request)
         if not nodes:
             return []
@@ -284,12 +296,12 @@ class Writer:
         )
 
     def _overlays(self, request: Submit) -> set[WorknodeId]:
-        """Return the Worknodes in the request that have pending rows."""
+        """Return the tree items that a request writes to and that have buffered writes."""
         nodes = (w.parent if isinstance(w, Create) else w.node for w in request.writes)
         return set(filter(self.pending.touches, nodes))
 
     def _entries_ahead(self, request: Submit) -> int:
-        """Return the most entries that can be appended before this request's entry."""
+        """Return how many log entries may at most be appended before this request's own."""
         rows = len(self.pending) if self._overlays(request) else 0
         return rows + (self.group is not None)
 
@@ -301,10 +313,11 @@ class Writer:
         only: Collection[WorknodeId] | None = None,
     ) -> list[Effect]:
         """
-        Append pending LOCAL writes to the log, all or those of *only*, with their timestamps.
+        Append buffered writes to the log with their timestamps: all, or those to items *only*.
 
-        Rows found at start-up wait for a peer's report unless *with_startup_rows* is set. They
-        then get separate entries, which are recorded as sealed early.
+        Writes buffered before start-up may be duplicates if the node was restored from a copy, so
+        they wait for a peer's report unless *with_startup_rows* is set. They then get separate
+        entries, which are marked for a later duplicate check.
         """
         if self.write_barrier():
             self.pending.unschedule()
@@ -354,7 +367,7 @@ class Writer:
 
     def issue_grant(self, request: IssueGrant, now: Now) -> tuple[list[Effect], bytes]:
         """
-        Issue a grant. Return the effects and its id.
+        Sign a grant and append it to this node's log. Return the effects and the grant's id.
 
         Raises:
             Denied: No grant of this node can delegate these permissions.
@@ -395,7 +408,11 @@ class Writer:
         return effects, entry.id
 
     def open_session(self, under: Authority, name: str, now: Now) -> tuple[Authority, list[Effect]]:
-        """Return a named session's authority under *under*, and the effects of issuing it."""
+        """
+        Issue a named agent session its own grant, delegated from *under*, if it needs one.
+
+        Return the grant to write under, and the effects.
+        """
         known = is_detected(name)  # Detected sessions are unbounded in number.
         grant = (
             None if known else self.session_grants.needed_grant(under, session_id(name), name, now)
@@ -406,7 +423,7 @@ class Writer:
         return self.entry_store.ledger.authority(grant_id, self.author) or under, effects
 
     def pin(self, rows: Sequence[PinRow], leaf: bytes, now: Now) -> list[Effect]:
-        """Append a pin: an entry that records which branch of these logs this node has seen."""
+        """Append entries (pins) that confirm the given ends of other logs, to resolve forks."""
         ordered = sorted(rows, key=lambda row: row.author)
         effects: list[Effect] = []
         for at in range(0, len(ordered), PIN_ROWS_MAX):
@@ -418,6 +435,6 @@ class Writer:
 
 
 def _with_entry_id(item: tree.Move[WorknodeId], entry_id: bytes) -> tree.Move[WorknodeId]:
-    """Return a move with its final order key, once its entry has an id."""
+    """Return a tree move with its log entry's id in its sort key, once that entry is signed."""
     hlc, author, seq, _, index = item.key
     return tree.Move((hlc, author, seq, entry_id, index), item.child, item.parent, item.meta)

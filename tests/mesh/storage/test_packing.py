@@ -73,13 +73,13 @@ NODES = (b"n" * 16,)
     ids=repr,
 )
 def test_invalid_event_row_is_refused_with_its_first_cursor(row: Value) -> None:
-    with pytest.raises(CodecError, match=r"^events from 41: "):
+    with pytest.raises(CodecError, match=r"^the stored events from number 41 on are malformed: "):
         unpack_events(41, encode(row))
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 5, 7])
 def test_truncated_number_is_refused(size: int) -> None:
-    with pytest.raises(ValueError, match=f"{size} bytes are not a valid list of numbers"):
+    with pytest.raises(ValueError, match=f"{size} bytes are not a valid list of four-byte numbers"):
         unpack_numbers(1, bytes(size))
 
 

@@ -123,7 +123,7 @@ def test_a_file_system_without_shared_memory_is_refused(
         with pytest.raises(StorageError, match="has no shared memory") as caught:
             SqliteStore(path)
     assert str(path) in caught.value.message
-    assert caught.value.hint == "put the home on a local disk: --home or MESH_HOME"
+    assert caught.value.hint == "put the data directory on a local disk: --home or MESH_HOME"
     assert [file.name for file in path.parent.iterdir()] == ["mesh.db"], "no lock is left"
     with SqliteStore(path) as store:
         store.commit(ONE_OF_EACH)
@@ -182,7 +182,9 @@ def test_unreadable_events_are_reported_and_hide_no_others(store: SqliteStore, p
     store._writer.execute("UPDATE events SET data = x'07' WHERE first = 3")
     with pytest.raises(StorageError) as caught:
         store.events(0, 9)
-    assert caught.value.message.startswith(f"{path}: events cannot be read: events from 3: ")
+    assert caught.value.message.startswith(
+        f"the database {path} is damaged: events cannot be read: the stored events from number 3 "
+    )
     assert "mesh doctor --repair" in caught.value.hint
     assert store.events(0, 2) == [an_event(1), an_event(2)]
     assert store.events(3, 9) == [an_event(4)]
@@ -196,7 +198,10 @@ def test_unreadable_index_is_reported_and_affects_no_other(store: SqliteStore, p
     )
     with pytest.raises(StorageError) as caught:
         store.touching(a_node(1))
-    message = f"{path}: an index of {a_node(1).hex()[:8]}: 3 bytes are not a valid list of numbers"
+    message = (
+        f"the database {path} is damaged: the log index of item {a_node(1).hex()[:8]} cannot be "
+        "read: 3 bytes are not a valid list of four-byte numbers"
+    )
     assert caught.value.message == message
     assert "mesh doctor --repair" in caught.value.hint
     assert store.touching(a_node(2)) == [1, 2]

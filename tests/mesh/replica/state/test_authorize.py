@@ -104,7 +104,9 @@ def test_ownership_check_waits_for_the_origin(scenario: Scenario) -> None:
     unknown = b"?" * 16
     for op in (put(unknown, "f", 1, ns=5), put(unknown, "f", 1), inc(unknown, "n", 1)):
         result = authorize(scenario, op, authority_with(OWN, scenario=scenario))
-        assert result == Authorization(Verdict.UNDECIDED, "birth path unknown", unknown)
+        assert result == Authorization(
+            Verdict.UNDECIDED, "the item, or an ancestor of it, is not known on this node", unknown
+        )
 
 
 def test_a_namespace_of_a_later_version_is_void(scenario: Scenario) -> None:

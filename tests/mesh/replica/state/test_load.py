@@ -59,7 +59,7 @@ def test_a_home_without_a_mesh_says_how_to_get_one() -> None:
         # Bob's first write is lost, so the second has no predecessor.
         (3, "log entry 4 does not follow its author's previous entry: "),
         # Bob's last write is lost, so the root's next grant has the wrong local number.
-        (5, "log entry 6 is stored at position 5"),
+        (5, "the stored log has a gap: expected entry 5, but found entry 6"),
     ],
 )
 def test_missing_log_row_is_reported(tmp_path: Path, lost: int, message: str) -> None:

@@ -61,7 +61,7 @@ def test_arbitrary_bytes_are_refused_or_decode_completely(
 def test_entry_with_a_dangling_reference_is_refused() -> None:
     page = page_of([(b"a", 1, 1, 1, b"")])
     page.leaves[0] = 2
-    with pytest.raises(ValueError, match="a missing name"):
+    with pytest.raises(ValueError, match="grant id that it does not list"):
         TablePage.decode(page.encode(), 1)
 
 
@@ -154,7 +154,7 @@ def test_revocation_reaches_paged_entries(scenario: Scenario) -> None:
 def test_damaged_page_is_reported_and_rebuilt_from_the_log(scenario: Scenario, data: bytes) -> None:
     node = scenario.node
     node.store.commit([evolve(dump(node.replica.entry_store, rules=1), pages=((2, data),))])
-    with pytest.raises(DamagedRecord, match="page 2 is not the one"):
+    with pytest.raises(DamagedRecord, match="page 2 is missing or has a wrong checksum"):
         loaded(node).table.order(9)
     node.store.commit([dump(from_log(scenario), rules=1)])
     assert loaded(node).table.ids[9] == node.log()[8].id
@@ -163,10 +163,10 @@ def test_damaged_page_is_reported_and_rebuilt_from_the_log(scenario: Scenario, d
 def test_page_cannot_move_an_entry_out_of_its_log(scenario: Scenario) -> None:
     old = scenario.node.replica.table.past
     page = old.page(3)
-    with pytest.raises(DamagedRecord, match="a duplicate name"):
+    with pytest.raises(DamagedRecord, match="grant id twice"):
         old.decode(3, evolve(page, names=[*page.names, page.names[-1]]).encode())
     page.lanes[2] ^= 1
-    with pytest.raises(DamagedRecord, match="other lanes"):
+    with pytest.raises(DamagedRecord, match="about log types"):
         old.decode(3, page.encode())
 
 

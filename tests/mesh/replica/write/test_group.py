@@ -104,5 +104,5 @@ def test_open_entry_gets_its_id_once() -> None:
     assert table.number == {}
     table.name(n, entry)
     assert (table.ids[n], table.number) == (entry.id, {entry.id: n})
-    with pytest.raises(AssertionError, match="named already"):
+    with pytest.raises(AssertionError, match="already has an id"):
         table.name(n, entry)

@@ -109,7 +109,7 @@ def test_first_grant_that_covers_the_draft_is_chosen(harness: MemberHarness) -> 
 
     assert covering(config) == covering(plain, config) == admin.id
     assert covering(plain) == leaves(grants_of(harness).candidates(b"", harness.node.now))[0]
-    with pytest.raises(Denied, match="birth path unknown"):
+    with pytest.raises(Denied, match="the item, or an ancestor of it, is not known on this node"):
         covering(plain, put(b"?" * 16, "f", 1))
     grants_of(harness).author = b"?" * 32
     with pytest.raises(Denied, match="has no valid grant") as caught:
