@@ -23,7 +23,7 @@ class _Record(NamedTuple):
     session: str
 
 
-def remember(home: Path, session: str, process: str, *, is_only_session: bool) -> None:
+def record_session(home: Path, session: str, process: str, *, is_only_session: bool) -> None:
     """
     Record on disk that the OS *process* runs the coding agent session *session*.
 
@@ -39,7 +39,7 @@ def remember(home: Path, session: str, process: str, *, is_only_session: bool) -
             draft.replace(path)
 
 
-def forget_ended(home: Path) -> None:
+def delete_ended(home: Path) -> None:
     """Delete the stored session records of coding agents whose processes have exited."""
     for path in (home / "hooks" / "sessions").glob("[!.]*"):
         record = _read(path)

@@ -87,10 +87,10 @@ def _record_session(app: App, tool: str, moment: str, payload: Mapping[str, Any]
         return
     home, process = app.home.path, find_session(is_by_process=True)[1]
     if moment == START:
-        session_records.forget_ended(home)
+        session_records.delete_ended(home)
     if process:
         session = sessions.of_program(_PROGRAMS.get(tool, tool), session_id)
-        session_records.remember(home, session, process, is_only_session=_RECORDED[tool])
+        session_records.record_session(home, session, process, is_only_session=_RECORDED[tool])
 
 
 def _read_event() -> Mapping[str, Any]:

@@ -26,7 +26,7 @@ _AUDIT_S_MAX: Final = 600.0
 
 @handwritten("revoke")
 def revoke(app: App, operation: Operation, args: dict[str, Any]) -> int:
-    return run_confirmed(app, operation, args, plan=access.plan, done=access.revoke)
+    return run_confirmed(app, operation, args, preview=access.revoke_preview, done=access.revoke)
 
 
 @handwritten("recover")
@@ -36,12 +36,12 @@ def recover(app: App, operation: Operation, args: dict[str, Any]) -> int:
         if sys.stdin.isatty():
             print("recovery code: ", end="", file=sys.stderr, flush=True)
         args["code"] = sys.stdin.readline().strip()
-    return run_confirmed(app, operation, args, plan=access.takeover, done=access.recover)
+    return run_confirmed(app, operation, args, preview=access.recover_preview, done=access.recover)
 
 
 @handwritten("adopt")
 def adopt(app: App, operation: Operation, args: dict[str, Any]) -> int:
-    return run_confirmed(app, operation, args, plan=access.adoption, done=access.adopt)
+    return run_confirmed(app, operation, args, preview=access.adopt_preview, done=access.adopt)
 
 
 def run_confirmed(
@@ -49,7 +49,7 @@ def run_confirmed(
     operation: Operation,
     args: dict[str, Any],
     *,
-    plan: Callable[[dict[str, Any]], str],
+    preview: Callable[[dict[str, Any]], str],
     done: Callable[[dict[str, Any]], str],
     then: Callable[[], None] | None = None,
     timeout_s: float | None = None,
@@ -57,17 +57,17 @@ def run_confirmed(
     """
     Show what *operation* would do, and run it once the user confirms or has passed --yes.
 
-    *plan* renders the preview and *done* the result. *then* is called after the operation, before
-    its result is printed.
+    *preview* renders the dry run and *done* the result. *then* is called after the operation,
+    before its result is printed.
     """
     if args.get("dry_run"):
         data = app.call(operation.name, args)
-        app.done(data, plan(data))
+        app.done(data, preview(data))
         return 0
     if not args.get("yes"):
         data = app.call(operation.name, args)
         if not app.is_json:
-            app.note(plan(data))
+            app.note(preview(data))
         if not sys.stdin.isatty():
             raise UsageError(
                 "nothing was done: there is no terminal to ask for confirmation", hint="pass --yes"
@@ -78,7 +78,7 @@ def run_confirmed(
             )
     data = app.call(operation.name, {**args, "yes": True}, timeout_s=timeout_s, is_write=True)
     if args.get("yes") and not app.is_json:
-        app.note(plan(data))
+        app.note(preview(data))
     if then is not None:
         then()
     app.done(data, done(data))
@@ -111,7 +111,7 @@ def leave(app: App, operation: Operation, args: dict[str, Any]) -> int:
         app,
         operation,
         args,
-        plan=cluster.leave_preview,
+        preview=cluster.leave_preview,
         done=cluster.leave,
         then=delete_home,
         timeout_s=timeout_s,

@@ -61,7 +61,7 @@ def _check(app: App, args: dict[str, Any]) -> int:
     commit = info["commit"] if info["is_check"] else None
     if commit is not None:
         _fetch(app, info["id"], commit)
-    with _copy(commit) as top:
+    with _checkout(commit) as top:
         files = info["files"]
         if any(map(is_measured, info["gates"])) and (args.get("all") or not files):
             files = _files(top)
@@ -89,7 +89,7 @@ def _fetch(app: App, task: str, commit: str) -> None:
 
 
 @contextmanager
-def _copy(commit: str | None) -> Iterator[Path]:
+def _checkout(commit: str | None) -> Iterator[Path]:
     """
     Yield the directory to run checks in: a temporary git worktree of *commit*, if it is set.
 

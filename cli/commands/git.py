@@ -70,14 +70,14 @@ def git_hook(app: App, *, event: str, check: tuple[str, ...]) -> int:
     if event == "post-commit":
         _best_effort(app, lambda: _link(app))
         return 0
-    if not _is_planned(app):
+    if not _may_change_staged_files(app):
         return Precondition.exit_code
     code, output = _run(check)
     _best_effort(app, lambda: _record_check(app, check, code, output))
     return code
 
 
-def _is_planned(app: App) -> bool:
+def _may_change_staged_files(app: App) -> bool:
     """
     Whether the rules set with `mesh plan` allow changes to the files staged in git.
 

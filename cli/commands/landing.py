@@ -16,7 +16,7 @@ from cli.git.bundles import BundleRemote
 from cli.git.evidence import PATCH_OPTIONS
 from cli.git.lander import Lander
 from cli.git.options import GitOptions, git_options
-from cli.git.process import displayed
+from cli.git.process import valid_unicode
 from cli.git.repository import Repository
 from cli.git.role import RoleHolder
 from cli.output import landing as output
@@ -150,7 +150,7 @@ def diff(app: App, *, task: str) -> int:
     with suppress(LocalError):
         repository = Repository.open(Path.cwd())
         if repository.has(data["base"]) and repository.has(data["commit"]):
-            patch = displayed(repository.git(*PATCH_OPTIONS, data["base"], data["commit"]))
+            patch = valid_unicode(repository.git(*PATCH_OPTIONS, data["base"], data["commit"]))
             data |= {"patch": patch and f"{patch}\n", "truncated": False, "unavailable": None}
     if data["patch"] is None and not app.is_json:
         raise Unavailable(

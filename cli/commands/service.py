@@ -106,7 +106,7 @@ def remove(app: App, *, system: bool) -> None:
             f"cannot delete the service file {unit.path}: {error.strerror}",
             hint="run this command as root",
         ) from error
-    for argv in unit.forget:
+    for argv in unit.after_remove:
         _execute(argv)
     app.done(_data(unit) | {"active": False}, f"✓ removed {unit.name}; the home is kept")
 

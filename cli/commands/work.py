@@ -118,7 +118,9 @@ def work(
         agents.driver(app, words, model)
         if agents.agent
         else PlainDriver(
-            options.anchored(words), {"checks": True} if is_validator else {}, agents.stall_s
+            options.with_absolute_script(words),
+            {"checks": True} if is_validator else {},
+            agents.stall_s,
         )
     )
     shell = click.get_current_context().with_resource(closing(options.shell(connection.stopping)))

@@ -21,7 +21,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from cli.daemon.sd_notify import Supervisor
+from cli.daemon.sd_notify import ServiceManager
 from mesh.core.errors import LocalError, MeshError, Precondition
 from mesh.core.limits import BEAT_MS
 from mesh.core.progress import Report, report_progress_to
@@ -91,12 +91,12 @@ def run(options: Options, ready: OnReady, progress: Report = lambda _: None) -> 
     from mesh.storage.keyfile import disable_core_dumps  # noqa: PLC0415 - as above
 
     disable_core_dumps()
-    supervisor, is_starting = Supervisor.take(), True
+    manager, is_starting = ServiceManager.take(), True
 
     def report(text: str) -> None:
         # A running node may reread its log after a failure, but no one waits for that here.
         if is_starting:
-            supervisor.notify(f"STATUS={text}")
+            manager.notify(f"STATUS={text}")
             progress(text)
 
     def started(data: Mapping[str, Any]) -> None:
@@ -106,12 +106,12 @@ def run(options: Options, ready: OnReady, progress: Report = lambda _: None) -> 
 
     try:
         with report_progress_to(report):
-            trio.run(_run, options, supervisor, started, report)
+            trio.run(_run, options, manager, started, report)
     except BaseExceptionGroup as group:
         raise _first(group) from group
 
 
-async def _run(options: Options, supervisor: Supervisor, ready: OnReady, report: Report) -> None:
+async def _run(options: Options, manager: ServiceManager, ready: OnReady, report: Report) -> None:
     import trio  # noqa: PLC0415 - as above
 
     from mesh.api.background import run_with_restart  # noqa: PLC0415 - as above
@@ -147,7 +147,7 @@ async def _run(options: Options, supervisor: Supervisor, ready: OnReady, report:
                     settings.save(node.home.path, options.unsaved_settings)
                 if options.metrics is not None:
                     nursery.start_soon(_serve_metrics, node, options.metrics)
-                nursery.start_soon(_ping_watchdog, supervisor)
+                nursery.start_soon(_ping_watchdog, manager)
                 ready(
                     {
                         "node_id": node.node_key.hex(),
@@ -156,14 +156,14 @@ async def _run(options: Options, supervisor: Supervisor, ready: OnReady, report:
                         "pid": os.getpid(),
                     }
                 )
-                supervisor.notify("READY=1", f"STATUS=node {node.node_key.hex()[:8]} is up")
+                manager.notify("READY=1", f"STATUS=node {node.node_key.hex()[:8]} is up")
                 # Import these after reporting readiness; calls queue at the socket meanwhile.
                 for name, run in _services(node, options).items():
                     nursery.start_soon(run_with_restart, node, name, run)
-                collect_garbage()
+                enable_gc()
                 # Returns after `stop`, once the last responses are sent.
                 await serve(node, listener, stop, web)
-                supervisor.notify("STOPPING=1")
+                manager.notify("STOPPING=1")
                 nursery.cancel_scope.cancel()
 
 
@@ -173,7 +173,7 @@ def _report_bootstrap(report: Report, received: int) -> None:
     report(f"received {size(received)} of the log")
 
 
-def collect_garbage() -> None:
+def enable_gc() -> None:
     """Enable garbage collection, exempting everything that was loaded at the start."""
     gc.set_threshold(*COLLECT_AFTER)
     gc.freeze()
@@ -266,13 +266,13 @@ def _file_at(path: Path) -> tuple[int, int] | None:
     return found.st_dev, found.st_ino
 
 
-async def _ping_watchdog(supervisor: Supervisor) -> None:
+async def _ping_watchdog(manager: ServiceManager) -> None:
     """Ping the service manager's watchdog, which shows that the event loop is running."""
     import trio  # noqa: PLC0415 - as above
 
-    while supervisor.ping_s:
-        supervisor.notify("WATCHDOG=1")
-        await trio.sleep(supervisor.ping_s)
+    while manager.ping_s:
+        manager.notify("WATCHDOG=1")
+        await trio.sleep(manager.ping_s)
 
 
 async def _stop_on_signals(stop: Any, task_status: Any) -> None:

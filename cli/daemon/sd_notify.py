@@ -17,7 +17,7 @@ from typing import Final, NamedTuple, Self
 _PINGS: Final = 2
 
 
-class Supervisor(NamedTuple):
+class ServiceManager(NamedTuple):
     """The systemd notification socket (sd_notify); the address is empty if there is none."""
 
     address: str = ""

@@ -39,7 +39,7 @@ class Service:
     #: Its exit code and output go to `is_running`.
     status: tuple[str, ...]
     #: Run after the file is deleted.
-    forget: tuple[tuple[str, ...], ...] = ()
+    after_remove: tuple[tuple[str, ...], ...] = ()
     #: A regular expression that the output of `status` matches while the service runs.
     running_pattern: str = ""
 
@@ -102,7 +102,7 @@ WantedBy={"multi-user" if is_system else "default"}.target
         install=((*control, "daemon-reload"), (*control, "enable", "--now", unit)),
         remove=((*control, "disable", "--now", unit),),
         status=(*control, "is-active", unit),
-        forget=((*control, "daemon-reload"),),
+        after_remove=((*control, "daemon-reload"),),
     )
 
 

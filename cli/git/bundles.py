@@ -81,7 +81,8 @@ class BundleRemote:
         if not role["is_mine"]:
             raise Conflict(
                 f"{role['holder'] or 'no machine'} is in charge of merging into {self.branch}, "
-                "not this node"
+                "not this node",
+                hint="run `mesh land` on that machine; if it is gone, add --take-over here",
             )
         if segments[-1]["commit"] != onto:
             return False

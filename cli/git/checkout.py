@@ -11,7 +11,7 @@ from typing import Any, Final
 from attrs import define, evolve, field
 
 from cli.git import evidence, local_files
-from cli.git.process import GitError, displayed
+from cli.git.process import GitError, valid_unicode
 from cli.git.remote import Remote
 from cli.git.task_branch import ID_CHARACTERS, TaskBranch, name_files
 from cli.git.worktree import unresolved_files
@@ -61,7 +61,7 @@ class GitCheckout:
         return {
             "MESH_TASK_BRANCH": self.branch.name,
             "MESH_TASK_BASE": self.base,
-            "MESH_TASK_CONFLICTS": displayed("\n".join(self.conflicts[:ITEMS_MAX])),
+            "MESH_TASK_CONFLICTS": valid_unicode("\n".join(self.conflicts[:ITEMS_MAX])),
             "GIT_CEILING_DIRECTORIES": str(self.folder.parent),
             **local_files.environment(self.branch.worktree),
         }
@@ -125,7 +125,7 @@ class GitCheckout:
         record = Call("change_record", {**self._record(commit, notes), "base": common})
         if report.outcome is Outcome.DONE:
             report = evolve(report, text="\n\n".join(filter(None, (report.text.rstrip(), notes))))
-        listed = [displayed(name) for name in files] if len(files) <= ITEMS_MAX else None
+        listed = [valid_unicode(name) for name in files] if len(files) <= ITEMS_MAX else None
         return evolve(
             report,
             done_arguments={**report.done_arguments, "commit": commit, "files": listed},

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from cli.git.repository import Repository
-from cli.git.shell import Finished, mask
+from cli.git.shell import ShellResult, mask
 from cli.worker.protocols import Client
 from mesh.core.errors import MeshError
 
@@ -42,7 +42,7 @@ def attach_patch(repository: Repository, client: Client, task: str, base: str, c
 
 
 def attach_check(
-    repository: Repository, client: Client, task: str, commit: str, check: Finished
+    repository: Repository, client: Client, task: str, commit: str, check: ShellResult
 ) -> None:
     if is_shared(repository):
         meta = {"commit": commit, "command": mask(check.command)[:1_000], "code": str(check.code)}

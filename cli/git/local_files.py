@@ -86,7 +86,7 @@ def environment(worktree: Worktree) -> dict[str, str]:
     return {"GIT_CONFIG_PARAMETERS": f"{inherited} '{setting}'".strip()}
 
 
-def take_out(worktree: Worktree) -> list[Path]:
+def remove_copies(worktree: Worktree) -> list[Path]:
     """
     Remove the coding agent settings that `copy_in` copied into *worktree*.
 

@@ -9,7 +9,7 @@ from attrs import frozen
 
 from cli.git.process import MECHANICAL, GitError
 from cli.git.repository import Repository
-from cli.git.shell import Finished, Shell, mask
+from cli.git.shell import Shell, ShellResult, mask
 from cli.git.task_branch import name_files, one_line
 from cli.git.worktree import Worktree, unresolved_files
 from mesh.core.errors import Precondition
@@ -26,7 +26,7 @@ class Merged:
     """The result of a successful merge: its commit, and the passed check if one is configured."""
 
     commit: str
-    check: Finished | None
+    check: ShellResult | None
 
 
 @frozen
@@ -39,7 +39,7 @@ class Rejected:
     """The result of a merge that conflicted or failed its check, so the task needs rework."""
 
     reason: str
-    check: Finished | None = None
+    check: ShellResult | None = None
 
 
 def merge_message(title: str, key: str) -> str:
@@ -108,14 +108,14 @@ class Merger:
         if check is None or not check.has_failed:
             return Merged(merged, check)
         if check.code in _CANNOT_RUN or check.command != self.check:
-            self._refuse_broken_machine(tip, check)
+            self._raise_if_machine_is_broken(tip, check)
         output = check.output[-_QUOTED_CHARACTERS_MAX:].strip()
         return Rejected(
             f"`{mask(check.command)}` {check.ending} after the merge with {self.branch}:\n{output}",
             check,
         )
 
-    def _refuse_broken_machine(self, tip: str, failed: Finished) -> None:
+    def _raise_if_machine_is_broken(self, tip: str, failed: ShellResult) -> None:
         """
         Raise Precondition if the *failed* command fails the same way on *tip* alone.
 
@@ -135,13 +135,13 @@ class Merger:
                 ),
             )
 
-    def _run_check(self) -> Finished | None:
+    def _run_check(self) -> ShellResult | None:
         if self.check is None:
             return None
         try:
             self.worktree.update_submodules()
         except GitError as error:
-            return Finished("git submodule update", 1, error.message)
+            return ShellResult("git submodule update", 1, error.message)
         if self.setup and (setup := self.shell.run(self.setup, self.worktree.folder)).has_failed:
             return setup
         return self.shell.run(self.check, self.worktree.folder)

@@ -87,7 +87,7 @@ class GitOptions:
     def uses_worktrees(self) -> bool:
         return self.worktree or self.branch is not None
 
-    def anchored(self, command: tuple[str, ...]) -> tuple[str, ...]:
+    def with_absolute_script(self, command: tuple[str, ...]) -> tuple[str, ...]:
         """Return *command* with its script's path made absolute if a new worktree would lack it."""
         if not self.uses_worktrees or not command:
             return command

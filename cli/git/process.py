@@ -127,6 +127,6 @@ class Git:
         return Result(process.returncode, os.fsdecode(output), errors.decode(errors="replace"))
 
 
-def displayed(text: str) -> str:
+def valid_unicode(text: str) -> str:
     """Replace undecodable bytes in git's output, since file names can contain any bytes."""
     return os.fsencode(text).decode(errors="replace")

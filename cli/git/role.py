@@ -21,7 +21,7 @@ class RoleHolder:
 
     remote: BundleRemote
     _audited: int | None = None
-    _followed: tuple[str | None, str] | None = None
+    _synced: tuple[str | None, str] | None = None
 
     def maintain(self, client: Client) -> None:
         """
@@ -43,10 +43,10 @@ class RoleHolder:
                 ),
             )
         local = remote.repository.resolve(f"refs/heads/{remote.branch}")
-        if self._followed != (local, role["segments"][-1]["commit"]):
+        if self._synced != (local, role["segments"][-1]["commit"]):
             tip = remote.fetch(client)
-            self._follow(client, local, tip)
-            self._followed = (local, tip)
+            self._sync_branch(client, local, tip)
+            self._synced = (local, tip)
         if self._audited != role["superseded_writes"]:
             self._audit(client)
             self._audited = role["superseded_writes"]
@@ -62,7 +62,7 @@ class RoleHolder:
                 client.call("landing_reopen", {"node": landing["id"], "commit": landing["commit"]})
                 client.echo(f"reopened {landing['short']}  it was landed after the handover")
 
-    def _follow(self, client: Client, local: str | None, tip: str) -> None:
+    def _sync_branch(self, client: Client, local: str | None, tip: str) -> None:
         """Fast-forward the local branch to the shared *tip*, or publish it if it is ahead."""
         repository, branch = self.remote.repository, self.remote.branch
         if local == tip:

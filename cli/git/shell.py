@@ -29,7 +29,7 @@ def mask(text: str) -> str:
 
 
 @frozen
-class Finished:
+class ShellResult:
     """The exit code and output, secrets hidden, of a shell command; *code* is None on timeout."""
 
     command: str
@@ -53,7 +53,7 @@ class Shell:
     stopping: threading.Event = field(factory=threading.Event)
     _watchdog: Watchdog = field(factory=Watchdog)
 
-    def run(self, command: str, folder: Path) -> Finished:
+    def run(self, command: str, folder: Path) -> ShellResult:
         """Run *command* with `sh -c` in *folder*. Raises Unavailable if the worker is stopped."""
         marker, output = f"shell-{os.getpid()}-{threading.get_ident()}", Tail(OUTPUT_BYTES_MAX)
         environment = {name: value for name, value in os.environ.items() if name not in REDIRECTING}
@@ -75,7 +75,7 @@ class Shell:
             self._watchdog.guard(marker)
         if self.stopping.is_set():
             raise Unavailable(f"the command `{mask(command)}` was interrupted by a shutdown")
-        return Finished(command, code if has_exited else None, mask(output.text()))
+        return ShellResult(command, code if has_exited else None, mask(output.text()))
 
     def close(self) -> None:
         self._watchdog.close()

@@ -36,7 +36,7 @@ class Start:
 
 
 def plan_start(
-    worktree: Worktree, remote: Remote | None, assignment: Assignment, beginning: StartingPoint
+    worktree: Worktree, remote: Remote | None, assignment: Assignment, starting_point: StartingPoint
 ) -> Start:
     """
     Fetch the commits that a task builds on, and choose its git branch and start commit.
@@ -54,7 +54,7 @@ def plan_start(
         except Unavailable:
             origin = remote.known_tip()
         merges[origin] = remote.branch
-    for prerequisite in beginning["prerequisites"]:
+    for prerequisite in starting_point["prerequisites"]:
         commit = prerequisite["commit"]
         if remote is not None and is_current and prerequisite["landed_on"] == remote.branch:
             continue  # The server's branch has it, even if a person has rewritten the commit.
@@ -68,13 +68,15 @@ def plan_start(
                 "exchange commits by themselves",
             )
         merges[commit] = f"prerequisite {prerequisite['short']}: {prerequisite['title']}"
-    named = beginning["branch"] if repository.is_branch_name(beginning["branch"]) else None
+    named = (
+        starting_point["branch"] if repository.is_branch_name(starting_point["branch"]) else None
+    )
     branch = TaskBranch(worktree, _branch_name(worktree, remote, assignment, named), task["title"])
     branch.recover()
-    earlier = _earlier_work(branch, remote, assignment, beginning, named)
+    earlier = _earlier_work(branch, remote, assignment, starting_point, named)
     base = origin if remote is not None else None
     if remote is None and earlier is not None:
-        recorded = beginning["change"] and beginning["change"]["base"]
+        recorded = starting_point["change"] and starting_point["change"]["base"]
         base = recorded if recorded and repository.has(recorded) else None
     is_continued = earlier is not None and not repository.contains(origin, earlier)
     return Start(
@@ -105,7 +107,7 @@ def _earlier_work(
     branch: TaskBranch,
     remote: Remote | None,
     assignment: Assignment,
-    beginning: StartingPoint,
+    starting_point: StartingPoint,
     named: str | None,
 ) -> str | None:
     """Return the newest commit from earlier attempts at the task that this clone can obtain."""
@@ -115,7 +117,7 @@ def _earlier_work(
         candidates += repository.references(
             f"refs/heads/{named}", f"refs/remotes/*/{named}"
         ).values()
-    recorded = beginning["change"] and beginning["change"]["commit"]
+    recorded = starting_point["change"] and starting_point["change"]["commit"]
     # What this clone has recorded itself is at most as new as its own branch.
     is_own = branch.tip() and recorded == repository.resolve(f"{WORKED}/{task[:ID_CHARACTERS]}")
     if recorded and not is_own:

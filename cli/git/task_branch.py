@@ -13,7 +13,7 @@ from typing import Final
 from attrs import define, evolve, field
 
 from cli.git import local_files
-from cli.git.process import MECHANICAL, displayed
+from cli.git.process import MECHANICAL, valid_unicode
 from cli.git.repository import Repository
 from cli.git.worktree import Worktree
 
@@ -44,7 +44,7 @@ def one_line(title: str) -> str:
 
 def name_files(paths: Sequence[str]) -> str:
     more = f" and {len(paths) - _NAMES_MAX} more" if len(paths) > _NAMES_MAX else ""
-    return displayed(", ".join(paths[:_NAMES_MAX])) + more
+    return valid_unicode(", ".join(paths[:_NAMES_MAX])) + more
 
 
 @define
@@ -134,7 +134,7 @@ class TaskBranch:
                 f"The command removed or damaged its worktree {self.worktree.folder}."
             )
             return tip
-        for path in local_files.take_out(self.worktree):
+        for path in local_files.remove_copies(self.worktree):
             self.notes.append(f"An edited copy of local settings was not committed: {path}")
         is_attached = self._is_attached()
         commit, files = self._snapshot(one_line(self.title) or "Uncommitted changes")

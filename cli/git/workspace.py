@@ -69,14 +69,14 @@ class GitWorkspace:
                 resources.enter_context(self.repository.lock(task[:ID_CHARACTERS], wait=False))
                 checkout = self._open(assignment)
             except Unavailable as error:
-                raise Abort(self._wait(task, error)) from error
+                raise Abort(self._defer(task, error)) from error
             except GitError as error:
                 raise Abort(Report(Outcome.WORKER_FAILED, error.message)) from error
             self._skipped.pop(task, None)
             checkout.resources = resources.pop_all()
         return checkout
 
-    def _wait(self, task: str, error: Unavailable) -> Report:
+    def _defer(self, task: str, error: Unavailable) -> Report:
         """
         Return a report that releases *task* to other workers, as this one cannot start it.
 
@@ -94,9 +94,9 @@ class GitWorkspace:
         if self.lander is not None:
             remote, check = self.lander.remote, self.lander.merger.check
             arguments |= {"target": remote.branch, "via": remote.via, "checked": check is not None}
-        beginning: StartingPoint = client.call("change_begin", arguments)
+        starting_point: StartingPoint = client.call("change_begin", arguments)
         worktree = Worktree.named(self.repository, task["id"][:ID_CHARACTERS])
-        start = plan_start(worktree, self.remote, assignment, beginning)
+        start = plan_start(worktree, self.remote, assignment, starting_point)
         branch = start.branch
         branch.open(start.commit)
         try:

@@ -44,7 +44,7 @@ def grant(data: dict[str, Any]) -> str:
     return f"{done}\n  to let it claim and finish tasks too, add --role worker"
 
 
-def plan(data: dict[str, Any]) -> str:
+def revoke_preview(data: dict[str, Any]) -> str:
     """Render the preview of `mesh revoke`: who loses access, and which writes become invalid."""
     lines = [f"{one_line(data['name'])}: its future writes will be rejected"]
     if data.get("on"):
@@ -79,7 +79,7 @@ def _worknodes(data: dict[str, Any]) -> list[str]:
     return [*lines, f"    and {more} more"] if more > 0 else lines
 
 
-def adoption(data: dict[str, Any]) -> str:
+def adopt_preview(data: dict[str, Any]) -> str:
     """Render the preview of restoring a revoked member's writes (`mesh adopt`)."""
     entries = count(data["entries"], "entry", "entries")
     return "\n".join(
@@ -92,7 +92,7 @@ def adopt(data: dict[str, Any]) -> str:
     return f"✓ restored {entries} of {one_line(data['name'])}"
 
 
-def takeover(data: dict[str, Any]) -> str:
+def recover_preview(data: dict[str, Any]) -> str:
     """Render the preview of `mesh recover`, which gives a node control of the whole mesh."""
     names = ", ".join(peer_name({**member, "address": ""}) for member in data["out"])
     lines = [

@@ -81,7 +81,7 @@ class Connection:
                 raise
             return substitute(self.call_once, arguments)
 
-    def complete(self, operation: str, arguments: Mapping[str, Any]) -> dict[str, Any]:
+    def request_arguments(self, operation: str, arguments: Mapping[str, Any]) -> dict[str, Any]:
         """Return an operation's *arguments* without None values and with the caller's identity."""
         sent = {name: value for name, value in arguments.items() if value is not None}
         spec = OPERATIONS.get(operation)
@@ -98,7 +98,7 @@ class Connection:
                 return client.call(
                     path,
                     operation,
-                    self.complete(operation, arguments),
+                    self.request_arguments(operation, arguments),
                     timeout_s=timeout_s,
                     on_item=(lambda _: None) if is_long_poll else None,
                     warn=self.note,

@@ -2,7 +2,7 @@
 The worker of `mesh work`: its jobs, its circuit breaker and its shutdown.
 
 Each job is a thread with its own session. It waits in the node for a claim, executes the attempt
-and delivers the report. The main thread handles signals and `mesh drain`.
+and sends the report. The main thread handles signals and `mesh drain`.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from cli.client.socket import RESPONSE_TIMEOUT_S
 from cli.output.render import span
 from cli.worker.breaker import Breaker
 from cli.worker.connection import Connection, is_transient
-from cli.worker.delivery import Delivery
 from cli.worker.execution import Execution, Toolkit
+from cli.worker.outcome_sender import OutcomeSender
 from cli.worker.protocols import Assignment, Fault, Outcome, Report
 from mesh.core.errors import LocalError, MeshError, Unavailable
 from mesh.core.workers import UNKNOWN_OUTCOME, job_session
@@ -37,7 +37,7 @@ _WAIT_S: Final = 300.0
 _IDLE_S: Final = 2.0
 _TICK_S: Final = 0.2
 #: How long a shutdown waits for idle jobs, and for the workspace's other work.
-_RECALL_S_MAX: Final = 3.0
+_SHUTDOWN_S_MAX: Final = 3.0
 _SKIPPED_MAX: Final = 256
 
 _COUNTED_AS: Final = {
@@ -153,17 +153,17 @@ class Worker:
 
     def _shut_down(self, threads: list[threading.Thread]) -> None:
         """Wait for the running tasks to end; abandon idle threads if the node does not respond."""
-        deadline_s = time.monotonic() + _RECALL_S_MAX
+        deadline_s = time.monotonic() + _SHUTDOWN_S_MAX
         for thread in threads:
             while thread.is_alive() and (self._busy or time.monotonic() < deadline_s):
                 if time.monotonic() < deadline_s:
-                    self._recall()
+                    self._cancel_claim_waits()
                 thread.join(_TICK_S)
-        while not self._between_tasks.acquire(timeout=_RECALL_S_MAX):
+        while not self._between_tasks.acquire(timeout=_SHUTDOWN_S_MAX):
             if self.connection.stopping.is_set():
                 break
 
-    def _recall(self) -> None:
+    def _cancel_claim_waits(self) -> None:
         with suppress(MeshError):
             self.connection.call_once("worker_recall", {}, timeout_s=1.0)
 
@@ -189,7 +189,7 @@ class Worker:
                     self._attempt(job, assignment, claim)
                 else:
                     unused = Report(Outcome.INTERRUPTED)
-                    Delivery(job, assignment, unused, self._folder, has_run=False).run()
+                    OutcomeSender(job, assignment, unused, self._folder, has_run=False).run()
             finally:
                 self._busy.discard(job.session)
             last_token = task["claim"]["token"]
@@ -253,21 +253,21 @@ class Worker:
             self._fail(Unavailable(_last_line(report.text), hint=_REMEDIES[report.fault]))
         if (is_open and not was_open) or report.skip_s:
             # Otherwise this worker's idle jobs would receive the task that is about to be released.
-            self._recall()
+            self._cancel_claim_waits()
         final = report
         if claim["exclusive"] and execution.was_cut_short:
             question = f"{UNKNOWN_OUTCOME}\n{_last_line(report.text)}"
             final = evolve(report, outcome=Outcome.NEEDS_ANSWER, text=question)
-        delivery = Delivery(job, assignment, final, self._folder, execution.has_run)
-        self._announce(delivery, is_delivered=delivery.run(), began_s=began_s)
+        sender = OutcomeSender(job, assignment, final, self._folder, execution.has_run)
+        self._announce(sender, is_sent=sender.run(), began_s=began_s)
         if is_open != was_open and self.failure is None:
             job.echo(self._pause_notice(report) if is_open else "resumed")
         self._attempt_ended.set()
 
-    def _announce(self, delivery: Delivery, *, is_delivered: bool, began_s: float) -> None:
-        report, task = delivery.report, delivery.assignment.task
-        name = "delivered" if delivery.is_pending else _COUNTED_AS[report.outcome]
-        if not is_delivered and report.outcome is Outcome.DONE:
+    def _announce(self, sender: OutcomeSender, *, is_sent: bool, began_s: float) -> None:
+        report, task = sender.report, sender.assignment.task
+        name = "delivered" if sender.is_pending else _COUNTED_AS[report.outcome]
+        if not is_sent and report.outcome is Outcome.DONE:
             name = "spooled"
         with self._lock:
             self.counts[name] = self.counts.get(name, 0) + 1
@@ -279,7 +279,7 @@ class Worker:
         line = (
             f"{label:<7} {task['short']}  {task['title'][:50]}  ({span(round(seconds))})  {reason}"
         )
-        delivery.connection.echo(line.rstrip())
+        sender.connection.echo(line.rstrip())
 
     def _pause_notice(self, report: Report) -> str:
         resume_at = datetime.fromtimestamp(self.breaker.resume_at_s).astimezone()

@@ -58,7 +58,9 @@ def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:
     transcript.cost_usd = number(result, "total_cost_usd")
     denials = result.get("permission_denials")
     for denial in denials if isinstance(denials, list) else ():
-        transcript.refuse(str(denial.get("tool_name")) if isinstance(denial, dict) else "a tool")
+        transcript.record_refusal(
+            str(denial.get("tool_name")) if isinstance(denial, dict) else "a tool"
+        )
     # `subtype` is "success" for API errors too.
     if result.get("is_error"):
         message = text or result.get("errors") or result.get("subtype") or "unknown error"

@@ -43,9 +43,9 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
         case {"type": "item.completed", "item": {"type": "agent_message", "text": str(text)}}:
             transcript.set_answer(text)
         case {"type": "item.completed", "item": {"type": "file_change", "status": "failed"}}:
-            transcript.refuse("apply_patch")
+            transcript.record_refusal("apply_patch")
         case {"type": "item.completed", "item": {"type": str(tool), "status": "declined"}}:
-            transcript.refuse(tool)
+            transcript.record_refusal(tool)
         case {"type": "turn.completed"}:
             # Its input includes the cached tokens, and its output the reasoning.
             cached = count(event, "usage", "cached_input_tokens")

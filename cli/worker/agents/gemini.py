@@ -31,7 +31,7 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
             transcript.set_answer("")
         case {"type": "tool_result", "tool_id": str(call), "error": {"message": str(message)}}:
             if event["error"].get("type") in _REFUSALS or "Path not in workspace" in message:
-                transcript.refuse(call.partition("__")[0])
+                transcript.record_refusal(call.partition("__")[0])
         case {"type": "result"}:
             _read_result(transcript, event)
 

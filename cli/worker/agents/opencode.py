@@ -30,7 +30,7 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
             transcript.set_answer(text)
         case {"type": "tool_use", "part": {"tool": str(tool), "state": {"error": str(error)}}}:
             if _REFUSAL.search(error):
-                transcript.refuse(tool)
+                transcript.record_refusal(tool)
         case {"type": "step_finish", "part": dict(step)}:
             tokens = step.get("tokens")
             transcript.add_tokens(

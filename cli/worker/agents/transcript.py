@@ -91,7 +91,7 @@ class Transcript:
     def set_answer(self, text: str) -> None:
         self.answer = text[-ANSWER_CHARACTERS_MAX:]
 
-    def refuse(self, tool: str) -> None:
+    def record_refusal(self, tool: str) -> None:
         if tool[:80] not in self.refusals and len(self.refusals) < REFUSALS_MAX:
             self.refusals.append(tool[:80])
 

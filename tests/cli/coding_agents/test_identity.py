@@ -60,11 +60,11 @@ def test_a_sandboxed_command_names_the_process_that_its_hooks_saw(
 ):
     session = sessions.of_program("claude-code", "s1")
     monkeypatch.setenv("CLAUDE_CODE_SESSION_ID", "s1")
-    session_records.remember(tmp_path, session, UNKNOWN_PROCESS, is_only_session=True)
+    session_records.record_session(tmp_path, session, UNKNOWN_PROCESS, is_only_session=True)
     assert find_session(tmp_path)[1] != UNKNOWN_PROCESS
     monkeypatch.setattr(session_records, "_pid_namespace", lambda: "pid:[1]")
     assert find_session(tmp_path) == (session, UNKNOWN_PROCESS)
-    session_records.forget_ended(tmp_path)
+    session_records.delete_ended(tmp_path)
     assert not list((tmp_path / "hooks" / "sessions").iterdir())
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.commands.gate_check import _copy
+from cli.commands.gate_check import _checkout
 from cli.worker.code_metrics import findings, functions_of, read_lcov
 from tests.cli.commands.test_git import Git, git, repository
 from tests.cli.machine import Machine
@@ -99,7 +99,7 @@ def test_work_without_git_is_checked_in_place(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    with _copy(None) as top:
+    with _checkout(None) as top:
         assert top == tmp_path
 
 

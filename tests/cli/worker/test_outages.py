@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from cli.worker.connection import Connection
-from cli.worker.delivery import Delivery
+from cli.worker.outcome_sender import OutcomeSender
 from cli.worker.protocols import Assignment, Call, Outcome, Report
 from mesh.core.errors import MeshError, Precondition, StorageError, Unknown
 from mesh.observe.processes import identity
@@ -22,7 +22,7 @@ from tests.released.release import ReleasedMachine
 
 def deliver(
     home: Path, monkeypatch: pytest.MonkeyPatch, *answers: str | MeshError | None
-) -> tuple[list[str], Delivery]:
+) -> tuple[list[str], OutcomeSender]:
     """Deliver a result to a node that gives these answers; a string is a claim state."""
     sent, script = [], iter(answers)
 
@@ -36,32 +36,32 @@ def deliver(
     connection = Connection(Home(home), identity(os.getpid()), "s", threading.Event(), print, print)
     task: Any = {"id": "task", "short": "task"}
     report = Report(Outcome.DONE, "result", records=(Call("usage_record", {}),))
-    delivery = Delivery(connection, Assignment(task, 1, connection), report, home, has_run=True)
-    assert delivery.run() and not list(spool.files(home))
-    return [name for name in sent if name != "worker_status"], delivery
+    sender = OutcomeSender(connection, Assignment(task, 1, connection), report, home, has_run=True)
+    assert sender.run() and not list(spool.files(home))
+    return [name for name in sent if name != "worker_status"], sender
 
 
 def test_result_outlasts_a_full_disk_without_the_spool(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     answers = (None, "held", StorageError("disk full"), "held", None, "completed")
-    sent, delivery = deliver(tmp_path / "unwritable", monkeypatch, *answers)
-    assert (sent, delivery.report.outcome) == (["usage_record", "done", "done"], Outcome.DONE)
+    sent, sender = deliver(tmp_path / "unwritable", monkeypatch, *answers)
+    assert (sent, sender.report.outcome) == (["usage_record", "done", "done"], Outcome.DONE)
 
 
 def test_result_is_not_sent_again_if_only_the_answer_was_lost(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    sent, delivery = deliver(tmp_path, monkeypatch, None, "held", Unknown("timeout"), "delivered")
-    assert (sent, delivery.is_pending) == (["usage_record", "done"], True)
+    sent, sender = deliver(tmp_path, monkeypatch, None, "held", Unknown("timeout"), "delivered")
+    assert (sent, sender.is_pending) == (["usage_record", "done"], True)
 
 
 def test_refused_result_fails_the_attempt_with_the_reason(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     answers = (None, "held", Precondition("outside the plan"), "held", None)
-    sent, delivery = deliver(tmp_path, monkeypatch, *answers)
-    assert (sent[-1], delivery.report.text) == ("fail", "outside the plan")
+    sent, sender = deliver(tmp_path, monkeypatch, *answers)
+    assert (sent[-1], sender.report.text) == ("fail", "outside the plan")
 
 
 @pytest.mark.integration

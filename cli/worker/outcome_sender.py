@@ -16,7 +16,7 @@ from mesh.storage import spool
 
 
 @define(eq=False)
-class Delivery:
+class OutcomeSender:
     """Sends a task's outcome to the node, retrying until the node responds or the worker stops."""
 
     connection: Connection
@@ -68,7 +68,7 @@ class Delivery:
         connection, final = self.connection, self._final()
 
         def stored(call: Call) -> tuple[str, dict[str, object]]:
-            return call.operation, connection.complete(call.operation, call.arguments)
+            return call.operation, connection.request_arguments(call.operation, call.arguments)
 
         entry = spool.SpoolEntry(
             connection.session,
