@@ -38,7 +38,11 @@ def main(**args: object) -> None:
 
 
 def run(arguments: Sequence[str]) -> None:
-    """Run `main` with the exit codes of `mesh`: 2 for a usage or output error."""
+    """
+    Run the simulator's command line, with the same exit codes as the `mesh` command.
+
+    A usage error, or a report that cannot be written, exits with 2.
+    """
     try:
         main(list(arguments), prog_name="python -m simulations", standalone_mode=False)
     except click.ClickException as error:

@@ -40,7 +40,7 @@ _MANUAL_RATE: Final = 0.06
 
 @define(eq=False)
 class Agent:
-    """One session on a host. `job` is its current claim: the task and attempt."""
+    """A simulated agent on one host. `job` is its claimed task and the attempt number."""
 
     host: Host
     session: str
@@ -50,7 +50,7 @@ class Agent:
 
 @define(eq=False)
 class Agents(Watcher):
-    """All agents, working on the *tasks* that the workload created."""
+    """The simulated agents of all hosts, which claim and work on the *tasks* of the workload."""
 
     world: World
     tasks: Sequence[WorknodeId]
@@ -72,7 +72,7 @@ class Agents(Watcher):
                 self._schedule(Agent(host, f"@agent:{number}:0" if number else ""))
 
     def stop(self) -> None:
-        """Stop starting and finishing tasks."""
+        """Stop all simulated agents, so that they no longer claim or finish tasks."""
         self.is_stopped = True
 
     def _schedule(self, agent: Agent) -> None:
@@ -118,7 +118,7 @@ class Agents(Watcher):
         if state.holder is None or state.is_ended:
             return not state.is_ended
         author, lease_ms = store.order(dot_entry(state.holder.at))[0], state.holder.value
-        assert isinstance(lease_ms, int), "a claim includes its lease"
+        assert isinstance(lease_ms, int), "the value of a claim must be its lease in ms"
         beats = engine.machines.beats
         return beats.silent(author, lease_ms=lease_ms, lapses=state.lapses)
 
@@ -163,6 +163,6 @@ def _is_own(host: Host, claim: Step, agent: Agent) -> bool:
 
 
 def _may_deliver(state: TaskState, claim: Step) -> bool:
-    """Whether no result has been reported for the claim yet."""
+    """Whether the task has no successful result yet with the attempt number of *claim*."""
     results = (state.result, *state.alternates)
     return all(result is None or result.attempt != claim.attempt for result in results)

@@ -1,7 +1,7 @@
 """
-The automation controllers of every host, stepped once per second.
+A workload that runs every host's triggers and schedules, checking them once per second.
 
-A firing counts as missed if some host was available for it but none ran it; see `was_available`.
+A scheduled firing is missed if some host was available for it but none ran it; see `was_available`.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class AutomationLoad(Watcher):
     is_stopped: bool = False
     #: By host: the wall time in ms since which it has run with a correct clock, or None.
     steady: dict[int, int | None] = field(factory=dict)
-    #: The completed periods of that kind, as (from, to).
+    #: The past periods in which a host ran with a correct clock, as (from, to) in wall ms.
     spans: list[tuple[int, int]] = field(factory=list)
     _controllers: dict[int, tuple[Store, tuple[Controller, ...]]] = field(factory=dict)
 
@@ -48,7 +48,7 @@ class AutomationLoad(Watcher):
             self.world.after(self.world.random.randrange(STEP_US), self._step, host)
 
     def stop(self) -> None:
-        """Stop stepping the controllers."""
+        """Stop running triggers and schedules on the simulated hosts."""
         self.is_stopped = True
         for host in self.world.hosts:
             self._track_uptime(host, is_steady=False)
@@ -69,7 +69,7 @@ class AutomationLoad(Watcher):
         view = View(replica, partial(self._live, host))
         for controller in known[1]:
             for act in controller.decide(view, host.now):
-                assert not act.problem, act.problem
+                assert not act.problem, f"an automation controller failed: {act.problem}"
                 self.world.submit(host, *act.writes)
 
     @property
@@ -93,7 +93,11 @@ class AutomationLoad(Watcher):
         return [key for key, ago_s in last_seen if ago_s is not None and ago_s < LIVE_S]
 
     def was_available(self, at_ms: int) -> bool:
-        """Whether some host ran correctly for long enough, soon enough after *at_ms*."""
+        """
+        Whether some simulated host could have fired a trigger that was due at *at_ms*.
+
+        It must have run with a correct clock for `RUN_MS` within the trigger's catch-up window.
+        """
         return any(
             min(end, at_ms + CATCH_UP_MS) - max(begin, at_ms) >= RUN_MS for begin, end in self.spans
         )

@@ -1,4 +1,4 @@
-"""A host's blob store in memory. It survives crashes, and runs the disk jobs of file transfer."""
+"""A simulated host's file store. It survives crashes, and serves the disk I/O of file transfer."""
 
 from __future__ import annotations
 
@@ -10,13 +10,17 @@ from attrs import define, field
 from mesh.core.effects import FileJob, ReadRange, StoreRange
 from mesh.core.inputs import RangeRead, RangeStored
 
-#: The estimated duration of one job, in µs.
+#: The estimated duration of one read or write of a file range, in µs.
 JOB_US: Final = 500
 
 
 @define(eq=False)
 class Blobs:
-    """Complete and partial files by hash. In the simulator a file's subject is its hash."""
+    """
+    A simulated host's complete and partly downloaded files, in memory, by content hash.
+
+    In the simulator, the identifier (subject) by which peers request a file is also its hash.
+    """
 
     complete: dict[bytes, bytes] = field(factory=dict)
     partial: dict[bytes, bytes] = field(factory=dict)

@@ -1,8 +1,8 @@
 """
-The seeded bugs of the drills: single patches that last for one `with` block.
+Deliberate bugs that test the simulator's checkers: patches that last for one `with` block.
 
-The production code contains no hooks for them. Most wrap the function that they break, so a drill
-stays meaningful when that function changes.
+The production code contains no hooks for them. Most wrap the function that they break, so they
+remain valid when that function changes. `simulations.drills` says where each is applied.
 """
 
 from __future__ import annotations
@@ -23,7 +23,11 @@ from mesh.core.effects import Reply, Send
 
 @contextmanager
 def patched(target: str, name: str, make_patch: Callable[[Any], object]) -> Iterator[None]:
-    """Replace an attribute of the module or class *target* with `made(original)`."""
+    """
+    Temporarily replace the attribute *name* with `make_patch(original)`.
+
+    *target* names the attribute's owner, as `module` or `module:Class`.
+    """
     module, _, owner_name = target.partition(":")
     owner = importlib.import_module(module)
     if owner_name:
@@ -43,17 +47,17 @@ def plant(
 
 
 def always_return(value: object) -> Callable[[Any], object]:
-    """Replace a function with one that only returns *value*."""
+    """Make a patch that replaces a function with one that only returns *value*."""
     return lambda _original: lambda *_args, **_options: value
 
 
 def confirms_at_once(_original: object) -> object:
-    """In place of `Confirmations.confirm`: no peer is asked."""
+    """Seeded bug: report a task claim as confirmed without asking any peer."""
     return lambda _machine, item, _now: [Reply(item.request)]
 
 
 def grants_root(original: Callable[..., Any]) -> object:
-    """In place of `Rights.offer`: the grant is for the root instead of the swarm."""
+    """Seeded bug: grant a helping node access to the whole tree instead of one group of tasks."""
 
     def offer(rights: Any, *args: Any) -> Any:
         lend = original(rights, *args)
@@ -64,7 +68,7 @@ def grants_root(original: Callable[..., Any]) -> object:
 
 @contextmanager
 def skips_fsync() -> Iterator[None]:
-    """Acknowledge commits from a cache, so that a crash loses the last one."""
+    """Seeded bug: acknowledge commits before the fsync, so that a crash loses the last one."""
     before: dict[int, Any] = {}
 
     def finishing(original: Callable[..., Any]) -> object:
@@ -204,7 +208,7 @@ def forgets_own_stamps(original: Callable[..., bool]) -> object:
 
 
 def ignores_remote_stamps(original: Callable[..., bool]) -> object:
-    """Ignore other authors' timestamps when advancing the clock."""
+    """Seeded bug: do not advance the hybrid logical clock past other nodes' timestamps."""
 
     def observe(store: Any, n: int, header: Any, *, wall_ms: int) -> bool:
         last = store.clock.last
@@ -217,7 +221,7 @@ def ignores_remote_stamps(original: Callable[..., bool]) -> object:
 
 
 def ignores_expiry(original: Callable[..., Any]) -> object:
-    """Treat expired grants as valid."""
+    """Seeded bug: accept writes that were made under an expired grant."""
 
     def granted(validator: Any, author: NodeKey, hlc: int, leaf: bytes) -> Any:
         found = original(validator, author, hlc, leaf)
@@ -228,7 +232,7 @@ def ignores_expiry(original: Callable[..., Any]) -> object:
 
 
 def reverts_without_events(original: Callable[..., None]) -> object:
-    """Emit no events for entries that become invalid."""
+    """Seeded bug: emit no change events when log entries become invalid and are reverted."""
 
     def fold_due(fold: Any, hlc: int) -> None:
         fold.corrected.clear()
@@ -238,7 +242,7 @@ def reverts_without_events(original: Callable[..., None]) -> object:
 
 
 def wakes_without_events(original: Callable[..., None]) -> object:
-    """Emit no events for operations that waited for their Worknode's creation."""
+    """Seeded bug: emit no change events for operations that arrived before their item existed."""
 
     def wake(fold: Any, node: WorknodeId) -> None:
         was_quiet, fold.is_quiet = fold.is_quiet, True
@@ -249,7 +253,7 @@ def wakes_without_events(original: Callable[..., None]) -> object:
 
 
 def assumes_all_cited(_original: Callable[..., bool]) -> object:
-    """Treat every task operation as if its author had seen all earlier ones."""
+    """Seeded bug: treat every task operation as if its author had seen all earlier ones."""
     return lambda _state, _step, targets: bool(targets)
 
 
@@ -262,7 +266,7 @@ def drops_alternates(original: Callable[..., None]) -> object:
 
 
 def never_takes_over(original: Callable[..., str]) -> object:
-    """Let a holder keep its task despite any later claim."""
+    """Seeded bug: reject every claim on an already claimed task, so that takeovers never work."""
     return lambda state, step: "lost" if state.holder is not None else original(state, step)
 
 
@@ -283,7 +287,7 @@ def never_helps(_original: Callable[..., Any]) -> object:
 
 @contextmanager
 def expires_live_leases() -> Iterator[None]:
-    """Treat every holder as unresponsive."""
+    """Seeded bug: treat every node as unresponsive, so that its task leases appear expired."""
     with (
         patched("mesh.swarm.offers", "missing", lambda _: lambda beats, *_: set(beats.heard)),
         patched("mesh.swarm.heartbeats:Beats", "silent", always_return(value=True)),

@@ -1,11 +1,11 @@
 """
-A Byzantine node (`Attacker`): a real member's home and key, run by malicious software.
+A Byzantine node (`Attacker`): a real member's data and key, run by malicious software.
 
-A host is compromised through a restart. A real engine still runs underneath, so the host is
-admitted and receives messages. The attacker sends its own messages in addition to or instead of the
+A host is compromised through a restart. A real engine still runs underneath, so peers accept the
+host and send it messages. The attacker sends its own messages in addition to or instead of the
 engine's, and can sign only with its own key. It takes over only after every honest host has stored
-all the host's acknowledged writes, none with a future timestamp, and serves no sessions afterwards.
-The checkers therefore know which of its writes may be visible.
+all the host's acknowledged writes, none with a future timestamp, and accepts no client writes
+afterwards. The checkers therefore know which of its writes may be visible.
 
 `simulations.attacks` defines the attacks, and a scheduled fault (`Strike`) starts and ends them.
 """
@@ -53,13 +53,13 @@ MessageFilter = Callable[[int, bytes], bytes | None]
 
 @define(eq=False)
 class Attacker(Watcher):
-    """The attacker that controls one host, from its compromise to the end of the run."""
+    """The Byzantine attacker that takes over one simulated host for the rest of a run."""
 
     world: World
     host: Host
     random: Random
     is_compromised: bool = False
-    #: The active kinds of attack, with the number of strikes that request each.
+    #: The active kinds of attack, with the number of scheduled faults that request each.
     kinds: Counter[str] = field(factory=Counter)
     filters: dict[str, MessageFilter] = field(factory=dict)
     #: Received (link, message) pairs, oldest first.
@@ -70,7 +70,7 @@ class Attacker(Watcher):
     forged: dict[bytes, None] = field(factory=dict)
     #: Keys that it admitted with grants that must be invalid.
     accomplices: dict[NodeKey, None] = field(factory=dict)
-    #: Worknodes created by entries that must be invalid.
+    #: Tree items created by log entries that must be invalid.
     created: dict[WorknodeId, None] = field(factory=dict)
     #: The number of messages that it injected.
     injected: int = 0
@@ -78,7 +78,12 @@ class Attacker(Watcher):
     # -- life cycle -----------------------------------------------------------------------------
 
     def compromise(self) -> bool:
-        """Take over the host if that is possible yet; return whether it is now compromised."""
+        """
+        Let the attacker take over its simulated host, and return whether it now controls it.
+
+        The takeover is postponed until all honest hosts store the host's earlier writes, its clock
+        is not ahead, and the other honest hosts are connected without it.
+        """
         host = self.host
         if self.is_compromised or not host.is_up or host.is_paused:
             return self.is_compromised
@@ -97,11 +102,11 @@ class Attacker(Watcher):
         return True
 
     def start_attack(self, kind: str) -> None:
-        """Start an attack of *kind*, or count one more scheduled fault that requests it."""
+        """Mark an attack of this *kind* as active; overlapping attacks are counted."""
         self.kinds[kind] += 1
 
     def end_attack(self, kind: str) -> None:
-        """End one scheduled attack. After the last, the host runs honest software again."""
+        """End a scheduled attack of this *kind*; after the last, restart as an honest node."""
         if self.kinds[kind] <= 0:
             return
         self.kinds[kind] -= 1
@@ -111,7 +116,7 @@ class Attacker(Watcher):
             self._restore_honest_engine()
 
     def stop(self) -> None:
-        """End all attacks when the world is healed."""
+        """End all of this attacker's attacks, when the simulation removes its faults."""
         if self.kinds.total():
             self.kinds.clear()
             self.filters.clear()
@@ -135,7 +140,7 @@ class Attacker(Watcher):
                     self.received.append((item.link, item.data))
 
     def filter_message(self, link: int, data: bytes) -> bytes | None:
-        """Return what to send instead of *data*, or None to drop it."""
+        """Apply active attacks to an outgoing message; return what to send, or None to drop."""
         outgoing: bytes | None = data
         for kind in sorted(self.filters):
             if outgoing is not None:
@@ -144,7 +149,7 @@ class Attacker(Watcher):
 
     @property
     def ends(self) -> list[End]:
-        """Return the links that have completed their hello, by number."""
+        """The compromised host's peer connections that have completed the handshake, in order."""
         host = self.host
         if not self.is_compromised or not host.is_up or host.is_paused:
             return []
@@ -156,7 +161,7 @@ class Attacker(Watcher):
         ]
 
     def inject(self, end: End, message: Message | bytes) -> None:
-        """Inject a message."""
+        """Send a peer a message of the attacker's own making, on the connection *end*."""
         data = message if isinstance(message, bytes) else encode_message(message)
         self.injected += 1
         self.world.network.send(self.host, end.link, data)
@@ -165,7 +170,7 @@ class Attacker(Watcher):
 
     @property
     def membership_grant(self) -> bytes:
-        """The id of the grant that made the attacker's host a member."""
+        """The id of the grant that admitted the attacker's node to the mesh."""
         granted = self.host.running.replica.entry_store.ledger.grants_to(self.host.signer.public)
         return next(leaf for leaf, grant in granted if grant.akind == MEMBER)
 
@@ -174,23 +179,32 @@ class Attacker(Watcher):
         return self.host.running.replica.mesh_id
 
     def log(self, lane: int) -> list[Entry]:
-        """Return the entries of one of the attacker's own logs (*lane*) from its disk."""
+        """
+        Return the entries that the attacker's node has signed in one of its logs, from its disk.
+
+        *lane* selects the log of grants and revocations (0) or of data writes (1).
+        """
         own = self.host.signer.public
         entries = [stored.entry for stored in self.host.disk.store.entries()]
         return [e for e in entries if e.header.author == own and e.header.lane == lane]
 
     def stamp(self, after: Entry | None) -> int:
-        """Return a plausible timestamp later than that of *after*."""
+        """Return an HLC timestamp for the current time, but later than the entry *after*."""
         wall_ms = WALL_MS_START + self.world.now_us // 1000
         return max(wall_ms << COUNTER_BITS, after.header.hlc + 1 if after else 0)
 
     def victim(self) -> Host:
-        """Choose an honest host."""
+        """Choose a random honest host as the target of an attack."""
         return self.random.choice(self.world.honest)
 
 
 def recruit(world: World, host: Host) -> Attacker | None:
-    """Return an attacker for *host*, which may take over later; None if it must stay honest."""
+    """
+    Assign a Byzantine attacker to a simulated host and return it; the takeover comes later.
+
+    Returns None if the host must stay honest: it created the mesh or is already excluded from the
+    checks, or too few connected honest hosts would remain.
+    """
     if host.attacker is not None:
         return host.attacker
     attackers = sum(host.attacker is not None for host in world.hosts)
@@ -209,7 +223,7 @@ def recruit(world: World, host: Host) -> Attacker | None:
 
 
 def _is_replicated(world: World, host: Host) -> bool:
-    """Whether every other honest host has stored all entries written by *host*."""
+    """Whether every other honest simulated host has stored all log entries signed by *host*."""
     author = host.signer.public
     own = tuple(s.entry.id for s in host.disk.store.entries() if s.entry.header.author == author)
     return all(
@@ -220,7 +234,7 @@ def _is_replicated(world: World, host: Host) -> bool:
 
 
 def _is_ahead(host: Host) -> bool:
-    """Whether the host's clock ran ahead, so that peers may be deferring its entries."""
+    """Whether the host's HLC is so far in the future that peers postpone applying its writes."""
     wall_ms = WALL_MS_START + host.world.now_us // 1000
     return milliseconds(host.running.replica.entry_store.clock.last) > wall_ms + SKEW_MS_MAX
 

@@ -1,7 +1,7 @@
 """
-A host's wall and monotonic clocks, as functions of the world's time.
+A simulated host's wall and monotonic clocks, as functions of the true simulation time.
 
-The wall clock can drift, step and freeze; the monotonic clock only shares its drift. All arithmetic
+The wall clock can drift, jump and freeze; the monotonic clock only shares its drift. All arithmetic
 uses integers, so a run is identical on every machine.
 """
 
@@ -13,16 +13,16 @@ from attrs import define
 
 from mesh.core.inputs import Now
 
-#: 2026-11-20T00:00:00Z in ms: the initial wall time of every world.
+#: 2026-11-20T00:00:00Z in ms: the wall time at which every simulation starts.
 WALL_MS_START: Final = 1_795_132_800_000
 _MILLION: Final = 1_000_000
 
 
 @define
 class HostClock:
-    """One host's view of the time."""
+    """One simulated machine's wall and monotonic clocks, which faults can make inaccurate."""
 
-    #: The world's time at the last adjustment, and both clocks' readings then, in µs.
+    #: The simulation time of the last adjustment, and both clocks' readings then, in µs.
     _since_us: int = 0
     _mono_us: int = 0
     _wall_us: int = WALL_MS_START * 1000
@@ -34,7 +34,7 @@ class HostClock:
     _cached_us: int = 0
 
     def now(self, at_us: int) -> Now:
-        """Return both clocks at the world's time *at_us*, which must not decrease."""
+        """Read the wall and monotonic clocks at simulation time *at_us*, which only grows."""
         if self._cached is None or at_us != self._cached_us:
             elapsed = self._elapsed(at_us)
             wall = self._wall_us if self.is_frozen else self._wall_us + elapsed
@@ -43,7 +43,7 @@ class HostClock:
         return self._cached
 
     def true_us(self, mono_ms: int) -> int:
-        """Return the first world time at which the monotonic clock reads *mono_ms*."""
+        """Return the first simulation time, in µs, at which the monotonic clock reads *mono_ms*."""
         ahead = mono_ms * 1000 - self._mono_us
         at_us = self._since_us + -(-ahead * _MILLION // (_MILLION + self.drift_ppm))
         # The clock rounds down, so it may be a µs or two short of the target.
@@ -52,12 +52,12 @@ class HostClock:
         return at_us
 
     def drift(self, ppm: int, at_us: int) -> None:
-        """Run fast by *ppm* parts per million from now on."""
+        """Make both clocks run fast by *ppm* parts per million from simulation time *at_us* on."""
         self._rebase(at_us)
         self.drift_ppm = ppm
 
     def step(self, by_ms: int, at_us: int) -> None:
-        """Step the wall clock by *by_ms*."""
+        """Make the wall clock jump by *by_ms* milliseconds at simulation time *at_us*."""
         self._rebase(at_us)
         self._wall_us = max(0, self._wall_us + by_ms * 1000)
 
@@ -67,12 +67,12 @@ class HostClock:
         self.is_frozen = True
 
     def thaw(self, at_us: int) -> None:
-        """Resume the wall clock from where it stopped."""
+        """Restart a frozen wall clock from the time at which it stopped."""
         self._rebase(at_us)
         self.is_frozen = False
 
     def correct(self, at_us: int) -> None:
-        """Set the clock to the world's time and remove its drift."""
+        """Set the wall clock to the true simulation time, and end any drift or freeze."""
         self._rebase(at_us)
         self.is_frozen = False
         self.drift_ppm = 0

@@ -1,7 +1,8 @@
 """
 The shared implementation of `mesh sim` and `python -m simulations`.
 
-It defines the options, turns them into plans, runs the plans and formats the results.
+It defines the options, turns them into the parameters of each run (`Plan`), performs the runs and
+formats the results.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from simulations.watch import Progress
 
 
 def _format_group(group: str) -> list[str]:
-    """Format a group's fault kinds as short lines."""
+    """Format the fault kinds of one category, such as `disk`, as wrapped lines for the help."""
     lines = wrap(", ".join(GROUPS[group]), 60)
     return [f"  {group if at == 0 else '':<12}{line}" for at, line in enumerate(lines)]
 
@@ -61,7 +62,7 @@ _OPTIONS: Final = (
         metavar="[SCENARIO]",
     ),
     click.option(
-        "--seed", type=click.IntRange(0, 2**63 - 1), default=0, help="Seed of the first run."
+        "--seed", type=click.IntRange(0, 2**63 - 1), default=0, help="Random seed of the first run."
     ),
     click.option(
         "--runs",
@@ -70,61 +71,90 @@ _OPTIONS: Final = (
         help="Number of consecutive seeds to run.",
     ),
     click.option(
-        "--nodes", type=click.IntRange(2, NODES_MAX), help="Number of hosts; 1,000 need 6 GB."
+        "--nodes",
+        type=click.IntRange(2, NODES_MAX),
+        help="Number of simulated machines (hosts); 1,000 need about 7 GB of memory.",
     ),
     click.option(
-        "--minutes", type=click.FloatRange(0.1, MINUTES_MAX), help="Duration in virtual minutes."
+        "--minutes",
+        type=click.FloatRange(0.1, MINUTES_MAX),
+        help="Duration of the workload and faults, in simulated minutes.",
     ),
     click.option(
         "--faults",
         default="",
-        help="Comma-separated fault kinds or groups to draw from, or `all` or `none`.",
+        help="Draw random faults from these comma-separated kinds or groups (listed below), "
+        "or `all` or `none`.",
     ),
-    click.option("--all-kinds", is_flag=True, help="Enable every fault kind, not a random half."),
     click.option(
-        "--only", default="", help="Inject only the faults with these indexes, or `none`."
+        "--all-kinds",
+        is_flag=True,
+        help="Use every selected fault kind; by default, each run uses a random half of them.",
+    ),
+    click.option(
+        "--only",
+        default="",
+        help="Inject only these faults of the run's schedule, by index (such as 0,3,4), or `none`. "
+        "A failed run prints the indexes that reproduce it.",
     ),
     click.option(
         "--strike",
         multiple=True,
         metavar="SPEC",
-        help="Inject this fault instead of random ones: `4 drift`, "
+        help="Inject this fault instead of random ones, written as "
+        "`[COUNT] KIND [(AMOUNT)] [at HOSTS] [from TIME] [for TIME]`: `4 drift`, "
         "`flapping at eu,us-west for 60m`, `2 kill from 5m for 90s`. Repeatable.",
     ),
     click.option(
         "--regions",
         default="",
         metavar="NAME,…",
-        help=f"Spread the hosts over these regions: {', '.join(REGIONS)}.",
+        help="Spread the simulated machines over these geographic regions, with realistic "
+        f"latencies between them. Choose from {', '.join(REGIONS)}.",
     ),
     click.option(
         "--pace",
         type=click.FloatRange(PACE_MIN, PACE_MAX),
         default=1.0,
-        help="Relative write rate; 0.1 makes a tenth of the writes and runs faster.",
+        help="Multiply the scenario's write rate; 0.1 makes a tenth of the writes and runs faster.",
     ),
     click.option(
         "--overlay",
         type=click.Choice([*OVERLAYS, DRAWN]),
-        help="Network topology; defaults to the scenario's.",
+        help="Network topology; defaults to the scenario's. With `chosen`, nodes select their "
+        "peers as in a large real mesh; `drawn` picks a topology at random.",
     ),
     click.option(
         "--signatures",
         type=click.Choice(sorted(SCHEMES)),
         default="stand-in",
         show_default=True,
+        help="Signature scheme: real Ed25519, or a faster keyed hash (`stand-in`).",
     ),
     click.option(
-        "--jobs", type=click.IntRange(0), default=1, help="Parallel runs; 0 uses all cores."
+        "--jobs",
+        type=click.IntRange(0),
+        default=1,
+        help="Number of runs to execute in parallel; 0 uses all cores.",
     ),
-    click.option("--cluster", default="", metavar="ADDRESS", help="Run on this Dask scheduler."),
-    click.option("--report", default="", metavar="DIR", help="Write an HTML report to DIR."),
+    click.option(
+        "--cluster",
+        default="",
+        metavar="ADDRESS",
+        help="Distribute the runs over the Dask cluster with this scheduler address.",
+    ),
+    click.option(
+        "--report",
+        default="",
+        metavar="DIR",
+        help="Write an HTML report with charts, and its data as JSON, to DIR.",
+    ),
 )
 
 
 @attrs.frozen
 class Request:
-    """The parsed command-line options."""
+    """The parsed command-line options of `mesh sim`."""
 
     scenario: str | None
     seed: int
@@ -153,16 +183,16 @@ def options(function: F) -> F:
 
 def plans_of(request: Request) -> list[Plan]:
     """
-    Return one plan for each requested seed.
+    Turn the command-line options into the parameters (`Plan`) of one simulation run per seed.
 
     Raises:
-        click.BadParameter: A fault kind, region or strike is invalid.
+        click.BadParameter: An option names an invalid fault, region or fault index.
     """
     return [_plan_of(request, request.seed + at) for at in range(request.runs)]
 
 
 def _plan_of(request: Request, seed: int) -> Plan:
-    # Each seed draws its own load and number of strikes.
+    # Each seed draws its own load and number of faults.
     name = request.scenario or ("calm" if request.strike else "everything")
     plan = plan_of(name, seed=seed, nodes=request.nodes, minutes=request.minutes)
     plan = attrs.evolve(
@@ -190,7 +220,7 @@ def _with_strikes(plan: Plan, request: Request) -> Plan:
     try:
         strikes_of(plan)
     except ValueError as error:
-        raise click.BadParameter(f"--strike: {error}") from None
+        raise click.BadParameter(f"--strike: invalid fault specification: {error}") from None
     return plan
 
 
@@ -218,11 +248,15 @@ def _indexes(text: str, plan: Plan) -> tuple[int, ...]:
     try:
         indexes = tuple(sorted({int(word) for word in text.split(",")}))
     except ValueError:
-        raise click.BadParameter(f"--only takes indexes such as 0,3,4, got {text!r}") from None
+        raise click.BadParameter(
+            f"--only takes comma-separated fault indexes such as 0,3,4, got {text!r}"
+        ) from None
     count = len(strikes_of(plan))
     if indexes and not 0 <= indexes[0] <= indexes[-1] < count:
-        choices = f"strikes 0 to {count - 1}" if count else "no strikes"
-        raise click.BadParameter(f"--only: seed {plan.seed} has {choices}, got {text!r}")
+        choices = f"faults 0 to {count - 1}" if count else "no faults"
+        raise click.BadParameter(
+            f"--only: fault index out of range in {text!r}; seed {plan.seed} schedules {choices}"
+        )
     return indexes
 
 
@@ -237,17 +271,17 @@ def run_all(
     progress: Callable[[str], None] = _quiet,
 ) -> Iterator[Result]:
     """
-    Run the plans and yield each result when it is ready.
+    Run the simulations described by *plans*, and yield each result when it is ready.
 
     Args:
-        request: The options.
-        plans: The plans to run.
+        request: The command-line options.
+        plans: The parameters of each run.
         measured: Receives the run that `write_report` will show, if it is known in advance, so
             that a long run need not be repeated for its charts.
         progress: Receives progress messages if there is only one run.
 
     Raises:
-        click.ClickException: The cluster library is not installed.
+        click.ClickException: `--cluster` is set, but Dask is not installed.
     """
     if len(plans) == 1 and not request.cluster:
         watchers = [partial(Progress, minutes=plans[0].minutes, echo=progress)]
@@ -264,15 +298,16 @@ def run_all(
 
 
 def format_result(result: Result) -> str:
-    """Format a result as a few lines of text."""
+    """Format the result of a simulation run as a few lines of text."""
     took = result.converged_after_s
-    healed = "did not converge" if took is None else f"converged {took:.1f} s after healing"
-    size = f"{result.entries:,} entries, {result.messages:,} messages, {result.bytes / 1e6:.1f} MB"
+    healed = "did not converge" if took is None else f"converged {took:.1f} s after faults ended"
+    size = f"{result.entries:,} log entries, {result.messages:,} messages"
+    size += f", {result.bytes / 1e6:.1f} MB sent"
     head = f"{result.scenario} seed {result.seed}: {healed}; {size}, trace {result.trace_hash[:8]}"
     lines = [head]
     if result.apart_s:
         most = f"at most {result.apart_longest_s:,} s in a row"
-        lines.append(f"  under faults: diverged for {result.apart_s:,} s, {most}")
+        lines.append(f"  during the workload: replicas diverged for {result.apart_s:,} s, {most}")
     if result.worked:
         lines += _format_work(result)
     if result.faults:
@@ -283,13 +318,13 @@ def format_result(result: Result) -> str:
 
 
 def _format_work(result: Result) -> list[str]:
-    """Format which regions did whose tasks, and how long it took."""
+    """Format how many tasks each simulated region ran for each other, and how long all took."""
     took = _seconds(result.makespan_s)
     if result.at_home_s is not None:
         took += f"; without help between regions: {_seconds(result.at_home_s)}"
     worked = ", ".join(f"{name} {count}" for name, count in result.worked.items())
-    more = f"{result.begun_again} restarted, {result.lost_claims} claims lost"
-    return [f"  all tasks done: {took}", f"  by region: {worked}; {more}"]
+    more = f"{result.begun_again} tasks restarted, {result.lost_claims} claims lost to a race"
+    return [f"  all tasks done: {took}", f"  tasks done by region: {worked}; {more}"]
 
 
 def _seconds(seconds: float | None) -> str:
@@ -302,8 +337,12 @@ def explain(
     echo: Callable[[str], None],
     progress: Callable[[str], None] = _quiet,
 ) -> Plan:
-    """Print how to reproduce a failed plan, then shrink it and print the result."""
-    echo(f"  again: {command_of(plan)}")
+    """
+    Print the command that reproduces a failed run, and one that fails with fewer faults.
+
+    Returns the parameters of the minimized run.
+    """
+    echo(f"  to reproduce: {command_of(plan)}")
     invariants = {invariant_of(violation) for violation in result.violations}
     tried = count(1)
 
@@ -312,7 +351,7 @@ def explain(
         return fails(smaller, invariants=invariants)
 
     small = shrink(plan, is_failing=is_failing)
-    echo(f"  small: {command_of(small)}")
+    echo(f"  with the fewest faults: {command_of(small)}")
     strikes = strikes_of(small)
     for at in small.only or ():
         echo(f"    {at:3} {strikes[at]}")
@@ -326,9 +365,9 @@ def write_report(
     measured: Sequence[Measured] = (),
 ) -> Path:
     """
-    Write the report, showing in full the first failed run, or else the first run.
+    Write the HTML report, which details the first failed simulation run, or else the first run.
 
-    Unless that run was already *measured*, it is repeated from its seed with meters.
+    Unless that run is in *measured*, it is repeated from its seed to collect the charts' data.
 
     Raises:
         click.ClickException: matplotlib is missing, or the folder is not writable.
@@ -366,5 +405,6 @@ def prepare_report(request: Request) -> None:
 
 def _unwritable(folder: str, error: OSError) -> click.ClickException:
     return click.ClickException(
-        f"--report {folder}: {error.strerror}; name a writable folder on a disk with free space"
+        f"--report {folder}: cannot write the report: {error.strerror}; "
+        "name a writable folder on a disk with free space"
     )

@@ -33,12 +33,16 @@ WORST: Final[dict[str, Callable[[list[float]], float]]] = {
 
 
 def _ignore(_what: str) -> None:
-    """Ignore a fault notification."""
+    """Do nothing: the default callback for when an injected fault takes effect."""
 
 
 @define(eq=False)
 class NetworkConditions:
-    """The conditions of all network paths. Hosts are identified by number."""
+    """
+    The simulated network's current partitions, latency, bandwidth and error rates.
+
+    Simulated hosts are identified by number.
+    """
 
     latency: Latency = MODELS["lan"]
     #: Called when a fault takes effect.
@@ -67,11 +71,11 @@ class NetworkConditions:
     _baseline: dict[str, float | None] = field(factory=dict)
 
     def reaches(self, source: int, target: int) -> bool:
-        """Whether a packet from *source* arrives at *target*."""
+        """Whether packets from simulated host *source* currently reach host *target*."""
         return not self._cuts or (source, target) not in self._cuts
 
     def cut(self, pairs: Iterable[tuple[int, int]]) -> None:
-        """Cut these directed paths. Each `cut` is undone by one `restore`."""
+        """Block packets between these (source, target) hosts, until a matching `restore` call."""
         self.path_changes += 1
         self._cuts.update(pairs)
 
@@ -80,20 +84,28 @@ class NetworkConditions:
         _subtract(self._cuts, dict.fromkeys(pairs, 1))
 
     def slow_down(self, pairs: Iterable[tuple[int, int]], by_us: int) -> None:
-        """Add latency to these directed paths; undone by `speed_up`."""
+        """Add *by_us* µs of latency between these (source, target) hosts; undone by `speed_up`."""
         self.slow.update(dict.fromkeys(pairs, by_us))
 
     def speed_up(self, pairs: Iterable[tuple[int, int]], by_us: int) -> None:
         _subtract(self.slow, dict.fromkeys(pairs, by_us))
 
     def degrade(self, name: str, value: float) -> None:
-        """Add one fault's *value* for the condition *name*, a key of `WORST`."""
+        """
+        Apply one fault's *value* to the network property *name*, such as `loss` or `bandwidth`.
+
+        If several faults affect the same property, the worst value applies.
+        """
         self._baseline.setdefault(name, getattr(self, name))
         self._active.setdefault(name, []).append(value)
         setattr(self, name, WORST[name](self._active[name]))
 
     def undo_degrade(self, name: str, value: float) -> None:
-        """Remove one fault's *value*. Does nothing after `clear`."""
+        """
+        Withdraw the *value* that one fault applied to the network property *name*.
+
+        Does nothing if `clear` has already removed all faults.
+        """
         active = self._active.get(name, [])
         if value in active:
             active.remove(value)
@@ -111,7 +123,7 @@ class NetworkConditions:
         self.loss = self.drop = self.duplicate = self.reorder = self.flip = 0.0
 
     def cuts(self) -> list[tuple[int, int]]:
-        """Return the directed paths that are cut, sorted."""
+        """Return the (source, target) host pairs between which packets are blocked, sorted."""
         return sorted(self._cuts)
 
     def delay_us(self, source: tuple[int, str], target: tuple[int, str], random: Random) -> int:

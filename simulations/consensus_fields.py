@@ -1,5 +1,5 @@
 """
-Agents that compete to change a few consensus fields, and a linearizability check.
+Agents that compete to change fields decided by Raft, and a linearizability check.
 
 Like a user, an agent bases its change on its own replica's value and then records the decided one.
 """
@@ -40,12 +40,16 @@ SPREAD_US: Final = 20_000
 
 @define(eq=False)
 class ConsensusFieldLoad(Watcher):
-    """One agent per host; all change the same field of the same few *nodes*."""
+    """
+    A workload in which all simulated hosts race to change the same Raft-replicated fields.
+
+    There is one such field on each of the tree items in *nodes*.
+    """
 
     world: World
     nodes: Sequence[WorknodeId]
     is_stopped: bool = False
-    #: By Worknode: the changes that were answered or never will be.
+    #: By tree item: the changes that received a reply or never will.
     history: dict[WorknodeId, list[Change]] = field(factory=lambda: defaultdict(list))
     #: How many changes succeeded, lost a race, were refused, or have an unknown outcome.
     succeeded: int = 0
@@ -64,7 +68,7 @@ class ConsensusFieldLoad(Watcher):
         self._schedule()
 
     def stop(self) -> None:
-        """Stop making changes."""
+        """Stop proposing new values for the contended fields."""
         self.is_stopped = True
 
     def _schedule(self) -> None:
@@ -99,14 +103,14 @@ class ConsensusFieldLoad(Watcher):
         host.put(DecideValue(request, group.keys, group.lot, node, NS_PLAIN, FIELD, after, value))
 
     def decided_value(self, host: Host, node: WorknodeId) -> str:
-        """Return the decided value that *host* knows."""
+        """Return the latest Raft-decided value of an item's contended field, as *host* knows it."""
         store = host.running.replica.store
         level = level_of(store, node, FIELD)
         found = None if level is None else latest_decision(store, node, level, NS_PLAIN, FIELD)
         return INITIAL_VALUE if found is None else str(found.value)
 
     def answered(self, host: Host, reply: Reply) -> None:
-        """Record a reply, and write the decision that it contains to the log."""
+        """Record the outcome of a proposed change, and log the value that Raft decided."""
         node, change = self._requests.pop((host.number, reply.request), (WorknodeId(b""), None))
         if change is None:
             return
@@ -114,7 +118,7 @@ class ConsensusFieldLoad(Watcher):
         if isinstance(reply.value, Stands):
             store = host.running.replica.store
             level = level_of(store, node, FIELD)
-            assert level is not None, "the level is never removed"
+            assert level is not None, "the field has lost its consistency level"
             if writes := publish_writes(store, node, level, reply.value.decision):
                 self.world.submit(host, *writes)
             decided = str(Decision.decode(reply.value.decision).value)
@@ -134,14 +138,14 @@ class ConsensusFieldLoad(Watcher):
         self.history[node].append(change)
 
     def died(self, host: Host, *, survived: bool) -> None:  # noqa: ARG002 - as declared
-        """Mark the host's pending changes as having an unknown outcome."""
+        """Record the unanswered proposals of a crashed host as having an unknown outcome."""
         for key in [key for key in self._requests if key[0] == host.number]:
             node, change = self._requests.pop(key)
             self.history[node].append(change)
 
     def check(self) -> None:
         """
-        Check that each field's history is linearizable.
+        Check that the history of changes to each Raft-replicated field is linearizable.
 
         Raises:
             Violation: No order of the changes explains the replies.
@@ -149,4 +153,5 @@ class ConsensusFieldLoad(Watcher):
         for node in self.nodes:
             pending = [change for other, change in self._requests.values() if other == node]
             if linearize([*self.history[node], *pending], INITIAL_VALUE) is None:
-                raise Violation("one register", "all", f"{node.hex()} is not linearizable")
+                message = f"no order of the writes to item {node.hex()} explains their replies"
+                raise Violation("linearizability", "all", message)

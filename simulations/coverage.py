@@ -1,9 +1,9 @@
 """
-Coverage: how often each checker has run after each kind of fault.
+Coverage: how often each invariant checker has run after each kind of fault.
 
-A fault *meets* a checker when the checker makes a check that could have failed after the fault took
-effect. For per-message faults, occurrences with no check between them count once. The tallies of
-several runs can be added, and `lacking` lists the pairs that met too rarely.
+A (fault, checker) pair is covered once when, after the fault took effect, the checker makes a check
+that could have failed. For per-message faults, occurrences with no check between them count once.
+The counts of several runs can be added, and `lacking` lists the pairs that were covered too rarely.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 @define(eq=False)
 class Coverage(Watcher):
-    """Counts, for one run, how often each checker ran after each kind of fault."""
+    """Counts how often each invariant checker ran after each fault kind in one simulation."""
 
     checkers: Sequence[Checker]
     #: By fault kind: each checker's count of checks when that kind last took effect.
@@ -42,7 +42,7 @@ class Coverage(Watcher):
                 self._counts[key(kind, checker.NAME)] += 1
 
     def tally(self) -> dict[str, int]:
-        """Return how often each checker has run after each kind of fault, by `key`."""
+        """Return how often each invariant checker ran after each kind of injected fault."""
         found = Counter(self._counts)
         for kind, since in self._since.items():
             for checker, before in zip(self.checkers, since, strict=True):
@@ -52,12 +52,12 @@ class Coverage(Watcher):
 
 
 def key(fault: str, checker: str) -> str:
-    """Return the tally key of a fault and a checker."""
+    """Return the key under which coverage of a (fault kind, invariant checker) pair is counted."""
     return f"{fault} × {checker}"
 
 
 def merged(tallies: Iterable[Mapping[str, int]]) -> dict[str, int]:
-    """The sum of the tallies of several runs."""
+    """Add up the counters of several simulation runs, key by key."""
     total: Counter[str] = Counter()
     for tally in tallies:
         total.update(tally)
@@ -67,7 +67,7 @@ def merged(tallies: Iterable[Mapping[str, int]]) -> dict[str, int]:
 def lacking(
     tally: Mapping[str, int], *, faults: Iterable[str], checkers: Iterable[str], least: int
 ) -> dict[str, int]:
-    """Return the (fault, checker) pairs that were covered fewer than *least* times."""
+    """Return the (fault kind, invariant checker) pairs exercised fewer than *least* times."""
     names = list(checkers)
     pairs = (key(fault, checker) for fault in faults for checker in names)
     return {pair: tally.get(pair, 0) for pair in pairs if tally.get(pair, 0) < least}

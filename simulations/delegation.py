@@ -1,7 +1,8 @@
 """
-Regions that are confined to their own swarms, and obtain grants to help one that has opted in.
+A workload in which an idle region needs a temporary grant to run another region's tasks.
 
-The founder's region opts in. Every host runs the product's `Delegation` controller.
+Each region's nodes may work only in their own task group (swarm). The group of the first host's
+region accepts helpers. Every host runs the product's `Delegation` controller, which issues grants.
 """
 
 from __future__ import annotations
@@ -30,7 +31,11 @@ STEP_US: Final = SECOND_US
 
 @define(eq=False)
 class DelegationLoad:
-    """Runs the controllers of all hosts that issue grants to helpers from other regions."""
+    """
+    Runs, on every simulated host, the controller that lets idle nodes help another region.
+
+    The controller issues them temporary grants on a group of tasks that accepts helpers.
+    """
 
     world: World
     checker: DelegatedGrants = field(init=False)
@@ -65,7 +70,7 @@ class DelegationLoad:
 
 
 def may_claim(host: Host, task: WorknodeId) -> bool:
-    """Whether a grant of *host* covers a claim on *task*."""
+    """Whether the simulated host has a grant that permits it to claim *task*."""
     replica = host.running.replica
     rights = Permissions(replica.store, replica.entry_store.ledger, host.now.wall_ms)
     return bool(rights.on(replica.author, task, CLAIM))

@@ -27,15 +27,15 @@ ENTRY_US: Final = 14
 
 
 class Store(LogReader, Protocol):
-    """A writable log: `MemoryStore`, or a real database if speed does not matter."""
+    """The storage behind a simulated disk: in memory, or a slower real database."""
 
     def commit(self, records: Sequence[Record]) -> None:
-        """Commit all of *records* or none. Raises StorageError."""
+        """Store all *records* in one atomic transaction. Raises StorageError if that fails."""
 
 
 @define(eq=False)
 class Disk:
-    """Storage that survives its host. `slow_us` delays each commit; a full disk fails them."""
+    """A simulated disk, which survives crashes of its host. Faults can make it slow or full."""
 
     store: Store = field(factory=MemoryStore)
     slow_us: int = 0
@@ -56,7 +56,7 @@ class Disk:
         self.full_faults = self.slow_us = 0
 
     def begin(self, records: Sequence[Record]) -> int:
-        """Start a commit and return its duration in µs."""
+        """Start a simulated disk commit of *records*, and return how long it will take, in µs."""
         self._in_progress = records
         entries = sum(type(record) is PutEntry for record in records)
         return COMMIT_US + ENTRY_US * entries + self.slow_us
@@ -70,14 +70,16 @@ class Disk:
         """
         records, self._in_progress = self._in_progress, ()
         if self.is_full:
-            raise StorageError("memory: cannot commit: the disk is full", hint="free space")
+            raise StorageError(
+                "cannot commit: the simulated disk is full", hint="free some disk space"
+            )
         self.commits += 1
         self.store.commit(records)
         return records
 
     def crash(self, random: Random, *, keeps: bool | None = None) -> Sequence[Record]:
         """
-        Keep or lose the commit in progress as the host dies; return its records if kept.
+        Simulate a crash: keep or lose the disk commit in progress, and return its records if kept.
 
         Args:
             random: Decides if *keeps* is None.
@@ -92,15 +94,15 @@ class Disk:
         return records
 
     def replace(self, store: Store) -> None:
-        """Replace the stored log. The host must be stopped."""
+        """Replace the simulated disk's contents with *store*. Its host must be stopped."""
         self.store, self._in_progress = store, ()
         self.unreadable = frozenset()
 
     def copy(self) -> Disk:
         """
-        Return a copy, for a backup or a cloned home. Cost: O(entries).
+        Copy the simulated disk, for a backup or to run the same node on a second machine.
 
-        Only an in-memory store can be copied.
+        Only an in-memory store can be copied. Cost: O(log entries).
         """
         assert isinstance(self.store, MemoryStore)
         return Disk(self.store.copy())

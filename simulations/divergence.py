@@ -17,7 +17,7 @@ INTERVAL_S: Final = 1
 
 @define(eq=False)
 class Divergence:
-    """Periodically compares the entries of all running honest hosts."""
+    """Measures how long the running honest hosts of a simulation store different log entries."""
 
     world: World
     #: The total and the longest continuous divergence, in virtual seconds.
@@ -28,12 +28,12 @@ class Divergence:
     _current_s: int = 0
 
     def begin(self) -> None:
-        """Start sampling, until `end`."""
+        """Start comparing the simulated hosts' logs once per second, until `end` is called."""
         self.began_s = self.world.now_s
         self._schedule()
 
     def end(self) -> None:
-        """Stop sampling."""
+        """Stop comparing the simulated hosts' logs, and record the time."""
         self.ended_s = self.world.now_s
 
     def _schedule(self) -> None:
@@ -42,7 +42,7 @@ class Divergence:
     def _sample(self) -> None:
         if self.ended_s is not None:
             return
-        # Frontiers are cheaper than state hashes, and `agreement` checks that they correspond.
+        # Log hashes are cheaper than state hashes, and the `agreement` checker ties the two.
         up = (host.running.replica.port for host in self.world.honest if host.is_up)
         if len({port.roots() for port in up}) > 1:
             self._current_s += INTERVAL_S

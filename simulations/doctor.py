@@ -1,13 +1,13 @@
 """
 A simulated operator who runs `mesh doctor --repair` on hosts that need it, after a delay.
 
-A home with unreadable entries is rebuilt from the rest, and one that peers found to be behind is
-recovered. Both use the production code (`mesh.replica.repair.rebuild`), without files and
-checksums.
+A node with unreadable log entries is rebuilt from the rest, and one whose own log is shorter than
+its peers' copies is recovered. Both use the production code (`mesh.replica.repair.rebuild`),
+without files and checksums.
 
-A repaired home waits until every member has reported what it stores of the home's log. Members that
-are not hosts, or are never linked to it, never do. When only those remain and the log is recovered,
-the operator tells it to stop waiting (`--accept-absent`).
+A repaired node writes nothing until every member has reported how much of the node's log it stores.
+Members that are not simulated hosts, or never connect to it, never do. When only those remain and
+the log is recovered, the operator ends the wait (`--accept-absent`).
 
 The operator starts checking only after a fault that may need a repair.
 """
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 
 #: How often the operator checks, in µs. It is short because a run lasts only minutes.
 ROUND_US: Final = 10_000_000
-#: The metadata keys of a home. Source: `mesh.storage.salvage`.
+#: The metadata keys of a node's database. Source: `mesh.storage.salvage`.
 _METAS: Final = (
     META_MESH,
     META_NAME,
@@ -64,15 +64,15 @@ _PROOF_BYTES_MAX: Final = 2048
 
 @define(eq=False)
 class Doctor:
-    """Checks the hosts periodically, starting with the first `call`."""
+    """A simulated operator who periodically repairs hosts with damaged or outdated disks."""
 
     world: World
-    #: The number of homes repaired.
+    #: The number of disks repaired.
     repairs: int = 0
     _is_started: bool = False
 
     def call(self) -> None:
-        """Start the periodic checks."""
+        """Start checking the simulated hosts periodically for needed repairs; idempotent."""
         if not self._is_started:
             self._is_started = True
             self.world.after(ROUND_US, self._round)
@@ -100,12 +100,16 @@ class Doctor:
 
 
 def _is_stopped(store: Store) -> bool:
-    """Whether the home's writer was stopped and has not been repaired since."""
+    """Whether the node's disk marks it as barred from writing, with no repair started since."""
     return store.meta(META_BLOCKED) is not None and store.meta(META_RECOVER) is None
 
 
 def _is_stuck_waiting(host: Host) -> bool:
-    """Whether a recovering host waits only for members that will never report to it."""
+    """
+    Whether a repaired node cannot resume writing because it awaits peers that it cannot meet.
+
+    After a repair, a node waits for every member to report how much of the node's log it stores.
+    """
     recovery = host.running.replica.recovery
     if not recovery.is_active or recovery.mode == WAIT_FOR_ONE or host.is_committing:
         return False
@@ -116,13 +120,17 @@ def _is_stuck_waiting(host: Host) -> bool:
 
 
 def _will_meet(host: Host, other: Host) -> bool:
-    """Whether one of the two can learn where the other listens."""
+    """Whether two simulated hosts can connect: one knows or can discover the other's address."""
     knows_address = other.address in host.hints or host.address in other.hints
     return knows_address or host.is_open or other.is_open
 
 
 def _holds_all_of_its_log(host: Host, others: Sequence[Host]) -> bool:
-    """Compare the logs directly, like an operator who inspects each machine."""
+    """
+    Whether *host* stores every entry of its own logs that any of *others* stores.
+
+    The disks are compared directly, as by an operator who inspects each machine.
+    """
     author = host.signer.public
     theirs = {
         stored.entry.id
@@ -135,10 +143,10 @@ def _holds_all_of_its_log(host: Host, others: Sequence[Host]) -> bool:
 
 def repair(host: Host) -> RebuildResult:
     """Replace a stopped host's disk with one rebuilt from the readable data."""
-    assert not host.is_up, f"{host.name} runs"
+    assert not host.is_up, f"cannot repair {host.name} while it is running"
     store, lost = host.disk.store, host.disk.unreadable
     mesh_id = store.meta(META_MESH)
-    assert mesh_id is not None, "no fault removes the mesh id"
+    assert mesh_id is not None, "the disk has lost its mesh id, which no fault removes"
     verifier = host.world.decoder.verifier
 
     def is_signed(entry: Entry) -> bool:

@@ -2,8 +2,8 @@
 Drills: deliberately seeded bugs, each of which the simulator must find.
 
 A drill patches one place in the product or the simulated driver for the duration of a `with` block;
-the production code contains no hooks for it. It names the plan to run and the checkers that may
-find the bug first. A checker that misses its drill is ineffective.
+the production code contains no hooks for it. It names the simulation to run and the checkers that
+may find the bug first. A checker that misses its drill is ineffective.
 """
 
 from __future__ import annotations
@@ -63,13 +63,13 @@ _DELEGATION: Final = evolve(_HELPING, minutes=2.0, load=evolve(_HELPING.load, is
 
 
 def _attack(kind: str) -> Strike:
-    """Make one of five hosts Byzantine for most of a minute."""
+    """Schedule a Byzantine attack of this *kind* by host 2, lasting 50 simulated seconds."""
     return Strike(5 * SECOND_US, 50 * SECOND_US, kind, (2,))
 
 
 @frozen
 class Drill:
-    """One seeded bug."""
+    """A deliberately injected bug, and the simulation run and checkers that should detect it."""
 
     about: str
     plant: Callable[[], AbstractContextManager[None]]
@@ -82,7 +82,7 @@ class Drill:
 
 @frozen
 class Finding:
-    """The first run in which a checker found a seeded bug."""
+    """The detection of an injected bug: the run's random seed, the checker and its message."""
 
     seed: int
     checker: str
@@ -90,7 +90,11 @@ class Finding:
 
 
 def hunt(drill: Drill, seeds: Iterable[int]) -> Finding | None:
-    """Run a seeded bug's plan with these seeds until a checker reports a violation."""
+    """
+    Inject a known bug, and simulate with each of *seeds* until an invariant fails.
+
+    Returns the first detection, or None if no run detects the bug.
+    """
     with drill.plant():
         for seed in seeds:
             try:
@@ -105,7 +109,7 @@ def hunt(drill: Drill, seeds: Iterable[int]) -> Finding | None:
 
 DRILLS: Final[dict[str, Drill]] = {
     "refold skipped": Drill(
-        "applied entries are not reverted when their lane forks (`mesh.replica.state.fold`)",
+        "applied entries are not reverted when their log forks (`mesh.replica.state.fold`)",
         plant("mesh.replica.state.fold:Fold", "fold_again", always_return(None)),
         evolve(_CALM, load=Load(forks=True)),
         ("agreement", "authority", "exactly once"),
@@ -130,7 +134,7 @@ DRILLS: Final[dict[str, Drill]] = {
         ("acknowledged", "durability"),
     ),
     "no heads": Drill(
-        "frontiers are compared by numbers, without heads (`capability.frontier`)",
+        "logs are compared by length only, not by their last hash (`capability.frontier`)",
         bugs.without_heads,
         evolve(_CALM, strikes=(_SPLIT,), load=Load(forks=True)),
         ("agreement",),
@@ -142,19 +146,19 @@ DRILLS: Final[dict[str, Drill]] = {
         ("authority",),
     ),
     "no redial": Drill(
-        "a peer whose link is gone is forgotten (`mesh.gossip.membership`)",
+        "a peer is forgotten when its connection closes (`mesh.gossip.membership`)",
         plant("mesh.gossip.membership:Membership", "_closed", bugs.forgets_closed),
         evolve(_KILLS, faults=("halves", "isolated")),
         ("convergence",),
     ),
     "rows sealed twice": Drill(
-        "LOCAL rows stay pending after they are sealed (`mesh.replica.write.pending`)",
+        "buffered writes stay buffered after they are signed (`mesh.replica.write.pending`)",
         plant("mesh.replica.write.pending:PendingRows", "drain", bugs.keeps_rows),
         _CALM,
         ("exactly once", "acknowledged"),
     ),
     "always in sync": Drill(
-        "every link is reported as in sync (`mesh.gossip.session`)",
+        "every peer is reported as in sync (`mesh.gossip.session`)",
         plant("mesh.gossip.session:Session", "status", bugs.always_equal),
         _CALM,
         ("in sync",),
@@ -164,7 +168,7 @@ DRILLS: Final[dict[str, Drill]] = {
         "start-up ignores the node's own timestamps (`mesh.replica.state.entry_store`)",
         plant("mesh.replica.state.entry_store:EntryStore", "observe", bugs.forgets_own_stamps),
         evolve(_KILLS, faults=("kill", "step"), load=Load(eventual_per_s=1.0)),
-        # The lane itself rejects an entry whose timestamp is not later.
+        # The log itself rejects an entry whose timestamp is not later.
         (ASSERTION, "stamps"),
     ),
     "cycles": Drill(
@@ -181,30 +185,30 @@ DRILLS: Final[dict[str, Drill]] = {
         seed=2,
     ),
     "repaired in haste": Drill(
-        "a repaired home writes after one peer's report (`mesh.replica.repair.recovery`)",
+        "a repaired node writes after asking only one peer (`mesh.replica.repair.recovery`)",
         plant("mesh.replica.repair.recovery:Recovery", "absent", always_return([])),
         evolve(_KILLS, faults=("damage", "isolated", "halves")),
-        # On a disk with both branches, one entry does not follow its predecessor, and rows that
-        # were already sealed are sealed again.
+        # On a disk with both branches, one entry does not follow its predecessor, and buffered
+        # writes that were already signed are signed again.
         ("no fork", "causal order", "exactly once"),
         seed=2,
     ),
     "repaired and alone": Drill(
-        "a repaired home writes before any peer's report (`mesh.replica.repair.recovery`)",
+        "a repaired node writes without asking any peer (`mesh.replica.repair.recovery`)",
         plant("mesh.replica.repair.recovery:Recovery", "is_over", always_return(value=True)),
         evolve(_KILLS, faults=("damage", "isolated", "halves")),
         ("no fork", "acknowledged", "exactly once", "convergence", ASSERTION),
         seed=1,
     ),
     "rows in haste": Drill(
-        "rows found at start-up are sealed before any peer's report"
+        "buffered writes found at start-up are signed without asking any peer"
         " (`mesh.replica.repair.startup_rows`)",
         plant("mesh.replica.repair.startup_rows:StartupRows", "load", bugs.releases_rows),
         evolve(_KILLS, faults=("put_back",)),
         ("exactly once",),
     ),
     "rows said again": Drill(
-        "rows found at start-up are signed again although the log has them"
+        "buffered writes found at start-up are signed again although the log has them"
         " (`mesh.replica.repair.startup_rows`)",
         plant("mesh.replica.repair.startup_rows:StartupRows", "without_sealed", bugs.keeps_body),
         evolve(
@@ -217,19 +221,19 @@ DRILLS: Final[dict[str, Drill]] = {
         seed=4,
     ),
     "no mark": Drill(
-        "own entries are sent without being marked on disk (`mesh.engine.engine`)",
+        "a node sends its entries without recording them as sent (`mesh.engine.engine`)",
         plant("mesh.engine.engine:Engine", "_mark_sent", always_return([])),
         _CALM,
         ("durability",),
     ),
     "nothing parked": Drill(
-        "future timestamps are not parked (`mesh.replica.state.entry_store`)",
+        "future-dated entries are applied immediately (`mesh.replica.state.entry_store`)",
         plant("mesh.replica.state.entry_store:EntryStore", "observe", bugs.parks_nothing),
         evolve(_CALM, nodes=5, strikes=(_attack("future"),)),
         ("stamps",),
     ),
     "nothing forgotten": Drill(
-        "the push state of a link grows without limit (`mesh.gossip.tree`)",
+        "the broadcast state of a connection grows without limit (`mesh.gossip.tree`)",
         plant("mesh.gossip.tree", "put", bugs.never_evicts),
         evolve(_CALM, nodes=5, strikes=(_attack("floods"),)),
         ("bounds",),
@@ -241,7 +245,7 @@ DRILLS: Final[dict[str, Drill]] = {
         ("push",),
     ),
     "told by one link": Drill(
-        "announcements are sent on only one link (`mesh.gossip.broadcast`)",
+        "new entries are announced to only one peer (`mesh.gossip.broadcast`)",
         plant("mesh.gossip.broadcast", "haves", bugs.announces_on_one_link),
         _CALM,
         ("push",),
@@ -254,7 +258,7 @@ DRILLS: Final[dict[str, Drill]] = {
         seed=1,
     ),
     "deaf to stamps": Drill(
-        "a write may be older than the value that it replaces (`replica.bookkeeping`)",
+        "the clock ignores other nodes' timestamps (`mesh.replica.state.entry_store`)",
         plant("mesh.replica.state.entry_store:EntryStore", "observe", bugs.ignores_remote_stamps),
         evolve(_KILLS, faults=("step",)),
         ("stamps",),
@@ -267,14 +271,14 @@ DRILLS: Final[dict[str, Drill]] = {
         seed=6,
     ),
     "rows in the way": Drill(
-        "a write does not wait for the LOCAL ones before it (`mesh.replica.write.writer`)",
+        "a write overtakes earlier buffered writes (`mesh.replica.write.writer`)",
         plant("mesh.replica.write.writer:Writer", "_overlays", always_return(value=False)),
         evolve(_CALM, load=Load(eventual_per_s=1.0).in_bursts(8)),
         ("read your writes",),
         seed=4,
     ),
     "woken in silence": Drill(
-        "operations that waited for a create emit no events (`mesh.replica.state.fold`)",
+        "operations that arrived before their item emit no events (`mesh.replica.state.fold`)",
         plant("mesh.replica.state.fold:Fold", "_wake", bugs.wakes_without_events),
         evolve(_CALM, strikes=(_SPLIT,), load=Load(eventual_per_s=0.5)),
         ("events",),
@@ -301,7 +305,7 @@ DRILLS: Final[dict[str, Drill]] = {
         ("one course",),
     ),
     "words know everything": Drill(
-        "a status undoes a result that its author did not know (`mesh.worknode.task_state`)",
+        "a status write undoes a result that its author had not seen (`mesh.worknode.task_state`)",
         plant("mesh.worknode.task_state:TaskState", "_cites", bugs.assumes_all_cited),
         evolve(_WITH_AGENTS, strikes=(_SPLIT,)),
         ("reopened knowingly",),
@@ -327,7 +331,7 @@ DRILLS: Final[dict[str, Drill]] = {
         ("claimable",),
     ),
     "equal tokens": Drill(
-        "concurrent claims get the same token (`mesh.worknode.task_state`)",
+        "concurrent claims get the same fencing token (`mesh.worknode.task_state`)",
         plant(
             "mesh.worknode.task_state",
             "token_of",
@@ -344,7 +348,7 @@ DRILLS: Final[dict[str, Drill]] = {
         ("told to stop",),
     ),
     "words cite nothing": Drill(
-        "a manual status does not cite the steps that it overrides (`mesh.replica.write.task_ops`)",
+        "a status write does not refer to the results it overrides (`mesh.replica.write.task_ops`)",
         plant("mesh.replica.write.task_ops:TaskOpPlanner", "status_write", bugs.cites_nothing),
         _WITH_AGENTS,
         ("read your writes",),
@@ -353,7 +357,7 @@ DRILLS: Final[dict[str, Drill]] = {
         "idle agents never help another region (`mesh.swarm.offers`)",
         plant("mesh.swarm.offers:Offers", "best", bugs.never_helps),
         evolve(_HELPING, minutes=4.0, regions=("us-east", "eu")),
-        ("no idle hands",),
+        ("no idle agents",),
     ),
     "all want the same": Drill(
         "all helpers choose the same task, and none waits (`mesh.swarm.regions`)",
@@ -365,11 +369,11 @@ DRILLS: Final[dict[str, Drill]] = {
             regions=("us-east", "us-west", "eu"),
             load=evolve(_HELPING.load, regional_agents=5, tasks=(("us-east", 40),), work_s=10.0),
         ),
-        ("few lost claims", "begun once"),
+        ("few lost claims", "started once"),
         seed=1,
     ),
     "progress not gossiped": Drill(
-        "progress reaches peers only with the log (`mesh.swarm.progress`)",
+        "task progress reaches peers only through the log (`mesh.swarm.progress`)",
         plant("mesh.swarm.progress:Progress", "handle", always_return([])),
         evolve(_HELPING, minutes=1.0, load=evolve(_HELPING.load, work_s=20.0, reports=True)),
         ("fresh progress",),
@@ -378,19 +382,19 @@ DRILLS: Final[dict[str, Drill]] = {
         "work starts before the peers have seen the claim (`mesh.swarm.confirmations`)",
         plant("mesh.swarm.confirmations:Confirmations", "confirm", bugs.confirms_at_once),
         _SLOW_RACE,
-        ("begun once",),
+        ("started once",),
     ),
     "lent without opt-in": Drill(
         "a helper's grant covers the whole mesh (`mesh.swarm.delegation`)",
         plant("mesh.swarm.delegation:Permissions", "offer", bugs.grants_root),
         _DELEGATION,
-        ("lent rights",),
+        ("helper grants",),
     ),
     "never lent": Drill(
-        "an idle heartbeat is not taken as a request (`mesh.swarm.delegation`)",
+        "a node that reports idle agents never gets a grant to help (`mesh.swarm.delegation`)",
         plant("mesh.swarm.delegation:Delegation", "_is_needed", always_return(value=False)),
         _DELEGATION,
-        ("lent rights",),
+        ("helper grants",),
     ),
     "hash ignored": Drill(
         "a download with the wrong hash is reported as complete (`mesh.transfer.client`)",
@@ -407,7 +411,7 @@ DRILLS: Final[dict[str, Drill]] = {
         ("files",),
     ),
     "no relay": Drill(
-        "a search for a file is not passed on (`mesh.transfer.server`)",
+        "a search for a file is not forwarded (`mesh.transfer.server`)",
         plant(
             "mesh.transfer.server:Server",
             "locate",
@@ -422,7 +426,7 @@ DRILLS: Final[dict[str, Drill]] = {
         "every claim's lease appears expired (`mesh.swarm.heartbeats`)",
         bugs.expires_live_leases,
         evolve(_HELPING, load=evolve(_HELPING.load, tasks=(("us-east", 6),))),
-        ("begun once",),
+        ("started once",),
     ),
     "left with the lost": Drill(
         "leases never expire (`mesh.swarm.heartbeats`)",
@@ -435,6 +439,6 @@ DRILLS: Final[dict[str, Drill]] = {
             regions=("us-east", "us-west", "eu"),
             load=evolve(_HELPING.load, work_s=60.0),
         ),
-        ("no idle hands",),
+        ("no idle agents",),
     ),
 }

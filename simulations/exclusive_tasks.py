@@ -1,7 +1,8 @@
 """
 Agents that compete for exclusive tasks while voters change, and a mutual exclusion check.
 
-An agent holds a task from the reply to its claim until it releases it or its host dies. A restarted
+A claim on an exclusive task needs a quorum certificate from a majority of the voting nodes. An
+agent holds a task from the reply to its claim until it releases it or its host dies. A restarted
 host releases its old claims, as a real node does for its agents.
 """
 
@@ -42,7 +43,11 @@ HANDOVER_RATE: Final = 0.5
 
 @define(eq=False)
 class ExclusiveTaskLoad(Watcher):
-    """One agent per host; all compete for the same few tasks."""
+    """
+    A workload in which one agent per simulated host competes for a few quorum-locked tasks.
+
+    It raises `Violation` if two agents ever hold the same task at once.
+    """
 
     world: World
     tasks: Sequence[WorknodeId]
@@ -66,7 +71,7 @@ class ExclusiveTaskLoad(Watcher):
             self._schedule(host)
 
     def stop(self) -> None:
-        """Stop claiming tasks."""
+        """Stop the simulated agents from claiming or releasing tasks."""
         self.is_stopped = True
 
     def _schedule(self, host: Host) -> None:
@@ -105,7 +110,7 @@ class ExclusiveTaskLoad(Watcher):
         return {host.signer.public for host in self.world.hosts if host.is_gone}
 
     def _change_voters(self, host: Host) -> None:
-        """Choose new voters."""
+        """Choose a new random set of nodes to vote on who may claim exclusive tasks."""
         present = [host.signer.public for host in self.world.hosts if not host.is_gone]
         keys = sorted(self.random.sample(present, VOTERS))
         root = host.running.replica.store.root
@@ -130,11 +135,11 @@ class ExclusiveTaskLoad(Watcher):
         self.world.submit(host, ReleaseTask(task))
 
     def answered(self, host: Host, reply: Reply) -> None:
-        """Follow the voters' certificate (permit) with a claim, and a claim with work."""
+        """Advance an agent on a reply: claim a task once a quorum approves, then start the work."""
         phase, task = self._requests.pop((host.number, reply.request), ("", WorknodeId(b"")))
         if phase == "permit" and isinstance(reply.value, bytes):
             record = host.running.replica.store.worknodes.get(task)
-            assert record is not None, "it was requested"
+            assert record is not None, "the task for which a quorum was requested does not exist"
             try:
                 index = record.seats[-1].base + Permit.decode(reply.value).index
             except FormError:
@@ -159,12 +164,13 @@ class ExclusiveTaskLoad(Watcher):
             return
         other = self.holders.get(task)
         if other not in {None, host.number}:
-            raise Violation("held once", host.name, f"{task.hex()} is held by host {other}, too")
+            message = f"acquired exclusive task {task.hex()} while it is held by host {other}"
+            raise Violation("mutual exclusion", host.name, message)
         self.holders[task] = host.number
         self.acquired += 1
 
     def died(self, host: Host, *, survived: bool) -> None:  # noqa: ARG002 - as declared
-        """Drop the tasks of the host's agent."""
+        """Forget the held tasks and pending requests of the agent on a crashed host."""
         self.holders = {t: number for t, number in self.holders.items() if number != host.number}
         self._requests = {
             key: request for key, request in self._requests.items() if key[0] != host.number

@@ -1,5 +1,5 @@
 """
-A load of file transfers.
+A workload of file transfers.
 
 Each file has one intact and one corrupted copy. All other hosts fetch it, and try again until they
 have it.
@@ -45,7 +45,7 @@ class _Download:
 
 @define(eq=False)
 class FileLoad(Watcher):
-    """A workload that downloads *count* files, in a world of at least three hosts."""
+    """A workload in which at least three simulated hosts download *count* files from each other."""
 
     world: World
     count: int

@@ -1,4 +1,4 @@
-"""Creation of homes on simulated disks, for the founder, members and ticket bearers."""
+"""Creation of nodes' initial data (homes) on simulated disks, and of the grants that admit them."""
 
 from __future__ import annotations
 
@@ -38,14 +38,14 @@ TICKET_MS: Final = 30 * 24 * 3_600_000
 
 
 def create_founder(disk: Disk, signer: Signer, name: str, nonce: bytes) -> Entry:
-    """Create the founder's home and return the genesis."""
+    """Initialize the disk of the node that creates the mesh; return the first log entry."""
     genesis = genesis_entry(signer, MESH_NAME, nonce=nonce, wall_ms=WALL_MS_START)
     disk.store.commit(founder_records(genesis, 1, mesh_name=MESH_NAME, name=name))
     return genesis
 
 
 def copy_of(host: Host, disk: Disk, name: str) -> None:
-    """Create a new member's home with a copy of the entries on the disk of *host*."""
+    """Initialize a new member's simulated *disk* with a copy of the log entries on *host*."""
     records: list[Record] = [
         PutEntry(stored.n, stored.entry, (), own=False) for stored in host.disk.store.entries()
     ]
@@ -60,7 +60,7 @@ def copy_of(host: Host, disk: Disk, name: str) -> None:
 
 
 def admission(host: Host, audience: NodeKey, request: int, *, akind: int, label: str) -> IssueGrant:
-    """Return the request with which *host* grants membership to *audience*."""
+    """Build the engine request with which *host* grants mesh membership to the key *audience*."""
     return IssueGrant(
         request,
         audience,
@@ -74,18 +74,22 @@ def admission(host: Host, audience: NodeKey, request: int, *, akind: int, label:
 
 
 def swarm_of(host: Host, region: str) -> WorknodeId:
-    """Return a region's swarm (task group), in a world where each member may use only one."""
+    """Return the id of the tree item (swarm) that groups the tasks of a simulated region."""
     return worknode_id(host.running.replica.store.root, CLASS_SHARED, region.encode())
 
 
 def swarm_writes(host: Host, region: str) -> tuple[Write, ...]:
-    """Return the writes that create a region's swarm."""
+    """Return the writes that create the item (swarm) grouping a simulated region's tasks."""
     create = Create(host.running.replica.store.root, "swarm", shared_key=region.encode())
     return create, SetRegister(swarm_of(host, region), NS_PLAIN, "region", region)
 
 
 def invitation(host: Host, key: SeedSigner, request: int) -> IssueGrant:
-    """Return the request with which *host* issues a join grant to a ticket's key."""
+    """
+    Build the engine request with which *host* authorizes an invitation to the mesh.
+
+    The grant lets the bearer of the invitation's *key* admit one new member.
+    """
     until_ms = host.now.wall_ms + TICKET_MS
     return IssueGrant(
         request,
@@ -104,7 +108,7 @@ def invitation(host: Host, key: SeedSigner, request: int) -> IssueGrant:
 
 
 def ticket_of(host: Host, grant: bytes, seed: bytes) -> Ticket:
-    """Return the ticket for a join grant that *host* has issued."""
+    """Build the invitation (ticket) for a new node, from a *grant* that *host* has issued."""
     replica = host.running.replica
     until_ms = host.now.wall_ms + TICKET_MS
     chain = replica.port.chain_of(grant)
@@ -112,7 +116,7 @@ def ticket_of(host: Host, grant: bytes, seed: bytes) -> Ticket:
 
 
 def create_from_ticket(host: Host, ticket: Ticket) -> None:
-    """Create the home of *host* from *ticket*, entirely on disk before it dials."""
+    """Initialize a new member's simulated disk from its invitation (*ticket*) to the mesh."""
     facts = verify_ticket(ticket, by=host.world.decoder.scheme.verify)
     name, disk = host.name, host.disk
     grant = member_grant(ticket, facts, host.signer.public, name, host.now.wall_ms)

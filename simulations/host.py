@@ -55,7 +55,7 @@ RECOVER_US_MAX: Final = 15_000_000
 
 @frozen
 class CrashPoint:
-    """Makes the host die during its next commit of at least a given number of records."""
+    """A fault that crashes a host during its next disk commit of at least *records* records."""
 
     name: str
     records: int = 1
@@ -65,7 +65,11 @@ class CrashPoint:
 
 @define(eq=False)
 class Host:
-    """A simulated node. `engine` is None while its process is down."""
+    """
+    A simulated machine that runs the real protocol engine with a simulated disk and clocks.
+
+    `engine` is None while its process is down.
+    """
 
     world: World
     number: int
@@ -81,7 +85,7 @@ class Host:
     is_open: bool = True
     #: False excludes its log and state from all checks.
     is_honest: bool = True
-    #: The attacker that controls it or is about to. Its sessions are then not served.
+    #: The attacker that controls it or is about to. It then accepts no client writes.
     attacker: Attacker | None = None
     #: Its disk was restored from an older copy, and it may not know the length of its log yet.
     was_restored: bool = False
@@ -115,18 +119,18 @@ class Host:
 
     @property
     def is_up(self) -> bool:
-        """Whether the process is running or paused."""
+        """Whether the simulated host's node process exists, either running or paused."""
         return self.engine is not None
 
     @property
     def is_committing(self) -> bool:
-        """Whether the engine has state that is not on disk yet."""
+        """Whether a disk commit is in progress, so that the engine's state is not yet durable."""
         return self._is_committing
 
     @property
     def running(self) -> Engine:
-        """The engine of a host that is up."""
-        assert self.engine is not None, f"{self.name} is down"
+        """The simulated host's protocol engine. The host's process must not be down."""
+        assert self.engine is not None, f"simulated host {self.name} is not running"
         return self.engine
 
     @property
@@ -135,7 +139,7 @@ class Host:
 
     @property
     def now(self) -> Now:
-        """This host's clocks at this instant."""
+        """The current readings of this simulated host's wall and monotonic clocks."""
         return self.clock.now(self.world.now_us)
 
     def next_request(self) -> int:
@@ -143,23 +147,23 @@ class Host:
         return self._requests
 
     def put(self, item: Input) -> None:
-        """Deliver an input to the engine; it is lost if the process is down."""
+        """Deliver an input to the simulated host's engine; it is lost if the host is down."""
         if self.engine is None:
             return
         self.inbox.append(item)
         self._process_inbox()
 
     def add_peer(self, address: Address) -> None:
-        """Configure a peer's address, which survives restarts."""
+        """Configure the address of a peer for this simulated host to dial, also after restarts."""
         self.hints[address] = found = Found(address, "configuration")
         self.put(found)
 
     # -- life cycle -----------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Start the process from its disk."""
+        """Start the simulated node process from its disk, unless the disk is damaged."""
         assert self.engine is None, f"{self.name} is already running"
-        assert not self.is_gone, f"{self.name} is gone"
+        assert not self.is_gone, f"cannot start {self.name}: it was permanently removed"
         self.is_powered_off = False
         if self.disk.unreadable:
             self.lines.append(Log("error", "the log is damaged; run `mesh doctor`"))
@@ -178,12 +182,16 @@ class Host:
         self._begin()
 
     def restart(self, incarnation: int) -> None:
-        """Start the process, unless it has been started since *incarnation*."""
+        """
+        Start the simulated node process after a crash, unless it has been started since.
+
+        *incarnation* is the value of the host's start and crash counter just after that crash.
+        """
         if self.incarnation == incarnation and self.engine is None and not self.is_gone:
             self.start()
 
     def load(self, config: EngineConfig, now: Now) -> None:
-        """Build the engine from the disk without running it."""
+        """Build the host's protocol engine from its simulated disk, without starting it."""
         self.incarnation += 1
         self._is_committing = False
         self._wake_us, self._alarm_fired = None, False
@@ -206,11 +214,11 @@ class Host:
 
     def die(self, *, is_power_loss: bool = False, keeps: bool | None = None) -> None:
         """
-        Kill the process, or cut the machine's power, in which case peers are not notified.
+        Kill the simulated node process, or cut its machine's power without notifying peers.
 
         Args:
             is_power_loss: Whether the machine loses power.
-            keeps: Whether the commit in progress survives; random by default.
+            keeps: Whether the disk commit in progress survives; random by default.
         """
         if self.engine is None:
             return
@@ -228,7 +236,7 @@ class Host:
         self.world.network.unplug(self, is_silent=is_power_loss)
 
     def pause(self) -> None:
-        """Pause the process. Its inputs queue up."""
+        """Suspend the simulated node process like SIGSTOP; inputs queue up until `resume`."""
         self.is_paused = True
         self.world.network.start_timeouts(self)
 
@@ -243,7 +251,7 @@ class Host:
     # -- the step -------------------------------------------------------------------------------
 
     def _process_inbox(self) -> None:
-        """Process batches of waiting inputs until one has to wait for a commit."""
+        """Feed batches of queued inputs to the engine, until one awaits a disk commit."""
         while self.engine is not None and not self._is_committing and not self.is_paused:
             inputs = self._collect()
             if not inputs:
@@ -276,7 +284,7 @@ class Host:
         self._finish_batch(inputs, effects)
 
     def step(self, timed_inputs: Sequence[tuple[Now, Input]], last: Now) -> list[Effect]:
-        """Run one batch through the engine and return its effects without executing them."""
+        """Feed a batch of inputs to the engine; return the I/O it requests, unexecuted."""
         effects: list[Effect] = []
         engine = self.running
         for now, item in timed_inputs:
@@ -335,12 +343,16 @@ class Host:
         self._process_inbox()
 
     def clock_changed(self) -> None:
-        """Reschedule the next deadline after the clock was adjusted."""
+        """Reschedule the engine's next timer after the simulated host's clock was adjusted."""
         self._wake_us = None
         self._set_alarm()
 
     def _fail(self, inputs: Sequence[Input], error: MeshError) -> None:
-        """Drop the batch's effects and rebuild the engine, with exponential backoff."""
+        """
+        Handle a storage error: fail the batch's writes and reload the engine from the disk.
+
+        Repeated failures delay the reload with exponential backoff.
+        """
         self.failed_commits += 1
         self._failures += 1
         for item in inputs:
@@ -413,7 +425,11 @@ class Host:
 
 
 def _handle(engine: Engine, item: Input, now: Now) -> list[Effect]:
-    """Handle one input like the real driver: bad bytes close the link, other errors are bugs."""
+    """
+    Pass one input to the engine as a real node does, and return the I/O that it requests.
+
+    Invalid data from a peer closes that peer's connection; any other error is a bug and propagates.
+    """
     try:
         return engine.handle(item, now)
     except RemoteError as error:

@@ -1,5 +1,5 @@
 """
-Keys and signature schemes, and the decoder that all hosts of a world share.
+Keys and signature schemes, and the decoder that all hosts of a simulation share.
 
 `Ed25519` is the real scheme; each signature is verified once and the result is shared by all hosts.
 `StandIn` uses a keyed hash, which it can verify because it knows all seeds. That saves 20 µs per
@@ -32,28 +32,28 @@ CACHED_MESSAGE_BYTES_MAX: Final = 16 * 1024
 
 
 def tag_of(data: bytes) -> int:
-    """Return a message's tag without decoding it, or -1 if it has none."""
+    """Return the type tag of an encoded peer message without decoding it, or -1 if it has none."""
     return data[1] if len(data) > 1 and 0x90 <= data[0] < 0xA0 and data[1] < 0x80 else -1
 
 
 def seed_of(world_seed: int, name: str) -> bytes:
-    """The key seed of *name* in a world."""
+    """Derive the private key seed of the node called *name* from the simulation's random seed."""
     return hashlib.blake2b(f"{world_seed} {name}".encode(), digest_size=32).digest()
 
 
 class Scheme(Protocol):
-    """A signature scheme."""
+    """A signature scheme for simulated nodes: real Ed25519, or a faster substitute."""
 
     def signer(self, seed: bytes) -> Signer:
-        """The signer with this seed."""
+        """Return a signer for the key pair derived from *seed*."""
 
     def verify(self, public: bytes, data: bytes, signature: bytes) -> bool:
-        """Whether *signature* over *data* is by *public*."""
+        """Whether *signature* is a valid signature of *data* by the key *public*."""
 
 
 @define(eq=False)
 class Ed25519:
-    """Real signatures, each verified once."""
+    """Real Ed25519 signatures, with each verification result cached for all simulated hosts."""
 
     _known: dict[tuple[bytes, bytes, bytes], bool] = field(factory=dict)
 
@@ -83,7 +83,11 @@ def _mac(seed: bytes, data: bytes) -> bytes:
 
 @define(eq=False)
 class StandIn:
-    """A keyed hash instead of a signature. Unknown keys are verified with Ed25519."""
+    """
+    A fast substitute for signatures in simulations: a hash keyed with the signer's secret seed.
+
+    Signatures by keys that it did not create are verified with Ed25519.
+    """
 
     _seeds: dict[bytes, bytes] = field(factory=dict)
 
@@ -105,7 +109,7 @@ SCHEMES: Final[dict[str, Callable[[], Scheme]]] = {"stand-in": StandIn, "ed25519
 
 @frozen
 class _CachingVerifier(Verifier):
-    """Verifies an entry's signature once for all hosts that share the object."""
+    """Verifies each log entry's signature only once for all the simulated hosts that receive it."""
 
     checked: dict[bytes, Entry] = field(factory=dict)
 
@@ -119,7 +123,7 @@ class _CachingVerifier(Verifier):
 
 @define(eq=False)
 class SharedDecoder:
-    """A shared cache of decoded entries and messages, which are immutable."""
+    """Decodes each log entry and peer message once, and shares the result among simulated hosts."""
 
     scheme: Scheme
     _entries: dict[bytes, Entry] = field(factory=dict)
@@ -129,23 +133,27 @@ class SharedDecoder:
 
     @property
     def verifier(self) -> Verifier:
-        """Return the verifier for all hosts of the world."""
+        """A log entry verifier that uses the caches shared by all simulated hosts."""
         return _CachingVerifier(self.entry, self.scheme.verify, self.data, self._checked)
 
     def entry(self, data: bytes) -> Entry:
-        """Decode an entry, with caching. Raises FormError; failures are not cached."""
+        """Decode a signed log entry, with caching. Raises FormError if it is malformed."""
         found = self._entries.get(data)
         if found is None:
             found = self._entries[data] = decode_entry(data)
         return found
 
     def operations(self, entry: Entry) -> tuple[Op | None, ...]:
-        """Return a data entry's operations for watchers, with None for malformed ones."""
+        """Return the write operations in a log entry, with None in place of each malformed one."""
         data = self.data(entry)
         return () if data is None or data.parsed is None else data.parsed
 
     def data(self, entry: Entry) -> Data | None:
-        """Decode a body and its operations, cached by the entry id, which covers the body."""
+        """
+        Decode the batch of write operations in a log entry; None if it contains no such batch.
+
+        The result is cached by the entry's id, a hash that covers its body.
+        """
         try:
             return self._bodies[entry.id]
         except KeyError:
@@ -154,7 +162,7 @@ class SharedDecoder:
             return found
 
     def message(self, data: bytes, *, size_max: int) -> Message | Unknown:
-        """Decode a message, with caching. Raises ProtocolViolation."""
+        """Decode a peer message, with caching. Raises ProtocolViolation if it is malformed."""
         if len(data) > min(size_max, CACHED_MESSAGE_BYTES_MAX):
             return decode_message(data, size_max=size_max)
         found = self._messages.get(data)

@@ -1,10 +1,10 @@
 """
 The intruder: a member with a narrow grant that signs unauthorized operations.
 
-It has a key and a grant on one Worknode, its *scope*. It is not a host: its entries are injected as
-pushes on the hosts' links. Each entry is well-formed, chained and signed, and mixes authorized with
-unauthorized operations. The intruder knows which are which by construction, which gives the
-checkers an oracle independent of the replicas' validator.
+It has a key and a grant on one subtree, its *scope*. It is not a simulated host: its log entries
+are injected as if the hosts' peers had pushed them. Each entry is well-formed, chained and signed,
+and mixes authorized with unauthorized operations. The intruder knows which are which by
+construction, which gives the checkers an oracle independent of the replicas' validator.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ ENTRIES_MAX: Final = 400
 PUSHED_MAX: Final = 64
 #: Unauthorized operations per entry.
 ATTACKS_PER_ENTRY: Final = 3
-#: Other members' Worknodes and set elements that it remembers as targets.
+#: Other members' tree items and set elements that it remembers as targets.
 SEEN_MAX: Final = 64
 #: The seq at which it forks its log, if it does.
 FORK_AT: Final = 4
@@ -61,7 +61,7 @@ FORGED_INCREMENT: Final = 1 << 40
 
 @frozen
 class IntruderOp:
-    """One operation of the intruder, its position, and whether it is authorized."""
+    """A write by the simulated intruder, its log position, and whether a grant permits it."""
 
     entry: bytes
     index: int
@@ -71,7 +71,11 @@ class IntruderOp:
 
 @define(eq=False)
 class Intruder(Watcher):
-    """Obtains a scope and a grant, then writes inside and outside the scope until stopped."""
+    """
+    A simulated malicious member that may write only in one subtree, but also writes outside it.
+
+    It first obtains that subtree (its scope) and a grant, and then writes until it is stopped.
+    """
 
     world: World
     random: Random
@@ -90,7 +94,7 @@ class Intruder(Watcher):
     is_stopped: bool = False
     _request: tuple[int, int] | None = None
     _hlc: int = 0
-    #: Targets seen on a disk: other members' Worknodes, and (entry, index, Worknode) of set adds.
+    #: Targets seen on a disk: other members' items, and (entry, index, item) of set additions.
     _nodes: dict[WorknodeId, None] = field(factory=dict)
     _adds: list[tuple[bytes, int, WorknodeId]] = field(factory=list)
 
@@ -99,7 +103,7 @@ class Intruder(Watcher):
         self.signer = decoder.scheme.signer(seed_of(self.world.seed, self.name))
 
     def start(self) -> None:
-        """Start requesting a scope."""
+        """Start the simulated intruder, which first requests a subtree and a grant on it."""
         self.world.watch.add(self)
         self._request_admission()
 
@@ -109,7 +113,7 @@ class Intruder(Watcher):
     @property
     def _mesh_id(self) -> bytes:
         mesh_id = self.world.hosts[0].disk.store.meta(META_MESH)
-        assert mesh_id is not None, "the founder's disk holds a mesh"
+        assert mesh_id is not None, "the first host's disk has no mesh id"
         return mesh_id
 
     @property
@@ -180,7 +184,7 @@ class Intruder(Watcher):
         del self._adds[:-SEEN_MAX]
 
     def _remember(self, node: WorknodeId, parent: WorknodeId) -> None:
-        """Remember a Worknode that was created outside the scope."""
+        """Remember a tree item outside the intruder's subtree as a target for illicit writes."""
         root = root_worknode(self._mesh_id)
         if (parent == root or parent in self._nodes) and len(self._nodes) < SEEN_MAX:
             self._nodes[node] = None
@@ -205,7 +209,7 @@ class Intruder(Watcher):
         self._schedule()
 
     def _fork(self) -> None:
-        """Send two hosts, at the same instant, logs that differ in their last entry."""
+        """Fork the intruder's log: send two hosts versions that differ in their last entry."""
         first = list(self.log)
         self.log.pop()
         self._sign()
@@ -243,12 +247,12 @@ class Intruder(Watcher):
         ]
 
     def _hosts(self, most: int | None = None) -> list[Host]:
-        """Return up to *most* reachable hosts, in random order."""
+        """Return up to *most* running honest hosts (by default all), in random order."""
         hosts = [host for host in self.world.honest if host.is_up and not host.is_paused]
         return self.random.sample(hosts, min(len(hosts), most or len(hosts)))
 
     def _push(self, host: Host, log: Sequence[Entry]) -> None:
-        """Push the part of *log* that the host lacks, as if from one of its peers."""
+        """Deliver the intruder's log entries that *host* lacks, as if a peer had sent them."""
         engine = host.running
         ready = sorted(link for link, state in engine.links.items() if state.hello is not None)
         if ready:
@@ -292,7 +296,11 @@ class Intruder(Watcher):
         return Op(ops.OP_CREATE, 0, worknode_id(parent, CLASS_OWN, key), (), payload)
 
     def _steal(self, _refs: list[bytes]) -> Op:
-        """Move another member's Worknode into the scope; only the destination is authorized."""
+        """
+        Build a forbidden move of another member's tree item into the intruder's own subtree.
+
+        The intruder's grant covers the destination but not the source.
+        """
         return Op(ops.OP_MOVE, 0, self._victim(), (), ops.Move(self.scope, b"m"))
 
     def _archive(self, _refs: list[bytes]) -> Op:

@@ -1,7 +1,7 @@
 """
-Latency models: a local network, world regions, and a heavy tail.
+Latency models: a local network, geographic regions, and a heavy tail.
 
-Each model is a function of the two regions and the world's random generator.
+Each model is a function of the two hosts' regions and the simulation's random generator.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ Latency = Callable[[str, str, Random], int]
 
 
 def lan(_source: str, _target: str, random: Random) -> int:
-    """Return a fraction of a millisecond, with occasional spikes."""
+    """Draw a local network's one-way latency in µs: under a millisecond, with occasional spikes."""
     low, high = LAN_US
     base = low + int((high - low) * random.random())
     if random.random() * LAN_SPIKE_ONE_IN < 1:
@@ -48,7 +48,11 @@ def lan(_source: str, _target: str, random: Random) -> int:
 
 
 def wan(source: str, target: str, random: Random) -> int:
-    """Return the latency between two regions with jitter, or `lan` within one."""
+    """
+    Draw the one-way latency between two geographic regions, in µs, with jitter.
+
+    Hosts in the same region, or in regions that `WAN_MS` does not list, get the latency of a LAN.
+    """
     one_way_ms = WAN_MS.get(frozenset((source, target)))
     if one_way_ms is None:
         return lan(source, target, random)

@@ -18,16 +18,16 @@ from attrs import frozen
 #: The reply time of a change that was never answered.
 NEVER_US: Final = 2**62
 
-#: `made`: succeeded. `late`: found another value. `unknown`: either, now or later.
+#: `made`: succeeded. `late`: failed, finding another value. `unknown`: may take effect, even later.
 Outcome: TypeAlias = Literal["made", "late", "unknown"]
 
 
 @frozen
 class Change:
     """
-    One compare-and-set from the value seen to a unique wanted value.
+    One compare-and-set on a register, from the value `seen` to the unique value `wanted`.
 
-    For a `late` change, `found` is the value that it found instead.
+    If it failed because another change came first (`late`), `found` is the value that it found.
     """
 
     began_us: int
@@ -38,7 +38,11 @@ class Change:
     found: str = ""
 
     def after(self, value: str) -> str | None:
-        """Return the value after applying this to *value*; None if the reply contradicts it."""
+        """
+        Return the register's value after this compare-and-set takes effect on *value*.
+
+        Returns None if the recorded reply is impossible for a register with that value.
+        """
         if self.answer == "late":
             return value if value == self.found != self.seen else None
         return self.wanted if value == self.seen else None
@@ -46,7 +50,9 @@ class Change:
 
 def linearize(changes: Sequence[Change], first: str) -> list[Change] | None:
     """
-    Return an order that explains all replies, starting from *first*, or None.
+    Find a sequential order of compare-and-set *changes* that explains all their replies.
+
+    *first* is the register's initial value. Returns None if the history is not linearizable.
 
     Cost: O(changes) with little concurrency; at worst exponential in the number of concurrent
     changes.
@@ -78,7 +84,12 @@ def linearize(changes: Sequence[Change], first: str) -> list[Change] | None:
 
 
 def _next(due: Sequence[Change], done: int) -> list[int]:
-    """Return the changes that began before any other remaining change was answered."""
+    """
+    Return the indexes of the register changes that may come next in a linearization.
+
+    These began before any other remaining change was answered. *done* is a bit mask of the changes
+    that are already ordered.
+    """
     found: list[int] = []
     first_us = NEVER_US
     # Skip the prefix of changes that are done.

@@ -1,5 +1,5 @@
 """
-Repeat small runs until every checker has run often enough after every kind of fault.
+Repeat small runs until every invariant checker has run often enough after every fault kind.
 
     python -m simulations.meetings --until 100
 
@@ -7,8 +7,8 @@ One such occurrence is a *meeting*; see `simulations.coverage`. Each run has a f
 few virtual minutes. Every fault kind is injected, in random order, so rare kinds are covered as
 often as common ones.
 
-The tally is keyed by a digest of the source and saved after each run, so the process can be stopped
-and resumed at any time.
+The counts are keyed by a digest of the source code and saved after each run, so the process can be
+stopped and resumed at any time.
 """
 
 from __future__ import annotations
@@ -67,7 +67,11 @@ DEFAULT_FILE: Final = Path(".slow/meetings.json")
 
 
 def plan_of_seed(seed: int) -> Plan:
-    """Return a plan with every fault kind, evenly spaced in random order, and two attackers."""
+    """
+    Return the parameters of a run that injects every fault kind and has two Byzantine hosts.
+
+    The faults other than attacks are evenly spaced, in random order.
+    """
     random = Random(seed)
     attackers = random.sample(range(1, NODES), ATTACKERS)
     attacks = list(GROUPS["byzantine"])
@@ -107,7 +111,11 @@ def _spread(random: Random, kinds: list[str]) -> Iterator[Strike]:
 
 
 def load(path: Path, source: str) -> dict[str, Any]:
-    """Load the tally for this source; that of any other source is discarded."""
+    """
+    Load the saved fault coverage counts; start afresh unless they are for this source code.
+
+    *source* is the hash of the current source code.
+    """
     try:
         tally: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
     except (OSError, ValueError):
@@ -126,7 +134,7 @@ def load(path: Path, source: str) -> dict[str, Any]:
 
 
 def add(tally: dict[str, Any], result: Result, cpu_s: float) -> None:
-    """Count one run."""
+    """Add a simulation run's coverage counts, CPU time and violations to the totals so far."""
     tally["next_seed"] = result.seed + 1
     tally["cpu_s"] = round(tally["cpu_s"] + cpu_s, 2)
     tally["met"] = merged([tally["met"], result.checks])
@@ -136,11 +144,13 @@ def add(tally: dict[str, Any], result: Result, cpu_s: float) -> None:
 
 def gather(path: Path, *, least: int = COVERAGE_MIN, most: int | None = None) -> dict[str, Any]:
     """
-    Run seeds until each kind has met each checker *least* times, or an invariant fails.
+    Simulate until each invariant checker has run *least* times after each kind of fault.
+
+    Stops early if an invariant fails. Returns the accumulated counts.
 
     Args:
-        path: The tally file.
-        least: The required meetings per pair.
+        path: The file in which the counts are saved after each run.
+        least: The required count for each (fault kind, checker) pair.
         most: The maximum number of runs in this call.
     """
     tally = load(path, source_digest())
@@ -156,13 +166,13 @@ def gather(path: Path, *, least: int = COVERAGE_MIN, most: int | None = None) ->
 
 
 def uncovered(tally: dict[str, Any], least: int) -> dict[str, int]:
-    """Return the (fault, checker) pairs that were covered fewer than *least* times."""
+    """Return the (fault kind, invariant checker) pairs exercised fewer than *least* times."""
     return lacking(tally["met"], faults=FAULTS, checkers=CHECKERS, least=least)
 
 
 def table(tally: dict[str, Any]) -> str:
-    """Format one line per kind: its count, and the checker that it met least often."""
-    lines = [f"{'fault':<18} {'struck':>8} {'least':>6}  checker"]
+    """Format one line per fault kind: its count, and the checker that ran least often after it."""
+    lines = [f"{'fault':<18} {'injected':>8} {'checks':>6}  least exercised checker"]
     for fault in FAULTS:
         met = {name: tally["met"].get(key(fault, name), 0) for name in CHECKERS}
         name = min(met, key=lambda item: met[item])
@@ -172,14 +182,23 @@ def table(tally: dict[str, Any]) -> str:
 
 
 @click.command()
-@click.option("--file", "path", type=click.Path(path_type=Path), default=DEFAULT_FILE)
 @click.option(
-    "--until", type=click.IntRange(1), default=COVERAGE_MIN, help="Required meetings per pair."
+    "--file",
+    "path",
+    type=click.Path(path_type=Path),
+    default=DEFAULT_FILE,
+    help="Keep the counts in this file, so that a later call resumes from them.",
+)
+@click.option(
+    "--until",
+    type=click.IntRange(1),
+    default=COVERAGE_MIN,
+    help="How often each invariant checker must have run after each fault kind.",
 )
 @click.option("--most", type=click.IntRange(1), help="Stop after this many runs.")
 @click.option("--seed", type=click.IntRange(0), help="Run only this seed, without counting it.")
 def main(*, path: Path, until: int, most: int | None, seed: int | None) -> None:
-    """Run until each kind of fault has met each checker, and print the counts."""
+    """Simulate until every invariant checker has run after every fault kind; print the counts."""
     if seed is not None:
         result = simulate(plan_of_seed(seed))
         print(*result.violations, sep="\n")

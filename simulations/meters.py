@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 #: Samples per run: about one per point of a chart's width.
 SAMPLES_MAX: Final = 400
-#: Values in `reach` for hosts that belong to no component.
+#: Values in `reach` for hosts that belong to no connected component.
 DOWN: Final = -1
 PAUSED: Final = -2
 UP: Final = -3
@@ -35,13 +35,13 @@ UP: Final = -3
 
 @define
 class Sample:
-    """The world at one instant; lists are by host."""
+    """The hosts' connectivity, divergence and queue depths at one instant of a simulation."""
 
     at_s: float
     #: Each host's connected component, identified by its lowest host number, or DOWN or PAUSED.
     #: This is the worst connectivity since the last sample.
     reach: list[int]
-    #: Distinct state hashes, and distinct frontiers, among honest hosts that are up.
+    #: Distinct state hashes, and distinct sets of log entries, among honest hosts that are up.
     states: int
     frontiers: int
     #: Greatest depth of the queues since the last sample, over all hosts.
@@ -50,7 +50,7 @@ class Sample:
 
 @define(eq=False)
 class Meters(Watcher):
-    """Samples a world from its first host until its end."""
+    """Samples a simulation's traffic, connectivity and queue depths for its report's charts."""
 
     world: World
     every_us: int
@@ -135,7 +135,7 @@ class Meters(Watcher):
         self._inbox = 0
 
     def _queues(self) -> dict[str, int]:
-        """Return the greatest depth of each queue over all hosts."""
+        """Return the greatest current depth of each kind of queue over all simulated hosts."""
         found = {"inputs in a batch": self._inbox, "bytes in a send buffer": 0}
         for host in self.world.up:
             counts = host.running.replica.counts()
@@ -147,7 +147,11 @@ class Meters(Watcher):
         return found
 
     def _reach(self) -> list[int]:
-        """Return the components of hosts that reach each other both ways, even indirectly."""
+        """
+        Return each simulated host's connected component in the network, or DOWN or PAUSED.
+
+        Two hosts share a component if they reach each other in both directions, even indirectly.
+        """
         states = tuple(
             PAUSED if host.is_paused else UP if host.is_up else DOWN for host in self.world.hosts
         )
@@ -175,5 +179,5 @@ class Meters(Watcher):
 
 
 def _badness(reach: Sequence[int]) -> int:
-    """Count the components and the hosts that are not running."""
+    """Score how broken the network is: its connected components plus the hosts not running."""
     return len({state for state in reach if state >= 0}) + sum(state < 0 for state in reach)

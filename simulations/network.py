@@ -44,7 +44,7 @@ RESET: Final = "connection reset"
 
 @define(eq=False)
 class Network:
-    """All links of the world, with traffic counts per kind and per host."""
+    """The simulated network: all connections between hosts, with counts of their traffic."""
 
     world: World
     conditions: NetworkConditions = field(factory=NetworkConditions)
@@ -52,24 +52,24 @@ class Network:
     octets: int = 0
     #: The messages and bytes sent by each host.
     sent: list[list[int]] = field(factory=list)
-    #: Per host: its open ends by link number.
+    #: Per host: its open connection endpoints, by connection (link) number.
     _ends: list[dict[int, End]] = field(factory=list)
     _opened: int = 0
 
     def add_host(self) -> None:
-        """Add the state for one more host."""
+        """Add an empty connection table and traffic counters for a new simulated host."""
         self._ends.append({})
         self.sent.append([0, 0])
 
     def links(self, host: Host) -> list[End]:
-        """A host's open ends, by number."""
+        """Return the endpoints of a simulated host's open connections, oldest first."""
         ends = self._ends[host.number]
         return [ends[link] for link in sorted(ends)]
 
     # -- dials ----------------------------------------------------------------------------------
 
     def dial(self, host: Host, address: Address, node: NodeKey | None) -> None:
-        """Handle `Connect`: open a link at both ends, or fail the dial."""
+        """Simulate a dial from *host*: after a delay, open a connection or report the failure."""
         target = self.world.by_name.get(address[0])
         args = (host, host.incarnation, address)
         if target is None:
@@ -127,7 +127,7 @@ class Network:
     # -- messages -------------------------------------------------------------------------------
 
     def send(self, host: Host, link: int, data: bytes) -> None:
-        """Handle `Send`: queue the message, or notify the sender that its buffer is full."""
+        """Queue a message on a simulated connection, or report that its send buffer is full."""
         end = self._ends[host.number].get(link)
         if end is None or end.is_closed:
             return
@@ -155,7 +155,7 @@ class Network:
         return self.conditions.reaches(end.host, end.peer.host)
 
     def _pump(self, end: End) -> None:
-        """Transmit queued messages at the link's bandwidth, while the path is up."""
+        """Transmit a connection's queued messages at its bandwidth, unless it is partitioned."""
         while end.waiting and self._has_path(end):
             bandwidth = self.conditions.bandwidth
             if bandwidth is not None:
@@ -177,7 +177,7 @@ class Network:
         self._pump(end)
 
     def _carry(self, end: End, data: bytes) -> None:
-        """Deliver one transmitted message, subject to the network conditions."""
+        """Schedule a message's delivery, with latency and any drop, corruption or reordering."""
         world, conditions = self.world, self.conditions
         source, target = world.hosts[end.host], world.hosts[end.peer.host]
         random = world.random
@@ -205,7 +205,11 @@ class Network:
             world.at(arrives, self._deliver, end, data)
 
     def _survives(self, end: End) -> bool:
-        """Count down to a truncation; return False for the message that it hits."""
+        """
+        Whether a connection still delivers the next message before an injected truncation.
+
+        Each call counts down one message, and the connection is reset when the count runs out.
+        """
         assert end.truncate_after is not None
         end.truncate_after -= 1
         if end.truncate_after == -1:
@@ -221,7 +225,7 @@ class Network:
             self.world.hosts[far.host].put(Received(far.link, data))
 
     def _break(self, end: End, reason: str) -> None:
-        """Close the link because the receiver detected a corrupted or truncated message."""
+        """Close a connection because its receiver detected a corrupted or truncated message."""
         if not end.is_closed:
             self._close(end, reason)
             self._close_later(end.peer, RESET)
@@ -231,14 +235,14 @@ class Network:
         self._break(end, RESET)
 
     def cancel_truncations(self) -> None:
-        """Cancel pending truncations, except those already in flight."""
+        """Cancel injected faults that are still waiting to cut a connection in mid-message."""
         for ends in self._ends:
             for end in ends.values():
                 if end.truncate_after is not None and end.truncate_after >= 0:
                     end.truncate_after = None
 
     def half_open(self, end: End) -> None:
-        """Close only *end*; the other side still believes that the link is up."""
+        """Make a connection half-open: close only *end*, and leave the other side to time out."""
         peer = end.peer
         self._close(end, RESET)
         self._start_timeout(peer)
@@ -250,7 +254,7 @@ class Network:
     # -- closing --------------------------------------------------------------------------------
 
     def disconnect(self, host: Host, link: int, reason: str) -> None:
-        """Handle `Disconnect`: close this end now, and the other after the last message."""
+        """Close a connection at this host now, and at the peer after the last message."""
         end = self._ends[host.number].get(link)
         if end is None or end.is_closed:
             return
@@ -258,7 +262,7 @@ class Network:
         self._close_later(end.peer, reason, after_us=end.arrives_us)
 
     def unplug(self, host: Host, *, is_silent: bool) -> None:
-        """Drop a dead host's links, with a reset or silently."""
+        """Drop a dead host's connections; peers get a reset, or time out if *is_silent*."""
         for end in self.links(host):
             self._forget(end)
             if is_silent:
@@ -291,7 +295,7 @@ class Network:
     # -- timeouts -------------------------------------------------------------------------------
 
     def paths_changed(self) -> None:
-        """Stall or resume links, and start timeouts, after paths were cut or restored."""
+        """Stall or resume simulated connections after a network partition began or ended."""
         for host in self.world.hosts:
             for end in self.links(host):
                 if self._is_receiving(end):
@@ -310,12 +314,16 @@ class Network:
                     self._pump(end)
 
     def start_timeouts(self, host: Host) -> None:
-        """Start the peers' timeouts for a host that stopped responding."""
+        """Start the keepalive timeouts of all peers of a simulated host that stopped responding."""
         for end in self.links(host):
             self._start_timeout(end.peer)
 
     def resume_links(self, host: Host) -> None:
-        """Resume a host's links, and detect the peers that stopped responding meanwhile."""
+        """
+        Update keepalive timeouts when a paused simulated host resumes.
+
+        Its peers' timeouts are cancelled, and its own start for peers that stopped responding.
+        """
         for end in self.links(host):
             if self._is_receiving(end.peer):
                 end.peer.timeout_generation += 1
@@ -323,14 +331,14 @@ class Network:
                 self._start_timeout(end)
 
     def _is_receiving(self, end: End) -> bool:
-        """Whether *end* currently receives from its peer."""
+        """Whether data can reach this connection endpoint: its peer is running and not cut off."""
         if end.peer.is_closed:
             return False
         peer = self.world.hosts[end.peer.host]
         return not peer.is_paused and self.conditions.reaches(peer.number, end.host)
 
     def _start_timeout(self, end: End) -> None:
-        """Drop the peer if it is still unresponsive when the keepalive times out."""
+        """Schedule the keepalive timeout that closes a connection to an unresponsive peer."""
         if end.is_closed:
             return
         timeout_ms = KEEPALIVE_TIMEOUT_MS + self.world.random.random() * HEARTBEAT_MS
@@ -344,7 +352,7 @@ class Network:
         self._close_later(end.peer, RESET)
 
     def _flow(self, end: End) -> None:
-        """Resume sending from the buffer of *end* at TCP's next retransmission."""
+        """Resume sending a connection's buffer after a partition, at TCP's next retry."""
         end.generation += 1
         end.is_transmitting = False
         if end.waiting:

@@ -1,9 +1,9 @@
 """
-Overlays: the topologies, defined by which addresses each host is given.
+Overlays: network topologies, defined by which peer addresses each simulated host is given.
 
-With `full`, hosts exchange addresses and every pair is linked, as in a real mesh of up to sixteen
-nodes. With `chosen`, they also exchange addresses but select their links, as in a larger mesh. With
-the other overlays they keep the links that they are given.
+With `full`, hosts exchange addresses and every pair is connected, as in a real mesh of up to
+sixteen nodes. With `chosen`, they also exchange addresses but select their peers, as in a larger
+mesh. With the other overlays they keep the connections that they are given.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ BRIDGES: Final = 2
 
 
 def full(count: int, _random: Random) -> Edges:
-    """Link every pair."""
+    """Return the edges of a complete graph on *count* hosts."""
     return [(first, second) for first in range(count) for second in range(first)]
 
 
 def sparse(count: int, random: Random, *, degree: int = DEGREE) -> Edges:
-    """Build a ring, which keeps the graph connected, plus random chords."""
+    """Return the edges of a ring of hosts, plus random chords up to a mean of *degree* per host."""
     edges = {(number, (number + 1) % count): None for number in range(count)} if count > 2 else {}
     edges = edges or dict.fromkeys(full(count, random))
     wanted = min(count * degree // 2, count * (count - 1) // 2)
@@ -43,12 +43,12 @@ def sparse(count: int, random: Random, *, degree: int = DEGREE) -> Edges:
 
 
 def tree(count: int, random: Random) -> Edges:
-    """Link each host to one earlier host, so that losing any link splits the graph."""
+    """Return the edges of a random tree of hosts; losing any connection splits the graph."""
     return [(number, random.randrange(number)) for number in range(1, count)]
 
 
 def clusters(count: int, random: Random) -> Edges:
-    """Build a ring of fully linked clusters, with a few bridges between neighbours."""
+    """Return the edges of a chain of fully connected host clusters, joined by a few bridges."""
     groups = [list(range(at, count, CLUSTERS)) for at in range(min(CLUSTERS, count))]
     edges = {
         (first, second): None
@@ -64,7 +64,7 @@ def clusters(count: int, random: Random) -> Edges:
 
 
 def chosen(count: int, random: Random) -> Edges:
-    """Give each host two earlier hosts, as tickets would; they discover the rest."""
+    """Return edges from each host to up to two earlier hosts, from which it discovers the rest."""
     drawn = [(first, random.randrange(first)) for first in range(1, count) for _ in range(2)]
     return list(dict.fromkeys(drawn))
 
@@ -85,7 +85,7 @@ _WEIGHTS: Final = (1, 4, 2, 3, 0)
 
 
 def edges_of(name: str, count: int, seed: int) -> Edges | None:
-    """Return the links of overlay *name*; None for `full`, where hosts find each other."""
+    """Return the host pairs to connect in the topology *name*; None if all pairs are connected."""
     random = Random(seed ^ 0x0E4A)
     if name == DRAWN:
         name = random.choices(list(OVERLAYS), _WEIGHTS)[0]
@@ -93,7 +93,7 @@ def edges_of(name: str, count: int, seed: int) -> Edges | None:
 
 
 def are_connected(hosts: Sequence[Host]) -> bool:
-    """Whether *hosts* are connected by their configured addresses, without other hosts."""
+    """Whether *hosts* form a connected graph by themselves, going by configured addresses."""
     by_address = {host.address: host for host in hosts}
     near: dict[int, list[Host]] = {host.number: [] for host in hosts}
     for host in hosts:

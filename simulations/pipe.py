@@ -14,14 +14,14 @@ from attrs import define, field
 
 from mesh.core.limits import OUTBOX_BYTES_MAX
 
-#: TCP's initial retransmission timeout in µs, and how often it doubles. Source: RFC 6298, with the
-#: 200 ms minimum of Linux.
+#: TCP's initial retransmission timeout in µs; it doubles with each retry. Source: RFC 6298, with
+#: the 200 ms minimum of Linux.
 RTO_US: Final = 200_000
 
 
 @define(eq=False)
 class End:
-    """One side of a link, as its host sees it."""
+    """One host's endpoint of a simulated TCP connection, with its send buffer."""
 
     host: int
     incarnation: int
@@ -47,26 +47,26 @@ class End:
 
     @property
     def peer(self) -> End:
-        """The other side."""
+        """The endpoint at the other side of this simulated connection."""
         assert self.far is not None
         return self.far
 
     def has_room(self, size: int) -> bool:
-        """Whether the buffer has room. If not, the message is dropped and the engine notified."""
+        """Whether the connection's send buffer has room for a message of *size* bytes."""
         return self.backlog + size <= OUTBOX_BYTES_MAX
 
     def put(self, data: bytes) -> None:
-        """Append a message to the buffer."""
+        """Append a message to the connection's send buffer."""
         self.waiting.append(data)
         self.backlog += len(data)
 
     def take(self) -> bytes:
-        """Remove and return the oldest message."""
+        """Remove and return the oldest message in the connection's send buffer."""
         data = self.waiting.popleft()
         self.backlog -= len(data)
         return data
 
     @property
     def has_drained(self) -> bool:
-        """Whether repair may resume after the buffer was full."""
+        """Whether the connection's send buffer overflowed, and is now less than half full."""
         return self.was_refused and self.backlog < OUTBOX_BYTES_MAX // 2

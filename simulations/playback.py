@@ -25,7 +25,11 @@ from simulations.host import Host
 
 @define(eq=False)
 class Playback:
-    """Plays one recording on a host whose disk matches the node's when recording began."""
+    """
+    Replays a real node's recorded inputs on a simulated host, and compares the outputs.
+
+    The host's disk must match the node's at the time when the recording began.
+    """
 
     host: Host
     digest: Callable[[list[Effect]], bytes]
@@ -39,7 +43,7 @@ class Playback:
     _effects: list[Effect] = field(factory=list)
 
     def run(self, frames: Iterable[tuple[Any, ...]]) -> None:
-        """Play the frames, stopping at the first difference."""
+        """Replay the frames of a node's recording, stopping at the first differing output."""
         for frame in frames:
             self._frame(frame)
             if self.mismatch is not None:

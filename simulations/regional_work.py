@@ -50,7 +50,7 @@ BEGIN_S: Final = 30.0
 
 @define(eq=False)
 class RegionalAgent:
-    """One agent, and the task that it holds."""
+    """A simulated agent in the experiment on sharing work between regions, and its claimed task."""
 
     host: Host
     session: str
@@ -63,7 +63,11 @@ class RegionalAgent:
 
 @define(eq=False)
 class WorkSharingLoad(Watcher):
-    """A fixed number of agents per host, and tasks per region."""
+    """
+    A workload in which idle agents in one geographic region take on another region's tasks.
+
+    It has a fixed number of agents per simulated host, and of tasks per region.
+    """
 
     world: World
     per_host: int
@@ -118,7 +122,7 @@ class WorkSharingLoad(Watcher):
 
     @property
     def makespan_s(self) -> float | None:
-        """The time from the first task to the last result; None if tasks remain."""
+        """Simulated seconds from creating the tasks to finishing the last; None if some remain."""
         if len(self._finished) < sum(self.tasks.values()):
             return None
         return round(self.ended_s - self.began_s, 1)
@@ -144,7 +148,7 @@ class WorkSharingLoad(Watcher):
     # -- waiting --------------------------------------------------------------------------------
 
     def _go_idle(self, agent: RegionalAgent, seconds: float) -> None:
-        """Poll again after *seconds*, or at the next event."""
+        """Mark a simulated agent as idle; it looks for a task after *seconds*, or on any event."""
         self._idle[agent.host.number][agent.session] = agent
         self._schedule_poll(agent, seconds)
 
@@ -153,7 +157,7 @@ class WorkSharingLoad(Watcher):
         self.world.after(round(seconds * 1_000_000), self._poll, agent, agent.generation)
 
     def emitted(self, host: Host, events: Sequence[Event]) -> None:  # noqa: ARG002 - any event
-        """Wake the host's idle agents, since there may be new work."""
+        """Wake a simulated host's idle agents on any change, since there may be new work."""
         idle = self._idle.get(host.number)
         if idle and not self.is_stopped:
             self._idle[host.number] = {}
@@ -214,7 +218,7 @@ class WorkSharingLoad(Watcher):
             self._requests[host.number, request] = agent
 
     def _may_claim(self, host: Host, task: WorknodeId) -> bool:
-        """Whether the task is still unclaimed, as far as the host knows."""
+        """Whether *host* sees the task as ready to claim, or held by an unresponsive node."""
         store = host.running.replica.store
         if store.task_state(task).holder is not None:
             return is_holder_unresponsive(host.running.machines.beats, store, task)
@@ -242,7 +246,7 @@ class WorkSharingLoad(Watcher):
     # -- working --------------------------------------------------------------------------------
 
     def _holds(self, agent: RegionalAgent) -> bool:
-        assert agent.task is not None, "it has requested a task"
+        assert agent.task is not None, "the agent has not requested a task"
         if not agent.host.is_up:
             return False
         store = agent.host.running.replica.store
@@ -254,7 +258,7 @@ class WorkSharingLoad(Watcher):
         )
 
     def _begin(self, agent: RegionalAgent) -> None:
-        assert agent.task is not None, "it has requested a task"
+        assert agent.task is not None, "the agent has not requested a task"
         if self._holds(agent):
             self.starts.begin(agent.host, agent.task)
             work_s = self.work_s * self.random.uniform(0.8, 1.2)
@@ -280,7 +284,7 @@ class WorkSharingLoad(Watcher):
 
     def _end(self, agent: RegionalAgent) -> None:
         if self._holds(agent):
-            assert agent.task is not None, "it holds a task"
+            assert agent.task is not None, "the agent holds no task"
             self.world.submit(agent.host, FinishTask(agent.task, ok=True), session=agent.session)
             if agent.task not in self._finished:
                 self._finished.add(agent.task)

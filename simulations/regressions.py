@@ -1,8 +1,8 @@
 """
-Plans that once found a bug. The tests run them under two hash seeds.
+Simulation runs that once found a bug. The tests repeat them under two hash seeds.
 
-Each has a line that describes its finding. If a change to the simulator alters a plan's random
-draws so that it no longer applies, replace it with a direct test of the bug.
+Each has a line that describes its finding. If a change to the simulator alters a run's random draws
+so that it no longer applies, replace it with a direct test of the bug.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from simulations.scenarios import plan_of
 
 @frozen
 class Regression:
-    """A plan, and what it found."""
+    """The parameters of a simulation run kept as a regression test, and the bug it found."""
 
     found: str
     plan: Plan
@@ -56,15 +56,15 @@ REGRESSIONS: Final = (
         evolve(_DISKS, seed=8, only=(2, 14, 16)),
     ),
     Regression(
-        "exactly once: rows written in a waiting home that was then restored from a copy",
+        "exactly once: buffered writes on a recovering node that was then restored from a backup",
         evolve(_COMMITS, seed=3131),
     ),
     Regression(
-        "stamps, false alarm: a repair re-signs entries with old timestamps, lane by lane",
+        "stamps, false alarm: a repair re-signs entries with old timestamps, one log at a time",
         evolve(_COMMITS, seed=2111, only=(0, 3)),
     ),
     Regression(
-        "agreement, false alarm: a host whose clock was ahead did not park a future entry",
+        "agreement, false alarm: a host whose clock was ahead applied a future-dated entry",
         evolve(_COMMITS, seed=2229),
     ),
     Regression(
@@ -72,7 +72,7 @@ REGRESSIONS: Final = (
         evolve(_COMMITS, seed=2138, only=(0, 1, 2)),
     ),
     Regression(
-        "exactly once, false alarm: a Worknode whose parent was lost with a forked log",
+        "exactly once, false alarm: an item whose parent was lost with a forked log",
         evolve(
             _FOUNDER_TWICE,
             minutes=2.0,

@@ -36,10 +36,10 @@ SIGNED_MAX: Final = 32
 @define(eq=False)
 class Revocations(Watcher):
     """
-    A watcher that adds both kinds of revocation to a run.
+    Makes the mesh's creator revoke each Byzantine host, while each tries to revoke honest ones.
 
     Attributes:
-        revoked: The revoked hosts, by number.
+        revoked: The time at which each host was revoked, by host number.
         signed: The revocations that attackers signed.
     """
 
@@ -73,7 +73,7 @@ class Revocations(Watcher):
         self.revoked[attacker.host.number] = self.world.now_us
 
     def _counter_revoke(self, attacker: Attacker) -> None:
-        """Sign a revocation of an honest member and of everything that it wrote."""
+        """Make the attacker sign and send a revocation of an honest member and its writes."""
         signed = self.signed.setdefault(attacker.host.number, [])
         if not attacker.ends:
             return

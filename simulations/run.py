@@ -1,9 +1,9 @@
 """
-One run: a world, its workload and its faults, in two phases.
+One simulation run: its hosts, workload and faults, in two phases.
 
 The first phase tests safety under faults, with checkers watching every step. In the second, all
-faults are healed, the mesh must converge within a time limit, and the checkers compare all hosts at
-rest. The result is a plain value that depends only on the code and the plan.
+faults are healed, the mesh must converge within a time limit, and the checkers compare all hosts
+once they are idle. The result is a plain value that depends only on the code and the `Plan`.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ SETTLE_S: Final = 10.0
 #: The time after healing in which all hosts must converge and know it. It allows a redial (5 s plus
 #: a quarter), one comparison (6.25 s), and a repair or two after `REPAIR_BACKOFF_MS_MAX`.
 CONVERGE_S: Final = 120.0
-#: LOCAL writes are sealed within this time after the last one; see `FLUSH_INTERVAL_MS`.
+#: Buffered writes enter the log within this time after the last one; see `FLUSH_INTERVAL_MS`.
 SEAL_S: Final = 12.0
 #: How far in the future a timestamp may be after healing; the run waits for it. This is twice the
 #: sum of two clock steps of `simulations.faults.clocks.STEP_MS`.
@@ -52,7 +52,7 @@ AWAKE_S_MAX: Final = 120.0
 
 @frozen
 class Plan:
-    """The parameters of a run: everything that it depends on, apart from the code."""
+    """The parameters of a simulation run: everything that it depends on, apart from the code."""
 
     scenario: str = "default"
     seed: int = 0
@@ -62,11 +62,11 @@ class Plan:
     #: set.
     faults: tuple[str, ...] = tuple(GROUPS)
     all_kinds: bool = False
-    #: Fixed strikes instead of random ones.
+    #: A fixed schedule of faults instead of a random one.
     strikes: tuple[Strike, ...] | None = None
-    #: Strikes as text, which replace all others; see `simulations.strike_syntax`.
+    #: Faults as text, which replace all others; see `simulations.strike_syntax`.
     strike_specs: tuple[str, ...] = ()
-    #: The indexes of the strikes to keep; used to shrink a failure.
+    #: The indexes of the scheduled faults to keep; used to minimize a failure.
     only: tuple[int, ...] | None = None
     latency: str = "lan"
     regions: tuple[str, ...] = ("",)
@@ -80,7 +80,7 @@ class Plan:
 
 @frozen
 class Result:
-    """The outcome of a run. Times are in virtual seconds."""
+    """The outcome and statistics of a simulation run. Times are in simulated seconds."""
 
     scenario: str
     seed: int
@@ -94,14 +94,14 @@ class Result:
     entries: int
     virtual_s: float
     strikes: int
-    #: When the load and faults began, and when they were healed. Strike times are relative to the
-    #: first.
+    #: When the load and faults began, and when the faults were healed. The times of scheduled
+    #: faults are relative to the first.
     began_s: float | None = None
     healed_s: float | None = None
     #: The total and the longest continuous time for which hosts differed under faults.
     apart_s: int = 0
     apart_longest_s: int = 0
-    #: How often each kind of fault has met each checker; see `simulations.coverage`.
+    #: How often each checker ran after each kind of fault; see `simulations.coverage`.
     checks: dict[str, int] = field(factory=dict)
     #: The highest value seen for each limit; see `simulations.checkers.bounds`.
     marks: dict[str, int] = field(factory=dict)
@@ -119,17 +119,17 @@ class Result:
 
 def strikes_of(plan: Plan) -> tuple[Strike, ...]:
     """
-    Return the plan's schedule of faults (strikes), ignoring `only`.
+    Return the full schedule of faults (strikes) of a simulation run, ignoring `plan.only`.
 
     Raises:
-        ValueError: A text in `strike_specs` is invalid.
+        ValueError: A fault specification in `plan.strike_specs` is invalid.
     """
     if plan.strike_specs:
         scene = StrikeContext(plan.seed, plan.nodes, plan.regions, plan.minutes)
         return parse_strikes(plan.strike_specs, scene)
     if plan.strikes is not None:
         return plan.strikes
-    # A separate generator, so that the run's draws do not depend on the number of strikes.
+    # A separate generator, so that the run's draws do not depend on the number of faults.
     random = Random(plan.seed ^ 0x57121CE)
     named = kinds(plan.faults)
     chosen = [name for name in named if plan.all_kinds or random.random() < 0.5]
@@ -139,10 +139,11 @@ def strikes_of(plan: Plan) -> tuple[Strike, ...]:
 
 def attempt(plan: Plan, *, watchers: Sequence[Callable[[World], Watcher]] = ()) -> Result:
     """
-    Like `simulate`, but report an unexpected exception as a violation.
+    Run a simulation, reporting an unexpected exception as a violation instead of raising it.
 
-    A crash is then printed with its reproduction command and shrunk, and does not stop other runs.
-    A plan in which regions help each other is run again without help, for comparison.
+    A crash is then printed with its reproduction command and minimized, and does not stop other
+    runs. If idle regions take on other regions' tasks, the run is repeated without that help, for
+    comparison.
     """
     result = simulate(plan, watchers=watchers, raises=False)
     if not plan.load.regional_agents or plan.load.stays_home or result.violations:
@@ -155,11 +156,11 @@ def simulate(
     plan: Plan, *, watchers: Sequence[Callable[[World], Watcher]] = (), raises: bool = True
 ) -> Result:
     """
-    Run a plan.
+    Run one simulation: inject faults under load, remove them, and check for convergence.
 
     Args:
-        plan: The plan.
-        watchers: Factories for additional watchers, such as a report's meters.
+        plan: The parameters of the run.
+        watchers: Factories for additional observers, such as those that collect a report's data.
         raises: Whether an unexpected exception propagates instead of becoming a violation.
     """
     world = World(plan.seed, latency=MODELS[plan.latency], signatures=plan.signatures)
@@ -233,7 +234,7 @@ def _crash(error: Exception) -> str:
 
 
 def _settle(world: World, plan: Plan) -> None:
-    """Wait until all members have joined and connected, before the first phase."""
+    """Create the simulated hosts, and let them connect before the workload and faults begin."""
     edges = edges_of(plan.overlay, plan.nodes, plan.seed)
     is_open = plan.overlay == CHOSEN or None
     world.spawn(
@@ -247,7 +248,7 @@ def _settle(world: World, plan: Plan) -> None:
 
 
 def _run_with_faults(world: World, plan: Plan, strikes: Sequence[Strike]) -> None:
-    """Run the first phase: load and faults."""
+    """Run the simulated workload for its planned duration, injecting the scheduled faults."""
     begin_us = world.now_us
     workload = Workload(world, plan.load.at(plan.pace))
     workload.start()
@@ -263,41 +264,55 @@ def _run_with_faults(world: World, plan: Plan, strikes: Sequence[Strike]) -> Non
 
 def recover(world: World) -> float:
     """
-    Run the second phase: heal, and require that all hosts converge and stay converged.
+    Remove all injected faults, and require that the simulated hosts converge and stay converged.
 
     Returns:
-        The time to converge, in virtual seconds.
+        The time to converge, in simulated seconds.
 
     Raises:
-        Violation: They did not converge, or a checker failed at rest.
+        Violation: The hosts did not converge, or a checker's final check failed.
     """
     world.heal()
     healed_s = world.now_s
     if not world.run_until(lambda: is_settled(world), within_s=CONVERGE_S):
-        raise Violation("convergence", "all", f"not converged {CONVERGE_S} s after healing")
+        raise Violation(
+            "convergence",
+            "all",
+            f"the hosts had not converged {CONVERGE_S:g} s after the faults ended",
+        )
     took_s = world.now_s - healed_s
     world.run(until_s=world.now_s + SEAL_S)
     ahead_s = _ahead_s(world)
     if ahead_s > AHEAD_S_MAX:
-        raise Violation("convergence", "all", f"stamps are {ahead_s:.0f} s in the future")
+        raise Violation(
+            "convergence",
+            "all",
+            f"log timestamps are {ahead_s:.0f} s in the future, too far to wait for",
+        )
     world.run(until_s=world.now_s + min(ahead_s, AWAKE_S_MAX))
     world.sleep(max(0.0, ahead_s - AWAKE_S_MAX))
     if not world.run_until(
         lambda: is_settled(world) and not _has_parked(world), within_s=CONVERGE_S
     ):
-        raise Violation("convergence", "all", "not converged after the last seal")
+        raise Violation(
+            "convergence", "all", "the hosts did not converge after flushing their buffered writes"
+        )
     world.watch.quiesced()
     return took_s
 
 
 def _require_fault_effect(world: World, strikes: int) -> None:
-    """Require that some fault took effect, so that a calm run cannot pass as a test."""
+    """Fail a run in which faults were scheduled but none took effect, since it tested nothing."""
     if strikes and not world.watch.faults:
-        raise Violation("coverage", "all", f"{strikes} strikes, and none took effect")
+        raise Violation("coverage", "all", f"no scheduled fault took effect ({strikes} scheduled)")
 
 
 def is_settled(world: World) -> bool:
-    """Whether all honest hosts are equal, and report their honest peers as in sync."""
+    """
+    Whether the simulation has converged: all honest hosts are up and store the same log entries.
+
+    They must also report their honest peers as in sync, and have finished any repair.
+    """
     honest = world.honest
     if not all(host.is_up for host in honest):
         return False
@@ -315,10 +330,10 @@ def is_settled(world: World) -> bool:
 
 def _is_stopped(world: World) -> bool:
     """
-    Whether some host's writer is blocked although it has all it needs to resume.
+    Whether some simulated host still refuses to write although it could finish its repair.
 
-    A repaired home waits for a report from every host that it meets, so all of those must be
-    honest. `Doctor` tells it not to wait for the others.
+    A repaired node waits until every peer has reported how much of the node's log it stores. This
+    is therefore checked only if all hosts are honest, and few enough that every pair connects.
     """
     hosts = world.hosts
     if len(hosts) > ALL_PAIRS_MAX or len(world.honest) < len(hosts):
@@ -327,14 +342,14 @@ def _is_stopped(world: World) -> bool:
 
 
 def _ahead_s(world: World) -> float:
-    """Return the time until peers stop deferring any honest host's future-dated entries."""
+    """Return the seconds until no honest host's log entries are too far in the future to apply."""
     wall_ms = WALL_MS_START + world.now_us // 1000
     last = max(milliseconds(host.running.replica.entry_store.clock.last) for host in world.honest)
     return max(0, last - SKEW_MS_MAX - wall_ms) / 1000
 
 
 def _has_parked(world: World) -> bool:
-    """Whether some host has parked (not yet applied) an honest host's future-dated entry."""
+    """Whether some host has postponed (parked) an honest host's log entry as future-dated."""
     keys = {host.signer.public for host in world.honest}
     tables = [host.running.replica.table for host in world.honest]
     return any(table.authors[n] in keys for table in tables for n in table.parked)

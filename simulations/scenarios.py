@@ -1,5 +1,5 @@
 """
-Named scenarios: plans with defaults that answer common questions about a mesh.
+Named scenarios: simulation presets that answer common questions about a mesh.
 
 Most have a few faults at fixed times, which keeps their charts readable. `everything` draws all
 kinds of faults from the seed, and `hunt`, which searches for bugs, also draws the load.
@@ -26,15 +26,16 @@ Strikes = tuple[Strike, ...]
 @frozen
 class Scenario:
     """
-    A named plan.
+    A named preset for a simulation run: its size, faults and workload.
 
     Attributes:
         about: A one-line description for the help.
-        strikes: Builds the fixed strikes from the hosts and minutes; None for random ones.
-        faults: The kinds to draw from, unless the strikes are fixed.
-        paces: Load multipliers, of which the seed draws one uniformly.
-        bursts: Likewise, the number of simultaneous submits.
-        grants_s: Likewise, the lifetime of intruders' grants.
+        strikes: Builds a fixed schedule of faults from the number of hosts and minutes; None for
+            random faults.
+        faults: The fault kinds to draw from, unless the schedule is fixed.
+        paces: Write rate multipliers, of which the seed draws one uniformly.
+        bursts: Likewise, the number of simultaneous write requests.
+        grants_s: Likewise, the lifetime of the grants of members that attempt forbidden writes.
     """
 
     about: str
@@ -52,7 +53,7 @@ class Scenario:
 
 
 def _span(minutes: float, begin: float, end: float) -> tuple[int, int]:
-    """Convert two fractions of the run to (at_us, for_us)."""
+    """Return the start and duration, in µs, of the part of a run between two fractions of it."""
     duration_us = minutes * 60 * SECOND_US
     return round(duration_us * begin), round(duration_us * (end - begin))
 
@@ -62,7 +63,7 @@ def _first(hosts: int, share: float) -> tuple[int, ...]:
 
 
 def _one_long_fault(kind: str, share: float, *, amount: int = 0) -> Callable[[int, float], Strikes]:
-    """Schedule one long, mid-run fault of *kind* on the first *share* of the hosts."""
+    """Return a schedule builder for one long, mid-run fault on the first *share* of the hosts."""
 
     def strikes(hosts: int, minutes: float) -> Strikes:
         at_us, for_us = _span(minutes, 0.2, 0.7)
@@ -72,7 +73,7 @@ def _one_long_fault(kind: str, share: float, *, amount: int = 0) -> Callable[[in
 
 
 def _storm(hosts: int, minutes: float) -> Strikes:
-    """Repeatedly kill and restart a different third of the hosts."""
+    """Schedule faults that repeatedly kill and restart a different third of the simulated hosts."""
     strikes: list[Strike] = []
     for wave in range(6):
         at_us, for_us = _span(minutes, 0.1 + 0.1 * wave, 0.15 + 0.1 * wave)
@@ -81,7 +82,7 @@ def _storm(hosts: int, minutes: float) -> Strikes:
 
 
 def _flapping(hosts: int, minutes: float) -> Strikes:
-    """Flap the link between two regions, drift four clocks, and crash two machines."""
+    """Schedule a flapping connection between two regions, four drifting clocks and two crashes."""
     at_us, for_us = _span(minutes, 0.1, 0.8)
     # Use all hosts: cutting one pair would go unnoticed, since both have other peers.
     strikes = [Strike(at_us, for_us, "flapping", tuple(range(hosts)), 5_000)]
@@ -95,7 +96,7 @@ def _flapping(hosts: int, minutes: float) -> Strikes:
 
 
 def _slow(_hosts: int, minutes: float) -> Strikes:
-    """Delay one link by a second each way, and lose one packet in twenty everywhere."""
+    """Schedule a second of delay each way between two hosts, and 5% packet loss everywhere."""
     at_us, for_us = _span(minutes, 0.2, 0.7)
     return (
         Strike(at_us, for_us, "slow_link", (0, 1), SECOND_US),
@@ -104,7 +105,7 @@ def _slow(_hosts: int, minutes: float) -> Strikes:
 
 
 def _clocks(_hosts: int, minutes: float) -> Strikes:
-    """Step one clock an hour ahead and another an hour back, and later correct them."""
+    """Schedule one host's clock to jump an hour ahead and another's an hour back, temporarily."""
     at_us, for_us = _span(minutes, 0.2, 0.6)
     hour_ms = 3_600_000
     return (
@@ -114,7 +115,7 @@ def _clocks(_hosts: int, minutes: float) -> Strikes:
 
 
 def _coming_and_going(hosts: int, minutes: float) -> Strikes:
-    """Make a different two thirds of the hosts leave and return, three times."""
+    """Schedule three waves in which a different two thirds of the hosts shut down and return."""
     strikes = []
     for wave in range(3):
         at_us, for_us = _span(minutes, 0.1 + 0.25 * wave, 0.25 + 0.25 * wave)
@@ -134,7 +135,7 @@ _ATTACK_GROUPS: Final = (
 
 
 def _attacks(hosts: int, minutes: float) -> Strikes:
-    """Distribute all attacks over up to four hosts, and at most a third of them."""
+    """Schedule every kind of Byzantine attack, spread over up to four hosts (at most a third)."""
     at_us, for_us = _span(minutes, 0.15, 0.75)
     count = max(1, min(len(_ATTACK_GROUPS), hosts // HOSTS_PER_ATTACKER))
     return tuple(
@@ -156,7 +157,7 @@ def _long_absence(hosts: int, minutes: float) -> Strikes:
 
 
 def _deaths(hosts: int, minutes: float) -> Strikes:
-    """Take machines down one after another for a long time, with their agents' claims."""
+    """Schedule long power losses for a third of the hosts, while their agents hold tasks."""
     strikes = []
     for number in range(max(1, hosts // 3)):
         at_us, for_us = _span(minutes, 0.15 + 0.1 * number, 0.9)
@@ -165,7 +166,7 @@ def _deaths(hosts: int, minutes: float) -> Strikes:
 
 
 def _zombies(hosts: int, minutes: float) -> Strikes:
-    """Pause processes until others take over their tasks, then resume them."""
+    """Schedule pauses of node processes, long enough for others to take over their tasks."""
     strikes = []
     for number in range(max(1, hosts // 3)):
         begin = 0.1 + 0.2 * (number % 3)
@@ -175,7 +176,7 @@ def _zombies(hosts: int, minutes: float) -> Strikes:
 
 
 def _repeated_splits(hosts: int, minutes: float) -> Strikes:
-    """Partition the hosts into halves repeatedly, for longer each time."""
+    """Schedule three partitions of the hosts into halves, each longer than the last."""
     side = _first(hosts, 0.5)
     spans = ((0.1, 0.15), (0.25, 0.35), (0.45, 0.9))
     return tuple(Strike(*_span(minutes, *span), "halves", side) for span in spans)
@@ -198,22 +199,24 @@ _HELPING: Final = Load(
 
 SCENARIOS: Final[dict[str, Scenario]] = {
     "everything": Scenario(
-        "a random half of all fault kinds",
+        "random faults, drawn from half of all fault kinds",
         faults=tuple(FAULTS),
         overlay=DRAWN,
     ),
-    # A busy mesh hides the bugs of an idle one, which has pending rows and short logs. A busy run
-    # takes five times the CPU and has found no more bugs, so each pace gets about the same CPU time
-    # instead of the same number of runs.
+    # A busy mesh hides the bugs of an idle one, which has buffered writes and short logs. A busy
+    # run takes five times the CPU and has found no more bugs, so each pace gets about the same CPU
+    # time instead of the same number of runs.
     "hunt": Scenario(
-        "like everything, but with a random load",
+        "like `everything`, but the write load is random too",
         faults=tuple(FAULTS),
         overlay=DRAWN,
         paces=(1.0, *[0.3] * 4, *[0.1] * 5),
         bursts=(1, 1, 8),
         grants_s=(None, 60.0),
     ),
-    "calm": Scenario("no faults; measures the load alone", strikes=lambda _hosts, _minutes: ()),
+    "calm": Scenario(
+        "no faults; measures the cost of the workload alone", strikes=lambda _hosts, _minutes: ()
+    ),
     "split_brain": Scenario(
         "the mesh is partitioned into two halves", strikes=_one_long_fault("halves", 0.5)
     ),
@@ -223,13 +226,17 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         latency="wan",
         regions=("eu", "us-west"),
     ),
-    "slow_link": Scenario("one link takes a second, and packets are lost", strikes=_slow),
-    "clock_jump": Scenario("one clock jumps an hour ahead, another back", strikes=_clocks),
+    "slow_link": Scenario(
+        "one connection has 1 s of latency; 5% of packets are lost", strikes=_slow
+    ),
+    "clock_jump": Scenario(
+        "one host's clock jumps an hour ahead, another's back", strikes=_clocks
+    ),
     "coming_and_going": Scenario(
         "two thirds of the hosts repeatedly leave and return", strikes=_coming_and_going
     ),
     "region_loss": Scenario(
-        "the region with all the work loses its network",
+        "the region that has all the tasks loses its network",
         nodes=6,
         strikes=_one_long_fault("region_loss", 1 / 3),
         latency="wan",
@@ -266,9 +273,14 @@ SCENARIOS: Final[dict[str, Scenario]] = {
     "crash_storm": Scenario("a third of the hosts is killed repeatedly", strikes=_storm),
     "long_offline": Scenario("one host works offline for most of the run", strikes=_long_absence),
     "byzantine": Scenario(
-        "four members attack, most in several ways at once", nodes=12, minutes=3.0, strikes=_attacks
+        "four members are malicious, most in several ways at once",
+        nodes=12,
+        minutes=3.0,
+        strikes=_attacks,
     ),
-    "double_identity": Scenario("one home is copied and runs on two machines", strikes=_double),
+    "double_identity": Scenario(
+        "one node's data and key are copied and run on two machines", strikes=_double
+    ),
     "claim_race": Scenario(
         "agents of two regions claim the same few tasks",
         nodes=10,
@@ -279,7 +291,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         load=_AGENTS,
     ),
     "eu_helps": Scenario(
-        "an idle region (EU) helps a busy one (US-East)",
+        "an idle region (EU) runs tasks for a busy one (US-East)",
         nodes=6,
         minutes=6.0,
         strikes=lambda _hosts, _minutes: (),
@@ -288,7 +300,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         load=_HELPING,
     ),
     "eu_stays_home": Scenario(
-        "like eu_helps, but regions do not help each other",
+        "like `eu_helps`, but each region runs only its own tasks",
         nodes=6,
         minutes=6.0,
         strikes=lambda _hosts, _minutes: (),
@@ -297,7 +309,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         load=evolve(_HELPING, stays_home=True),
     ),
     "borrowed_rights": Scenario(
-        "idle regions obtain grants to help a swarm that opts in",
+        "idle regions get temporary grants to run another's tasks",
         nodes=6,
         minutes=6.0,
         strikes=lambda _hosts, _minutes: (),
@@ -326,7 +338,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         load=_AGENTS,
     ),
     "partition_during_claim": Scenario(
-        "two halves work on the same tasks",
+        "both sides of a partition claim the same tasks",
         nodes=6,
         minutes=12.0,
         strikes=_repeated_splits,
@@ -339,7 +351,7 @@ def plan_of(
     name: str, *, seed: int = 0, nodes: int | None = None, minutes: float | None = None
 ) -> Plan:
     """
-    Return a scenario's plan, using its defaults for omitted arguments.
+    Return the run parameters of the scenario *name*, using its defaults for omitted arguments.
 
     Raises:
         KeyError: The scenario does not exist.
@@ -347,7 +359,7 @@ def plan_of(
     scenario = SCENARIOS[name]
     count = scenario.nodes if nodes is None else nodes
     duration_minutes = scenario.minutes if minutes is None else minutes
-    # Separate generators, as for the strikes.
+    # Separate generators, as for the schedule of faults.
     pace = Random(seed ^ 0x9ACE).choice(scenario.paces)
     burst = Random(seed ^ 0xB0057ED).choice(scenario.bursts)
     grant_s = Random(seed ^ 0x1EA5E).choice(scenario.grants_s)

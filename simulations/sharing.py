@@ -37,7 +37,7 @@ REGIONS: Final = 8
 LATENCY_MS: Final = 50.0
 #: Uniform jitter, as a fraction of that latency.
 JITTER: Final = 0.1
-#: The longest task relative to the mean; see `simulations.load`.
+#: The longest task relative to the mean; see `simulations.regional_work`.
 LONGEST: Final = 1.2
 #: The chart's parameters: agents per node (with one node per region), seconds per task, and tasks
 #: per agent.
@@ -55,7 +55,11 @@ COLLECT_AFTER: Final = (100_000, 50, 100_000)
 
 @frozen
 class SharingResult:
-    """The result of one run. CPU and memory are those of the whole simulation."""
+    """
+    The result of one simulation in which several regions share one region's tasks.
+
+    The CPU time and memory are those of the whole simulation.
+    """
 
     nodes: int
     agents: int
@@ -74,12 +78,12 @@ class SharingResult:
 
     @property
     def best_s(self) -> float:
-        """W/P."""
+        """The ideal completion time in seconds: the total work divided by the number of agents."""
         return self.tasks * self.work_s / self.agents
 
     @property
     def bound_s(self) -> float:
-        """The upper bound on the completion time."""
+        """The theoretical upper bound, in seconds, for finishing all tasks by work stealing."""
         latency_s = LATENCY_MS / 1000
         stealing_s = 20 * latency_s * math.log2(self.tasks * self.work_s / latency_s)
         return 1.1 * self.best_s + stealing_s + LONGEST * self.work_s
@@ -87,7 +91,7 @@ class SharingResult:
     def __str__(self) -> str:
         return (
             f"{self.nodes} nodes, {self.agents:,} agents, {self.tasks:,} tasks of {self.work_s:g}"
-            f" s: {self.took_s:.1f} s (W/P {self.best_s:.1f}, bound {self.bound_s:.1f});"
+            f" s: {self.took_s:.1f} s (ideal {self.best_s:.1f}, upper bound {self.bound_s:.1f});"
             f" {self.needless / self.tasks:.3f} claims lost per task ({self.lost_claims} in all),"
             f" {self.begun_again} restarted; {self.messages:,.0f} messages and"
             f" {self.kilobytes:,.0f} kB per node; {self.cpu_s:,.0f} s of CPU, {self.memory_mb:,} MB"
@@ -95,7 +99,7 @@ class SharingResult:
 
 
 def region_latency(source: str, target: str, random: Random) -> int:
-    """Return the latency, which is the same between any two regions."""
+    """Draw a message's one-way latency in µs; its mean is the same between any two regions."""
     if source == target:
         return lan(source, target, random)
     return round(LATENCY_MS * 1000 * random.uniform(1 - JITTER, 1 + JITTER))
@@ -108,7 +112,7 @@ def _memory_mb() -> int:
 
 @define
 class ProgressReporter:
-    """Reports progress during a run, so that an interrupted run still gives some data."""
+    """Reports the work-sharing experiment's progress, so an interrupted run still gives data."""
 
     load: WorkSharingLoad
     echo: Callable[[str], object] | None
@@ -125,7 +129,7 @@ class ProgressReporter:
         self._due_s = world.now_s + PROGRESS_S
         network, nodes = world.network, len(world.hosts)
         echo(
-            f"{world.now_s - load.began_s:.0f} s: {len(load.starts.count):,} tasks begun,"
+            f"{world.now_s - load.began_s:.0f} s: {len(load.starts.count):,} tasks started,"
             f" {load.done.total():,} done, {load.lost.count:,} claims lost,"
             f" {load.starts.restarts} restarted; {network.messages / nodes:,.0f} messages and"
             f" {network.octets / nodes / 1000:,.0f} kB per node;"
@@ -135,27 +139,29 @@ class ProgressReporter:
 
 def check_end(world: World, tasks: int) -> None:
     """
-    Check that all hosts converge, and that each task was done exactly once.
+    Check that all simulated hosts converge, and that each task was done exactly once.
 
     Raises:
-        AssertionError: They did not converge, or a task has no result or several.
+        AssertionError: The hosts did not converge, or a task has no result or several.
     """
     replicas = [host.running.replica for host in world.hosts]
     is_equal = world.run_until(
         lambda: len({replica.frontier_hash() for replica in replicas}) == 1, within_s=EQUAL_S_MAX
     )
-    assert is_equal, f"hosts hold different entries {EQUAL_S_MAX:g} s after the last result"
+    assert is_equal, f"hosts store different log entries {EQUAL_S_MAX:g} s after the last result"
     assert len({replica.state_hash() for replica in replicas}) == 1, (
-        "equal entries, different states"
+        "hosts with the same log entries have different states"
     )
     store = replicas[0].store
     states = [store.task_state(node) for node in store.tree.family(store.root)]
     results = [1 + len(state.alternates) for state in states if state.result is not None]
-    assert results == [1] * tasks, f"{len(results)} of {tasks} tasks done, {sum(results)} times"
+    assert results == [1] * tasks, (
+        f"{len(results)} of {tasks} tasks done, with {sum(results)} results; expected one each"
+    )
 
 
 def settled_world(nodes: int, seed: int) -> World:
-    """Return a connected world of *nodes* hosts in `REGIONS` regions."""
+    """Return a simulation of *nodes* hosts, spread over `REGIONS` regions, after they connect."""
     world = World(seed, latency=region_latency, beat_ms=BEAT_MS)
     is_large = nodes > ALL_PAIRS_MAX
     edges = edges_of(CHOSEN, nodes, seed) if is_large else None
@@ -175,19 +181,19 @@ def share(
     echo: Callable[[str], object] | None = None,
 ) -> SharingResult:
     """
-    Run agents in `REGIONS` regions on a backlog that is entirely in the first.
+    Simulate agents in several regions working off tasks that all belong to the first region.
 
     Args:
         nodes: The number of machines.
         agents: Agents per machine.
         tasks: The number of tasks, all created at once.
         work_s: The duration of one task.
-        seed: The world's seed.
+        seed: The simulation's random seed.
         echo: Receives progress messages.
 
     Raises:
-        AssertionError: The run took more than twice the bound, a task was not started and done
-            exactly once, or the hosts did not converge.
+        AssertionError: The run took far more than twice the ideal time, a task was not started and
+            done exactly once, or the hosts did not converge.
     """
     began_s = time.process_time()
     world = settled_world(nodes, seed)
@@ -195,12 +201,14 @@ def share(
     load.starts.only_counts = True
     network = world.network
     load.start()
-    assert world.run_until(lambda: load.began_s > 0, within_s=60, step_s=0.05), "no tasks"
+    assert world.run_until(lambda: load.began_s > 0, within_s=60, step_s=0.05), (
+        "the workload created no tasks within a simulated minute"
+    )
     messages, octets = network.messages, network.octets
     best_s = tasks * work_s / (agents * nodes)
     reporter = ProgressReporter(load, echo)
     is_done = world.run_until(reporter.is_done, within_s=2 * best_s + 10 * work_s + 60)
-    assert is_done, "not all tasks were done"
+    assert is_done, "not all tasks were done within the time limit"
     load.stop()
     took_s = load.ended_s - load.began_s
     messages, octets = network.messages - messages, network.octets - octets
@@ -226,7 +234,7 @@ def share(
 
 
 def series() -> list[SharingResult]:
-    """Run the chart's series, printing each result when it is ready."""
+    """Run the work-sharing experiment for each point of its chart, printing each result."""
     found = []
     for work_s in WORK_S:
         for per_agent in TASKS_PER_AGENT:
@@ -243,12 +251,16 @@ def _draw(found: Sequence[SharingResult], path: Path) -> None:
 
 
 def main() -> None:
-    """Perform one run, or the whole series with its chart."""
-    parser = argparse.ArgumentParser(description="measure how regions share one region's backlog")
-    parser.add_argument("--svg", type=Path, help="draw the series into this file")
-    parser.add_argument("--nodes", type=int, default=REGIONS)
+    """Run the work-sharing experiment once, or with `--svg` for every point of its chart."""
+    parser = argparse.ArgumentParser(
+        description="Measure how fast simulated agents in eight regions finish one region's tasks."
+    )
+    parser.add_argument(
+        "--svg", type=Path, help="run a fixed series of sizes instead, and chart it in this file"
+    )
+    parser.add_argument("--nodes", type=int, default=REGIONS, help="number of simulated machines")
     parser.add_argument("--agents", type=int, default=AGENTS, help="agents per node")
-    parser.add_argument("--tasks", type=int, default=1_000)
+    parser.add_argument("--tasks", type=int, default=1_000, help="number of tasks")
     parser.add_argument("--work", type=float, default=30.0, help="seconds per task")
     parser.add_argument("--log", type=Path, help="write progress to this file")
     args = parser.parse_args()
@@ -269,7 +281,7 @@ def main() -> None:
         work_s=args.work,
         echo=echo,
     )
-    echo("each task was done once, and all hosts are equal")
+    echo("each task was done once, and all hosts have the same state")
     print(run)
 
 

@@ -13,7 +13,6 @@ from typing import Final
 
 from attrs import evolve
 
-from simulations.checkers import CHECKERS
 from simulations.run import Plan, attempt, strikes_of
 from simulations.scenarios import SCENARIOS, plan_of
 
@@ -22,23 +21,22 @@ RUNS_MAX: Final = 60
 
 
 def invariant_of(violation: str) -> str:
-    """Return the name of the invariant that a violation message refers to."""
-    name = violation.partition(": ")[0]
-    return name if name in (*CHECKERS, "convergence", "coverage", "crash") else "livelock"
+    """Return the name of the invariant that a violation message refers to, which is its prefix."""
+    return violation.partition(": ")[0]
 
 
 def fails(plan: Plan, *, invariants: Collection[str] | None = None) -> bool:
-    """Whether *plan* violates an invariant; only those in *invariants* count, if given."""
+    """Run a simulation, and return whether it violates any invariant, or one of *invariants*."""
     broken = {invariant_of(violation) for violation in attempt(plan).violations}
     return bool(broken if invariants is None else broken.intersection(invariants))
 
 
 def shrink(plan: Plan, *, is_failing: Callable[[Plan], bool] = fails) -> Plan:
     """
-    Return the failing plan with the fewest faults found in at most `RUNS_MAX` runs.
+    Minimize a failing simulation run: return *plan* with as few faults as still make it fail.
 
-    *plan* itself must fail. A few faults that all have no effect violate `coverage`, so
-    *is_failing* should test for the original invariant.
+    At most `RUNS_MAX` runs are tried, and *plan* itself must fail. A run whose few faults all have
+    no effect also fails, as `coverage`, so *is_failing* should test for the original invariant.
     """
     budget = [RUNS_MAX]
 
@@ -65,7 +63,7 @@ def shrink(plan: Plan, *, is_failing: Callable[[Plan], bool] = fails) -> Plan:
 
 
 def command_of(plan: Plan) -> str:
-    """Return the command that reproduces *plan*, omitting the scenario's defaults."""
+    """Return the shell command that reproduces a simulation run, omitting default options."""
     minutes = str(plan.minutes).removesuffix(".0")
     arguments = [f"python -m simulations {plan.scenario} --seed {plan.seed}"]
     arguments.append(f"--nodes {plan.nodes} --minutes {minutes}")

@@ -1,11 +1,12 @@
 """
-The broadcast experiment: selected links versus a full mesh, and the loss of half the hosts.
+The broadcast experiment: selected peers versus a full mesh, and the loss of half the hosts.
 
     python -m simulations.spread --nodes 200 --regions 8
     python -m simulations.spread --nodes 60 --regions 4 --full
 
-Each entry must be sent to each host at least once; further copies are redundant. Hops are the links
-between an entry's author and a receiver.
+Each log entry must be sent to each host at least once; further copies are redundant. Hops are the
+connections between an entry's author and a receiver. The regions only influence which peers the
+hosts select: every connection has the latency of a local network.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ ENTRY_S: Final = 1.0
 
 @define(eq=False)
 class _TransmissionCounter(Watcher):
-    """Counts transmitted entries and their greatest number of hops."""
+    """Counts the log entries that simulated hosts send and store, and their maximum hops."""
 
     world: World
     entries: int = 0
@@ -67,7 +68,12 @@ class _TransmissionCounter(Watcher):
 
 @frozen
 class Spread:
-    """The metrics of one overlay: links per host, copies per entry and host, hops and time."""
+    """
+    Broadcast metrics of one simulated topology.
+
+    They are the connections per host, the copies of a log entry sent per receiver, and the hops and
+    time that an entry takes to reach all hosts.
+    """
 
     hosts: int
     links_mean: float
@@ -81,15 +87,16 @@ class Spread:
 
     def __str__(self) -> str:
         return (
-            f"{self.hosts} hosts, {self.links_mean:.1f} links (at most {self.links_most}): "
-            f"{self.copies:.3f} copies, {self.hops_mean:.1f} hops (at most {self.hops_most}), "
+            f"{self.hosts} hosts, {self.links_mean:.1f} connections each "
+            f"(at most {self.links_most}): {self.copies:.3f} copies per receiver, "
+            f"{self.hops_mean:.1f} hops (at most {self.hops_most}), "
             f"{self.took_ms:.0f} ms (at most {self.took_ms_most})"
         )
 
 
 @frozen
 class Loss:
-    """The peak links per host, and the time to converge, after half of the hosts die."""
+    """The peak connections per host, and time to converge, after half the simulated hosts die."""
 
     links_most: int
     equal_s: float
@@ -97,9 +104,9 @@ class Loss:
 
 def large_world(nodes: int, regions: int, *, is_full: bool = False, seed: int = 7) -> World:
     """
-    Return a settled mesh whose hosts all started at once.
+    Return a simulated mesh whose hosts all started at once and have had time to connect.
 
-    Each starts with two known peers and selects its links, or links to all if *is_full*.
+    Each starts with two known peers and selects its connections, or connects to all if *is_full*.
     """
     world = World(seed, latency=MODELS["wan"], beat_ms=BEAT_MS)
     names = tuple(f"r{number}" for number in range(regions))
@@ -110,13 +117,13 @@ def large_world(nodes: int, regions: int, *, is_full: bool = False, seed: int = 
 
 
 def links_of(host: Host) -> set[NodeKey]:
-    """Return the host's linked peers."""
+    """Return the keys of the peers with which a simulated host has an established connection."""
     return {state.peer for state in host.running.links.values() if state.hello is not None}
 
 
 def lose_half(world: World, *, seed: int = 5) -> Loss:
     """
-    Cut the power of half of the machines at once, then write on a survivor.
+    Cut the power of half of the simulated machines, and time how a survivor's write spreads.
 
     Raises:
         AssertionError: The write did not reach all survivors.
@@ -132,13 +139,13 @@ def lose_half(world: World, *, seed: int = 5) -> Loss:
         most = max(most, *(len(links_of(host)) for host in up))
         if took_s == math.inf and _is_equal(up):
             took_s = world.now_s - began_s
-    assert took_s < SETTLE_S, "lost"
+    assert took_s < SETTLE_S, f"the write did not reach all survivors within {SETTLE_S:g} s"
     return Loss(most, took_s)
 
 
 def measure(world: World, *, warm: int = WARM, counted: int = COUNTED) -> Spread:
     """
-    Write entries one at a time on random hosts, and measure their broadcast.
+    Write log entries one at a time on random simulated hosts, and measure their broadcast.
 
     Raises:
         AssertionError: An entry did not reach all hosts.
@@ -155,7 +162,9 @@ def measure(world: World, *, warm: int = WARM, counted: int = COUNTED) -> Spread
         root = writer.running.replica.store.root
         world.submit(writer, Create(root, "task", nonce=random.randbytes(16)))
         world.run(until_s=began_s + 0.001)
-        assert world.run_until(lambda: _is_equal(up), within_s=ENTRY_S, step_s=0.01), "lost"
+        assert world.run_until(lambda: _is_equal(up), within_s=ENTRY_S, step_s=0.01), (
+            f"a log entry did not reach all hosts within {ENTRY_S:g} s"
+        )
         took_ms.append(round((world.now_s - began_s) * 1000))
         # Include the redundant announcements, requests and copies that follow.
         world.run(until_s=began_s + ENTRY_S)
@@ -180,19 +189,25 @@ def _is_equal(hosts: Sequence[Host]) -> bool:
 
 
 def main() -> None:
-    """Print the metrics of one overlay, before and after half of its hosts die."""
-    parser = argparse.ArgumentParser(description="measure how entries spread in a large mesh")
-    parser.add_argument("--nodes", type=int, default=200)
-    parser.add_argument("--regions", type=int, default=8)
-    parser.add_argument("--full", action="store_true", help="link every pair of hosts")
+    """Print the broadcast metrics of a simulated mesh, before and after half of its hosts die."""
+    parser = argparse.ArgumentParser(
+        description="Measure how writes are broadcast in a large simulated mesh."
+    )
+    parser.add_argument("--nodes", type=int, default=200, help="number of simulated machines")
+    parser.add_argument(
+        "--regions", type=int, default=8, help="number of regions to spread them over"
+    )
+    parser.add_argument("--full", action="store_true", help="connect every pair of machines")
     args = parser.parse_args()
     world = large_world(args.nodes, args.regions, is_full=args.full)
     print(measure(world), flush=True)
     loss = lose_half(world)
     print(
-        f"half die: equal after {loss.equal_s:.1f} s, at most {loss.links_most} links", flush=True
+        f"half of the hosts die: the rest converge after {loss.equal_s:.1f} s, "
+        f"with at most {loss.links_most} connections each",
+        flush=True,
     )
-    print("after it:", measure(world), flush=True)
+    print("among the survivors:", measure(world), flush=True)
 
 
 if __name__ == "__main__":

@@ -17,19 +17,19 @@ if TYPE_CHECKING:
     from simulations.world import World
 
 SECOND_US: Final = 1_000_000
-#: Strikes per schedule: enough for one every four virtual seconds for an hour.
+#: Faults per schedule: enough for one every four virtual seconds for an hour.
 STRIKES_MAX: Final = 1_000
-#: The mean time between strikes, in seconds, chosen so that some overlap and some periods are calm.
+#: The mean time between faults, in seconds, chosen so that some overlap and some periods are calm.
 PAUSE_S: Final = 8.0
 
 
 @frozen
 class Strike:
     """
-    One scheduled fault.
+    One fault that is scheduled for injection into a simulation.
 
     Attributes:
-        at_us: Its start, in µs of world time after the members are connected.
+        at_us: Its start, in simulated µs after the workload begins.
         for_us: Its duration; 0 for an instantaneous fault.
         kind: Its name in `simulations.faults.FAULTS`.
         hosts: The numbers of the affected hosts. The kind defines what their order means.
@@ -51,16 +51,24 @@ class Strike:
 
 
 class Fault(Protocol):
-    """One kind of fault. Its only state is what `begin` stores for `end`."""
+    """
+    A kind of fault that the simulator can inject, such as a partition or a crash.
+
+    Its only state is what `begin` stores for `end`.
+    """
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        """Draw one occurrence of this fault for *hosts* hosts. The caller sets `at_us`."""
+        """
+        Choose a random duration, targets and intensity for one occurrence of this fault.
+
+        *hosts* is the number of simulated hosts. The caller sets the start time.
+        """
 
     def begin(self, world: World, strike: Strike) -> None:
         """Inject the fault, and call `world.watch.fault_injected` when it takes effect."""
 
     def end(self, world: World, strike: Strike) -> None:
-        """End a lasting fault. Called at the latest when the world is healed."""
+        """Undo an injected fault when its time is over, at the latest when the workload ends."""
 
 
 def draw_schedule(

@@ -1,12 +1,12 @@
 """
-The parser for `--strike`, whose syntax matches how strikes are printed.
+The parser for the fault specifications of `--strike`, whose syntax matches how faults print.
 
     flapping at eu,us-west for 60m
     4 drift (50000) for 60m
     2 power_loss
     kill at 0,3 from 5m for 90s
 
-Omitted parts are drawn from the seed. A kind that affects one host at a time gets one strike per
+Omitted parts are drawn from the seed. A kind that affects one host at a time is scheduled once per
 named host; any other kind affects all of them together.
 """
 
@@ -31,11 +31,13 @@ _SYNTAX: Final = re.compile(
 )
 #: Enough hosts to find out how many a kind affects.
 _MANY: Final = 12
+#: Below these amounts, simulated time or a host's clock would stop, or no byte would ever be sent.
+_AMOUNT_MIN: Final = {"flapping": 1, "restart_loop": 0, "drift": -999_999, "bandwidth": 1}
 
 
 @frozen
 class StrikeContext:
-    """The hosts, round-robin regions and run duration that a `--strike` text refers to."""
+    """The seed, hosts, regions and duration of the simulation that `--strike` options refer to."""
 
     seed: int
     hosts: int
@@ -44,7 +46,7 @@ class StrikeContext:
 
     @property
     def duration_us(self) -> int:
-        """The time under load and faults."""
+        """The duration of the simulation's workload, during which faults can be injected, in µs."""
         return round(self.minutes * 60 * SECOND_US)
 
     def parse_hosts(self, text: str) -> tuple[int, ...]:
@@ -57,40 +59,48 @@ class StrikeContext:
                 every = range(self.hosts)
                 found |= {n: None for n in every if self.regions[n % len(self.regions)] == word}
             else:
-                regions = ", ".join(filter(None, self.regions)) or "set --regions"
+                regions = ", ".join(filter(None, self.regions)) or "a region set with --regions"
                 raise ValueError(
-                    f"unknown target {word!r}; use hosts 0 to {self.hosts - 1}, or {regions}"
+                    f"unknown fault target {word!r}; use hosts 0 to {self.hosts - 1}, or {regions}"
                 )
         return tuple(found)
 
 
 def parse_strikes(texts: Sequence[str], context: StrikeContext) -> tuple[Strike, ...]:
     """
-    Parse all *texts* into strikes, in order.
+    Parse fault specifications, such as `2 kill at eu for 90s`, into scheduled faults, in order.
 
     Raises:
-        ValueError: A text is malformed or impossible in this scene.
+        ValueError: A specification is malformed, or does not fit the run's hosts or duration.
     """
     found: list[Strike] = []
     for index, text in enumerate(texts):
         # A generator for each text, so that changing one does not affect the others.
         found += _strikes(text, context, Random(f"{context.seed} {index}"))
     if len(found) > STRIKES_MAX:
-        raise ValueError(f"{len(found)} strikes; the limit is {STRIKES_MAX}")
+        raise ValueError(
+            f"{len(found)} faults are too many for one run; the limit is {STRIKES_MAX}"
+        )
     return tuple(found)
 
 
 def _strikes(text: str, context: StrikeContext, random: Random) -> list[Strike]:
     parts = _SYNTAX.fullmatch(text.strip())
     if parts is None:
-        raise ValueError(f"{text!r} is invalid; example: '2 kill at eu from 5m for 90s'")
+        raise ValueError(
+            f"cannot parse the fault {text!r}; example: '2 kill at eu from 5m for 90s'"
+        )
     kind = parts["kind"]
     if kind not in FAULTS:
         raise ValueError(f"unknown fault kind {kind!r}; choose from {', '.join(FAULTS)}")
+    least = _AMOUNT_MIN.get(kind)
+    if least is not None and parts["amount"] and int(parts["amount"]) < least:
+        raise ValueError(f"the amount in {text!r} is too small; {kind} needs at least {least}")
     span_us, begin_us = _time_us(parts["span"]), _time_us(parts["begin"])
     if (begin_us or 0) + (span_us or 0) > context.duration_us:
         raise ValueError(
-            f"{text!r} is longer than the run of {context.minutes:g} minutes; see --minutes"
+            f"the fault {text!r} does not fit in a run of {context.minutes:g} minutes; "
+            "shorten it or raise --minutes"
         )
     strikes = []
     for targets in _targets(parts, context, random):
@@ -107,25 +117,33 @@ def _time_us(text: str | None) -> int | None:
     try:
         return None if text is None else parse_duration(text) * SECOND_US
     except UsageError as error:
-        raise ValueError(f"{error}; write 90s, 5m or 2h") from None
+        raise ValueError(f"invalid start or duration: {error}; write 90s, 5m or 2h") from None
 
 
 def _targets(parts: re.Match[str], context: StrikeContext, random: Random) -> list[tuple[int, ...]]:
-    """Return each scheduled fault's hosts; empty if the fault kind should draw them."""
+    """
+    Return the target hosts of each fault that one specification schedules.
+
+    An empty tuple means that the targets are to be drawn at random.
+    """
     named = context.parse_hosts(parts["whom"]) if parts["whom"] else ()
     width = max_targets(FAULTS[parts["kind"]])
     if width != 1:
         if named and not width:
-            raise ValueError(f"{parts['kind']} affects the whole network, not {parts['whom']}")
+            raise ValueError(
+                f"the fault {parts['kind']} affects the whole network; remove 'at {parts['whom']}'"
+            )
         return [named] * int(parts["count"] or 1)
     count = int(parts["count"] or len(named) or 1)
     among = named or tuple(range(context.hosts))
     if count > len(among):
-        raise ValueError(f"{count} {parts['kind']}: only {len(among)} hosts are available")
+        raise ValueError(
+            f"cannot inject {parts['kind']} on {count} hosts: only {len(among)} hosts are available"
+        )
     # Choose distinct hosts: `4 drift` means four different clocks.
     return [(number,) for number in (random.sample(among, count) if count < len(among) else among)]
 
 
 def max_targets(fault: Fault) -> int:
-    """Return the most hosts, of `_MANY`, that one such fault affects; 0 for the network."""
+    """Estimate the most hosts that one fault of this kind targets; 0 if it is network-wide."""
     return max(len(fault.draw(Random(seed), _MANY).hosts) for seed in range(8))

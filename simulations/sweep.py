@@ -22,11 +22,11 @@ RUNS_PER_PROCESS_MAX = 50
 
 
 class ClusterMissing(Exception):
-    """The `cluster` extra is not installed."""
+    """Raised when runs should execute on a cluster, but Dask's `distributed` is not installed."""
 
 
 def cores() -> int:
-    """How many runs this machine can do at once."""
+    """Return the number of CPU cores that this process may use for parallel simulation runs."""
     return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
 
 
@@ -34,11 +34,11 @@ def sweep(
     run: Callable[[Plan], T], plans: Iterable[Plan], *, jobs: int = 1, cluster: str = ""
 ) -> Iterator[T]:
     """
-    Run all *plans*.
+    Run a simulation for each of *plans*, possibly in parallel, and yield results as they finish.
 
     Args:
         run: A module-level function, such as `simulations.run.simulate`.
-        plans: Independent plans.
+        plans: The parameters of independent runs.
         jobs: The number of local processes; 1 runs in this process.
         cluster: The address of a Dask scheduler (`tcp://host:8786`) to use instead.
 

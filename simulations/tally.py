@@ -36,7 +36,7 @@ FOUND_MAX: Final = 200
 
 
 def source_digest() -> str:
-    """Return a 12-digit hex hash of all the source that a run depends on."""
+    """Return a 12-digit hex hash of all the source code that a simulation run depends on."""
     digest = hashlib.blake2b(digest_size=6)
     for package in SOURCES:
         for path in sorted((ROOT / package).rglob("*.py")):
@@ -45,30 +45,34 @@ def source_digest() -> str:
 
 
 def empty() -> dict[str, Any]:
-    """Return an empty tally."""
+    """Return an empty record of the simulation runs performed on each source code version."""
     return {"schema_version": SCHEMA_VERSION, "next_seed": 0, "found": [], "sources": {}}
 
 
 def load(path: Path) -> dict[str, Any]:
     """
-    Load the tally in *path*, or return an empty one.
+    Load the record (tally) of past simulation runs from *path*; empty if there is no file.
 
     Raises:
-        click.ClickException: The file is not a tally of this version.
+        click.ClickException: The file is not valid JSON, or has another schema version.
     """
     if not path.exists():
         return empty()
     try:
         tally: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
     except ValueError as error:
-        raise click.ClickException(f"{path}: not a tally: {error}") from None
+        raise click.ClickException(
+            f"{path} is not a JSON record of simulation runs ({error}); move it or use --file"
+        ) from None
     if tally.get("schema_version") != SCHEMA_VERSION:
-        raise click.ClickException(f"{path}: a tally of another version; move it away")
+        raise click.ClickException(
+            f"{path} records simulation runs in another version's format; move it or use --file"
+        )
     return tally
 
 
 def save(path: Path, tally: dict[str, Any]) -> None:
-    """Replace the file atomically."""
+    """Write the record (tally) of past simulation runs to *path* as JSON, atomically."""
     path.parent.mkdir(exist_ok=True)
     temporary = path.with_suffix(".new")
     temporary.write_text(json.dumps(tally, indent=1, sort_keys=True) + "\n", encoding="utf-8")
@@ -76,7 +80,7 @@ def save(path: Path, tally: dict[str, Any]) -> None:
 
 
 def add(tally: dict[str, Any], source: str, plan: Plan, result: Result, cpu_s: float) -> None:
-    """Count one run."""
+    """Add one simulation run to the totals for the source code version with the hash *source*."""
     tally["next_seed"] = max(tally["next_seed"], result.seed + 1)
     row = tally["sources"].setdefault(source, _row())
     row["runs"] += 1
@@ -116,14 +120,14 @@ def _merge_older(tally: dict[str, Any]) -> None:
 
 
 def runs(tally: dict[str, Any], source: str | None = None) -> int:
-    """Return the number of runs counted, in total or for one source."""
+    """Return the number of recorded simulation runs, in total or for one source code version."""
     rows = tally["sources"]
     chosen = rows.values() if source is None else [rows[source]] if source in rows else []
     return sum(int(row["runs"]) for row in chosen)
 
 
 def timed(plan: Plan) -> tuple[Result, float]:
-    """Run a plan and return its result and CPU seconds. A crash counts as a violation."""
+    """Run a simulation; return its result and CPU seconds. A crash becomes a violation."""
     began_s = time.process_time()
     result = attempt(plan)
     return result, time.process_time() - began_s
@@ -135,18 +139,44 @@ def _plans(first: int, count: int, nodes: int, minutes: float) -> Iterator[Plan]
 
 
 @click.command()
-@click.option("--file", "path", type=click.Path(path_type=Path), default=Path(".slow/seeds.json"))
 @click.option(
-    "--until", type=click.IntRange(1), default=10_000, help="Target number of runs on this source."
+    "--file",
+    "path",
+    type=click.Path(path_type=Path),
+    default=Path(".slow/seeds.json"),
+    help="Keep the results in this file, so that a later call resumes from them.",
+)
+@click.option(
+    "--until",
+    type=click.IntRange(1),
+    default=10_000,
+    help="Stop when this many runs are recorded for the current source code.",
 )
 @click.option("--most", type=click.IntRange(1), help="Stop after this many runs.")
-@click.option("--nodes", type=click.IntRange(2), default=15, show_default=True)
-@click.option("--minutes", type=click.FloatRange(0.1), default=10.0, show_default=True)
-@click.option("--jobs", type=click.IntRange(0), default=0, help="Parallel runs; 0 uses all cores.")
+@click.option(
+    "--nodes",
+    type=click.IntRange(2),
+    default=15,
+    show_default=True,
+    help="Number of simulated machines.",
+)
+@click.option(
+    "--minutes",
+    type=click.FloatRange(0.1),
+    default=10.0,
+    show_default=True,
+    help="Duration of each run, in simulated minutes.",
+)
+@click.option(
+    "--jobs",
+    type=click.IntRange(0),
+    default=0,
+    help="Number of runs to execute in parallel; 0 uses all cores.",
+)
 def main(
     *, path: Path, until: int, most: int | None, nodes: int, minutes: float, jobs: int
 ) -> None:
-    """Run consecutive seeds with all kinds of faults, and record the results."""
+    """Simulate consecutive random seeds with all kinds of faults, and save the results."""
     tally, source = load(path), source_digest()
     count = until - runs(tally, source)
     count = min(count, most) if most is not None else count

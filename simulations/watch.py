@@ -1,5 +1,5 @@
 """
-Watchers: read-only observers of a world, such as checkers and meters.
+Watchers: read-only observers of a simulation, such as invariant checkers and meters.
 
 Only the methods that a watcher overrides are called, so it costs nothing for other events. A
 checker raises `Violation` when its invariant fails.
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 class Violation(Exception):
-    """A failed invariant: the checker, the host, and what was observed."""
+    """An invariant that failed in a simulation: its name, the host, and what was observed."""
 
     def __init__(self, checker: str, host: str, what: str) -> None:
         super().__init__(f"{checker}: {host}: {what}")
@@ -35,53 +35,57 @@ class Violation(Exception):
 
 
 class Watcher:
-    """The base class of observers. Override the events of interest."""
+    """The base class of a simulation's observers. Override the callbacks for events of interest."""
 
     def started(self, host: Host) -> None:
-        """An engine was built from the host's disk and has not run yet."""
+        """Called when a simulated host has loaded its engine from disk, before the engine runs."""
 
     def died(self, host: Host, *, survived: bool) -> None:
-        """The process ended; its engine can still be read. *survived*: the commit was kept."""
+        """
+        Called when a simulated host's process dies, while its engine can still be inspected.
+
+        *survived* is true if a disk commit was in progress and reached the disk.
+        """
 
     def submitted(self, host: Host, request: Submit) -> None:
-        """A local write is about to reach the engine."""
+        """Called just before a client's write request reaches a simulated host's engine."""
 
     def stepped(self, host: Host, inputs: Sequence[Input], effects: Sequence[Effect]) -> None:
-        """The engine handled a batch. None of its effects have been executed yet."""
+        """Called after a host's engine handles a batch of inputs, before the resulting I/O."""
 
     def recorded(self, host: Host, records: Sequence[Record]) -> None:
-        """These records are on disk, from a normal commit or one that survived a crash."""
+        """Called when *records* reach a host's disk, even by a commit cut short by a crash."""
 
     def disk_replaced(self, host: Host, *, lost_data: bool = True) -> None:
         """
-        The host's disk was replaced, and the host has not restarted yet.
+        Called when a simulated host's disk has been replaced, before the host restarts.
 
         With *lost_data*, the new disk is an older copy or only the readable part. Otherwise it has
-        everything, although some entries may be set aside.
+        everything, although some log entries may be held back until recovery ends.
         """
 
     def committed(self, host: Host, effects: Sequence[Effect]) -> None:
-        """The records of a batch are on disk; the other effects come next."""
+        """Called when a host's disk commit completes, before dependent messages are sent."""
 
     def answered(self, host: Host, reply: Reply) -> None:
-        """A request was answered, or failed with its batch."""
+        """Called when a simulated host replies to a client's request, with a result or an error."""
 
     def emitted(self, host: Host, events: Sequence[Event]) -> None:
-        """Events were delivered to subscribers."""
+        """Called when a simulated host delivers change events to its subscribers."""
 
     def sent(self, host: Host, end: End, data: bytes) -> None:
-        """A message was sent on a link."""
+        """Called when a simulated host sends the message *data* on the peer connection *end*."""
 
     def fault_injected(self, what: str) -> None:
-        """A fault took effect."""
+        """Called each time an injected fault of the kind *what* takes effect."""
 
     def quiesced(self) -> None:
-        """The faults are over, and the world is quiet."""
+        """Called at the end of a simulation, once faults are over and the hosts converge."""
 
 
 @define(eq=False)
 class Progress(Watcher):
-    """Reports a run's progress ten times per virtual minute."""
+    """Reports a simulation's progress ten times per simulated minute."""
 
     world: World
     minutes: float
@@ -102,12 +106,16 @@ _HOOKS = tuple(name for name in vars(Watcher) if not name.startswith("_"))
 
 
 def _ignore(*_args: object, **_options: object) -> None:
-    """Ignore an event that has no watchers."""
+    """Do nothing: the callback for a simulation event that no observer handles."""
 
 
 @define(eq=False)
 class Watch:
-    """Dispatches events to watchers in the order added. `faults` counts the faults."""
+    """
+    Dispatches a simulation's events to its observers, in the order in which they were added.
+
+    `faults` counts how often each kind of injected fault has taken effect.
+    """
 
     faults: Counter[str] = field(factory=Counter)
     watchers: list[Watcher] = field(factory=list)
@@ -125,17 +133,17 @@ class Watch:
     _fault_injected: Callable[..., None] = _ignore
 
     def fault_injected(self, what: str) -> None:
-        """Report that a fault of this kind took effect."""
+        """Count an injected fault of the kind *what* that took effect, and notify the observers."""
         self.faults[what] += 1
         self._fault_injected(what)
 
     def add(self, watcher: Watcher) -> None:
-        """Add a watcher."""
+        """Subscribe an observer to the simulation's events."""
         self.watchers.append(watcher)
         self._bind()
 
     def remove(self, watcher: Watcher) -> None:
-        """Remove a watcher."""
+        """Unsubscribe an observer from the simulation's events."""
         self.watchers.remove(watcher)
         self._bind()
 

@@ -1,8 +1,8 @@
 """
-Workloads: the write rate per host, the mix of writes, and the popularity of Worknodes.
+Workloads: the write rate per host, the mix of writes, and the popularity of tree items.
 
-`default` is the simulator's reference load: 0.1 EVENTUAL and 1 LOCAL write of all kinds per host
-and virtual second. `agents` models busy agents that mostly report progress.
+By default, each host makes 0.1 replicated (EVENTUAL) writes of all kinds and one buffered (LOCAL)
+progress write per virtual second.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.world import World
 
-#: Worknodes that the workload tracks and writes to.
+#: Tree items that the workload tracks and writes to.
 NODES_MAX: Final = 1_000
-#: Worknodes created first; few, so that hosts contend for the same cells.
+#: Tree items created first; few, so that hosts contend for the same fields.
 NODES_FIRST: Final = 6
-#: Worknodes among which one write chooses.
+#: Tree items among which one write chooses.
 _NEAR: Final = 48
 #: The sessions of one host. The default session writes most; each named one needs a grant.
 SESSIONS: Final = ("", "", "", "writer", "tester")
@@ -59,7 +59,7 @@ PROGRESS: Final[Mapping[str, int]] = {"increment": 5, "register": 3, "append": 2
 
 @frozen
 class Load:
-    """Writes per virtual second and host, and of which kinds, by weight."""
+    """The settings of a simulated workload: write rates per host, kinds of writes, and agents."""
 
     eventual_per_s: float = 0.1
     local_per_s: float = 1.0
@@ -71,47 +71,36 @@ class Load:
     forks: bool = False
     #: The lifetime of their grants, in virtual seconds; None for no expiry.
     grant_s: float | None = None
-    #: Simultaneous submits, of either level. Those that queue behind the first form one batch.
+    #: Simultaneous write requests, buffered or not. Those queued behind the first form one batch.
     at_once: int = 1
-    #: Agents per host that claim and work on the Worknodes, and their mean working time.
+    #: Agents per host that claim and work on the tree items, and their mean working time.
     agents: int = 0
     work_s: float = 30.0
-    #: Agents per host that work off each region's tasks; see `simulations.work_sharing`.
+    #: Agents per host that work off each region's tasks; see `simulations.regional_work`.
     regional_agents: int = 0
     tasks: tuple[tuple[str, int], ...] = ()
     stays_home: bool = False
-    #: Whether regions need a grant to work outside their own swarm; see `simulations.delegation`.
+    #: Whether regions need a grant to run each other's tasks; see `simulations.delegation`.
     is_confined: bool = False
     #: Files that hosts fetch from each other; see `simulations.files`.
     files: int = 0
-    #: Whether these sessions report their progress.
+    #: Whether the regional agents report their progress.
     reports: bool = False
 
     def at(self, pace: float) -> Load:
-        """Return this load with its rates multiplied by *pace*."""
+        """Return a copy of these workload settings with the write rates multiplied by *pace*."""
         return evolve(
             self, eventual_per_s=self.eventual_per_s * pace, local_per_s=self.local_per_s * pace
         )
 
     def in_bursts(self, size: int) -> Load:
-        """Return this load with the same rates, but in bursts of *size*."""
+        """Return these workload settings with the same write rates, but in bursts of *size*."""
         return evolve(self.at(1 / size), at_once=size)
-
-
-LOADS: Final[dict[str, Load]] = {
-    "default": Load(),
-    # Ten progress updates per second, and one write per minute that takes a task.
-    "agents": Load(1 / 60, 10.0, {"register": 3, "create": 1}, {"increment": 1, "register": 1}),
-    "moves": Load(1.0, 0.1, {"create": 2, "deep": 3, "move": 12, "archive": 1}),
-    "local storm": Load(0.02, 50.0),
-    "import": Load(0.2, 0.5, {"bulk": 3, "register": 3, "add": 2, "move": 2}),
-    "busy": Load(2.0, 5.0),
-}
 
 
 @define(eq=False)
 class Workload(Watcher):
-    """Submits writes at random times to hosts that are up, until it is stopped."""
+    """Submits random writes at random times to the running simulated hosts, until it is stopped."""
 
     world: World
     load: Load = field(factory=Load)
@@ -131,7 +120,7 @@ class Workload(Watcher):
         self._generator = WriteGenerator(self.random)
 
     def start(self) -> None:
-        """Start writing, after a random delay."""
+        """Start the simulated workload: random writes, and any agents, intruders or downloads."""
         self.world.watch.add(self)
         for number in range(self.load.intruders):
             intruder = Intruder(
@@ -163,7 +152,7 @@ class Workload(Watcher):
             self.schedule(host, LOCAL, self.load.local_per_s)
 
     def stop(self) -> None:
-        """Stop writing."""
+        """Stop the simulated workload's random writes, agents and intruders."""
         self.is_stopped = True
         for intruder in self._intruders:
             intruder.stop()
@@ -187,7 +176,11 @@ class Workload(Watcher):
         self.schedule(host, level, rate)
 
     def submit(self, host: Host, level: str, kind: str = "") -> None:
-        """Submit one write on a running host. The load draws the *kind* unless it is given."""
+        """
+        Submit one random write request on a running simulated host, at this consistency *level*.
+
+        The *kind* of write, such as `create`, is drawn by the workload's weights unless specified.
+        """
         weights = self.load.local if level == LOCAL else self.load.eventual
         if not kind:
             kind = self.random.choices(list(weights), list(weights.values()))[0]

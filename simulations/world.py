@@ -1,5 +1,5 @@
 """
-The world: virtual time, an event heap, one seeded random generator, and the hosts.
+One simulation (`World`): virtual time, an event heap, a seeded random generator, and the hosts.
 
 Time advances only when `run` executes the next action from the heap. A run is a function of the
 code and the seed: it uses no wall clock, global randomness or hash order.
@@ -54,12 +54,16 @@ Groups = Collection[int]
 
 
 class Livelock(Exception):
-    """Actions keep running without time advancing."""
+    """Raised when a simulation keeps executing events without its virtual time advancing."""
 
 
 @define(eq=False)
 class World:
-    """Hosts on one virtual timeline. Times are in seconds in the API, and in µs internally."""
+    """
+    A discrete-event simulation of a mesh: its hosts, network and virtual clock.
+
+    Times are in seconds or µs, as the suffix of each name shows.
+    """
 
     seed: int
     latency: Latency = MODELS["lan"]
@@ -94,24 +98,24 @@ class World:
 
     @property
     def now_s(self) -> float:
-        """Virtual seconds since the beginning."""
+        """The simulated time since the simulation began, in seconds."""
         return self.now_us / SECOND_US
 
     def at(self, due_us: int, action: Action, *args: object) -> None:
-        """Schedule *action* at *due_us*, after the actions already scheduled for then."""
+        """Schedule *action* for the simulated time *due_us*, after others due at that time."""
         heapq.heappush(self._heap, (due_us, next(self._numbers), action, args))
 
     def after(self, delay_us: int, action: Action, *args: object) -> None:
-        """Schedule *action* *delay_us* from now."""
+        """Schedule a call of *action* after *delay_us* simulated microseconds."""
         self.at(self.now_us + delay_us, action, *args)
 
     def run(self, *, until_s: float) -> None:
         """
-        Run until *until_s*.
+        Execute the scheduled events until the simulated time is *until_s* seconds.
 
         Raises:
             Violation: A checker's invariant failed.
-            Livelock: Time stopped advancing.
+            Livelock: Simulated time stopped advancing.
         """
         end_us, heap, instant = round(until_s * SECOND_US), self._heap, 0
         while heap and heap[0][0] <= end_us:
@@ -120,13 +124,16 @@ class World:
                 self.now_us, instant = due_us, 0
             instant += 1
             if instant > INSTANT_MAX:
-                raise Livelock(f"{INSTANT_MAX} actions at {self.now_s} s, the last {action}")
+                raise Livelock(
+                    f"livelock: simulated time is stuck at {self.now_s} s after {INSTANT_MAX} "
+                    f"events; the last was {action}"
+                )
             self.actions_run += 1
             action(*args)
         self.now_us = max(self.now_us, end_us)
 
     def run_until(self, goal: Callable[[], bool], *, within_s: float, step_s: float = 0.5) -> bool:
-        """Run until *goal*, checked every *step_s*, is true; return False on timeout."""
+        """Simulate until *goal*, polled every *step_s*, is true; return False after *within_s*."""
         end_s = self.now_s + within_s
         while not goal():
             if self.now_s >= end_s:
@@ -148,12 +155,12 @@ class World:
 
     @property
     def up(self) -> list[Host]:
-        """The hosts whose process is running, by number."""
+        """The simulated hosts whose node process is running or paused, in order of host number."""
         return [host for host in self.hosts if host.is_up]
 
     @property
     def honest(self) -> list[Host]:
-        """The hosts that follow the protocol, by number. Only these are compared."""
+        """The simulated hosts that follow the protocol; only these are checked for invariants."""
         return [host for host in self.hosts if host.is_honest]
 
     def spawn(
@@ -166,18 +173,18 @@ class World:
         is_confined: bool = False,
     ) -> list[Host]:
         """
-        Create a mesh: a founder, and hosts that it has admitted.
+        Create and start a simulated mesh, in which the first host admits all the others.
 
         Args:
             count: The number of hosts, at least one.
-            regions: Assigned to the hosts round-robin.
+            regions: Geographic regions, assigned to the hosts round-robin.
             edges: Which hosts are given each other's address. By default every pair up to
                 `ALL_PAIRS_MAX` hosts, and a random graph of degree `DEGREE` above that. Explicit
-                edges are the only links, unless the hosts are open.
-            is_open: Whether hosts exchange addresses and select their own links.
-            is_confined: Whether each region has a swarm, to which its members' grants are limited.
+                edges are the only connections, unless *is_open* is true.
+            is_open: Whether hosts exchange addresses and select their own peers.
+            is_confined: Whether each host's grant is limited to its own region's group of tasks.
         """
-        assert not self.hosts, "a world has one mesh"
+        assert not self.hosts, "this simulation already has a mesh"
         if is_open is None:
             is_open = edges is None and count <= ALL_PAIRS_MAX
         for number in range(count):
@@ -203,10 +210,16 @@ class World:
         return self.hosts
 
     def join(self, name: str, *, by: Host, region: str = "", is_open: bool = True) -> Host:
-        """Add a member with a ticket and the address of *by*. Takes virtual time."""
+        """
+        Add a simulated host that joins the mesh at the invitation of the host *by*; return it.
+
+        This advances simulated time until the invitation has been issued.
+        """
         joined: list[Host] = []
         self.invite(name, by=by, region=region, is_open=is_open, then=joined.append)
-        assert self.run_until(lambda: bool(joined), within_s=5.0), "no grant"
+        assert self.run_until(lambda: bool(joined), within_s=5.0), (
+            f"{by.name} did not issue an invitation within 5 simulated seconds"
+        )
         return joined[0]
 
     def invite(
@@ -219,9 +232,10 @@ class World:
         then: Callable[[Host], object],
     ) -> None:
         """
-        Request a ticket from *by*, start a new member with it, and pass that to *then*.
+        Ask the host *by* for an invitation (ticket), and start a new simulated host with it.
 
-        Nothing happens if *by* is Byzantine, refuses, or dies before it replies.
+        The new host is passed to *then*. Nothing happens if *by* is Byzantine, refuses, or dies
+        before it replies.
         """
         if by.attacker is not None:
             return
@@ -242,7 +256,7 @@ class World:
         by.put(request)
 
     def clone(self, host: Host) -> Host:
-        """Start a copy of a running home on another machine, so that one key runs twice."""
+        """Start a copy of a host's disk and key on a new machine, so that a node runs twice."""
         twin = self.add(f"{host.name}-twin-{len(self.hosts)}", host.region, of=host)
         host.is_honest = twin.is_honest = False
         # Writes that it acknowledged but never sent may be lost with its log.
@@ -261,7 +275,7 @@ class World:
         seed: bytes | None = None,
         of: Host | None = None,
     ) -> Host:
-        """Add a stopped host, with a key from *seed* or as a copy *of* another's home."""
+        """Add a stopped simulated host, with a key from *seed* or as a copy of the host *of*."""
         signer = of.signer if of else self.decoder.scheme.signer(seed or seed_of(self.seed, name))
         rng = Random(self.random.getrandbits(64))
         number = len(self.hosts)
@@ -277,7 +291,11 @@ class World:
     def submit(
         self, host: Host, *writes: Write, level: str = EVENTUAL, session: str = ""
     ) -> int | None:
-        """Submit a local write; return its request number, or None if it is not served."""
+        """
+        Submit writes to a simulated host as its client, and return the request's number.
+
+        Returns None, and submits nothing, if the host is down or Byzantine.
+        """
         if not host.is_up or host.attacker is not None:
             return None
         request = Submit(host.next_request(), writes, level, session)
@@ -286,16 +304,16 @@ class World:
         return request.request
 
     def deliver(self, host: Host, item: Input) -> None:
-        """Deliver an input from outside the network."""
+        """Deliver a local input, such as a client's request, to a simulated host's engine."""
         host.put(item)
 
     def partition(self, *groups: Groups, during: tuple[float, float] | None = None) -> None:
         """
-        Let hosts reach only their own group. Hosts in no group are isolated.
+        Partition the simulated network into *groups* of hosts. Hosts in no group are isolated.
 
         Args:
             groups: Host numbers.
-            during: The start and end in world seconds; by default from now until `heal`.
+            during: The start and end in simulated seconds; by default from now until `heal`.
         """
         side = {number: at for at, group in enumerate(groups) for number in sorted(group)}
         numbers = range(len(self.hosts))
@@ -310,7 +328,7 @@ class World:
     def cut(
         self, pairs: Collection[tuple[int, int]], *, during: tuple[float, float] | None = None
     ) -> None:
-        """Cut directed paths, given as (source, target), now or for a period."""
+        """Block packets between these (source, target) hosts, from now on or *during* a period."""
         if during is None:
             self._cut(pairs)
             return
@@ -324,12 +342,12 @@ class World:
         self.network.paths_changed()
 
     def restore(self, pairs: Collection[tuple[int, int]]) -> None:
-        """Restore the paths of one `cut`."""
+        """Unblock packets between the (source, target) hosts that an earlier `cut` blocked."""
         self.network.conditions.restore(pairs)
         self.network.paths_changed()
 
     def heal(self) -> None:
-        """Remove all network faults and bring every host back up."""
+        """Remove all injected faults and attacks, and restart the simulated hosts that died."""
         self.fault_state.clear()
         self.network.conditions.clear()
         self.network.cancel_truncations()
@@ -349,7 +367,7 @@ class World:
 
 @define(eq=False)
 class _Granted(Watcher):
-    """Waits for the reply to one request."""
+    """Waits for a simulated host to issue the grant for an invitation, and passes it to `then`."""
 
     watch: Watch
     inviter: Host

@@ -1,9 +1,9 @@
 """
-Random writes by kind, on the Worknodes that a session can see.
+Random writes by kind, on the tree items (Worknodes) that a host can see.
 
-There are few Worknodes and field names, and the oldest Worknodes are the most popular (Zipf), so
-hosts contend for the same cells. Values are numbered, so a register never gets the same value twice
-and each read identifies its write.
+There are few items and field names, and the oldest items are the most popular (Zipf), so hosts
+contend for the same fields. Values are numbered, so a register never gets the same value twice and
+each read identifies its write.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ from mesh.core.writes import (
 
 #: Set elements that are repeatedly added and removed; others are added once and stay.
 TAGS: Final = 16
-#: Worknodes of one bulk import; three writes each, below `mesh.core.limits.GROUP_OPS_MAX`.
+#: Items of one bulk import; two writes each, below `mesh.core.limits.GROUP_OPS_MAX`.
 IMPORTED_MAX: Final = 100
-#: Distinct imports. Hosts repeat them with the same keys, which gives the same Worknodes.
+#: Distinct imports. Hosts repeat them with the same keys, which gives the same items.
 IMPORTS: Final = 8
 
 Writes = tuple[Write, ...]
@@ -40,24 +40,24 @@ Writes = tuple[Write, ...]
 
 @define(eq=False)
 class WriteGenerator:
-    """Draws writes on the Worknodes that one host sees."""
+    """Generates the random writes of a simulated workload, on the tree items that a host knows."""
 
     random: Random
     _number: count[int] = field(factory=lambda: count(1))
 
     def write(self, kind: str, root: WorknodeId, nodes: Sequence[WorknodeId]) -> Writes:
         """
-        Return the writes of one submit.
+        Generate the random writes of one atomic request.
 
         Args:
-            kind: One of `KINDS`.
-            root: The root Worknode.
-            nodes: Other Worknodes, most popular first; may be empty.
+            kind: The kind of request, such as `create` or `move`; one of `KINDS`.
+            root: The id of the tree's root.
+            nodes: The ids of other tree items, most popular first; may be empty.
         """
         return _KINDS[kind](self, root, nodes)
 
     def popular(self, root: WorknodeId, nodes: Sequence[WorknodeId]) -> WorknodeId:
-        """Choose a Worknode; the k-th is chosen about 1/k as often as the first."""
+        """Choose a tree item by Zipf's law: the k-th is chosen about 1/k as often as the first."""
         if not nodes:
             return root
         return nodes[int((len(nodes) + 1) ** self.random.random()) - 1]
@@ -106,7 +106,7 @@ class WriteGenerator:
         return (Move(self.random.choice(nodes), TRASH),)
 
     def _bulk(self, root: WorknodeId, _nodes: Sequence[WorknodeId]) -> Writes:
-        """Import a list. Each row maps to the same Worknode on every host that imports it."""
+        """Generate a bulk import of tasks; repeating it on any host yields the same task ids."""
         which, rows = self.random.randrange(IMPORTS), self.random.randint(10, IMPORTED_MAX)
         found: list[Write] = []
         for row in range(rows):
@@ -117,7 +117,7 @@ class WriteGenerator:
         return tuple(found)
 
     def _mixed(self, root: WorknodeId, nodes: Sequence[WorknodeId]) -> Writes:
-        """Return an atomic batch of writes to a new Worknode and to existing ones."""
+        """Generate an atomic batch of writes that creates a task and changes existing items."""
         nonce = self.random.randbytes(16)
         return (
             Create(root, "task", nonce=nonce),

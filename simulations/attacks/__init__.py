@@ -15,7 +15,11 @@ if TYPE_CHECKING:
 
 @frozen
 class Attack:
-    """One kind of attack. Message filters that `begin` installs are removed when it ends."""
+    """
+    A kind of Byzantine attack: `begin` runs when it starts, and `act` once per simulated second.
+
+    Filters on outgoing messages that `begin` installs are removed when the attack ends.
+    """
 
     act: Callable[[Attacker], None] | None = None
     begin: Callable[[Attacker], None] | None = None

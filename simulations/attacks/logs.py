@@ -35,14 +35,14 @@ BRANCH_MAX: Final = 16
 GRANTS_MAX: Final = 3
 #: How far in the future the timestamps are, in ms: ten years.
 AHEAD_MS: Final = 10 * 365 * 24 * 3_600_000
-#: Future entries per attack; each stays parked on every host until the run ends.
+#: Future-dated entries per attack; each stays unapplied on every host until the run ends.
 AHEAD_MAX: Final = 64
 #: An accomplice's permissions: those of a member, without DELEGATE.
 PERMS: Final = permissions.MEMBER & ~permissions.DELEGATE
 
 
 def _create(attacker: Attacker, signer: Signer) -> Op:
-    """Create a Worknode of the signer's own, which cannot disturb any acknowledged write."""
+    """Build an operation that creates a new task, and so cannot disturb any acknowledged write."""
     parent = root_worknode(attacker.mesh_id)
     key = own_key(signer.public, attacker.random.randbytes(16))
     node = worknode_id(parent, CLASS_OWN, key)
@@ -54,7 +54,7 @@ def _create(attacker: Attacker, signer: Signer) -> Op:
 def _data(
     attacker: Attacker, signer: Signer, leaf: bytes, after: Entry | None, *, ahead_ms: int = 0
 ) -> Entry:
-    """Return a well-formed, signed data entry that creates a Worknode."""
+    """Return a well-formed, signed log entry that creates a task and follows the entry *after*."""
     return make_entry(
         signer,
         mesh_id=attacker.mesh_id,
@@ -73,14 +73,14 @@ def _last(log: list[Entry]) -> Entry | None:
 
 
 def _send_branches(attacker: Attacker, branches: tuple[list[Entry], list[Entry]]) -> None:
-    """Send one entire branch to even-numbered hosts and the other to odd-numbered ones."""
+    """Send one branch of a forked log to even-numbered hosts, and the other to the rest."""
     for end in attacker.ends:
         branch = branches[end.peer.host % 2]
         attacker.inject(end, Push(tuple(entry.encode() for entry in branch)))
 
 
 def fork_data(attacker: Attacker) -> None:
-    """Extend both branches of its data log, and send each to different peers."""
+    """Attack by forking the attacker's log of writes: send different peers different branches."""
     if not attacker.ends:
         return
     if "data" not in attacker.branches:
@@ -116,7 +116,11 @@ def _grant(attacker: Attacker, audience: NodeKey, leaf: bytes, after: Entry | No
 
 
 def fork_authority(attacker: Attacker) -> None:
-    """Admit an accomplice on each branch of its authority log, which writes immediately."""
+    """
+    Attack by forking the attacker's log of grants, admitting an accomplice on each branch.
+
+    Each accomplice immediately writes under its grant.
+    """
     if not attacker.ends:
         return
     names = [f"{attacker.host.name} accomplice {side}" for side in range(2)]
@@ -140,7 +144,7 @@ def fork_authority(attacker: Attacker) -> None:
 
 
 def write_ahead(attacker: Attacker) -> None:
-    """Sign an otherwise valid entry with a timestamp ten years in the future."""
+    """Attack by sending an otherwise valid log entry with a timestamp ten years in the future."""
     if not attacker.ends:
         return
     log, _ = attacker.branches.setdefault("ahead", ([], []))
@@ -174,7 +178,7 @@ class _ImpersonatingSigner:
 
 
 def _impersonated_entry(attacker: Attacker) -> Entry:
-    """Return a successor to the victim's last entry, signed with the wrong key."""
+    """Forge the next entry in a random honest node's log, signing with the attacker's key."""
     victim = attacker.victim()
     own = victim.signer.public
     entries = [stored.entry for stored in attacker.host.disk.store.entries()]
@@ -218,7 +222,7 @@ def _not_canonical(attacker: Attacker) -> Push:
 
 
 def _forged_fork_proof(attacker: Attacker) -> ForkProof:
-    """Return a fork proof against an honest member, with forged headers."""
+    """Forge evidence that an honest node forked its log: two conflicting entry headers."""
     left = _impersonated_entry(attacker)
     changed = evolve(left.header, hlc=left.header.hlc + 1)
     right = make_entry(
@@ -248,7 +252,11 @@ _FORGERIES: Final[tuple[Callable[[Attacker], Push | ForkProof], ...]] = (
 
 
 def forge(attacker: Attacker) -> None:
-    """Send one forgery on one link, which the receiver will close."""
+    """
+    Attack by sending one peer a forged or corrupt log entry, or false evidence of a log fork.
+
+    The peer should respond by closing the connection.
+    """
     ends = attacker.ends
     if ends:
         attacker.inject(attacker.random.choice(ends), attacker.random.choice(_FORGERIES)(attacker))

@@ -26,7 +26,7 @@ _NUMBERS: Final = 1 << 32
 
 
 def _read(attacker: Attacker, data: bytes) -> Message | Unknown | None:
-    """Decode a message; None if it is malformed, as another attacker's may be."""
+    """Decode a peer message for the attacker to inspect; None if it is malformed."""
     try:
         return attacker.world.decoder.message(data, size_max=MESSAGE_BYTES_MAX)
     except ProtocolViolation:
@@ -34,7 +34,7 @@ def _read(attacker: Attacker, data: bytes) -> Message | Unknown | None:
 
 
 def withhold(attacker: Attacker) -> None:
-    """Complete the hello, then receive everything and send nothing."""
+    """Attack by staying silent: after the handshake, receive everything and send nothing."""
 
     def message_filter(_link: int, data: bytes) -> bytes | None:
         if isinstance(_read(attacker, data), Hello | Goodbye):
@@ -46,7 +46,12 @@ def withhold(attacker: Attacker) -> None:
 
 
 def falsify_replies(attacker: Attacker) -> None:
-    """Answer each sync check with the requester's own hashes, and claim unsigned log heads."""
+    """
+    Attack by lying in replies: always appear in sync, and cite log entries that do not exist.
+
+    Each anti-entropy check is answered with the requester's own hashes. Some handshakes attribute
+    to the peer a log entry that it never signed.
+    """
 
     def message_filter(link: int, data: bytes) -> bytes | None:
         message = _read(attacker, data)
@@ -81,7 +86,7 @@ def _invented(attacker: Attacker) -> SignedHeader:
 
 
 def announce_missing(attacker: Attacker) -> None:
-    """Announce entries that do not exist, in real and invented logs."""
+    """Attack by announcing log entries that do not exist, by both real and invented authors."""
     world, random = attacker.world, attacker.random
     for end in attacker.ends:
         authors = sorted({host.signer.public for host in world.hosts})
@@ -100,5 +105,5 @@ def announce_missing(attacker: Attacker) -> None:
             attacker.inject(end, Roots(auth_root, data_root, random.randrange(_NUMBERS)))
 
 
-#: A `Roots` is two roots and a number.
+#: The size limit of a `Roots` message, which has two hashes and a number.
 _ROOTS_BYTES_MAX: Final = 96

@@ -34,7 +34,7 @@ REPLAYED: Final = 4
 OLD_ENTRIES: Final = 32
 #: How often a flood sends each kind of message per link and round.
 WAVES: Final = 2
-#: Rows, lanes or ids per flood message.
+#: Logs or ids listed per flood message.
 FLOOD_ROWS: Final = 128
 #: Bytes that each request in a flood asks for.
 FLOOD_BUDGET: Final = 64 * 1024
@@ -50,7 +50,7 @@ def _old(attacker: Attacker) -> Push:
 
 
 def replay(attacker: Attacker) -> None:
-    """Resend old entries and previously received messages to every peer."""
+    """Attack by resending old log entries and previously received messages to every peer."""
     for end in attacker.ends:
         attacker.inject(end, _old(attacker))
         for _ in range(min(REPLAYED, len(attacker.received))):
@@ -120,7 +120,7 @@ _FLOOD: Final[tuple[Callable[[Attacker], Message], ...]] = (
 
 
 def flood(attacker: Attacker) -> None:
-    """Send, on all links, every message that costs the receiver more than the sender."""
+    """Attack by flooding all peers with messages that cost the receiver more than the sender."""
     for end in attacker.ends:
         for _ in range(WAVES):
             for make in _FLOOD:
@@ -144,7 +144,7 @@ def _value(attacker: Attacker) -> Value:
 
 
 def _malformed(attacker: Attacker) -> bytes:
-    """Return a message with a known tag and arbitrary fields."""
+    """Return a malformed peer message: a valid type tag followed by random fields."""
     tag = attacker.random.choice(sorted(TAGS.values()))
     return encode((tag, *(_value(attacker) for _ in range(attacker.random.randrange(6)))))
 
@@ -154,7 +154,7 @@ def _noise(attacker: Attacker) -> bytes:
 
 
 def _damaged(attacker: Attacker) -> bytes:
-    """Return a received message with one byte changed or its end truncated."""
+    """Return a message that the attacker received, with a bit flipped or its end cut off."""
     if not attacker.received:
         return _noise(attacker)
     data = bytearray(attacker.received[attacker.random.randrange(len(attacker.received))][1])
@@ -166,7 +166,7 @@ def _damaged(attacker: Attacker) -> bytes:
 
 
 def send_garbage(attacker: Attacker) -> None:
-    """Send one malformed message on one link."""
+    """Attack by sending one malformed message to a random peer."""
     ends = attacker.ends
     if ends:
         make = attacker.random.choice((_malformed, _noise, _damaged))

@@ -1,8 +1,9 @@
 """
-Checkers: watchers that verify the invariants of honest hosts under any faults.
+Checkers: observers that verify the invariants of honest simulated hosts under any faults.
 
 Each checker raises `Violation` when its invariant fails. Some check every step, some a sample, and
-some only *at rest*, after the faults are healed and the hosts have converged.
+some only *at rest*, after the faults are healed and the hosts have converged. The names of those in
+`CHECKERS` appear in JSON keys of `mesh sim`, so they must not change.
 """
 
 from __future__ import annotations

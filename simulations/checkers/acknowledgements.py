@@ -2,8 +2,8 @@
 The record of acknowledged writes, against which the write checkers compare the mesh.
 
 A write with a successful reply is *acknowledged*. One with an error did not happen, and one without
-a reply may have. A LOCAL write has no entry yet when it is acknowledged, so writes are tracked by
-their effects: counter sums, log records and register timestamps.
+a reply may have. A buffered (LOCAL) write has no log entry yet when it is acknowledged, so writes
+are tracked by their effects: counter sums, appended values and register timestamps.
 """
 
 from __future__ import annotations
@@ -39,15 +39,15 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.world import World
 
-#: A field: (Worknode, namespace, name). The kind of write determines its type.
+#: A field: (tree item, namespace, name). The kind of write determines its type.
 Cell: TypeAlias = tuple[WorknodeId, int, str]
-#: A record of a log, or an element of a set, with its encoded value.
+#: A value appended to a list field, or an element of a set: its field and encoded value.
 Item: TypeAlias = tuple[Cell, bytes]
 
 
 @define
 class HostWrites:
-    """The writes that one host has acknowledged."""
+    """The writes that one simulated host has acknowledged to its clients, and so must not lose."""
 
     #: Entry ids, in the order of acknowledgement.
     entries: dict[bytes, None] = field(factory=dict)
@@ -61,7 +61,7 @@ class HostWrites:
     lost_appended: Counter[Item] = field(factory=Counter)
 
     def add(self, write: Write | ops.Payload, node: WorknodeId) -> None:
-        """Record an increment or a log append."""
+        """Record a write to the tree item *node*, if it is a counter increment or list append."""
         match write:
             case Increment(ns=ns, name=name, amount=amount) | ops.Increment(ns, name, amount):
                 self.sums[node, ns, name] += amount
@@ -72,7 +72,11 @@ class HostWrites:
                 pass
 
     def keep_only(self, kept: HostWrites) -> None:
-        """Mark writes missing from *kept*, which has unacknowledged ones too, as maybe lost."""
+        """
+        After a disk loses data, mark acknowledged writes that are not in *kept* as possibly lost.
+
+        *kept* has the writes that survive on any disk, including unacknowledged ones.
+        """
         for cell in {*self.sums, *kept.sums}:
             low, high = self.lost_sums.get(cell, (0, 0))
             decrements = self.decrements[cell] - kept.decrements[cell]
@@ -86,7 +90,11 @@ class HostWrites:
 
 @define(eq=False)
 class Acknowledgements(Watcher):
-    """The acknowledged writes of all hosts, and the pending ones. One per world; see `of`."""
+    """
+    Tracks the writes that simulated hosts have acknowledged, and those still without a reply.
+
+    The invariant checkers of a simulation share one instance; see `of`.
+    """
 
     world: World
     by_host: dict[int, HostWrites] = field(factory=dict)
@@ -105,7 +113,11 @@ class Acknowledgements(Watcher):
 
     @classmethod
     def of(cls, world: World) -> Acknowledgements:
-        """Return the world's record. The first caller creates it and is notified after it."""
+        """
+        Return the simulation's shared tracker of acknowledged writes, creating it on first use.
+
+        It is registered before the checker that first asks for it, so it sees each event earlier.
+        """
         for watcher in world.watch.watchers:
             if isinstance(watcher, cls):
                 return watcher
@@ -134,7 +146,7 @@ class Acknowledgements(Watcher):
         if request is None or reply.error is not None:
             return
         done = reply.value
-        assert isinstance(done, Submitted), f"{done!r} is not a reply to a submit"
+        assert isinstance(done, Submitted), f"expected the reply to a write request, got {done!r}"
         acknowledged = self.of_host(host)
         if done.entry:
             acknowledged.entries[done.entry] = None
@@ -161,7 +173,7 @@ class Acknowledgements(Watcher):
                 pass
 
     def unknown(self) -> list[tuple[int, Write]]:
-        """Return (host, write) for every write that was never answered."""
+        """Return (host number, write) for each write that got no reply and may have happened."""
         return [
             (host, write)
             for (host, _), request in self.unanswered.items()

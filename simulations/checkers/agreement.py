@@ -37,7 +37,7 @@ EntrySet: TypeAlias = tuple[bytes, bytes, tuple[bytes, ...]]
 
 @define(eq=False)
 class Agreement(Checker):
-    """Compares the state hashes of hosts that store the same entries."""
+    """Checks that simulated hosts with the same log entries have the same state hash."""
 
     NAME: ClassVar[str] = "agreement"
 
@@ -65,7 +65,9 @@ class Agreement(Checker):
         known = self._states.get(entry_set)
         if known is not None:
             same = known[0] == state
-            self.require(host, f"same frontier as {known[1]}, but a different state", that=same)
+            self.require(
+                host, f"has the same log entries as {known[1]}, but a different state", that=same
+            )
             return
         self._states[entry_set] = (state, host.name)
         if len(self._states) > STATES_MAX:
@@ -78,7 +80,7 @@ class Agreement(Checker):
         # entries while it was one, but none needs them.
         attackers = [host.attacker for host in self.world.hosts if host.attacker is not None]
         excluded |= {key for attacker in attackers for key in attacker.accomplices}
-        # Not every branch of a forked lane is required; the state hash covers the valid part.
+        # Not every branch of a forked log is required; the state hash covers the valid part.
         excluded |= {author for author, _ in hosts[0].running.replica.forked()}
         first = hosts[0]
         logs = _honest_logs(first, excluded)
@@ -89,14 +91,16 @@ class Agreement(Checker):
         for host in hosts[1:]:
             replica = host.running.replica
             same = _honest_logs(host, excluded) == logs
-            self.require(host, f"entries differ from {first.name}", that=same)
+            self.require(host, f"stores different log entries than {first.name}", that=same)
             same = replica.port.roots() == roots
-            self.require(host, f"frontier differs from {first.name}", that=same)
+            self.require(host, f"reports different log hashes than {first.name}", that=same)
             state_hash = replica.state_hash()
             state, name = states.setdefault(_parked(host), (state_hash, host.name))
             if name != host.name:
                 self.require(
-                    host, f"same entries as {name}, different state", that=state_hash == state
+                    host,
+                    f"has the same log entries as {name}, but a different state",
+                    that=state_hash == state,
                 )
 
 
@@ -106,7 +110,7 @@ def _parked(host: Host) -> frozenset[bytes]:
 
 
 def _honest_logs(host: Host, excluded: set[NodeKey]) -> set[bytes]:
-    """Return the ids on disk, except entries by *excluded*, which hosts may lack."""
+    """Return the ids of the log entries on a host's disk, except those by *excluded* authors."""
     return {
         stored.entry.id
         for stored in host.disk.store.entries()

@@ -27,12 +27,16 @@ if TYPE_CHECKING:
 
 @define(eq=False)
 class Authority(Checker):
-    """Checks intruders' operations when they are stored, and again at rest."""
+    """
+    Checks that honest hosts apply exactly those writes of a malicious member that are permitted.
+
+    Forbidden writes are checked when they are stored, and all writes at the end of the run.
+    """
 
     NAME: ClassVar[str] = "authority"
 
     def intruders(self) -> Iterator[Intruder]:
-        """Yield the world's intruders."""
+        """Yield the simulated members that deliberately write beyond what their grants permit."""
         return (watcher for watcher in self.world.watch.watchers if isinstance(watcher, Intruder))
 
     def recorded(self, host: Host, records: Sequence[Record]) -> None:
@@ -57,7 +61,7 @@ class Authority(Checker):
         if is_applied is not None:
             self.checks += 1
             if is_applied:
-                self.fail(host, f"shows {operation.op}, which no grant covers")
+                self.fail(host, f"applied an operation that no grant permits: {operation.op}")
 
     def _check_authorized(self, host: Host, intruder: Intruder) -> None:
         stored = host.running.replica.port.row(intruder.signer.public, 1).seq
@@ -71,11 +75,17 @@ class Authority(Checker):
             payload = covered[-1].op.payload
             assert isinstance(payload, ops.Register), "only register writes are authorized"
             shown = reading.register(host.running.replica, intruder.scope, payload.ns, payload.name)
-            self.require(host, f"lacks {payload}, which is covered", that=shown == payload.value)
+            self.require(
+                host, f"did not apply the authorized write {payload}", that=shown == payload.value
+            )
 
 
 def _is_applied(host: Host, operation: IntruderOp) -> bool | None:
-    """Whether the operation took effect; None if it is not stored or leaves no trace."""
+    """
+    Whether a malicious member's operation took effect on *host*.
+
+    Returns None if the host does not store it, or if this kind of operation leaves no trace.
+    """
     replica, op = host.running.replica, operation.op
     n, record = replica.table.number.get(operation.entry), replica.store.worknodes.get(op.node)
     if n is None:

@@ -88,7 +88,11 @@ _ENGINE: Final[tuple[tuple[str, int, _Read], ...]] = (
 
 @define(eq=False)
 class Bounds(Checker):
-    """Checks queue and cache limits on a sample of steps, and on every host at the end."""
+    """
+    Checks that simulated hosts keep their queues and caches within their size limits.
+
+    It checks a sample of steps, and every host at the end of the run.
+    """
 
     NAME: ClassVar[str] = "bounds"
 
@@ -124,4 +128,6 @@ class Bounds(Checker):
         if value > self.high_water.get(name, -1):
             self.high_water[name] = value
             if limit is not None and value > limit:
-                self.fail(host, f"{value} {name}, at most {limit}")
+                self.fail(
+                    host, f"the queue or cache {name!r} has size {value}, over its limit {limit}"
+                )

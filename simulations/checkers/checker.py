@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 @define(eq=False)
 class Checker(Watcher):
     """
-    Verifies one invariant, on honest hosts only.
+    The base class of observers that verify one invariant on the honest hosts of a simulation.
 
     `checks` counts the checks that could have failed, so a run can report which faults each checker
     has covered. A checker that checked nothing has proved nothing.
@@ -28,11 +28,11 @@ class Checker(Watcher):
     checks: int = 0
 
     def fail(self, host: Host, message: str) -> NoReturn:
-        """Raise a violation at *host*."""
+        """Raise a `Violation` of this checker's invariant on *host*, with the simulated time."""
         raise Violation(self.NAME, host.name, f"{message} (at {self.world.now_s:.3f} s)")
 
     def require(self, host: Host, message: str, *, that: bool) -> None:
-        """Count one check, and raise a violation with *message* unless *that* is true."""
+        """Count an invariant check, and raise `Violation` with *message* if *that* is false."""
         self.checks += 1
         if not that:
             self.fail(host, message)

@@ -33,9 +33,13 @@ WAIT_S_MAX: Final = 60.0
 
 @define(eq=False)
 class DelegatedGrants(Checker):
-    """Checks the grants that hosts sign; *swarm* is the only task group that accepts helpers."""
+    """
+    Checks that idle nodes promptly get narrow, temporary grants to run another region's tasks.
 
-    NAME: ClassVar[str] = "lent rights"
+    *swarm* is the only group of tasks that accepts such helpers.
+    """
+
+    NAME: ClassVar[str] = "helper grants"
 
     swarm: WorknodeId = field(kw_only=True)
     #: Grants by helper.
@@ -56,15 +60,25 @@ class DelegatedGrants(Checker):
                 continue
             grant = decode_grant(record.entry.body)
             is_opted_in = [scope.id for scope in grant.scopes] == [self.swarm]
-            self.require(host, "grants rights on a swarm that has not opted in", that=is_opted_in)
+            self.require(
+                host, "issued a grant on tasks that do not accept helpers", that=is_opted_in
+            )
             is_narrow = not grant.perms & ~_ALLOWED and grant.exp_ms <= host.now.wall_ms + _DAY_MS
-            self.require(host, "grants too much, or for too long", that=is_narrow)
+            self.require(
+                host,
+                "issued a helper too many permissions, or for longer than a day",
+                that=is_narrow,
+            )
             self.issued[grant.audience] += 1
             count = self.issued[grant.audience]
-            self.require(host, f"issues grant {count} to a helper", that=count <= 1 + self._faults)
+            self.require(
+                host,
+                f"issued one helper {count} grants, more than the faults explain",
+                that=count <= 1 + self._faults,
+            )
 
     def idle(self, host: Host, backlog: Backlog) -> None:
-        """Check how long *host*, whose agent found no task, has been waiting for a grant."""
+        """Check that an idle *host* has not waited too long for a grant to run others' tasks."""
         founder, component, now_s = self.world.hosts[0], components_of(self.world), self.world.now_s
         is_due = (
             host.region != founder.region
@@ -76,4 +90,8 @@ class DelegatedGrants(Checker):
             self._since_s.pop(host.number, None)
             return
         waited_s = now_s - self._since_s.setdefault(host.number, now_s)
-        self.require(host, f"has waited {waited_s:.0f} s for a grant", that=waited_s <= WAIT_S_MAX)
+        self.require(
+            host,
+            f"has waited {waited_s:.0f} s for a grant to run another region's tasks",
+            that=waited_s <= WAIT_S_MAX,
+        )

@@ -1,8 +1,8 @@
 """
 Durability order: no effect after a `Persist` is visible before its records are on disk.
 
-A host sends its own entry only after committing it, together with the `sent` mark. Subscribers
-receive no event, and requests no reply, for an entry or LOCAL row that is not on disk.
+A host sends its own log entry only after committing it, together with a record that it was sent.
+Subscribers receive no event, and requests no reply, for a write that is not on disk.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _CARRIERS: Final = frozenset({TAGS[Push], TAGS[Entries]})
 
 @define
 class _Durable:
-    """How much of a host's own two logs is on disk, and how much is marked as sent."""
+    """How much of a host's own logs is on its disk, and how much is recorded there as sent."""
 
     heads: list[int] = field(factory=lambda: [0, 0])
     sent: tuple[int, int] = (0, 0)
@@ -43,7 +43,7 @@ class _Durable:
 
 @define(eq=False)
 class Durability(Checker):
-    """Checks every message, event and reply that leaves a host."""
+    """Checks that no log entry, event or reply leaves a host before its data is on disk."""
 
     NAME: ClassVar[str] = "durability"
 
@@ -75,25 +75,27 @@ class Durability(Checker):
             return
         decoder = self.world.decoder
         message = decoder.message(data, size_max=MESSAGE_BYTES_MAX)
-        assert isinstance(message, Push | Entries), "checked by its tag"
+        assert isinstance(message, Push | Entries), "the message does not match its type tag"
         durable, own = self._hosts[host.number], host.signer.public
         for encoded in message.entries:
             header = decoder.entry(encoded).header
             if header.author == own:
                 is_durable = header.seq <= durable.heads[header.lane]
                 self.require(
-                    host, f"own entry {header.seq} leaves before it is on disk", that=is_durable
+                    host, f"sent its log entry {header.seq} before it was on disk", that=is_durable
                 )
                 is_marked = header.seq <= durable.sent[header.lane]
                 self.require(
-                    host, f"own entry {header.seq} leaves without a mark on disk", that=is_marked
+                    host,
+                    f"sent its log entry {header.seq} before recording on disk that it was sent",
+                    that=is_marked,
                 )
 
     def emitted(self, host: Host, events: Sequence[Event]) -> None:
         if events and host.is_honest:
             is_durable = events[-1].cursor <= self._hosts[host.number].cursor
             self.require(
-                host, f"event {events[-1].cursor} is emitted before it is on disk", that=is_durable
+                host, f"emitted event {events[-1].cursor} before it was on disk", that=is_durable
             )
 
     def answered(self, host: Host, reply: Reply) -> None:
@@ -102,7 +104,9 @@ class Durability(Checker):
             found = host.disk.store.entries_by_id((done.entry,))
             is_durable = len(found) == 1 and found[0].entry.header.lane == LANE_DATA
             self.require(
-                host, f"request {reply.request} is answered before it is on disk", that=is_durable
+                host,
+                f"acknowledged write request {reply.request} before it was on disk",
+                that=is_durable,
             )
 
 

@@ -21,13 +21,13 @@ if TYPE_CHECKING:
     from mesh.worknode.store import Store
     from simulations.host import Host
 
-#: One in this many Worknodes is followed, since each read costs as much as hashing it.
+#: One in this many tree items is followed, since each read costs as much as hashing it.
 _ONE_IN: Final = 4
 
 
 @define
 class _Subscriber:
-    """The hashes of what one subscriber has read since its host last started."""
+    """A simulated subscriber to change events: the hash of each tree item as it last read it."""
 
     hashes: dict[WorknodeId, int]
     created: set[int] = field(factory=set)
@@ -35,7 +35,7 @@ class _Subscriber:
 
 @define(eq=False)
 class Events(Checker):
-    """Checks that a subscriber who reads only when notified ends up with the current state."""
+    """Checks that a subscriber who rereads items only on change events misses no change."""
 
     NAME: ClassVar[str] = "events"
 
@@ -54,7 +54,9 @@ class Events(Checker):
                 creation = hash((event.node, event.actor, event.hlc))
                 self.checks += 1
                 if creation in subscriber.created:
-                    self.fail(host, f"the creation of {event.node.hex()[:8]} is reported twice")
+                    self.fail(
+                        host, f"the creation of item {event.node.hex()[:8]} is reported twice"
+                    )
                 subscriber.created.add(creation)
 
     def quiesced(self) -> None:
@@ -70,7 +72,7 @@ class Events(Checker):
             for node, digest in _hash_all(host.running.replica.store).items():
                 self.checks += 1
                 if hashes.get(node, _NOTHING) != digest:
-                    self.fail(host, f"no event for a change of {node.hex()[:8]}")
+                    self.fail(host, f"emitted no event for a change of item {node.hex()[:8]}")
 
 
 def _hash_all(store: Store) -> dict[WorknodeId, int]:
@@ -82,7 +84,7 @@ def _is_followed(node: WorknodeId) -> bool:
 
 
 def _hash_node(store: Store, node: WorknodeId) -> int:
-    """Hash a Worknode's content and position, using the host's cheap local operation ids."""
+    """Hash a tree item's fields and parent; the hash is comparable only on the same host."""
     record = store.worknodes.get(node)
     if record is None:
         return _NOTHING

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 @define(eq=False)
 class Files(Checker):
-    """A finished download is intact, no stored byte is downloaded again, and state is bounded."""
+    """Checks that downloaded files are intact, no byte is fetched twice, and memory is bounded."""
 
     NAME: ClassVar[str] = "files"
 
@@ -34,7 +34,7 @@ class Files(Checker):
         for effect in effects:
             if type(effect) is StoreRange and effect.data:
                 stored = len(host.blobs.partial.get(effect.digest, b""))
-                what = f"bytes from {effect.offset} were downloaded, and {stored} are stored"
+                what = f"downloaded from offset {effect.offset} although {stored} bytes are stored"
                 self.require(host, what, that=effect.offset == stored)
         machine = host.running.machines.files
         is_bounded = (
@@ -42,7 +42,9 @@ class Files(Checker):
             and len(machine.server.pending) <= READS_MAX
             and len(machine.server.seen) <= SEEN_MAX
         )
-        self.require(host, "file transfer exceeds a limit", that=is_bounded)
+        self.require(
+            host, "tracks more file transfers, reads or searches than allowed", that=is_bounded
+        )
 
     def answered(self, host: Host, reply: Reply) -> None:
         digest = self._fetching.pop((host.number, reply.request), None)
@@ -50,7 +52,9 @@ class Files(Checker):
             self.require_intact(host, digest, "a download succeeded")
 
     def require_intact(self, host: Host, digest: bytes, cause: str) -> None:
-        """Require that *host* has the file, because of *cause*."""
+        """Require that *host* has an intact copy of a file; *cause* explains why it should."""
         content = host.blobs.complete.get(digest)
         is_intact = content is not None and hashlib.sha256(content).digest() == digest
-        self.require(host, f"{cause}, but {digest.hex()[:8]} is not intact here", that=is_intact)
+        self.require(
+            host, f"{cause}, but file {digest.hex()[:8]} is missing or corrupt", that=is_intact
+        )

@@ -24,7 +24,7 @@ _RECOVERY_S: Final = 100.0
 
 @define(eq=False)
 class FreshProgress(Checker):
-    """Checks, before an agent reports progress, that its previous report reached all hosts."""
+    """Checks that each report of a task's progress reaches all connected hosts before the next."""
 
     NAME: ClassVar[str] = "fresh progress"
 
@@ -35,7 +35,11 @@ class FreshProgress(Checker):
         self._calm_from_s = self.world.now_s + _RECOVERY_S
 
     def expect(self, host: Host, task: WorknodeId, percent: int) -> None:
-        """Require that connected hosts show the *percent* that *host* reported `REPORT_S` ago."""
+        """
+        Require that all hosts connected to *host* show the task progress that it last reported.
+
+        *percent* is that progress, and was reported `REPORT_S` seconds ago.
+        """
         conditions = self.world.network.conditions
         if conditions.path_changes != self._path_changes:
             self._path_changes = conditions.path_changes
@@ -50,4 +54,8 @@ class FreshProgress(Checker):
             claim = replica.store.task_state(task).holder
             if claim and replica.store.order(dot_entry(claim.at))[0] == host.signer.public:
                 shown = register(replica, task, *PROGRESS)
-                self.require(other, f"shows {shown!r} % for {percent} %", that=shown == percent)
+                self.require(
+                    other,
+                    f"shows stale task progress: {shown!r}% instead of {percent}%",
+                    that=shown == percent,
+                )

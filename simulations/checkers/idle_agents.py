@@ -26,16 +26,16 @@ _POLL_S: Final = 10.0
 
 @define(eq=False)
 class NoIdleAgents(Checker):
-    """Checks whenever an agent of `simulations.regional_work` finds no task."""
+    """Checks that no simulated agent stays idle for long while a task is available to it."""
 
-    NAME: ClassVar[str] = "no idle hands"
+    NAME: ClassVar[str] = "no idle agents"
 
     #: By host and task: since when, in seconds, it has been free or had an unresponsive holder.
     _free: dict[int, dict[tuple[WorknodeId, bool], float]] = field(factory=dict)
     _checked_s: dict[int, float] = field(factory=dict)
 
     def check(self, host: Host, backlog: Backlog) -> None:
-        """Check after an agent of *host* found no task."""
+        """Check, when an agent on *host* finds no task, that none has long been available."""
         now_s = self.world.now_s
         ago_s = now_s - self._checked_s.get(host.number, -_POLL_S)
         if ago_s < 1:
@@ -48,12 +48,12 @@ class NoIdleAgents(Checker):
         for is_held, limit_s in ((False, IDLE_S_MAX), (True, UNRESPONSIVE_S_MAX)):
             since = (since_s for (_, held), since_s in seen.items() if held is is_held)
             longest_s = now_s - min(since, default=now_s)
-            state = "held by a lost host" if is_held else "free"
-            what = f"an agent is idle, and a task has been {state} for {longest_s:.0f} s"
+            state = "held by an unreachable host" if is_held else "unclaimed"
+            what = f"an agent is idle although a task has been {state} for {longest_s:.0f} s"
             self.require(host, what, that=longest_s <= limit_s)
 
     def _claimable(self, host: Host, backlog: Backlog) -> Iterator[tuple[WorknodeId, bool]]:
-        """Yield the tasks that no reachable host works on, and whether they are claimed."""
+        """Yield each open task that no reachable host works on, and whether it is claimed."""
         store, component = host.running.replica.store, components_of(self.world)
         reachable = {
             self.world.hosts[n].signer.public

@@ -34,22 +34,22 @@ LaneKey = tuple[NodeKey, int]
 
 @define
 class _Disk:
-    """The known contents of one host's disk. Hosts share the key objects to save memory."""
+    """An index of the log entries on one simulated host's disk. Hosts share keys to save memory."""
 
     headers: dict[bytes, Header] = field(factory=dict)
-    #: The last id of each lane.
+    #: The id of the last entry in each log.
     tips: dict[LaneKey, bytes] = field(factory=dict)
-    #: (author, stamp) of each entry.
+    #: (author, timestamp) of each entry.
     stamps: set[tuple[NodeKey, int]] = field(factory=set)
 
 
 @define(eq=False)
 class CausalOrder(Checker):
     """
-    No host stores or reports an entry without its predecessor, and timestamps ascend.
+    Checks that hosts store each log entry only after its predecessor, with a later timestamp.
 
-    They ascend only within a lane: its first entry follows the genesis, and the founder's clock may
-    be ahead.
+    No event may be emitted for an entry that is not stored. Timestamps ascend only within one log:
+    its first entry follows the entry that created the mesh, whose author's clock may be ahead.
     """
 
     NAME: ClassVar[str] = "causal order"
@@ -57,7 +57,7 @@ class CausalOrder(Checker):
     _disks: dict[int, _Disk] = field(factory=dict)
     #: The keys of honest hosts, whose logs have no branches.
     _honest: set[NodeKey] = field(factory=set)
-    #: Interned lanes and timestamps.
+    #: Interned log keys and timestamps.
     _shared: dict[tuple[NodeKey, int], tuple[NodeKey, int]] = field(factory=dict)
 
     def started(self, host: Host) -> None:
@@ -91,7 +91,7 @@ class CausalOrder(Checker):
         if not follows:
             self.fail(host, f"{_name(entry)} is on disk without its predecessor")
         if before is not None and header.seq > 1 and header.hlc <= before.hlc:
-            self.fail(host, f"{_name(entry)} is stamped before the entry that it follows")
+            self.fail(host, f"{_name(entry)} has no later timestamp than its predecessor")
         disk.headers[entry.id] = header
         disk.tips[intern(key, key)] = entry.id
         stamp = (header.author, header.hlc)
@@ -105,12 +105,12 @@ class CausalOrder(Checker):
             self.checks += 1
             # A correction, which reports a change of validity, has no author.
             if event.actor and (event.actor, event.hlc) not in stamps:
-                self.fail(host, f"an event {event.type} of an entry that is not on disk")
+                self.fail(host, f"emitted a {event.type} event for a log entry that is not on disk")
 
 
 @define(eq=False)
 class NoFork(Checker):
-    """An honest author has only one entry at each log position, across all disks."""
+    """Checks that an honest node never signs two entries for the same position in its log."""
 
     NAME: ClassVar[str] = "no fork"
 
@@ -148,26 +148,29 @@ class NoFork(Checker):
                 continue
             self.checks += 1
             if self._at.setdefault(position, record.entry.id) != record.entry.id:
-                self.fail(host, f"{_name(record.entry)} replaces another entry at its position")
+                self.fail(
+                    host, f"{_name(record.entry)} conflicts with another entry at its position"
+                )
 
 
 @define(eq=False)
 class Timestamps(Checker):
     """
-    A host's timestamps ascend, even across restarts, and stay near an honest wall clock.
+    Checks that a host's HLC timestamps ascend, even across restarts, and stay near real time.
 
-    Entries and LOCAL rows ascend separately, because a row can be stamped while an earlier batch is
-    still open. After a start, both exceed all earlier timestamps.
+    Log entries and buffered writes ascend separately, because a buffered write can get its
+    timestamp while an earlier batch is still open. After a start, both exceed all earlier
+    timestamps.
 
     A timestamp exceeds the host's wall clock only through observed timestamps, which are at most
     `SKEW_MS_MAX` ahead, or through a counter carry. It also exceeds everything that the host has
-    applied, so a write replaces the value that was read, whatever the clocks say.
+    applied, so a write replaces the value that was read, whatever the clocks read.
     """
 
     NAME: ClassVar[str] = "stamps"
 
     _wall_ms: int = 0
-    #: The last timestamps of entries and of LOCAL rows, by host.
+    #: The last timestamps of log entries and of buffered writes, by host.
     _entries: dict[int, int] = field(factory=dict)
     _rows: dict[int, int] = field(factory=dict)
     #: The later of the two when the host last started.
@@ -196,7 +199,7 @@ class Timestamps(Checker):
         if not host.is_honest:
             return
         if any(type(record) is PutMeta and record.key == META_RECOVER for record in records):
-            # Entries that were set aside keep their original timestamps, and return lane by lane.
+            # Entries that were set aside keep their timestamps, and return one log at a time.
             own = [
                 record.entry.header.hlc
                 for record in records
@@ -222,28 +225,42 @@ class Timestamps(Checker):
             self._check_not_ahead(host, done.hlc)
 
     def _check_issued(self, host: Host, hlc: int, last: dict[int, int]) -> None:
-        """Check a newly issued timestamp."""
+        """
+        Check that a host's new HLC timestamp exceeds all that it has issued or applied before.
+
+        It also must not be far ahead of real time.
+        """
         applied = self._applied.get(host.number, -1)
-        self.require(host, f"stamp {hlc} is not after the applied {applied}", that=hlc > applied)
+        self.require(
+            host,
+            f"issued timestamp {hlc}, which is not after the applied timestamp {applied}",
+            that=hlc > applied,
+        )
         self._check_ascending(host, hlc, last)
 
     def _check_ascending(self, host: Host, hlc: int, last: dict[int, int]) -> None:
         before = max(last.get(host.number, -1), self._floors.get(host.number, -1))
-        self.require(host, f"stamp {hlc} after {before}", that=hlc > before)
+        self.require(
+            host,
+            f"issued timestamp {hlc}, which is not after its earlier one, {before}",
+            that=hlc > before,
+        )
         last[host.number] = hlc
         self._check_not_ahead(host, hlc)
 
     def _check_not_ahead(self, host: Host, hlc: int) -> None:
         ahead_ms = milliseconds(hlc) - self._wall_ms
         near = ahead_ms <= SKEW_MS_MAX + 1 or not host.is_honest
-        self.require(host, f"stamp {hlc} is {ahead_ms} ms ahead of every honest clock", that=near)
+        self.require(
+            host, f"timestamp {hlc} is {ahead_ms} ms ahead of every honest clock", that=near
+        )
 
 
 def _is_applied(table: EntryTable, n: int) -> bool:
-    """Whether this entry may be applied; a future timestamp is not observed."""
+    """Whether log entry number *n* is a batch of writes that is valid and not future-dated."""
     return table.lanes[n] == LANE_DATA and table.counts(n)
 
 
 def _name(entry: Entry) -> str:
     header = entry.header
-    return f"entry {header.author.hex()[:8]}/{header.lane}/{header.seq}"
+    return f"log entry {header.author.hex()[:8]}/{header.lane}/{header.seq}"

@@ -37,29 +37,29 @@ if TYPE_CHECKING:
     from simulations.host import Host
 
 _Lane = tuple[NodeKey, int]
-#: (author, lane), and the highest seq mentioned.
+#: A log, as (author, lane), and the highest sequence number mentioned.
 _Mention = tuple[_Lane, int]
-#: By link and lane: the highest seq that the peer has.
+#: By connection and log: the highest sequence number that the peer has.
 _PeerHeads = dict[int, dict[_Lane, int]]
 _ENTRY_TAGS: Final = frozenset(TAGS[kind] for kind in (Push, Entries, Have, Rows, Graft))
 
 
 @define
 class _Link:
-    """What one host and its peer have exchanged on one link."""
+    """For one connection: the log entries that the peer has, and those still to be sent to it."""
 
     peer: NodeKey
     is_blocked: bool = False
-    #: The peer's highest seq in each lane, while that is ahead of the host.
+    #: The peer's highest sequence number in each log, while that is ahead of the host.
     peer_heads: dict[_Lane, int] = field(factory=dict)
-    #: By lane: the highest seq owed, and its deadline in the host's monotonic ms.
+    #: By log: the highest sequence number owed, and its deadline in the host's monotonic ms.
     owed: dict[_Lane, tuple[int, int]] = field(factory=dict)
     #: The authors by their number in announcements, for received and sent messages.
     received_authors: list[NodeKey] = field(factory=list)
     sent_authors: list[NodeKey] = field(factory=list)
 
     def settle(self, mentioned: Iterable[_Mention]) -> int:
-        """Record that the peer knows these entries; return how many were still to be sent."""
+        """Record that the peer knows of these log entries; return how many were due to it."""
         settled = 0
         for lane, seq in mentioned if self.owed else ():
             debt = self.owed.get(lane)
@@ -69,14 +69,18 @@ class _Link:
         return settled
 
     def owe(self, lane: _Lane, seq: int, due_ms: int) -> None:
-        """Record that an entry must be sent by *due_ms*; an earlier deadline is kept."""
+        """
+        Record that the peer must be sent or notified of a log's entry *seq* by the time *due_ms*.
+
+        An earlier deadline for the same log is kept.
+        """
         if seq > self.peer_heads.get(lane, 0):
             self.owed[lane] = (seq, self.owed.get(lane, (0, due_ms))[1])
 
 
 @define
 class _Host:
-    """The links of one host."""
+    """One simulated host's peer connections, as tracked by the checker of log entry broadcasts."""
 
     #: Links whose hello had arrived when the step began, and links still waiting for it.
     ready: dict[int, _Link] = field(factory=dict)
@@ -92,7 +96,7 @@ class _Host:
 
 @define(eq=False)
 class Pushed(Checker):
-    """Checks that each honest host pushes or announces every new entry to its peers on time."""
+    """Checks that each honest host sends or announces every new log entry to its peers on time."""
 
     NAME: ClassVar[str] = "push"
 
@@ -133,7 +137,11 @@ class Pushed(Checker):
     def _on_effects(
         self, host: Host, links: _Host, effects: Sequence[Effect], peer_heads: _PeerHeads
     ) -> tuple[dict[_Lane, int], list[_Mention]]:
-        """Return the number of links announced to per log, and the newly stored entries."""
+        """
+        Track the messages and disk writes that one step of a host's engine produced.
+
+        Returns the number of peers to which each log was announced, and the newly stored entries.
+        """
         announced: dict[_Lane, int] = {}
         stored: list[_Mention] = []
         for effect in effects:
@@ -171,7 +179,7 @@ class Pushed(Checker):
     def _on_sent(
         self, links: _Host, effect: Send, announced: dict[_Lane, int], peer_heads: _PeerHeads
     ) -> None:
-        """Record an outgoing message, and count the links announced to per lane."""
+        """Record which log entries an outgoing message mentions, and count its announcements."""
         link = links.link(effect.link)
         message = self._read(effect.data) if link is not None else None
         if link is not None and message is not None:
@@ -194,7 +202,8 @@ class Pushed(Checker):
                 if due_ms <= now_ms:
                     name = f"{author.hex()[:8]}/{lane_number}/{seq}"
                     self.fail(
-                        host, f"entry {name} was neither pushed nor announced on link {number}"
+                        host,
+                        f"log entry {name} was neither pushed nor announced on connection {number}",
                     )
 
     def _stored(self, host: Host, effect: Persist) -> Iterator[_Mention]:
@@ -202,19 +211,19 @@ class Pushed(Checker):
             if type(record) is not PutEntry:
                 continue
             header = record.entry.header
-            # A home whose writer is blocked sends its entries later, if at all.
+            # A node that is barred from writing sends its entries later, if at all.
             is_withheld = record.own and host.running.replica.writer.blocked
             if header.author in self._honest and not is_withheld:
                 yield (header.author, header.lane), header.seq
 
     def _mentions(self, message: Message | Unknown, numbers: list[NodeKey]) -> Iterator[_Mention]:
-        """Return the entries that a message mentions."""
+        """Yield (log, sequence number) for the entries that a message carries or announces."""
         if isinstance(message, Push | Entries):
             for data in message.entries:
                 try:
                     header = self.world.decoder.entry(data).header
                 except FormError:
-                    # The rows before the invalid one still count.
+                    # The entries before the invalid one were still received.
                     return
                 yield (header.author, header.lane), header.seq
         elif type(message) is Have:
@@ -229,7 +238,7 @@ class Pushed(Checker):
                 yield (row.author, row.lane), row.seq
 
     def _read(self, data: bytes) -> Message | Unknown | None:
-        """Decode a message that mentions entries; None for other or malformed messages."""
+        """Decode a peer message that carries, announces or requests log entries; otherwise None."""
         if tag_of(data) not in _ENTRY_TAGS:
             return None
         try:
@@ -261,7 +270,7 @@ def _add_debts(
     widely_announced: set[_Lane],
     due_ms: int,
 ) -> None:
-    """Record that this step's unannounced entries must still be sent on each ready link."""
+    """Record that newly *stored* log entries must be sent to each peer not yet aware of them."""
     for number, link in links.ready.items():
         link_heads = peer_heads.get(number, {})
         for lane, seq in stored:

@@ -47,7 +47,11 @@ _Target: TypeAlias = tuple[object, ...]
 
 @define(eq=False)
 class ReadYourWrites(Checker):
-    """Checks after each batch that has only local writes, so no peer can have interfered."""
+    """
+    Checks that a simulated host's own writes are visible on it as soon as it acknowledges them.
+
+    Only batches that consist of local writes are checked, so no peer can have interfered.
+    """
 
     NAME: ClassVar[str] = "read your writes"
 
@@ -64,7 +68,7 @@ class ReadYourWrites(Checker):
         for node in (node for result in done.values() for node in result.created):
             self.checks += 1
             if not _is_listed(host, node):
-                self.fail(host, f"does not show {node.hex()[:8]}, which it has created")
+                self.fail(host, f"cannot read item {node.hex()[:8]}, which it has just created")
         last: dict[_Target, Write] = {}
         for item in inputs:
             if type(item) is Submit and item.request in done:
@@ -72,7 +76,7 @@ class ReadYourWrites(Checker):
         for write in last.values():
             self.checks += 1
             if not _shows(host, write):
-                self.fail(host, f"does not show its own {write}")
+                self.fail(host, f"reads do not reflect its own acknowledged write {write}")
 
 
 def _target(write: Write) -> _Target:
@@ -92,14 +96,18 @@ def _target(write: Write) -> _Target:
 
 
 def _is_listed(host: Host, node: WorknodeId) -> bool:
-    """Whether a Worknode exists and is listed under its parent."""
+    """Whether a tree item exists on *host* and is listed among its parent's children."""
     store = host.running.replica.store
     parent = store.parent(node)
     return store.exists(node) and parent is not None and node in store.siblings(parent)
 
 
 def _shows(host: Host, write: Write) -> bool:
-    """Whether the views show the write. Counters and logs are checked at rest instead."""
+    """
+    Whether reading from *host* reflects *write*.
+
+    Counter increments, list appends and task operations always pass; other checkers cover them.
+    """
     replica = host.running.replica
     match write:
         case Move(node=node, parent=parent):

@@ -25,7 +25,7 @@ LOST_SHARE_MAX: Final = 0.1
 
 
 def components_of(world: World) -> dict[int, int]:
-    """Map each running host to the lowest host number that it reaches, even indirectly."""
+    """Map each running host to its side of any partition, named by the lowest host number there."""
     reaches = world.network.conditions.reaches
     component: dict[int, int] = {}
     up = [host.number for host in world.up if not host.is_paused]
@@ -42,9 +42,9 @@ def components_of(world: World) -> dict[int, int]:
 
 @define(eq=False)
 class StartedOnce(Checker):
-    """Counts the task starts that `simulations.regional_work` reports."""
+    """Checks that simulated agents start each task only once, unless faults explain the repeats."""
 
-    NAME: ClassVar[str] = "begun once"
+    NAME: ClassVar[str] = "started once"
 
     #: The number of starts of each task.
     count: Counter[WorknodeId] = field(factory=Counter)
@@ -58,26 +58,26 @@ class StartedOnce(Checker):
         self._excused += 1
 
     def begin(self, host: Host, task: WorknodeId) -> None:
-        """Record that an agent of *host* starts *task*."""
+        """Count that an agent on *host* starts *task*; fail if it was started too many times."""
         path_changes = self.world.network.conditions.path_changes
         if path_changes != self._path_changes:
             self._path_changes = path_changes
             # The fault itself accounts for two components.
             self._excused += max(0, len(set(components_of(self.world).values())) - 2)
         self.count[task] += 1
-        what = f"{task.hex()[:8]} was started {self.count[task]} times, {self._excused} excused"
+        what = f"task {task.hex()[:8]} was started {self.count[task]} times"
         is_fine = self.only_counts or self.count[task] <= 1 + self._excused
-        self.require(host, f"{what} strikes", that=is_fine)
+        self.require(host, f"{what}; faults explain at most {self._excused} restarts", that=is_fine)
 
     @property
     def restarts(self) -> int:
-        """The number of starts beyond each task's first."""
+        """The number of times that agents started a task that had already been started."""
         return self.count.total() - len(self.count)
 
 
 @define(eq=False)
 class FewLostClaims(Checker):
-    """Counts the claims that were written but lost before work began."""
+    """Checks that agents rarely lose a race to claim a task while there are tasks for all."""
 
     NAME: ClassVar[str] = "few lost claims"
 
@@ -88,12 +88,12 @@ class FewLostClaims(Checker):
     avoidable: int = 0
 
     def lose(self, *, left: int) -> None:
-        """Count one lost claim, with *left* tasks unfinished."""
+        """Count one task claim that lost a race, at a time when *left* tasks are unfinished."""
         self.count += 1
         self.avoidable += left > self.agents
 
     def quiesced(self) -> None:
         if self.tasks > self.agents:
-            what = f"{self.avoidable} claims were lost for {self.tasks} tasks"
+            what = f"{self.avoidable} claims lost a race, too many for {self.tasks} tasks"
             is_few = self.avoidable <= LOST_SHARE_MAX * self.tasks
             self.require(self.world.hosts[0], what, that=is_few)

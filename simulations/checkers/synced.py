@@ -41,15 +41,20 @@ _ROOTS_TAGS: Final = frozenset({TAGS[Roots], TAGS[RootsReply]})
 
 @define(eq=False)
 class InSync(Checker):
-    """Checks a link's sync status whenever log hashes (roots) arrive, which alone can set it."""
+    """
+    Checks that a host reports a peer as in sync only if the peer sent matching log hashes.
+
+    The check runs whenever such hashes (roots) arrive, since only they can set that status.
+    """
 
     NAME: ClassVar[str] = "in sync"
 
     #: By the receiver's link: the roots that arrived on it.
     _received: dict[int, deque[_Pair]] = field(factory=dict)
     #: Hosts whose last batch was one message and stored nothing after sending roots, so the roots
-    #: sent must match the final state. (A tick sends roots before it seals rows, and a recovering
-    #: home sends them to the last awaited peer before it admits the entries that it set aside.)
+    #: sent must match the final state. (A tick sends roots before it signs buffered writes, and a
+    #: recovering node sends them to the last awaited peer before it restores the entries that it
+    #: set aside.)
     _plain: dict[int, bool] = field(factory=dict)
 
     def sent(self, host: Host, end: End, data: bytes) -> None:
@@ -63,7 +68,7 @@ class InSync(Checker):
         if host.is_honest and self._plain.get(host.number):
             self.checks += 1
             if roots != host.running.replica.port.roots():
-                self.fail(host, "sends roots that are not its own")
+                self.fail(host, "sent log hashes that do not match its own logs")
 
     def stepped(self, host: Host, inputs: Sequence[Input], effects: Sequence[Effect]) -> None:
         if not host.is_honest:
@@ -75,7 +80,7 @@ class InSync(Checker):
                 self._check_link(host, item.link)
 
     def _read(self, data: bytes) -> Roots | RootsReply | None:
-        """Decode a message with roots; None for other or malformed messages."""
+        """Decode an anti-entropy message with a node's log hashes; None for any other message."""
         if tag_of(data) not in _ROOTS_TAGS:
             return None
         try:
@@ -91,7 +96,7 @@ class InSync(Checker):
             return
         self.checks += 1
         if replica.port.roots() not in self._received.get(link, ()):
-            self.fail(host, f"reports link {link} as in sync, but the roots differ")
+            self.fail(host, f"reports connection {link} as in sync, but the log hashes differ")
 
     def quiesced(self) -> None:
         for host in self.world.honest:
@@ -100,7 +105,11 @@ class InSync(Checker):
 
 
 def _stores_after_sending_roots(effects: Sequence[Effect]) -> bool:
-    """Whether an entry or fork proof is stored after the first message with log hashes."""
+    """
+    Whether an engine step changes the stored logs after it has sent their hashes to a peer.
+
+    Storing a log entry, or evidence of a forked log, changes those hashes.
+    """
     has_sent = False
     for effect in effects:
         if type(effect) is Send:

@@ -34,7 +34,11 @@ _LAST_HLC: Final = 2**62
 
 @frozen
 class TaskView:
-    """One host's view of a task's operations (steps) and state, keyed by global ids."""
+    """
+    A snapshot of one task on one simulated host: its operations (steps) and resulting state.
+
+    Operations are keyed by ids that are the same on every host, so snapshots can be compared.
+    """
 
     steps: Mapping[bytes, Step]
     cites: Mapping[bytes, frozenset[bytes]]
@@ -49,11 +53,11 @@ class TaskView:
         return [name for name, step in self.steps.items() if step.code == code]
 
     def successes(self) -> set[bytes]:
-        """Return the successful results."""
+        """Return the ids of the operations that reported this task as successfully finished."""
         return {name for name in self.with_code(OP_RESULT) if rules.is_ok(self.steps[name])}
 
     def open_claims(self) -> list[bytes]:
-        """Return the claims that have neither a release nor a result."""
+        """Return the ids of the claims on this task that have neither a release nor a result."""
         ended = {(self.authors[n], self.steps[n].attempt) for n in self.with_code(OP_RESULT)}
         released = {
             (self.authors[n], cited) for n in self.with_code(OP_RELEASE) for cited in self.cites[n]
@@ -67,7 +71,7 @@ class TaskView:
 
 
 def view_task(host: Host, node: WorknodeId) -> TaskView | None:
-    """Return the host's view of a task, or None if it has no claim, result or status operation."""
+    """Take a snapshot of a task on *host*; None if it has no claim, result or status operation."""
     store = host.running.replica.store
     record = store.worknodes.get(node)
     if record is None or not record.steps:
@@ -98,7 +102,7 @@ Listener = Callable[["Host", WorknodeId, TaskView | None, TaskView], None]
 
 @define(eq=False)
 class TaskViews(Watcher):
-    """Notifies listeners of each task change on a host, with the previous view."""
+    """Passes snapshots of a task, before and after, to listeners whenever it changes on a host."""
 
     world: World
     listeners: list[Listener] = field(factory=list)
@@ -107,7 +111,7 @@ class TaskViews(Watcher):
 
     @classmethod
     def of(cls, world: World) -> TaskViews:
-        """Return the world's single instance."""
+        """Return the simulation's shared observer of task changes, creating it on first use."""
         for watcher in world.watch.watchers:
             if isinstance(watcher, cls):
                 return watcher
@@ -138,7 +142,7 @@ class TaskViews(Watcher):
 
 @define(eq=False)
 class _TaskChecker(Checker):
-    """An invariant of a host's view of a task."""
+    """The base class of checkers that verify an invariant whenever a task changes on a host."""
 
     def __attrs_post_init__(self) -> None:
         TaskViews.of(self.world).listeners.append(self.check)
@@ -149,7 +153,11 @@ class _TaskChecker(Checker):
 
 @define(eq=False)
 class SameState(_TaskChecker):
-    """Equal task operations give equal state; manual statuses alone match the status field."""
+    """
+    Checks that hosts with the same operations on a task derive the same state for it.
+
+    If all those operations set the status manually, the derived status must equal the stored field.
+    """
 
     NAME: ClassVar[str] = "one course"
 
@@ -159,18 +167,21 @@ class SameState(_TaskChecker):
         actual = (now.status, now.holder, now.result, now.alternates, now.outcomes)
         other = self._seen.setdefault((node, frozenset(now.steps)), now)
         expected = (other.status, other.holder, other.result, other.alternates, other.outcomes)
-        what = f"{node.hex()[:8]} is {actual[:2]}, but the same steps elsewhere give {expected[:2]}"
+        what = (
+            f"task {node.hex()[:8]} has the status and holder {actual[:2]}, but the same "
+            f"operations gave a different state elsewhere: {expected[:2]}"
+        )
         self.require(host, what, that=actual == expected)
         if all(rules.is_status_change(step) for step in now.steps.values()):
             cell = host.running.replica.store.cell(node, (*STATUS, REGISTER))
             shown = cell.value if isinstance(cell, RegisterCell) else None
-            what = f"{node.hex()[:8]} is {now.status}, and its register says {shown!r}"
+            what = f"task {node.hex()[:8]} is {now.status}, but its status field is {shown!r}"
             self.require(host, what, that=now.status == (shown or "pending"))
 
 
 @define(eq=False)
 class Reopened(_TaskChecker):
-    """A completed task is reopened only by a write that cites a result."""
+    """Checks that a completed task is reopened only by a status write whose author saw a result."""
 
     NAME: ClassVar[str] = "reopened knowingly"
 
@@ -183,13 +194,13 @@ class Reopened(_TaskChecker):
             rules.is_status_change(now.steps[global_id]) and now.cites[global_id] & done
             for global_id in added
         )
-        what = f"{node.hex()[:8]} was completed, and is {now.status} without a reopening"
+        what = f"completed task {node.hex()[:8]} became {now.status} without being reopened"
         self.require(host, what, that=bool(now.result) or cites_result)
 
 
 @define(eq=False)
 class NewWork(_TaskChecker):
-    """Work claimed before a reopening does not complete the task afterwards."""
+    """Checks that work claimed before a task was reopened does not complete the task afterwards."""
 
     NAME: ClassVar[str] = "new work"
 
@@ -206,12 +217,16 @@ class NewWork(_TaskChecker):
             rules.sort_key(reopening, store.order) < rules.sort_key(claim, store.order)
             for reopening in reopened
         )
-        self.require(host, f"old work completes {node.hex()[:8]} again", that=is_new)
+        self.require(
+            host,
+            f"task {node.hex()[:8]} was completed by work claimed before it was reopened",
+            that=is_new,
+        )
 
 
 @define(eq=False)
 class ResultsKept(_TaskChecker):
-    """Every result from a claimant either wins or is kept as an alternate result."""
+    """Checks that each valid successful result of a task is kept, as the winner or a runner-up."""
 
     NAME: ClassVar[str] = "results kept"
 
@@ -219,13 +234,15 @@ class ResultsKept(_TaskChecker):
         refused = {global_id for global_id, outcome in now.outcomes if outcome == rules.REFUSED}
         kept = now.alternates | {now.result} - {b""}
         self.require(
-            host, f"a result of {node.hex()[:8]} is lost", that=kept == now.successes() - refused
+            host,
+            f"a successful result of task {node.hex()[:8]} was discarded",
+            that=kept == now.successes() - refused,
         )
 
 
 @define(eq=False)
 class Claimable(_TaskChecker):
-    """A task that has not ended can be claimed, whether or not it is held."""
+    """Checks that a new claim can acquire any unfinished task, even one that is already held."""
 
     NAME: ClassVar[str] = "claimable"
 
@@ -239,12 +256,16 @@ class Claimable(_TaskChecker):
             state, claims=dict(state.claims), outcomes=dict(state.outcomes), alternates=[]
         )
         trial.take(claim)
-        self.require(host, f"cannot claim {node.hex()[:8]}", that=trial.holder is claim)
+        self.require(
+            host,
+            f"a new claim cannot acquire the unfinished task {node.hex()[:8]}",
+            that=trial.holder is claim,
+        )
 
 
 @define(eq=False)
 class Tokens(_TaskChecker):
-    """The holder's claim has a greater fencing token than every other claim."""
+    """Checks that the current claim on a task has a greater fencing token than all others."""
 
     NAME: ClassVar[str] = "tokens"
 
@@ -259,13 +280,19 @@ class Tokens(_TaskChecker):
             for claim in state.claims.values()
             if claim is not state.holder
         ]
-        what = f"the holder of {node.hex()[:8]} does not have the single greatest token"
+        what = (
+            f"the holder of task {node.hex()[:8]} does not have the single greatest fencing token"
+        )
         self.require(host, what, that=token > max(others, default=""))
 
 
 @define(eq=False)
 class LostClaimsStayLost(_TaskChecker):
-    """A claim that its own node saw end is never valid again; finally only the holder works."""
+    """
+    Checks that a task claim never becomes valid again once its own node has seen it end.
+
+    At the end of the run, only the holder of a task may still have an open claim on it.
+    """
 
     NAME: ClassVar[str] = "told to stop"
 
@@ -276,7 +303,7 @@ class LostClaimsStayLost(_TaskChecker):
         if host.running.replica.writer.blocked:
             return  # Its log is still being recovered.
         ended = self._ended.setdefault(host.number, set())
-        what = f"a lost claim on {node.hex()[:8]} became valid again"
+        what = f"a lost claim on task {node.hex()[:8]} became valid again"
         self.require(host, what, that=now.holder not in ended)
         own = (n for n in now.with_code(OP_CLAIM) if now.authors[n] == host.signer.public)
         ended.update(global_id for global_id in own if global_id != now.holder)
@@ -297,7 +324,7 @@ class LostClaimsStayLost(_TaskChecker):
                 open_claims = [
                     name for name in view.open_claims() if view.authors[name] in writable
                 ]
-                what = f"{len(open_claims)} agents work on {node.hex()[:8]}, expected one"
+                what = f"task {node.hex()[:8]} has an unreleased claim that is not its holder's"
                 self.require(host, what, that={*open_claims} <= {view.holder})
 
 

@@ -1,9 +1,9 @@
 """
-The tree has no cycle, and every Worknode has exactly one position.
+The tree has no cycle, and every item has exactly one position.
 
-After a step with moves, a sample of the moved Worknodes is followed up to the root or the trash. At
-rest the whole tree is checked: each parent's children are exactly the Worknodes that name it, in
-the right order.
+After a step with moves, a sample of the moved items is followed up to the root or the trash. At
+rest the whole tree is checked: each parent's children are exactly the items that name it, in the
+right order.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ SAMPLE_ONE_IN: Final = 7
 
 @define(eq=False)
 class Tree(Checker):
-    """Checks for cycles and misplaced children by following Worknodes up to the root."""
+    """Checks that each host's item tree has no cycles, and lists every item once and in order."""
 
     NAME: ClassVar[str] = "tree"
 
@@ -54,16 +54,18 @@ class Tree(Checker):
                 self._follow(host, node, done)
                 self.checks += 1
                 parent = store.tree.parent(node)
-                assert parent is not None, "a created Worknode has a parent"
+                assert parent is not None, "an existing tree item has no parent"
                 if node not in store.tree.family(parent):
-                    self.fail(host, f"{node.hex()[:8]} is not listed under its parent")
+                    self.fail(host, f"item {node.hex()[:8]} is not listed under its parent")
             parents = {store.tree.parent(node) for node in store.births}
             children = sum(
                 len(store.tree.family(parent_id)) for parent_id in parents if parent_id is not None
             )
             self.checks += 1
             if children != len(store.births):
-                self.fail(host, f"{len(store.births)} Worknodes have {children} positions")
+                self.fail(
+                    host, f"the tree has {len(store.births)} items, but lists {children} children"
+                )
             for parent_id in parents:
                 # The store caches the order from the last read, such as by `ReadYourWrites`.
                 sort_keys = (
@@ -73,23 +75,27 @@ class Tree(Checker):
                 )
                 self.checks += 1
                 if sort_keys != sorted(sort_keys):
-                    self.fail(host, "siblings are not sorted by position")
+                    self.fail(host, "the children of a tree item are not sorted by position")
 
     def _follow(self, host: Host, node: WorknodeId, done: dict[WorknodeId, None]) -> None:
-        """Walk up to the root, the trash, or a parent whose creation is still unknown."""
+        """
+        Check for a cycle by walking up a tree item's ancestors.
+
+        The walk ends at the root, the trash, an item in *done*, or an item that is not yet known.
+        """
         self.checks += 1
         store = host.running.replica.store
         path: dict[WorknodeId, None] = {}
         at: WorknodeId | None = node
         while at is not None and at not in done and at not in (store.root, TRASH):
             if at in path:
-                self.fail(host, f"{node.hex()[:8]} is its own ancestor")
+                self.fail(host, f"item {node.hex()[:8]} is its own ancestor")
             path[at] = None
             at = store.tree.parent(at)
         done.update(path)
 
 
 def _sort_key(store: Store, node: WorknodeId) -> tuple[bytes, int]:
-    """Return the sort key among siblings: position, then creation time."""
+    """Return a tree item's sort key among its siblings: position, then creation time."""
     creation = store.creation(node)
     return store.position(node), creation[1].hlc if creation is not None else 0

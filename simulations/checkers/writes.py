@@ -1,9 +1,9 @@
 """
 Durability (P2): no acknowledged write is lost or duplicated.
 
-`Acknowledged`: once acknowledged, a write is on its author's disk, either as an entry or as a LOCAL
-row until the commit that replaces it with an entry. The disk is checked at each reply, seal and
-start.
+`Acknowledged`: once acknowledged, a write is on its author's disk, either in a log entry or as a
+buffered (LOCAL) write until the commit that moves it into an entry. The disk is checked at each
+reply, at each such commit, and at each start.
 
 `ExactlyOnce`: at rest every host shows each acknowledged write exactly once, and nothing else:
 acknowledged ≤ shown ≤ acknowledged + unknown.
@@ -35,18 +35,18 @@ if TYPE_CHECKING:
     from mesh.core.effects import Reply
     from simulations.host import Host
 
-#: The fields that a LOCAL row shares with the operation that it becomes.
+#: The fields that a buffered write (row) shares with the log operation that it becomes.
 _RowKey: TypeAlias = tuple[int, WorknodeId, int, str, int, bytes]
 
 
 @define(eq=False)
 class Acknowledged(Checker):
-    """Every acknowledged write is on its author's disk whenever it is checked."""
+    """Checks that every write that a simulated host has acknowledged is on that host's disk."""
 
     NAME: ClassVar[str] = "acknowledged"
 
     _acks: Acknowledgements = field(init=False)
-    #: LOCAL rows on each host's disk, by slot.
+    #: The buffered writes on each host's disk, by slot.
     _rows: dict[int, dict[int, bytes]] = field(factory=dict)
 
     def __attrs_post_init__(self) -> None:
@@ -60,9 +60,14 @@ class Acknowledged(Checker):
         store = host.disk.store
         if done.entry:
             if not store.entries_by_id((done.entry,)):
-                self.fail(host, f"request {reply.request} was answered, its entry is not there")
+                self.fail(
+                    host, f"acknowledged request {reply.request}, but its log entry is not on disk"
+                )
         elif store.pending() != sorted(self._rows[host.number].items()):
-            self.fail(host, f"request {reply.request} was answered, its rows are not there")
+            self.fail(
+                host,
+                f"acknowledged request {reply.request}, but its buffered writes are not on disk",
+            )
 
     def recorded(self, host: Host, records: Sequence[Record]) -> None:
         rows = self._rows[host.number]
@@ -76,12 +81,12 @@ class Acknowledged(Checker):
                     sealed += [rows.pop(slot) for slot in slots if slot in rows]
                 case PutEntry(entry=entry, own=True):
                     entries.append(entry)
-        # A restored home drops the rows that it had already sealed before the restore.
+        # A restored node drops the buffered writes that it had signed before the restore.
         if sealed and host.is_honest and host.number not in self._acks.restored:
             self._sealed(host, sealed, entries)
 
     def _sealed(self, host: Host, rows: Iterable[bytes], entries: Iterable[Entry]) -> None:
-        """Check that each deleted pending write is in a log entry of the same commit."""
+        """Check that each write leaving the write buffer is in a log entry of the same commit."""
         self.checks += 1
         deleted = Counter(_of_row(decode_row(data)) for data in rows)
         signed = Counter(
@@ -91,7 +96,9 @@ class Acknowledged(Checker):
             if op is not None and isinstance(op.payload, _RowPayload)
         )
         if deleted - signed:
-            self.fail(host, f"rows were deleted and not sealed: {list(deleted - signed)[:3]}")
+            self.fail(
+                host, f"deleted buffered writes without logging them: {list(deleted - signed)[:3]}"
+            )
 
     def started(self, host: Host) -> None:
         store = host.disk.store
@@ -102,18 +109,18 @@ class Acknowledged(Checker):
         acknowledged = self._acks.of_host(host)
         missing = len(acknowledged.entries) - len(store.entries_by_id(list(acknowledged.entries)))
         if missing:
-            self.fail(host, f"{missing} acknowledged entries are not on disk after a start")
+            self.fail(host, f"{missing} acknowledged log entries are not on disk after a restart")
         sums, appended = self._on_disk(host, rows.values())
         slack, extra = _unknown(self._acks, host.number)
         for cell in {*acknowledged.sums, *sums}:
             low, high = slack.get(cell, (0, 0))
             if not acknowledged.sums[cell] + low <= sums[cell] <= acknowledged.sums[cell] + high:
-                what = f"{cell[2]} of {cell[0].hex()[:8]} got {sums[cell]} from here"
-                self.fail(host, f"{what}, but acknowledged: {acknowledged.sums[cell]}")
+                what = f"its disk adds {sums[cell]} to counter {cell[2]} of {cell[0].hex()[:8]}"
+                self.fail(host, f"{what}, but it acknowledged {acknowledged.sums[cell]}")
         for item in {*acknowledged.appended, *appended}:
             if not 0 <= appended[item] - acknowledged.appended[item] <= extra[item]:
-                what = f"{appended[item]} records {item[1]!r} on disk"
-                self.fail(host, f"{what}, but acknowledged: {acknowledged.appended[item]}")
+                what = f"its disk has {appended[item]} appends of the value {item[1]!r}"
+                self.fail(host, f"{what}, but it acknowledged {acknowledged.appended[item]}")
 
     def _on_disk(self, host: Host, rows: Iterable[bytes]) -> tuple[Counter[Cell], Counter[Item]]:
         sums: Counter[Cell] = Counter()
@@ -145,7 +152,7 @@ def _of_row(row: Row) -> _RowKey:
 
 def _of_op(hlc: int, op: ops.Op) -> _RowKey:
     payload = op.payload
-    assert isinstance(payload, _RowPayload), "a row is one of these"
+    assert isinstance(payload, _RowPayload), "a buffered write must be a set, increment or append"
     value = payload.amount if isinstance(payload, ops.Increment) else payload.value
     return (op.code, op.node, payload.ns, payload.name, hlc - op.age, encode(value))
 
@@ -153,7 +160,12 @@ def _of_op(hlc: int, op: ops.Op) -> _RowKey:
 def _unknown(
     acks: Acknowledgements, host: int | None = None
 ) -> tuple[dict[Cell, tuple[int, int]], Counter[Item]]:
-    """Return how far unanswered writes may move counters, and which records they may add."""
+    """
+    Return what writes without a reply may have changed, on one *host* or on all.
+
+    The result is the range by which each counter may have moved, and the values that may have been
+    appended to lists.
+    """
     slack: dict[Cell, tuple[int, int]] = {}
     extra: Counter[Item] = Counter()
     for number, write in acks.unknown():
@@ -174,7 +186,11 @@ def _widen(slack: dict[Cell, tuple[int, int]], cell: Cell, amount: int) -> None:
 
 @define(eq=False)
 class ExactlyOnce(Checker):
-    """After healing, every honest host shows each acknowledged write once, and nothing else."""
+    """
+    Checks that, after the faults end, every honest host has applied each acknowledged write once.
+
+    Only writes that never received a reply may be visible in addition.
+    """
 
     NAME: ClassVar[str] = "exactly once"
 
@@ -200,13 +216,13 @@ class ExactlyOnce(Checker):
             ids = list(acknowledged.entries)
             self.checks += len(ids)
             if len(host.disk.store.entries_by_id(ids)) != len(ids):
-                self.fail(host, "an acknowledged entry is missing")
+                self.fail(host, "an acknowledged log entry is missing after convergence")
             number, counts = replica.table.number, replica.table.counts
             if not all(counts(number[entry_id]) for entry_id in ids):
-                self.fail(host, "an acknowledged entry is invalid")
+                self.fail(host, "an acknowledged log entry is invalid or not applied")
             for node in () if writer in self._acks.restored else acknowledged.created:
                 if not (replica.store.exists(node) or self._is_lost(host, node)):
-                    self.fail(host, "a Worknode that was created is not there")
+                    self.fail(host, "an item whose creation was acknowledged does not exist")
 
     def _counters(self, host: Host) -> None:
         sums: Counter[Cell] = Counter()
@@ -228,24 +244,24 @@ class ExactlyOnce(Checker):
             low, high = slack.get(cell, (0, 0))
             shown = reading.read_fields(host.running.replica, cell[0]).total(*cell[1:])
             if not sums[cell] + low <= shown <= sums[cell] + high:
-                what = f"{cell[2]} of {cell[0].hex()[:8]} shows {shown}"
-                self.fail(host, f"{what}, not {sums[cell]} (+{high}, {low})")
+                what = f"counter {cell[2]} of item {cell[0].hex()[:8]} is {shown}"
+                self.fail(host, f"{what}; expected {sums[cell] + low} to {sums[cell] + high}")
 
     def _may_be_lost(self, number: int) -> bool:
-        """Whether this host's acknowledged writes may have been lost with a forked log."""
+        """Whether host *number* may have lost acknowledged writes because its log was forked."""
         return number in self._acks.restored and not self.world.hosts[number].is_honest
 
     def _is_recovering(self, number: int) -> bool:
-        """Whether a repaired home is still waiting for a peer before it writes."""
+        """Whether host *number* lost disk data, and cannot write until its peers resupply it."""
         host = self.world.hosts[number]
         return number in self._acks.restored and bool(host.running.replica.writer.blocked)
 
     def _is_lost(self, host: Host, node: WorknodeId) -> bool:
         """
-        Whether a Worknode disappeared with the log of a dishonest host.
+        Whether a tree item is legitimately missing, because the log that created it lost data.
 
-        Other hosts' writes to it remain in their logs but are not visible, and Worknodes created
-        under it wait for its creation (docs/internals/formats/log.md, rule 2).
+        Other hosts' writes to it remain in their logs but are not visible, and items created under
+        it wait for its creation (docs/internals/formats/log.md, rule 2).
         """
         exists = host.running.replica.store.exists
         if exists(node):
@@ -280,8 +296,8 @@ class ExactlyOnce(Checker):
             if self._is_lost(host, item[0][0]):
                 continue
             if not 0 <= shown[item] - wanted[item] <= extra[item]:
-                what = f"record {item[1]!r} appears {shown[item]} times"
-                self.fail(host, f"{what}, was acknowledged {wanted[item]} times")
+                what = f"the appended value {item[1]!r} appears {shown[item]} times"
+                self.fail(host, f"{what}, but was acknowledged {wanted[item]} times")
 
     def _registers(self, host: Host) -> None:
         unanswered: dict[Cell, set[bytes]] = {}
@@ -294,11 +310,11 @@ class ExactlyOnce(Checker):
             self.checks += 1
             shown = encode(reading.register(host.running.replica, *cell))
             if shown not in values and shown not in unanswered.get(cell, ()):
-                what = f"{cell[2]} of {cell[0].hex()[:8]} shows {shown!r}"
-                self.fail(host, f"{what}, the last write was {sorted(values)}")
+                what = f"field {cell[2]} of item {cell[0].hex()[:8]} is {shown!r}"
+                self.fail(host, f"{what}, but the last acknowledged write was {sorted(values)}")
 
     def _has_restored_writer(self, cell: Cell) -> bool:
-        """Whether one of its writers may have lost its last acknowledged writes."""
+        """Whether a host that wrote this field has lost disk data, and maybe those writes."""
         return not self._acks.restored.isdisjoint(self._acks.writers.get(cell, ()))
 
     def _sets(self, host: Host) -> None:
@@ -312,12 +328,15 @@ class ExactlyOnce(Checker):
             self.checks += 1
             live = {encode(member) for member in reading.members(replica, *cell, SET)}
             if value not in live:
-                self.fail(host, f"{value!r} was added to {cell[2]}, never removed, and is gone")
+                self.fail(host, f"set {cell[2]} lacks {value!r}, which was added and never removed")
         for cell, written in acks.multi.items():
             self.checks += 1
             live = {encode(member) for member in reading.members(replica, *cell, MULTI)}
             if not live <= written:
-                self.fail(host, f"{cell[2]} shows {sorted(live - written)[:3]}: nobody wrote it")
+                self.fail(
+                    host,
+                    f"field {cell[2]} has values that no host wrote: {sorted(live - written)[:3]}",
+                )
 
 
 def _cell(write: SetRegister | AddToSet) -> Cell:

@@ -70,10 +70,10 @@ FAULTS: Final[dict[str, Fault]] = {
 
 def kinds(names: Iterable[str]) -> tuple[str, ...]:
     """
-    Expand kind and group names into a list of distinct kinds.
+    Expand names of fault kinds and of their groups, such as `disk`, into distinct fault kinds.
 
     Raises:
-        ValueError: A name is neither a kind nor a group.
+        ValueError: A name is neither a fault kind nor a group.
     """
     found: dict[str, None] = {}
     for name in names:

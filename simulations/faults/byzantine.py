@@ -1,4 +1,4 @@
-"""Byzantine faults: a member runs one attack from `simulations.attacks` until the strike ends."""
+"""Byzantine faults: a member runs one attack from `simulations.attacks` until the fault ends."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ ATTACK_S: Final = (10, 120)
 
 @frozen
 class AttackFault:
-    """The host's process is replaced by a Byzantine one, and later by an honest one again."""
+    """A fault that makes a simulated host run one kind of Byzantine attack for a while."""
 
     kind: str
 

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 #: Drift in parts per million: from a poor crystal to a broken virtual clock.
 DRIFT_PPM: Final = (50, 100_000)
-#: Step size in ms: from below the threshold for parking to a wrong time zone.
+#: Jump size in ms: from within the tolerated clock skew to a wrong time zone.
 STEP_MS: Final = (100, 3 * 3_600_000)
 
 
@@ -26,7 +26,7 @@ def _signed(random: Random, low: float, high: float) -> int:
 
 @frozen
 class Drift:
-    """Both clocks of a host run fast by `amount` parts per million."""
+    """A fault that makes a host's wall and monotonic clocks drift by `amount` parts per million."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         amount = _signed(random, *DRIFT_PPM)
@@ -47,7 +47,7 @@ class Drift:
 
 @frozen
 class Step:
-    """A wall clock is stepped by `amount` ms, and later corrected."""
+    """A fault that makes a host's wall clock jump by `amount` ms, and jump back when it ends."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         amount = _signed(random, *STEP_MS)
@@ -68,7 +68,7 @@ class Step:
 
 @frozen
 class Freeze:
-    """A wall clock stops, and is later corrected."""
+    """A fault that stops a host's wall clock, and corrects it when the fault ends."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", draw_hosts(random, hosts, 1))

@@ -38,7 +38,7 @@ _SEEDS: Final = 1 << 32
 
 @frozen
 class Full:
-    """Every commit fails, and so do the requests that wait for one."""
+    """A fault that fills a host's disk, so that its commits and write requests all fail."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", draw_hosts(random, hosts, 1))
@@ -57,7 +57,7 @@ class Full:
 
 @frozen
 class Slow:
-    """Each commit takes `amount` µs longer."""
+    """A fault that makes each disk commit of a simulated host take `amount` µs longer."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         amount = round(log_uniform(random, *SLOW_US))
@@ -77,7 +77,7 @@ class Slow:
 @frozen
 class CrashInCommit:
     """
-    The process dies during its next commit of at least *records* records.
+    A fault that crashes a host during its next disk commit of at least *records* records.
 
     No reply or message follows. *keeps* decides whether the commit survives. A torn commit survives
     entirely or not at all, as the underlying database guarantees.
@@ -94,17 +94,18 @@ class CrashInCommit:
             host.crash_point = CrashPoint(strike.kind, self.records, self.keeps)
 
     def end(self, world: World, strike: Strike) -> None:
-        """Do nothing: the host's supervisor restarts it."""
+        """Do nothing when this crash fault ends, because the simulated host restarts by itself."""
 
 
 @frozen
 class Damage:
     """
-    A power loss destroys some log entries; `amount` selects which.
+    A fault in which a power loss makes some of a host's log entries unreadable.
 
-    The host does not start until it is repaired. The genesis is spared, because a home without it
-    cannot be repaired and must rejoin with a new key. So is a restored home that has not met a peer
-    yet: its writes keep their log positions, so it too would need a new key.
+    `amount` seeds the choice of entries, and the host does not start until it is repaired. The
+    mesh's first entry is spared, because a node without it cannot be repaired and must rejoin with
+    a new key. So is a node that was restored from a backup and has not met a peer yet: its writes
+    keep their log positions, so it too would need a new key.
     """
 
     def draw(self, random: Random, hosts: int) -> Strike:
@@ -125,13 +126,13 @@ class Damage:
             world.doctor.call()
 
     def end(self, world: World, strike: Strike) -> None:
-        """Do nothing: the repair restarts the host."""
+        """Do nothing when this disk damage fault ends: the simulated operator repairs the host."""
 
 
 @frozen
 class Snapshot:
     """
-    The host dies just after writing a snapshot, and restarts from it.
+    A fault that crashes a host just after it writes a state snapshot, from which it restarts.
 
     The store detects a damaged snapshot by its checksum, so that case equals having none.
     """
@@ -155,7 +156,7 @@ class Snapshot:
             world.after(RESTART_US, host.restart, host.incarnation)
 
     def end(self, world: World, strike: Strike) -> None:
-        """Do nothing: the host's supervisor restarts it."""
+        """Do nothing when this crash fault ends, because the simulated host restarts by itself."""
 
 
 def _snapshots(effects: Sequence[Effect]) -> list[PutSnapshot]:
@@ -166,9 +167,9 @@ def _snapshots(effects: Sequence[Effect]) -> list[PutSnapshot]:
 @frozen
 class RestoreBackup:
     """
-    A backup is taken, and replaces the disk when the strike ends.
+    A fault that backs up a host's disk, and later restores that outdated backup.
 
-    A restored home learns the length of its log from the first peer that it meets. If that peer
+    A restored node learns the length of its own log from the first peer that it meets. If that peer
     lacks part of the log, a fork is unavoidable. A host that is restored while any other lacks part
     of its log is therefore no longer treated as honest.
     """
@@ -200,12 +201,16 @@ class RestoreBackup:
 
 
 def _may_lose(world: World, host: Host) -> bool:
-    """Whether no other restored host may need this one to learn the length of its log."""
+    """
+    Whether *host* can safely lose disk data: no other host is still recovering its own log.
+
+    A recovering host might need entries of which this one has the only copy.
+    """
     return all(knows_its_log(other) for other in world.honest if other is not host)
 
 
 def _is_replicated(world: World, host: Host) -> bool:
-    """Whether all other hosts are intact and store everything that it has written."""
+    """Whether all other hosts are honest, undamaged, and store every log entry by *host*."""
     author = host.signer.public
     own = {s.entry.id for s in host.disk.store.entries() if s.entry.header.author == author}
     return all(

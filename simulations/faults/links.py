@@ -19,14 +19,19 @@ MESSAGES_MAX: Final = 12
 
 
 def _links(world: World, strike: Strike) -> list[End]:
-    """Return the first host's end of its link to the second, or else of all its links."""
+    """
+    Return the connection endpoints that a scheduled fault (*strike*) affects.
+
+    That is its first host's connection to its second host, or else all of the first host's
+    connections.
+    """
     ends = world.network.links(world.hosts[strike.hosts[0]])
     return [end for end in ends if end.peer.host in strike.hosts[1:]] or ends
 
 
 @frozen
 class _OnLinks:
-    """An instantaneous fault on links, after which both hosts redial."""
+    """The base class of instantaneous faults that break connections between simulated hosts."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, 0, "", draw_hosts(random, hosts, 2))
@@ -37,16 +42,16 @@ class _OnLinks:
                 self.apply(world, strike, end)
 
     def apply(self, world: World, strike: Strike, end: End) -> None:
-        """Apply the fault to one link."""
+        """Apply this fault to the one connection of which *end* is an endpoint."""
         raise NotImplementedError
 
     def end(self, world: World, strike: Strike) -> None:
-        """Do nothing: the fault has no lasting state."""
+        """Do nothing: breaking a connection is instantaneous, so there is no fault to undo."""
 
 
 @frozen
 class Reset(_OnLinks):
-    """A middlebox resets the connection."""
+    """A fault that resets a connection between two simulated hosts, as a middlebox might."""
 
     def apply(self, world: World, strike: Strike, end: End) -> None:
         world.watch.fault_injected(strike.kind)
@@ -55,7 +60,7 @@ class Reset(_OnLinks):
 
 @frozen
 class HalfOpen(_OnLinks):
-    """Only the first host learns that the connection has ended."""
+    """A fault that closes a connection at only one host; the other learns of it by a timeout."""
 
     def apply(self, world: World, strike: Strike, end: End) -> None:
         world.watch.fault_injected(strike.kind)
@@ -64,7 +69,7 @@ class HalfOpen(_OnLinks):
 
 @frozen
 class Truncate(_OnLinks):
-    """The connection breaks in the middle of a message, after `amount` more are delivered."""
+    """A fault that breaks a connection in mid-message, after delivering `amount` more messages."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, 0, "", draw_hosts(random, hosts, 2), random.randrange(MESSAGES_MAX))

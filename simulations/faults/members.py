@@ -24,13 +24,13 @@ if TYPE_CHECKING:
 
 #: Members that may join during one run.
 LATE_MAX: Final = 8
-#: The interval between the writes of a copied home, in µs.
+#: The interval between the writes of a copied node, in µs.
 WRITE_US: Final = 2 * SECOND_US
 
 
 @frozen
 class Join:
-    """A new member joins with a ticket from the first host."""
+    """A disturbance in which a new node joins the running mesh, invited by the targeted host."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, 0, "", draw_hosts(random, hosts, 1))
@@ -52,12 +52,12 @@ class Join:
             )
 
     def end(self, world: World, strike: Strike) -> None:
-        """Do nothing: the member stays."""
+        """Do nothing: a node that joined during the simulation stays in the mesh."""
 
 
 @frozen
 class Double:
-    """A copied home runs on a second machine, which is later stopped permanently."""
+    """A fault that temporarily runs a copy of a node's data and key on a second machine."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random, 5, 60), "", draw_hosts(random, hosts, 1))

@@ -29,7 +29,7 @@ _REGIONS_DRAWN: Final = 1 << 16
 
 @frozen
 class _Partition:
-    """Cuts directed paths when it begins, and restores the same ones when it ends."""
+    """The base class of network partitions, which block packets between hosts until they end."""
 
     def begin(self, world: World, strike: Strike) -> None:
         pairs = self.pairs(world, strike)
@@ -43,14 +43,18 @@ class _Partition:
         world.restore(world.fault_state.pop(strike, ()))
 
     def pairs(self, world: World, strike: Strike) -> Pairs:
-        """Return the paths to cut; by default, between `strike.hosts` and all others."""
+        """
+        Return the (source, target) hosts between which this partition blocks packets.
+
+        By default, it separates the hosts that the scheduled fault names from all others.
+        """
         rest = [number for number in range(len(world.hosts)) if number not in strike.hosts]
         return between(strike.hosts, rest)
 
 
 @frozen
 class Halves(_Partition):
-    """Two sides of about the same size."""
+    """A network partition that splits the hosts into two sides of about the same size."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", draw_hosts(random, hosts, hosts // 2))
@@ -58,7 +62,7 @@ class Halves(_Partition):
 
 @frozen
 class Minority(_Partition):
-    """A minority is cut off from the rest, but stays connected internally."""
+    """A network partition that cuts off a minority of the hosts, which still reach each other."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         count = random.randint(1, max(1, (hosts - 1) // 2))
@@ -67,7 +71,7 @@ class Minority(_Partition):
 
 @frozen
 class Isolated(_Partition):
-    """One host is cut off from all others."""
+    """A network partition that cuts off one host from all others."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", draw_hosts(random, hosts, 1))
@@ -75,7 +79,7 @@ class Isolated(_Partition):
 
 @frozen
 class Ring(_Partition):
-    """Each host reaches only its two neighbours, in the order of `strike.hosts`."""
+    """A network partition in which the hosts form a ring, each reaching only its neighbours."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", draw_hosts(random, hosts, hosts))
@@ -94,7 +98,7 @@ class Ring(_Partition):
 
 @frozen
 class Bridge(_Partition):
-    """Two halves are connected only through the first of `strike.hosts`."""
+    """A network partition into two halves that are connected only through one bridging host."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", draw_hosts(random, hosts, hosts))
@@ -107,7 +111,7 @@ class Bridge(_Partition):
 
 @frozen
 class OneWay(_Partition):
-    """One host can only send, or only receive (`amount` 1)."""
+    """An asymmetric partition in which one host can only send, or with `amount` 1 only receive."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", draw_hosts(random, hosts, 1), random.randrange(2))
@@ -120,7 +124,7 @@ class OneWay(_Partition):
 
 @frozen
 class OneWayHalves(OneWay):
-    """Traffic between two halves flows in only one direction."""
+    """An asymmetric partition in which packets flow only one way between two halves of a mesh."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", draw_hosts(random, hosts, hosts // 2))
@@ -128,7 +132,7 @@ class OneWayHalves(OneWay):
 
 @frozen
 class PairCut(_Partition):
-    """Two hosts or regions cannot reach each other, but all others reach both."""
+    """A partial partition: two hosts or regions cannot reach each other; all others reach both."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", draw_hosts(random, hosts, 2))
@@ -139,7 +143,11 @@ class PairCut(_Partition):
 
 @frozen
 class RegionLoss(_Partition):
-    """A region loses all networking, even internally; with one region, a third of the hosts."""
+    """
+    A fault in which all hosts of a geographic region lose their network, even among themselves.
+
+    If the simulation has only one region, it affects a third of the hosts.
+    """
 
     def draw(self, random: Random, hosts: int) -> Strike:
         targets = draw_hosts(random, hosts, hosts // 3)
@@ -152,7 +160,7 @@ class RegionLoss(_Partition):
 
 @frozen
 class Flapping:
-    """The link between two hosts or regions goes down and up every `amount` ms."""
+    """A fault that takes the network between two hosts or regions down and up every `amount` ms."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         period_ms = round(log_uniform(random, *PERIOD_S) * 1000)

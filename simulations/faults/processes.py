@@ -19,14 +19,14 @@ if TYPE_CHECKING:
 PAUSE_S: Final = (0.1, 300.0)
 #: The uptime of a process in a crash loop, in ms.
 UP_MS: Final = (100, 10_000)
-#: The time that a departing host gets to seal its pending writes.
+#: The time that a departing host gets to move its buffered writes into its log.
 SHUTDOWN_US: Final = 500_000
 _REGIONS_DRAWN: Final = 1 << 16
 
 
 @frozen
 class Pause:
-    """SIGSTOP, and later SIGCONT."""
+    """A fault that suspends a simulated node process for a while, like SIGSTOP and SIGCONT."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random, *PAUSE_S), "", draw_hosts(random, hosts, 1))
@@ -45,7 +45,7 @@ class Pause:
 
 @frozen
 class _KillFault:
-    """Kills hosts when it begins, and restarts those still down when it ends."""
+    """The base class of faults that kill simulated hosts, and restart them when the fault ends."""
 
     is_power_loss: bool = False
 
@@ -64,13 +64,13 @@ class _KillFault:
             host.restart(incarnation)
 
     def targets(self, world: World, strike: Strike) -> tuple[int, ...]:  # noqa: ARG002 - as declared
-        """Return the hosts to kill; by default, those that the strike names."""
+        """Return the numbers of the hosts to kill; by default, the scheduled fault's targets."""
         return strike.hosts
 
 
 @frozen
 class Kill(_KillFault):
-    """One process is killed with SIGKILL, or one machine loses power."""
+    """A fault that kills one simulated node process with SIGKILL, or cuts its machine's power."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", draw_hosts(random, hosts, 1))
@@ -78,7 +78,7 @@ class Kill(_KillFault):
 
 @frozen
 class CrashStorm(_KillFault):
-    """Several hosts die at the same instant."""
+    """A fault that kills several simulated node processes at the same instant."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         count = random.randint(min(2, hosts), max(2, hosts - 1))
@@ -87,7 +87,11 @@ class CrashStorm(_KillFault):
 
 @frozen
 class RegionPowerLoss(_KillFault):
-    """All machines in a region lose power; with one region, a third of the hosts."""
+    """
+    A fault that cuts the power of all simulated machines in a geographic region.
+
+    If the simulation has only one region, it affects a third of the hosts.
+    """
 
     def draw(self, random: Random, hosts: int) -> Strike:
         targets = draw_hosts(random, hosts, hosts // 3)
@@ -99,7 +103,7 @@ class RegionPowerLoss(_KillFault):
 
 @frozen
 class RestartLoop:
-    """A process dies `amount` ms after each start."""
+    """A fault that puts a simulated node in a crash loop: it dies `amount` ms after each start."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         up_ms = round(log_uniform(random, *UP_MS))
@@ -126,7 +130,7 @@ class RestartLoop:
 
 @frozen
 class Churn:
-    """Many hosts shut down cleanly, and return together."""
+    """A fault in which many simulated hosts shut down cleanly, and later restart together."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         count = random.randint(max(1, hosts // 3), max(1, hosts - 1))

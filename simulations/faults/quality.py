@@ -30,7 +30,11 @@ BANDWIDTH: Final = (8_000, 500_000)
 
 @frozen
 class Degradation:
-    """Temporarily degrades one property of the whole network by `amount` / *parts*."""
+    """
+    A fault that temporarily degrades one property of the whole network, such as packet loss.
+
+    The property *condition* is set to `amount` / *parts*; `amount` is between *low* and *high*.
+    """
 
     condition: str
     low: int
@@ -57,7 +61,7 @@ class Degradation:
 
 @frozen
 class SlowLink:
-    """Messages between two hosts, or two regions, take `amount` µs longer."""
+    """A fault that delays messages between two hosts, or two regions, by `amount` µs."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         amount = round(log_uniform(random, *SLOW_US))

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 #: The duration of a fault, in seconds: from below the link timeout to far above it.
 FOR_S: Final = (0.5, 60.0)
 
-#: An amount that selects no region, so the strike affects the hosts that it names.
+#: An amount that selects no region, so the fault affects the hosts that it names.
 AS_NAMED: Final = -1
 #: The kinds that affect a region, chosen by `region_hosts`.
 REGIONAL: Final = ("region_loss", "region_power_loss")
@@ -34,27 +34,27 @@ def log_uniform(random: Random, low: float, high: float) -> float:
 
 
 def duration_us(random: Random, low_s: float = FOR_S[0], high_s: float = FOR_S[1]) -> int:
-    """Draw a duration in µs."""
+    """Draw a fault's duration in µs, log-uniformly between *low_s* and *high_s* seconds."""
     return round(log_uniform(random, low_s, high_s) * SECOND_US)
 
 
 def draw_hosts(random: Random, hosts: int, count: int) -> tuple[int, ...]:
-    """Draw up to *count* hosts, in random order."""
+    """Draw *count* distinct host numbers below *hosts*; always at least one, and at most all."""
     return tuple(random.sample(range(hosts), min(hosts, max(1, count))))
 
 
 def between(first: Collection[int], second: Collection[int]) -> Pairs:
-    """Return all directed pairs between two groups, in both directions."""
+    """Return all (source, target) pairs between two groups of hosts, in both directions."""
     pairs = [(a, b) for a in first for b in second if a != b]
     return pairs + [(b, a) for a, b in pairs]
 
 
 def link_of(world: World, strike: Strike) -> Pairs:
     """
-    Return all directed host pairs between the two ends of the link that a fault affects.
+    Return the (source, target) host pairs of the network link that a scheduled fault affects.
 
-    If its hosts span several regions, the first host's region is one end. Otherwise the first host
-    is.
+    If the fault's hosts span several regions, one end of the link is those in the first host's
+    region; otherwise it is the first host alone. The fault's remaining hosts are the other end.
     """
     first = strike.hosts[0]
     region = world.hosts[first].region
@@ -65,10 +65,10 @@ def link_of(world: World, strike: Strike) -> Pairs:
 
 def region_hosts(world: World, strike: Strike) -> tuple[int, ...]:
     """
-    Return the hosts of the region that a fault's `amount` selects.
+    Return the hosts of the geographic region that a scheduled fault's `amount` selects.
 
-    With only one region, return the fault's own hosts. Faults are drawn before the world exists, so
-    they cannot name a region.
+    With only one region, return the fault's own hosts. Faults are drawn before the hosts are
+    created, so they cannot name a region.
     """
     regions = sorted({host.region for host in world.hosts})
     if len(regions) < 2 or strike.amount == AS_NAMED:
@@ -78,14 +78,14 @@ def region_hosts(world: World, strike: Strike) -> tuple[int, ...]:
 
 
 def running(world: World, numbers: Iterable[int]) -> list[Host]:
-    """Return those hosts that are up and not paused."""
+    """Return the simulated hosts with these *numbers* that are running and not paused."""
     hosts = [world.hosts[number] for number in numbers]
     return [host for host in hosts if host.is_up and not host.is_paused]
 
 
 def is_expendable(world: World, host: Host) -> bool:
     """
-    Whether the other hosts can still be compared if *host* stops being honest.
+    Whether enough honest hosts remain to check convergence if a fault makes *host* dishonest.
 
     At least `HONEST_MIN` must be honest and connected through honest hosts. Peers may refuse a
     dishonest host, which also cuts off any host that depends on it.
@@ -96,7 +96,7 @@ def is_expendable(world: World, host: Host) -> bool:
 
 def knows_its_log(host: Host) -> bool:
     """
-    Whether a host that lost data has recovered all that others store of its log.
+    Whether a host has all entries of its own log that other hosts store, even after a data loss.
 
     Until then the others must not lose data, because it would be gone everywhere. A restored host
     asks the first peer that it meets, and if that peer lacks the entries, a fork is unavoidable.
@@ -118,7 +118,7 @@ def knows_its_log(host: Host) -> bool:
 
 
 def any_path_up(pairs: Iterable[tuple[int, int]], world: World) -> bool:
-    """Whether any of these paths is intact and has a running host at both ends."""
+    """Whether any of these (source, target) host pairs are both running and not yet partitioned."""
     hosts, conditions = world.hosts, world.network.conditions
     return any(
         hosts[first].is_up and hosts[second].is_up and conditions.reaches(first, second)

@@ -15,13 +15,30 @@ ALGORITHMS = (*LITERATURE, OURS, CHURNED)
 def _parse_args(arguments: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="python -m simulations.literature",
-        description="Payload, bytes and memory of replication algorithms on 15 nodes.",
+        description="Compare the traffic and memory of CRDT replication algorithms on 15 nodes.",
     )
-    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--seed", type=int, default=1, help="random seed")
     parser.add_argument("--jobs", type=int, default=1, help="number of parallel processes")
-    parser.add_argument("--workloads", nargs="+", choices=tuple(WORKLOADS), default=list(WORKLOADS))
-    parser.add_argument("--algorithms", nargs="+", choices=ALGORITHMS, default=list(ALGORITHMS))
-    parser.add_argument("--json", type=Path, default=Path("reports/literature.json"))
+    parser.add_argument(
+        "--workloads",
+        nargs="+",
+        choices=tuple(WORKLOADS),
+        default=list(WORKLOADS),
+        help="CRDT workloads to run (default: all)",
+    )
+    parser.add_argument(
+        "--algorithms",
+        nargs="+",
+        choices=ALGORITHMS,
+        default=list(ALGORITHMS),
+        help="replication algorithms to run (default: all)",
+    )
+    parser.add_argument(
+        "--json",
+        type=Path,
+        default=Path("reports/literature.json"),
+        help="write all results to this file",
+    )
     return parser.parse_args(arguments)
 
 

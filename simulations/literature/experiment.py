@@ -48,7 +48,11 @@ RUN_MS_MAX: Final = 10 * EVENTS * INTERVAL_MS
 
 @frozen
 class Metrics:
-    """The costs of a run. Elements and bytes are counted when they are sent."""
+    """
+    The network and memory costs of one run of the CRDT replication benchmark.
+
+    `payload` counts CRDT elements, such as set members. Elements and bytes are counted when sent.
+    """
 
     payload: int
     #: The payload if each event's elements were sent to every other node exactly once.
@@ -63,7 +67,7 @@ class Metrics:
 
     @property
     def ratio(self) -> float:
-        """Payload as a multiple of the minimum."""
+        """The CRDT elements sent, relative to sending each to every other node exactly once."""
         return self.payload / self.minimum
 
 
@@ -122,7 +126,9 @@ class _Run:
     def until_done(self) -> None:
         while self.waiting:
             self.now_ms, _, due = heappop(self.queue)
-            assert self.now_ms < RUN_MS_MAX, f"nodes {sorted(self.waiting)} lack events"
+            assert self.now_ms < RUN_MS_MAX, (
+                f"nodes {sorted(self.waiting)} did not receive all updates within the time limit"
+            )
             match due:
                 case _Write(node, number):
                     self.write(node, number)
@@ -169,7 +175,11 @@ class _Run:
 
 
 def run(workload: Workload, topology: Topology, algorithm: str, *, seed: int) -> Metrics:
-    """Perform one run of the experiment. Cost: seconds for gmap, less for the others."""
+    """
+    Simulate one published CRDT replication algorithm on a workload, and return its costs.
+
+    Cost: seconds for the map workloads, less for the others.
+    """
     nodes = len(topology)
     make = ALGORITHMS[algorithm]
     replicas = [make(node, topology[node], workload.bottom, nodes) for node in range(nodes)]

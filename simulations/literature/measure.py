@@ -15,7 +15,7 @@ __all__ = ["array_bytes", "elements", "int_bytes", "state_bytes"]
 
 
 def elements(state: State) -> int:
-    """Count the join-irreducible parts without building them."""
+    """Count a CRDT state's join-irreducible elements: set members, or counter or map entries."""
     match state:
         case GSet():
             return len(state.members)
@@ -24,16 +24,16 @@ def elements(state: State) -> int:
         case GMap():
             return len(state.cells)
         case _:
-            raise TypeError(f"no workload has a {type(state).__name__}")
+            raise TypeError(f"cannot measure a CRDT of the unsupported type {type(state).__name__}")
 
 
 def array_bytes(length: int) -> int:
-    """Return the encoded size of the header of an array of *length*."""
+    """Return the size in bytes of the MessagePack header of an array with *length* elements."""
     return 1 if length < 16 else 3 if length < 65_536 else 5
 
 
 def int_bytes(number: int) -> int:
-    """Return the encoded size of a non-negative integer, without the cost of encoding it."""
+    """Return the MessagePack size of a non-negative integer in bytes, without encoding it."""
     for size, end in ((1, 1 << 7), (2, 1 << 8), (3, 1 << 16), (5, 1 << 32)):
         if number < end:
             return size
@@ -42,10 +42,11 @@ def int_bytes(number: int) -> int:
 
 def state_bytes(state: State) -> int:
     """
-    Return the encoded size: an array of elements, (replica, count) or (key, stamp, value).
+    Return the encoded size of a CRDT set, counter or map in bytes.
 
-    As in the authors' types, unused decrements and the replica of a single-writer register are
-    omitted, so that the baseline is no larger than necessary.
+    It is an array of members, of (replica, count), or of (key, timestamp, value). As in the types
+    of Enes et al., unused decrements and the replica of a single-writer register are omitted, so
+    that the baseline is no larger than necessary.
     """
     match state:
         case GSet(members):
@@ -59,7 +60,7 @@ def state_bytes(state: State) -> int:
                 len(key) + _register_bytes(cell) for key, cell in cells.items()
             )
         case _:
-            raise TypeError(f"no workload has a {type(state).__name__}")
+            raise TypeError(f"cannot measure a CRDT of the unsupported type {type(state).__name__}")
 
 
 def _register_bytes(cell: object) -> int:

@@ -1,19 +1,19 @@
 """
-This project's protocol on the same workloads and links, with 15 real engines.
+This project's protocol on the same workloads and topologies, with 15 real engines.
 
-Each workload event is one durable write by one host, sealed immediately into one signed entry on a
-shared Worknode:
+Each workload event is one durable write by one host to a shared tree item, signed immediately as
+one log entry:
 
 - `gset`: an element is added to an add-wins set;
 - `gcounter`: a counter is incremented by 1;
 - `gmapK`: the registers for the same keys as in the paper are set in one batch.
 
-An element is one op of a data entry. As in the paper, it is counted each time it is sent, whether
-in a push or a repair response. Bytes include all encoded messages, root comparisons among them, and
-exclude the channel's framing, as the paper does.
+An element is one operation in a log entry. As in the paper, it is counted each time it is sent,
+whether in a push or an anti-entropy response. Bytes include all encoded messages, comparisons of
+log hashes among them, and exclude the channel's framing, as the paper does.
 
 Measurement runs from the first event until all hosts are equal, which is checked every two seconds
-after the last event. Setup traffic (links, members, creating the Worknode) is excluded.
+after the last event. Setup traffic (connections, members, creating the item) is excluded.
 
 Churn: every `CHURN_PERIOD_S`, one random host is killed (`kill -9`) and restarts after
 `simulations.host.RESTART_US`. One of 15 hosts in 80 s is 5 % per minute. Its writes during the
@@ -63,7 +63,11 @@ _MS_US: Final = 1_000
 
 @frozen
 class OwnMetrics:
-    """The costs of a run; see `simulations.literature.experiment.Metrics`."""
+    """
+    The network costs of this project's own protocol in one run of the replication benchmark.
+
+    `payload` counts the write operations sent, including repeats.
+    """
 
     payload: int
     #: The payload if each op were sent to every other host exactly once.
@@ -79,18 +83,18 @@ class OwnMetrics:
 
     @property
     def ratio(self) -> float:
-        """Payload as a multiple of the minimum."""
+        """The write operations sent, relative to sending each to every other host once."""
         return self.payload / self.minimum
 
     @property
     def unsigned_bytes(self) -> int:
-        """The bytes without signatures, but still including hashes, chains and grants."""
+        """The bytes sent, excluding log entries' signatures but not their hashes and grants."""
         return self.sent_bytes - SIGNATURE_BYTES * self.entries
 
 
 @define(eq=False)
 class _Meter(Watcher):
-    """Counts what is sent, by elements and bytes."""
+    """Counts the messages, bytes, log entries and write operations that simulated hosts send."""
 
     world: World
     payload: int = 0
@@ -121,7 +125,7 @@ class _Meter(Watcher):
 
 @define(eq=False)
 class _Created(Watcher):
-    """Waits for the Worknode that all will write to."""
+    """Captures the id of the newly created tree item to which all hosts of the benchmark write."""
 
     node: WorknodeId = field(default=WorknodeId(b""))
 
@@ -131,20 +135,20 @@ class _Created(Watcher):
 
 
 def writes_of(workload: Workload, event: Event, node: WorknodeId) -> tuple[Write, ...]:
-    """Return the writes to *node* that correspond to one delta in the paper."""
+    """Translate one update of the paper's CRDT workload into writes to the tree item *node*."""
     percentage = percentage_of(workload.name)
     if percentage is not None:
         keys = keys_of(event, percentage)
         return tuple(SetRegister(node, 0, f"{key}", b"") for key in keys)
     if workload.name == "gset":
         return (AddToSet(node, 0, "elements", element_of(event)),)
-    assert workload.name == "gcounter", workload.name
+    assert workload.name == "gcounter", f"unknown workload {workload.name!r}"
     return (Increment(node, 0, "count", 1),)
 
 
 @define(eq=False)
 class _Schedule:
-    """Schedules the events and restarts of one run."""
+    """Performs the scheduled writes and host crashes of one run of the replication benchmark."""
 
     world: World
     workload: Workload
@@ -163,7 +167,7 @@ class _Schedule:
 
 
 def _has_converged(world: World) -> bool:
-    """Whether all hosts are up and store the same entries."""
+    """Whether all simulated hosts are running and store the same log entries."""
     if len(world.up) < len(world.hosts):
         return False
     first, *rest = (host.running.replica.port.roots() for host in world.hosts)
@@ -171,7 +175,7 @@ def _has_converged(world: World) -> bool:
 
 
 def _prepare_world(topology: Topology, seed: int) -> tuple[World, WorknodeId]:
-    """Return a world with this topology and one shared Worknode, and that Worknode's id."""
+    """Start a simulated mesh with this topology and one shared tree item; return it and that id."""
     world = World(seed)
     world.spawn(len(topology), edges=links(topology))
     world.run(until_s=world.now_s + SETTLE_S)
@@ -197,11 +201,13 @@ def run_own(
     is_churned: bool = False,
 ) -> OwnMetrics:
     """
-    Perform one run. Cost: ten seconds for a hundred events.
+    Run this project's own protocol on a benchmark workload, and return its network costs.
+
+    Cost: ten seconds for a hundred writes per host.
 
     Args:
         workload: The writes.
-        topology: The links.
+        topology: The connections between the hosts.
         seed: The seed for all random choices.
         events: Writes per host.
         is_churned: Whether hosts are killed during the run.

@@ -48,14 +48,14 @@ Dot: TypeAlias = tuple[int, int]
 
 @frozen
 class FullState:
-    """A replica's complete state."""
+    """The message of state-based replication: a replica's complete CRDT state."""
 
     state: State
 
 
 @frozen
 class Group:
-    """A delta-group: everything up to *sequence* that the sender has for the receiver."""
+    """A delta-group message: the join of the deltas below *sequence* that the receiver may lack."""
 
     sequence: int
     state: State
@@ -63,21 +63,21 @@ class Group:
 
 @frozen
 class Ack:
-    """Groups below *sequence* have arrived."""
+    """A message that acknowledges all of the recipient's CRDT deltas numbered below *sequence*."""
 
     sequence: int
 
 
 @frozen
 class Matrix:
-    """Scuttlebutt's digest: for each node the vector that the sender knows it to have reached."""
+    """The Scuttlebutt protocol's digest: each node's version vector, as far as the sender knows."""
 
     rows: tuple[tuple[int, ...], ...]
 
 
 @frozen
 class Deltas:
-    """Scuttlebutt's response: the deltas that the requester lacks, by dot."""
+    """The Scuttlebutt protocol's response: the deltas that the requester lacks, with their ids."""
 
     deltas: tuple[tuple[Dot, State], ...]
 
@@ -88,7 +88,7 @@ Send: TypeAlias = tuple[int, Message]
 
 
 def payload(message: Message) -> int:
-    """Elements of state in a message."""
+    """Count the CRDT elements, such as set members, that a replication message carries."""
     match message:
         case FullState(state) | Group(_, state):
             return elements(state)
@@ -101,7 +101,11 @@ def payload(message: Message) -> int:
 
 
 def message_bytes(message: Message) -> int:
-    """The encoded size: an array of a tag and the fields, vectors and dots with names of nodes."""
+    """
+    Return a replication message's encoded size in bytes, as an array of a tag and its fields.
+
+    Version vectors and delta ids are measured with the nodes' names, not their numbers.
+    """
     fields = array_bytes(2) + 1
     match message:
         case FullState(state):
@@ -132,26 +136,26 @@ def message_bytes(message: Message) -> int:
 
 
 class Replica(Protocol):
-    """One node's state machine."""
+    """The interface of one node's state machine in a benchmarked CRDT replication algorithm."""
 
     state: State
 
     def update(self, delta: State) -> None:
-        """Join a local delta."""
+        """Join the delta of a local write into this replica's CRDT state."""
 
     def synchronize(self) -> list[Send]:
-        """Return the messages to send at the end of an interval."""
+        """Return the messages that this replica sends its neighbours in a periodic sync round."""
 
     def receive(self, sender: int, message: Message) -> list[Send]:
         """Handle a neighbour's message and return the replies."""
 
     def overhead(self) -> int:
-        """Count the buffered elements and the metadata entries about other nodes."""
+        """Count what the replica stores besides its CRDT state: buffered elements, metadata."""
 
 
 @define
 class WholeStates:
-    """Sends the whole state to every neighbour in every interval."""
+    """State-based CRDT replication: sends the whole state to every neighbour in every round."""
 
     node: int
     neighbours: Sequence[int]
@@ -175,7 +179,7 @@ class WholeStates:
 
 @define
 class DeltaGroups:
-    """Sends each neighbour the join of its unacknowledged deltas in every interval."""
+    """Delta-based CRDT replication: each round, sends each neighbour its unacknowledged deltas."""
 
     node: int
     neighbours: Sequence[int]
@@ -237,7 +241,7 @@ class DeltaGroups:
                     del self.buffer[old]
                 return []
             case _:
-                raise TypeError(f"{type(message).__name__} from {sender}")
+                raise TypeError(f"unexpected {type(message).__name__} message from node {sender}")
 
     def overhead(self) -> int:
         return sum(elements(delta) for _, delta in self.buffer.values()) + len(self.acked)
@@ -245,7 +249,7 @@ class DeltaGroups:
 
 @define
 class Scuttlebutt:
-    """Sends every neighbour a digest in every interval; they reply with the missing deltas."""
+    """Scuttlebutt anti-entropy: sends each neighbour a digest, and gets back missing deltas."""
 
     node: int
     neighbours: Sequence[int]
@@ -295,7 +299,7 @@ class Scuttlebutt:
                     self._learn(dot, delta)
                 return []
             case _:
-                raise TypeError(f"{type(message).__name__} from {sender}")
+                raise TypeError(f"unexpected {type(message).__name__} message from node {sender}")
 
     def _prune(self) -> None:
         known_to_all = [min(column) for column in zip(*self.rows, strict=True)]

@@ -23,7 +23,7 @@ CHURNED_SETUPS: Final = (("gset", "mesh"), ("gmap10", "mesh"))
 
 @frozen
 class Plan:
-    """One run, described by names only so that it can be sent to another process."""
+    """The parameters of one run of the replication benchmark, as names that can be pickled."""
 
     workload: str
     topology: str
@@ -33,7 +33,7 @@ class Plan:
 
 @frozen
 class Row:
-    """A run and its costs."""
+    """One run of the replication benchmark: its parameters and its measured costs."""
 
     plan: Plan
     metrics: Metrics | OwnMetrics
@@ -43,7 +43,11 @@ Results: TypeAlias = dict[tuple[str, str, str], Metrics | OwnMetrics]
 
 
 def plans(workloads: Iterable[str], algorithms: Sequence[str], *, seed: int) -> list[Plan]:
-    """Return the requested runs in table order. Churn is measured in `CHURNED_SETUPS`."""
+    """
+    Return the parameters of a benchmark run for each workload, topology and algorithm.
+
+    They are in table order. Runs with crashing hosts (churn) are limited to `CHURNED_SETUPS`.
+    """
     return [
         Plan(workload, topology, algorithm, seed)
         for workload in workloads
@@ -54,7 +58,7 @@ def plans(workloads: Iterable[str], algorithms: Sequence[str], *, seed: int) -> 
 
 
 def perform_one(plan: Plan) -> Row:
-    """Perform one run."""
+    """Run the replication benchmark for one workload, topology and algorithm; return its costs."""
     workload, topology = WORKLOADS[plan.workload], TOPOLOGIES[plan.topology]
     if plan.algorithm == OURS:
         return Row(plan, run_own(workload, topology, seed=plan.seed))
@@ -65,7 +69,7 @@ def perform_one(plan: Plan) -> Row:
 
 
 def perform(wanted: Sequence[Plan], *, jobs: int, on_row: Callable[[Row], None]) -> list[Row]:
-    """Perform the runs, *jobs* at a time. They are independent, so order does not matter."""
+    """Perform the benchmark runs in *jobs* parallel processes, passing each result to *on_row*."""
     rows = []
     with ProcessPoolExecutor(jobs, mp_context=get_context("spawn")) as pool:
         for row in pool.map(perform_one, wanted):
@@ -75,7 +79,7 @@ def perform(wanted: Sequence[Plan], *, jobs: int, on_row: Callable[[Row], None])
 
 
 def value_of(row: Row) -> dict[str, object]:
-    """Return a row as JSON, including its derived metrics."""
+    """Return one benchmark run's parameters and metrics, including derived ones, as JSON values."""
     plan, metrics = row.plan, row.metrics
     value: dict[str, object] = {**asdict(plan), **asdict(metrics), "ratio": metrics.ratio}
     if isinstance(metrics, OwnMetrics):
@@ -116,7 +120,11 @@ def _payload(results: Results) -> str:
             metrics = results.get((*setup, algorithm))
             cells.append("–" if metrics is None else f"{metrics.ratio:.3f}")
         lines.append(cells)
-    return _table("Payload, × minimum (theirs)", ("", *LITERATURE, OURS, CHURNED), lines)
+    return _table(
+        "Payload, × minimum (published figures in brackets)",
+        ("", *LITERATURE, OURS, CHURNED),
+        lines,
+    )
 
 
 def _bytes(results: Results) -> str:
@@ -140,7 +148,7 @@ def _bytes(results: Results) -> str:
             cells += ["–", "–"]
         lines.append(cells)
     heads = ("", "BP+RR, kB", *LITERATURE, f"{OURS}, signed", f"{OURS}, unsigned")
-    return _table("Bytes, × those of BP+RR (theirs)", heads, lines)
+    return _table("Bytes, × those of BP+RR (published figures in brackets)", heads, lines)
 
 
 def _memory(results: Results) -> str:
@@ -156,11 +164,15 @@ def _memory(results: Results) -> str:
             cells.append(_pair(ratio, MEMORY.get(setup, {}).get(algorithm)))
         lines.append(cells)
     heads = ("", "BP+RR, elements", *LITERATURE)
-    return _table("Memory, × that of BP+RR (theirs)", heads, lines)
+    return _table("Memory, × that of BP+RR (published figures in brackets)", heads, lines)
 
 
 def tables(rows: Iterable[Row]) -> str:
-    """Return Markdown tables of payload, bytes and memory, with the paper's in brackets."""
+    """
+    Format the benchmark's results as Markdown tables, with the published figures in brackets.
+
+    There is one table each for the CRDT elements sent, the bytes sent, and memory.
+    """
     results: Results = {
         (row.plan.workload, row.plan.topology, row.plan.algorithm): row.metrics for row in rows
     }

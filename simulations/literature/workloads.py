@@ -44,7 +44,7 @@ _FIRST_STAMP: Final = 1_700_000_000_000 << 16
 
 
 class State(Protocol):
-    """A lattice that can compute the delta that another state lacks."""
+    """A state-based CRDT (a lattice) that can compute the delta that another replica lacks."""
 
     def bottom(self) -> Self: ...
 
@@ -57,7 +57,11 @@ class State(Protocol):
 
 @frozen
 class Event:
-    """The *number*-th write of *node*, counted from 1. *random* is the workload's generator."""
+    """
+    One write of a benchmark workload: the *number*-th on *node*, counted from 1.
+
+    *random* is the generator from which that node draws map keys.
+    """
 
     node: int
     number: int
@@ -69,7 +73,7 @@ Mutate: TypeAlias = Callable[[Any, Event], Any]
 
 @frozen
 class Workload:
-    """An initial state, and the function from a state and an event to a delta."""
+    """A CRDT benchmark workload: an initial state, and a function that makes each delta."""
 
     name: str
     bottom: State
@@ -77,12 +81,12 @@ class Workload:
 
 
 def replica_of(node: int) -> bytes:
-    """Return the replica id of *node*."""
+    """Return the CRDT replica id of the benchmark node with this number."""
     return b"node-%02d" % node
 
 
 def element_of(event: Event) -> str:
-    """The element of a set that this event adds."""
+    """Return the unique element that this write adds in the grow-only set benchmark."""
     return f"node-{event.node:02d}#{event.number}"
 
 
@@ -92,7 +96,11 @@ def _round_up(amount: float) -> int:
 
 
 def keys_of(event: Event, percentage: int) -> list[int]:
-    """The keys that an event of `gmapK` sets, in order."""
+    """
+    Draw the sorted keys that one write sets in the map benchmark.
+
+    They are *percentage* per cent of the keys that belong to the writing node.
+    """
     share = _round_up(GMAP_KEYS / NODES)
     first = event.node * share + 1
     keys = range(first, min(GMAP_KEYS, first + share - 1) + 1)
@@ -101,7 +109,11 @@ def keys_of(event: Event, percentage: int) -> list[int]:
 
 
 def percentage_of(name: str) -> int | None:
-    """The K of `gmapK`; None for another workload."""
+    """
+    Return the percentage of keys that a map workload updates, such as 30 for `gmap30`.
+
+    Returns None if *name* is not that of a map workload.
+    """
     return int(name.removeprefix("gmap")) if name.startswith("gmap") else None
 
 

@@ -41,8 +41,20 @@ MINUTES_FROM_S: Final = 600
 NAMES_MAX: Final = 100
 #: The horizontal resolution of marks.
 COLUMNS: Final = 400
+_QUEUE_LABELS: Final = {
+    "deferred": "entries behind a gap in their log",
+    "waiting": "entries awaiting a grant",
+    "parked": "future-dated entries",
+    "undecided": "operations awaiting their item",
+    "pending": "buffered writes",
+}
 
 ReportData = dict[str, Any]
+
+
+def queue_label(name: str) -> str:
+    """Return the label in charts and tables for the queue that `report.json` calls *name*."""
+    return _QUEUE_LABELS.get(name, name)
 
 
 def _svg(figure: Figure) -> str:
@@ -68,12 +80,12 @@ def _axes(
 
 
 def _unit(data: ReportData) -> int:
-    """Return the unit of the time axis, in seconds."""
+    """Return the unit of the charts' time axis in seconds: 60 for a long run, otherwise 1."""
     return 60 if data["samples"]["at_s"][-1] >= MINUTES_FROM_S else 1
 
 
 def _over_time(data: ReportData, height_in: float, *, title: str, y: str) -> tuple[Figure, Any]:
-    """Return axes at the same position in every chart, so that their times line up."""
+    """Create a chart whose time axis is placed as in all others, so that their times line up."""
     unit = "minutes" if _unit(data) == 60 else "seconds"
     figure, axes = _axes(height_in, title=title, x=f"virtual {unit}", y=y, is_fitted=False)
     figure.subplots_adjust(0.15, 0.5 / height_in, 0.78, 1 - 0.3 / height_in)
@@ -82,7 +94,7 @@ def _over_time(data: ReportData, height_in: float, *, title: str, y: str) -> tup
 
 
 def reach(data: ReportData) -> str:
-    """Chart connectivity: one row per host, and one colour per network component."""
+    """Chart network partitions over time: one row per host, one colour per connected component."""
     samples, hosts = data["samples"], data["hosts"]
     height = 1.4 + 0.22 * len(hosts) if len(hosts) <= 40 else 6.0
     figure, axes = _over_time(data, height, title="Connectivity", y="host")
@@ -117,7 +129,11 @@ def reach(data: ReportData) -> str:
 
 
 def _coloured(samples: Sequence[Sequence[int]]) -> tuple[list[list[int]], int]:
-    """Return colours by host and time: components by size; negative for down and paused."""
+    """
+    Return the connectivity chart's colour indexes by host and time, and the number of colours.
+
+    Connected components are numbered from the largest; down and paused hosts are negative.
+    """
     columns, most = [], 1
     for states in samples:
         sizes: dict[int, int] = {}
@@ -166,14 +182,14 @@ def strikes(data: ReportData) -> str:
 
 
 def _spans(data: ReportData) -> dict[tuple[str, float, float], list[int]]:
-    """Map each scheduled fault's (kind, from, to), in world seconds, to the affected hosts."""
+    """Map each scheduled fault's (kind, start, end), in simulated seconds, to its target hosts."""
     began_s = data["result"]["began_s"] or 0.0
     healed_s = data["result"]["healed_s"] or data["result"]["virtual_s"]
     found: dict[tuple[str, float, float], list[int]] = {}
     for item in data["strikes"]:
         begin_s = began_s + item["at_us"] / 1e6
         if begin_s > healed_s:
-            # The run failed before this strike began.
+            # The run failed before this fault began.
             continue
         end_s = min(begin_s + item["for_us"] / 1e6, healed_s)
         found.setdefault((item["kind"], begin_s, end_s), []).extend(item["hosts"])
@@ -181,17 +197,24 @@ def _spans(data: ReportData) -> dict[tuple[str, float, float], list[int]]:
 
 
 def divergence(data: ReportData) -> str:
-    """Chart the number of distinct states among running honest hosts."""
+    """Chart how many different replica states the running honest hosts have over time."""
     samples, unit_s = data["samples"], _unit(data)
     title = "Distinct states among the hosts"
     figure, axes = _over_time(data, 2.8, title=title, y="states")
     times = [at_s / unit_s for at_s in samples["at_s"]]
     # The wider line is drawn underneath, so that both are visible where they overlap.
-    axes.step(times, samples["frontiers"], where="post", color=ORANGE, lw=3.2, label="entries held")
-    axes.step(times, samples["states"], where="post", color=BLUE, lw=1.4, label="state")
+    axes.step(
+        times,
+        samples["frontiers"],
+        where="post",
+        color=ORANGE,
+        lw=3.2,
+        label="distinct log contents",
+    )
+    axes.step(times, samples["states"], where="post", color=BLUE, lw=1.4, label="distinct states")
     if data["result"]["healed_s"] is not None:
         healed = data["result"]["healed_s"] / unit_s
-        axes.axvline(healed, color=DOWN_COLOUR, lw=1, ls=":", label="all healed")
+        axes.axvline(healed, color=DOWN_COLOUR, lw=1, ls=":", label="all faults ended")
     axes.set_ylim(bottom=0)
     axes.yaxis.set_major_locator(MaxNLocator(integer=True))
     axes.legend(loc="upper left", bbox_to_anchor=(1.0, 1.0), fontsize=7, frameon=False)
@@ -199,7 +222,7 @@ def divergence(data: ReportData) -> str:
 
 
 def traffic(data: ReportData) -> str:
-    """Chart the messages and bytes that each host sent."""
+    """Chart the messages and bytes that each simulated host sent."""
     hosts, sent = data["hosts"], data["sent"]
     figure = Figure(figsize=(WIDTH_IN, 2.6), layout="constrained")
     for axes, key, colour, scale, unit in zip(
@@ -219,7 +242,7 @@ def traffic(data: ReportData) -> str:
 
 
 def queues(data: ReportData) -> str:
-    """Chart the greatest depth of each kind of queue over time."""
+    """Chart the greatest depth of each kind of queue on any simulated host, over time."""
     samples = data["samples"]
     title = "Greatest queue depth over all hosts"
     figure, axes = _over_time(data, 2.8, title=title, y="depth + 1 (log)")
@@ -232,7 +255,7 @@ def queues(data: ReportData) -> str:
                 where="post",
                 lw=1,
                 color=colour,
-                label=name,
+                label=queue_label(name),
             )
     axes.set_yscale("log")
     axes.legend(loc="upper left", bbox_to_anchor=(1.0, 1.0), fontsize=7, frameon=False)
@@ -240,10 +263,10 @@ def queues(data: ReportData) -> str:
 
 
 def faults(data: ReportData) -> str:
-    """Chart how often each kind of fault took effect."""
+    """Chart how often each kind of injected fault took effect."""
     counted: dict[str, int] = data["faults"]
     height = 1.2 + 0.22 * max(1, len(counted))
-    figure, axes = _axes(height, title="Faults that took effect", x="times", y="")
+    figure, axes = _axes(height, title="Faults that took effect", x="occurrences", y="")
     names = sorted(counted, key=lambda name: counted[name])
     bars = axes.barh(names, [counted[name] for name in names], color=RED, height=0.7)
     axes.bar_label(bars, fontsize=7, padding=2)
@@ -253,16 +276,18 @@ def faults(data: ReportData) -> str:
 
 
 def convergence(data: ReportData) -> str:
-    """Chart the time from healing to convergence, over all seeds."""
+    """Chart a histogram of the time that hosts took to converge after faults ended, per run."""
     took = [value for value in data["converged_after_s"] if value is not None]
-    figure, axes = _axes(2.6, title="Time to converge after healing", x="virtual seconds", y="runs")
+    figure, axes = _axes(
+        2.6, title="Time to converge after all faults ended", x="virtual seconds", y="runs"
+    )
     if took:
         axes.hist(took, bins=min(40, max(5, len(took) // 3)), color=GREEN, edgecolor="white")
     return _svg(figure)
 
 
 def sharing(runs: Sequence[SharingResult]) -> str:
-    """Chart the completion time and lost claims when all regions help one."""
+    """Chart the completion time and lost claim races when all regions share one region's tasks."""
     figure = Figure(figsize=(WIDTH_IN, 3.4), layout="constrained")
     long, lost = figure.subplots(1, 2)
     for colour, work_s in zip((BLUE, ORANGE), sorted({run.work_s for run in runs}), strict=False):
@@ -277,10 +302,10 @@ def sharing(runs: Sequence[SharingResult]) -> str:
             [run.bound_s for run in matching],
             "--",
             color=colour,
-            label="… may take",
+            label="… upper bound",
         )
         long.plot(
-            tasks_per_agent, [run.best_s for run in matching], ":", color=colour, label="… W/P"
+            tasks_per_agent, [run.best_s for run in matching], ":", color=colour, label="… ideal"
         )
         lost.plot(
             tasks_per_agent,
@@ -289,12 +314,12 @@ def sharing(runs: Sequence[SharingResult]) -> str:
             color=colour,
             label=name,
         )
-    lost.axhline(LOST_SHARE_MAX, color=DOWN_COLOUR, ls="--", label="may be lost")
+    lost.axhline(LOST_SHARE_MAX, color=DOWN_COLOUR, ls="--", label="tolerated maximum")
     long.set_yscale("log")
-    titles = "All tasks done: virtual seconds", "Lost claims for each task"
+    titles = "Time to finish all tasks (virtual seconds)", "Claims lost to a race, per task"
     for axes, title in zip((long, lost), titles, strict=True):
         axes.set_title(title, loc="left", fontsize=11)
-        axes.set_xlabel("tasks for each agent")
+        axes.set_xlabel("tasks per agent")
         axes.set_xscale("log", base=2)
         axes.xaxis.set_major_formatter("{x:g}")
         axes.legend(fontsize=7, frameon=False)

@@ -27,15 +27,16 @@ _BARS: Final = (
     "when it took effect.</p>"
 )
 _STATES: Final = (
-    '<p class="note">1 means that all running honest hosts are equal. Hosts with the same entries '
-    "may still differ: an entry with a future timestamp is not applied until that time.</p>"
+    '<p class="note">A value of 1 means that all running hosts agree, apart from malicious ones. '
+    "Hosts with the same log entries may still differ in state: an entry with a future timestamp "
+    "is not applied until that time.</p>"
 )
 
 ReportData = dict[str, Any]
 
 
 def page(run: ReportData, total: ReportData, machine: ReportData) -> str:
-    """Render one run in full, a summary of all runs, and the resources used."""
+    """Render the HTML report: one simulation run in full, a summary of all, and resource use."""
     parts = [_head(run, total), *_run(run)]
     if total["runs"] > 1:
         parts += _all(total)
@@ -64,14 +65,14 @@ def _head(run: ReportData, total: ReportData) -> str:
     rows = [
         ("hosts", f"{len(run['hosts'])}"),
         ("virtual time", f"{result['virtual_s'] / 60:.1f} minutes"),
-        ("entries written", f"{result['entries']:,}"),
-        ("diverged under faults", _divergence(result)),
-        ("converged after healing", healed),
+        ("log entries written", f"{result['entries']:,}"),
+        ("replicas diverged during the workload", _divergence(result)),
+        ("converged after all faults ended", healed),
         ("messages, bytes", f"{result['messages']:,}, {result['bytes'] / 1e6:.2f} MB"),
         ("sent by one host: messages", _spread([item["messages"] for item in run["sent"]], 1, "")),
         ("sent by one host: bytes", _spread([item["bytes"] for item in run["sent"]], 1000, " kB")),
-        ("entries carried", _carried(run)),
-        ("trace", result["trace_hash"]),
+        ("log entries sent, including repeats", _carried(run)),
+        ("hash of all inputs (equal in identical runs)", result["trace_hash"]),
     ]
     name = html.escape(str(result["scenario"]))
     return (
@@ -96,7 +97,7 @@ def _spread(values: Sequence[int], scale: int, unit: str) -> str:
 
 
 def _divergence(result: ReportData) -> str:
-    return f"{result['apart_s']:,} s, {result['apart_longest_s']:,} s at the longest"
+    return f"{result['apart_s']:,} s, at most {result['apart_longest_s']:,} s in a row"
 
 
 def _carried(run: ReportData) -> str:
@@ -107,12 +108,12 @@ def _carried(run: ReportData) -> str:
 
 def _run(run: ReportData) -> list[str]:
     if not run["samples"]["at_s"]:
-        return ['<p class="note">It ended before there was anything to draw.</p>']
+        return ['<p class="note">The run ended before any data was sampled.</p>']
     kinds = [
         (kind, f"{item['messages']:,}", f"{item['bytes'] / 1000:,.1f}")
         for kind, item in run["kinds"].items()
     ]
-    marks = [(name, f"{depth:,}") for name, depth in run["high_water"].items()]
+    marks = [(charts.queue_label(name), f"{depth:,}") for name, depth in run["high_water"].items()]
     return [
         *_work(run["result"]),
         "<h2>Faults</h2>",
@@ -126,7 +127,7 @@ def _run(run: ReportData) -> list[str]:
         _STATES,
         "<h2>Messages and bytes</h2>",
         charts.traffic(run),
-        _table(kinds, head=("message", "sent", "kB")),
+        _table(kinds, head=("message type", "number sent", "kB")),
         "<h2>Queues</h2>",
         charts.queues(run),
         _table(marks, head=("queue", "maximum over all hosts")),
@@ -134,7 +135,7 @@ def _run(run: ReportData) -> list[str]:
 
 
 def _work(result: ReportData) -> list[str]:
-    """Render which regions did whose tasks, if the scenario has regional work."""
+    """Render tables of how many tasks each region ran for each other, if the run measured that."""
     if not result["worked"]:
         return []
     pairs = {tuple(name.split(" for ")): count for name, count in result["worked"].items()}
@@ -158,14 +159,14 @@ def _worst(run: ReportData) -> str:
     times = run["samples"]["at_s"]
     if len(times) < 2:
         return ""
-    return f"Each column is the worst moment of {times[1] - times[0]:.1f} s."
+    return f"Each column shows the worst connectivity within {times[1] - times[0]:.1f} s."
 
 
 def _all(total: ReportData) -> list[str]:
     minutes = f"{total['virtual_s'] / 60:,.0f} virtual minutes"
     return [
         f"<h2>All {total['runs']:,} runs</h2>",
-        f"<p>{total['violations']} with a violation; {minutes}.</p>",
+        f"<p>{total['violations']} violated an invariant; {minutes} in total.</p>",
         charts.convergence(total),
         charts.faults(total),
     ]

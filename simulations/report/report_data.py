@@ -22,7 +22,7 @@ SCHEMA_VERSION: Final = 1
 
 
 def of_run(plan: Plan, result: Result, meters: Meters) -> dict[str, Any]:
-    """Return the full data of one run."""
+    """Return everything that the report shows about one simulation run, as JSON values."""
     hosts, least = meters.world.hosts, meters.received
     strikes = strikes_of(plan)
     chosen = range(len(strikes)) if plan.only is None else plan.only
@@ -55,18 +55,18 @@ def of_run(plan: Plan, result: Result, meters: Meters) -> dict[str, Any]:
 
 
 def _strike_data(world: World, strike: Strike) -> dict[str, Any]:
-    """Return a scheduled fault with the hosts that it affected, after region selection."""
+    """Return a scheduled fault as JSON values, with a targeted region resolved to its hosts."""
     hosts = region_hosts(world, strike) if strike.kind in REGIONAL else strike.hosts
     return {**attrs.asdict(strike), "hosts": list(hosts)}
 
 
 def as_data(result: Result) -> dict[str, Any]:
-    """A result as plain values."""
+    """Return the result of a simulation run as JSON values."""
     return {**attrs.asdict(result), "violations": list(result.violations)}
 
 
 def of_all(results: Sequence[Result]) -> dict[str, Any]:
-    """Return a summary of many runs, by seed."""
+    """Return a summary of many simulation runs as JSON values, with results sorted by seed."""
     ordered = sorted(results, key=lambda result: result.seed)
     faults: dict[str, int] = {}
     for result in ordered:

@@ -23,7 +23,7 @@ _OVERHEAD_S: Final = 60.0
 
 
 class MatplotlibMissing(Exception):
-    """matplotlib is not installed."""
+    """Raised when an HTML report is requested, but matplotlib is not installed."""
 
     def __init__(self) -> None:
         super().__init__(
@@ -34,7 +34,7 @@ class MatplotlibMissing(Exception):
 
 @frozen
 class Measured:
-    """A metered run and the resources that it used."""
+    """A simulation run with the samples for its report's charts, and the CPU and memory it used."""
 
     plan: Plan
     result: Result
@@ -44,7 +44,7 @@ class Measured:
 
 
 def measure(plan: Plan, *, watchers: Sequence[Callable[[World], Watcher]] = ()) -> Measured:
-    """Run *plan* with meters and other read-only *watchers*."""
+    """Run a simulation while sampling the data for a report; *watchers* adds further observers."""
     created: list[Meters] = []
     began_s = time.process_time()
     every_us = round((plan.minutes * 60 + _OVERHEAD_S) * SECOND_US / SAMPLES_MAX)
@@ -61,7 +61,7 @@ def measure(plan: Plan, *, watchers: Sequence[Callable[[World], Watcher]] = ()) 
 
 def write(folder: Path, shown: Measured, results: Sequence[Result]) -> Path:
     """
-    Write `report.html` and `report.json`.
+    Write the simulation report as `report.html` and `report.json`, and return the HTML's path.
 
     Args:
         folder: Created if it is missing.
@@ -69,7 +69,7 @@ def write(folder: Path, shown: Measured, results: Sequence[Result]) -> Path:
         results: The results of all runs.
 
     Raises:
-        PicturesMissing: matplotlib is not installed.
+        MatplotlibMissing: matplotlib is not installed.
         OSError: The folder is not writable.
     """
     try:

@@ -13,7 +13,11 @@ from simulations.world import World
 
 
 def play_recording(home: Path, record: Path, *, scratch: Path) -> Playback:
-    """Replay the recording in *record*, made by the node in *home*, on a simulated host."""
+    """
+    Replay a real node's recorded inputs on a simulated host, and compare the behaviour.
+
+    *record* is the recording's folder, and *home* the data directory of the node that made it.
+    """
     database = scratch / f"{record.name}.db"
     database.write_bytes((record / DATABASE).read_bytes())
     world = World(seed=1, signatures="ed25519")

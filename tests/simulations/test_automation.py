@@ -61,7 +61,7 @@ def escalating_alert(host: Host) -> list[Write]:
 
 
 def recipients(host: Host) -> list[Value]:
-    """Return the recipient of every message."""
+    """Return the recipient of every escalation message stored on *host*."""
     replica = host.running.replica
     messages = (
         node for node in replica.store.worknodes if kind_of(replica.store, node) == "message"

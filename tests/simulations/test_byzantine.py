@@ -27,7 +27,7 @@ PROTOCOL_VIOLATIONS = ("forges", "replays", "garbage", "lies")
 
 
 def run_attack(*kinds: str) -> tuple[Result, World]:
-    """Run five hosts for one virtual minute, one of which attacks for most of it."""
+    """Simulate five hosts for a minute, during most of which one runs these Byzantine attacks."""
     worlds: list[World] = []
     strikes = tuple(Strike(5 * SECOND_US, 50 * SECOND_US, kind, (ATTACKER,)) for kind in kinds)
 

@@ -35,7 +35,7 @@ def test_sending_outdated_roots_is_a_violation() -> None:
     received = Received(end.link, encode_message(Prune((host.signer.public,), rest=False)))
     effects: list[Effect] = [Send(end.link, old)]
     checker.stepped(host, [received], effects)
-    with pytest.raises(Violation, match="not its own"):
+    with pytest.raises(Violation, match="do not match its own logs"):
         checker.sent(host, end, old)
     # The roots were current when sent; later in the step, set-aside entries were admitted.
     entry = next(iter(host.disk.store.entries())).entry
@@ -94,7 +94,7 @@ def test_timestamps_do_not_repeat_after_a_restart() -> None:
     checker = Timestamps(world)
     checker.stepped(host, [], [])
     checker.recorded(host, [row(hlc + 5)])
-    # The group was opened before the row was written.
+    # The batch was opened before the buffered write was made.
     checker.recorded(host, [PutEntry(1, entry, (), own=True)])
     checker.recorded(host, [row(hlc + 6)])
     with pytest.raises(Violation, match="stamps"):

@@ -109,7 +109,7 @@ def test_a_crash_is_a_violation_with_a_reproduction_command(
     out, err = capsys.readouterr()
     assert ended.value.code == 1
     assert out.count("VIOLATION crash: AssertionError at test_command.py:") == 2
-    assert "again: python -m simulations calm --seed 1 --nodes 2" in err
+    assert "to reproduce: python -m simulations calm --seed 1 --nodes 2" in err
 
 
 @pytest.mark.parametrize(
@@ -169,6 +169,11 @@ def test_shrinking_preserves_the_violated_invariant(monkeypatch: pytest.MonkeyPa
     assert small.only == (1, 2)
 
 
+def test_invariants_of_workloads_are_not_confused_when_shrinking() -> None:
+    names = ["files", "started once", "no idle agents"]
+    assert [invariant_of(f"{name}: n1: it failed") for name in names] == names
+
+
 @pytest.mark.parametrize("name", ["everything", "hunt"])
 def test_plan_round_trips_through_its_command(name: str) -> None:
     plan = evolve(plan_of(name, seed=8, nodes=5, minutes=2), all_kinds=True, only=(0, 2))
@@ -193,10 +198,10 @@ def test_each_of_many_runs_is_the_plan_of_its_own_seed() -> None:
 
 
 def test_fault_missing_from_one_seed_is_reported() -> None:
-    with pytest.raises(click.BadParameter, match="--only: seed 0 has strikes 0 to 59, got '70'"):
+    with pytest.raises(click.BadParameter, match="range in '70'; seed 0 schedules faults 0 to 59"):
         parsed(["everything", "--runs", "3", "--only", "70"])
     last = len(strikes_of(plan_of("everything", seed=3))) - 1
-    with pytest.raises(click.BadParameter, match="--only: seed 4 has"):
+    with pytest.raises(click.BadParameter, match="seed 4 schedules"):
         parsed(["everything", "--runs", "2", "--seed", "3", "--only", str(last)])
 
 

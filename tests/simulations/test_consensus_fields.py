@@ -25,7 +25,7 @@ FAULTS = (
 
 
 def run_with_faults(seed: int, *, hosts: int, nodes: int, for_s: int) -> ConsensusFieldLoad:
-    """Let agents on all hosts change the same fields under faults; three of the hosts vote."""
+    """Simulate agents that race to change fields under faults; three hosts form the Raft group."""
     world = World(seed, signatures="ed25519")
     world.spawn(hosts)
     founder = world.hosts[0]
@@ -91,5 +91,5 @@ def test_a_seeded_bug_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
         return apply(fields, index, evolve(change, ask=evolve(change.ask, after=after)))
 
     monkeypatch.setattr(Registers, "apply", apply_unconditionally)
-    with pytest.raises(Violation, match="one register"):
+    with pytest.raises(Violation, match="linearizability"):
         run_with_faults(0, hosts=4, nodes=2, for_s=10)

@@ -49,4 +49,4 @@ def test_run_with_only_ineffective_faults_fails() -> None:
     # The fault names no host.
     strike = Strike(SECOND_US, SECOND_US, "kill", ())
     result = simulate(Plan(seed=4, nodes=3, minutes=0.1, strikes=(strike,)))
-    assert result.violations == ("coverage: all: 1 strikes, and none took effect",)
+    assert result.violations == ("coverage: all: no scheduled fault took effect (1 scheduled)",)

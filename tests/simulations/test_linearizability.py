@@ -10,7 +10,7 @@ from simulations.linearizability import NEVER_US, Change, Outcome, linearize
 
 
 def change(began: int, ended: int, *values: str) -> Change:
-    """Build a change from the values seen and wanted, and optionally the reply and found value."""
+    """Build a compare-and-set from its old and new value, and any outcome and value found."""
     seen, wanted, answer, found = (*values, "made", "")[:4]
     return Change(began, ended, seen, wanted, cast("Outcome", answer), found)
 

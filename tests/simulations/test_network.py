@@ -59,7 +59,7 @@ class Recorder(Watcher):
 
 
 def pair(latency: Latency | None = None) -> tuple[World, Recorder]:
-    """Return two hosts that are in sync and share one Worknode, and their recorder."""
+    """Return a simulation of two synchronized hosts with one item, and its traffic recorder."""
     world = World(seed=4) if latency is None else World(seed=4, latency=latency)
     record = Recorder(world)
     world.watch.add(record)

@@ -14,7 +14,7 @@ from simulations.strike import SECOND_US, Strike
 
 
 def small(name: str) -> Plan:
-    """Return the scenario's plan with a tenth of the agents and tasks."""
+    """Return the scenario's run parameters with a tenth of the agents and tasks."""
     plan = plan_of(name, nodes=3)
     tasks = (("us-east", 15), ("us-west", 10))
     return evolve(plan, load=evolve(plan.load, regional_agents=10, tasks=tasks))

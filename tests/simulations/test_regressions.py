@@ -20,7 +20,7 @@ for regression in REGRESSIONS:
 
 @pytest.fixture(scope="module")
 def other_process_hashes() -> list[str]:
-    """Return the trace hashes of all plans, run in a process with a different hash seed."""
+    """Return the input hashes of all regression runs, from a process with another hash seed."""
     done = subprocess.run(
         [sys.executable, "-c", SCRIPT],
         cwd=ROOT,

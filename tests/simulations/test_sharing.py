@@ -28,7 +28,7 @@ def test_eight_regions_finish_the_tasks_of_one_within_the_limit(work_s: float) -
 def test_a_run_reports_progress() -> None:
     lines: list[str] = []
     share(nodes=2, agents=2, tasks=4, work_s=3.0, echo=lines.append)
-    assert lines[0].startswith("0 s: 0 tasks begun")
+    assert lines[0].startswith("0 s: 0 tasks started")
     assert lines[-1].startswith("2 nodes, 4 agents, 4 tasks of 3 s")
 
 

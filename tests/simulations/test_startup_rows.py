@@ -1,4 +1,4 @@
-"""A home restored from a copy never signs a LOCAL write that it had already signed."""
+"""A node restored from a backup never signs a buffered write that it had already signed."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from simulations.world import World
 
 
 class CreatedIds(Watcher):
-    """Collects the ids of created Worknodes."""
+    """Collects the ids of the tree items that simulated hosts create."""
 
     def __init__(self) -> None:
         self.created: list[bytes] = []
@@ -44,7 +44,7 @@ def three_hosts() -> tuple[World, bytes]:
 
 
 def isolated_with_pending_row() -> tuple[World, bytes]:
-    """Restart the third host in isolation, with an unsigned LOCAL increment of 3 on its disk."""
+    """Restart the third of the simulated hosts in isolation, with a buffered write on its disk."""
     world, node = three_hosts()
     host = world.hosts[2]
     world.submit(host, Increment(node, 0, "spent", 3), level=LOCAL)

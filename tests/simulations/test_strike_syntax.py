@@ -58,14 +58,24 @@ def test_every_kind_can_be_requested(kind: str) -> None:
 @pytest.mark.parametrize(
     ("spec", "message"),
     [
-        ("kill the founder", "is invalid; example: '2 kill at eu from 5m for 90s'"),
+        (
+            "kill the founder",
+            "cannot parse the fault 'kill the founder'; example: '2 kill at eu from 5m for 90s'",
+        ),
         ("gremlin", "unknown fault kind 'gremlin'; choose from halves"),
-        ("kill at 6", "unknown target '6'; use hosts 0 to 5, or eu, us-west"),
-        ("loss at eu", "loss affects the whole network, not eu"),
+        ("kill at 6", "unknown fault target '6'; use hosts 0 to 5, or eu, us-west"),
+        ("loss at eu", "loss affects the whole network; remove 'at eu'"),
         ("3 kill at 1,2", "only 2 hosts are available"),
+        ("flapping (0)", "is too small; flapping needs at least 1"),
+        ("bandwidth (0)", "is too small; bandwidth needs at least 1"),
+        ("drift (-1000000)", "is too small; drift needs at least -999999"),
+        ("restart_loop (-1500)", "is too small; restart_loop needs at least 0"),
         ("kill for 3x", "'3x' is not a duration"),
-        ("kill from 30m for 31m", "is longer than the run of 60 minutes; see --minutes"),
-        ("2000 halves", "2000 strikes; the limit is 1000"),
+        (
+            "kill from 30m for 31m",
+            "does not fit in a run of 60 minutes; shorten it or raise --minutes",
+        ),
+        ("2000 halves", "2000 faults are too many for one run; the limit is 1000"),
     ],
 )
 def test_invalid_strikes_are_explained(spec: str, message: str) -> None:

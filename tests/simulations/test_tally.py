@@ -52,7 +52,10 @@ def test_a_crash_is_recorded_with_its_seed_and_stops_no_other_run(
 
 def test_a_file_that_is_not_a_tally_is_left_alone(tmp_path: Path) -> None:
     path = tmp_path / "seeds.json"
-    for text, message in (("{", "not a tally"), ('{"schema_version": 99}', "another version")):
+    for text, message in (
+        ("{", "not a JSON record"),
+        ('{"schema_version": 99}', "another version"),
+    ):
         path.write_text(text)
         done = run(path, 1)
         assert done.exit_code == 1 and message in done.output and str(path) in done.output

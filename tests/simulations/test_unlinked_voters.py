@@ -29,7 +29,7 @@ LIMITS = {
 
 
 class Replies(Watcher):
-    """Records each host's last reply."""
+    """Records each simulated host's last reply to a client request."""
 
     def __init__(self) -> None:
         self.replies: dict[int, Reply] = {}
@@ -43,7 +43,7 @@ def linked(host: Host) -> set[bytes]:
 
 
 def unlinked_hosts(world: World, count: int) -> tuple[Host, ...]:
-    """Return hosts of which no two are linked."""
+    """Return *count* simulated hosts of which no two are directly connected."""
     return next(
         group
         for group in combinations(world.hosts, count)

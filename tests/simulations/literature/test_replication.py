@@ -23,7 +23,7 @@ def gset(*values: str) -> GSet:
 
 
 def new_replica(*, back_propagation: bool = True, redundant: bool = True) -> DeltaGroups:
-    """Node 0, between 1 and 2."""
+    """Return a delta-based replica for node 0, whose neighbours are nodes 1 and 2."""
     return DeltaGroups(0, (1, 2), GSet(), not back_propagation, not redundant)
 
 
