@@ -60,8 +60,8 @@ def grants_root(original: Callable[..., Any]) -> object:
     """Seeded bug: grant a helping node access to the whole tree instead of one group of tasks."""
 
     def offer(rights: Any, *args: Any) -> Any:
-        lend = original(rights, *args)
-        return lend and evolve(lend, swarm=rights.store.root)
+        grant = original(rights, *args)
+        return grant and evolve(grant, swarm=rights.store.root)
 
     return offer
 
@@ -271,11 +271,11 @@ def never_takes_over(original: Callable[..., str]) -> object:
 
 
 def cites_nothing(original: Callable[..., Any]) -> object:
-    def word(*args: Any) -> Any:
+    def status_write(*args: Any) -> Any:
         op = original(*args)
         return evolve(op, cites=())
 
-    return word
+    return status_write
 
 
 def never_helps(_original: Callable[..., Any]) -> object:

@@ -124,10 +124,10 @@ class ConsensusFieldLoad(Watcher):
             decided = str(Decision.decode(reply.value.decision).value)
             if reply.value.by:
                 self.lost_race += 1
-                change = evolve(change, answer="late", found=decided)
+                change = evolve(change, outcome="conflict", found=decided)
             else:
                 self.succeeded += 1
-                change = evolve(change, answer="made")
+                change = evolve(change, outcome="succeeded")
         elif isinstance(reply.error, Unknown):
             self.unknown += 1
             change = evolve(change, ended_us=NEVER_US)

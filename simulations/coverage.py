@@ -3,7 +3,7 @@ Coverage: how often each invariant checker has run after each kind of fault.
 
 A (fault, checker) pair is covered once when, after the fault took effect, the checker makes a check
 that could have failed. For per-message faults, occurrences with no check between them count once.
-The counts of several runs can be added, and `lacking` lists the pairs that were covered too rarely.
+The counts of several runs can be added, and `undercovered` lists the pairs covered too rarely.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ def merged(tallies: Iterable[Mapping[str, int]]) -> dict[str, int]:
     return dict(sorted(total.items()))
 
 
-def lacking(
+def undercovered(
     tally: Mapping[str, int], *, faults: Iterable[str], checkers: Iterable[str], least: int
 ) -> dict[str, int]:
     """Return the (fault kind, invariant checker) pairs exercised fewer than *least* times."""

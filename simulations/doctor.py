@@ -71,7 +71,7 @@ class Doctor:
     repairs: int = 0
     _is_started: bool = False
 
-    def call(self) -> None:
+    def start(self) -> None:
         """Start checking the simulated hosts periodically for needed repairs; idempotent."""
         if not self._is_started:
             self._is_started = True
@@ -83,7 +83,7 @@ class Doctor:
                 continue
             if host.disk.unreadable and not host.is_up:
                 self._repair(host)
-            elif host.is_up and _is_stopped(host.disk.store):
+            elif host.is_up and _is_write_blocked(host.disk.store):
                 host.die()
                 self._repair(host)
             elif host.is_up and _is_stuck_waiting(host):
@@ -99,7 +99,7 @@ class Doctor:
         host.start()
 
 
-def _is_stopped(store: Store) -> bool:
+def _is_write_blocked(store: Store) -> bool:
     """Whether the node's disk marks it as barred from writing, with no repair started since."""
     return store.meta(META_BLOCKED) is not None and store.meta(META_RECOVER) is None
 
@@ -115,17 +115,17 @@ def _is_stuck_waiting(host: Host) -> bool:
         return False
     absent = set(recovery.absent())
     hosts = [h for h in host.world.hosts if h.signer.public in absent and not h.is_gone]
-    is_stuck = bool(absent) and not any(_will_meet(host, other) for other in hosts)
-    return is_stuck and recovery.has_all_reported() and _holds_all_of_its_log(host, hosts)
+    is_stuck = bool(absent) and not any(_can_connect(host, other) for other in hosts)
+    return is_stuck and recovery.has_all_reported() and _has_whole_log(host, hosts)
 
 
-def _will_meet(host: Host, other: Host) -> bool:
+def _can_connect(host: Host, other: Host) -> bool:
     """Whether two simulated hosts can connect: one knows or can discover the other's address."""
     knows_address = other.address in host.hints or host.address in other.hints
     return knows_address or host.is_open or other.is_open
 
 
-def _holds_all_of_its_log(host: Host, others: Sequence[Host]) -> bool:
+def _has_whole_log(host: Host, others: Sequence[Host]) -> bool:
     """
     Whether *host* stores every entry of its own logs that any of *others* stores.
 

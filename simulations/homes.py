@@ -44,7 +44,7 @@ def create_founder(disk: Disk, signer: Signer, name: str, nonce: bytes) -> Entry
     return genesis
 
 
-def copy_of(host: Host, disk: Disk, name: str) -> None:
+def create_from_copy(host: Host, disk: Disk, name: str) -> None:
     """Initialize a new member's simulated *disk* with a copy of the log entries on *host*."""
     records: list[Record] = [
         PutEntry(stored.n, stored.entry, (), own=False) for stored in host.disk.store.entries()
@@ -59,7 +59,9 @@ def copy_of(host: Host, disk: Disk, name: str) -> None:
     disk.store.commit(records)
 
 
-def admission(host: Host, audience: NodeKey, request: int, *, akind: int, label: str) -> IssueGrant:
+def membership_request(
+    host: Host, audience: NodeKey, request: int, *, akind: int, label: str
+) -> IssueGrant:
     """Build the engine request with which *host* grants mesh membership to the key *audience*."""
     return IssueGrant(
         request,
@@ -84,7 +86,7 @@ def swarm_writes(host: Host, region: str) -> tuple[Write, ...]:
     return create, SetRegister(swarm_of(host, region), NS_PLAIN, "region", region)
 
 
-def invitation(host: Host, key: SeedSigner, request: int) -> IssueGrant:
+def invitation_request(host: Host, key: SeedSigner, request: int) -> IssueGrant:
     """
     Build the engine request with which *host* authorizes an invitation to the mesh.
 

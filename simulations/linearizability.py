@@ -18,8 +18,9 @@ from attrs import frozen
 #: The reply time of a change that was never answered.
 NEVER_US: Final = 2**62
 
-#: `made`: succeeded. `late`: failed, finding another value. `unknown`: may take effect, even later.
-Outcome: TypeAlias = Literal["made", "late", "unknown"]
+#: `succeeded`: took effect. `conflict`: failed, because it found another value. `unknown`: got no
+#: reply, and may take effect at any later time.
+Outcome: TypeAlias = Literal["succeeded", "conflict", "unknown"]
 
 
 @frozen
@@ -27,14 +28,14 @@ class Change:
     """
     One compare-and-set on a register, from the value `seen` to the unique value `wanted`.
 
-    If it failed because another change came first (`late`), `found` is the value that it found.
+    If it failed because another change came first (`conflict`), `found` is the value that it found.
     """
 
     began_us: int
     ended_us: int
     seen: str
     wanted: str
-    answer: Outcome
+    outcome: Outcome
     found: str = ""
 
     def after(self, value: str) -> str | None:
@@ -43,7 +44,7 @@ class Change:
 
         Returns None if the recorded reply is impossible for a register with that value.
         """
-        if self.answer == "late":
+        if self.outcome == "conflict":
             return value if value == self.found != self.seen else None
         return self.wanted if value == self.seen else None
 
@@ -58,7 +59,7 @@ def linearize(changes: Sequence[Change], first: str) -> list[Change] | None:
     changes.
     """
     due = sorted(changes, key=lambda change: change.began_us)
-    known = sum(1 << at for at, change in enumerate(due) if change.answer != "unknown")
+    known = sum(1 << at for at, change in enumerate(due) if change.outcome != "unknown")
     #: A stack of (the changes done, the value after them, the candidates left to try next).
     stack: list[tuple[int, str, list[int]]] = [(0, first, _next(due, 0))]
     tried = {(0, first)}

@@ -25,7 +25,7 @@ import click
 from attrs import evolve
 
 from simulations.checkers import CHECKERS
-from simulations.coverage import key, lacking, merged
+from simulations.coverage import key, merged, undercovered
 from simulations.faults import FAULTS, GROUPS
 from simulations.run import Plan, Result, simulate
 from simulations.strike import SECOND_US, Strike
@@ -167,7 +167,7 @@ def gather(path: Path, *, least: int = COVERAGE_MIN, most: int | None = None) ->
 
 def uncovered(tally: dict[str, Any], least: int) -> dict[str, int]:
     """Return the (fault kind, invariant checker) pairs exercised fewer than *least* times."""
-    return lacking(tally["met"], faults=FAULTS, checkers=CHECKERS, least=least)
+    return undercovered(tally["met"], faults=FAULTS, checkers=CHECKERS, least=least)
 
 
 def table(tally: dict[str, Any]) -> str:

@@ -245,7 +245,7 @@ class WorkSharingLoad(Watcher):
 
     # -- working --------------------------------------------------------------------------------
 
-    def _holds(self, agent: RegionalAgent) -> bool:
+    def _is_holder(self, agent: RegionalAgent) -> bool:
         assert agent.task is not None, "the agent has not requested a task"
         if not agent.host.is_up:
             return False
@@ -259,7 +259,7 @@ class WorkSharingLoad(Watcher):
 
     def _begin(self, agent: RegionalAgent) -> None:
         assert agent.task is not None, "the agent has not requested a task"
-        if self._holds(agent):
+        if self._is_holder(agent):
             self.starts.begin(agent.host, agent.task)
             work_s = self.work_s * self.random.uniform(0.8, 1.2)
             self.world.after(round(work_s * 1_000_000), self._end, agent)
@@ -273,7 +273,7 @@ class WorkSharingLoad(Watcher):
             self.progress_checker is None
             or agent.task != task
             or percent > 100
-            or not self._holds(agent)
+            or not self._is_holder(agent)
         ):
             return
         if percent > 1:
@@ -283,7 +283,7 @@ class WorkSharingLoad(Watcher):
         self.world.after(round(REPORT_S * 1_000_000), self._report, agent, task, percent + 1)
 
     def _end(self, agent: RegionalAgent) -> None:
-        if self._holds(agent):
+        if self._is_holder(agent):
             assert agent.task is not None, "the agent holds no task"
             self.world.submit(agent.host, FinishTask(agent.task, ok=True), session=agent.session)
             if agent.task not in self._finished:

@@ -42,7 +42,7 @@ SETTLE_S: Final = 10.0
 #: a quarter), one comparison (6.25 s), and a repair or two after `REPAIR_BACKOFF_MS_MAX`.
 CONVERGE_S: Final = 120.0
 #: Buffered writes enter the log within this time after the last one; see `FLUSH_INTERVAL_MS`.
-SEAL_S: Final = 12.0
+FLUSH_S: Final = 12.0
 #: How far in the future a timestamp may be after healing; the run waits for it. This is twice the
 #: sum of two clock steps of `simulations.faults.clocks.STEP_MS`.
 AHEAD_S_MAX: Final = 12 * 3600.0
@@ -125,8 +125,8 @@ def strikes_of(plan: Plan) -> tuple[Strike, ...]:
         ValueError: A fault specification in `plan.strike_specs` is invalid.
     """
     if plan.strike_specs:
-        scene = StrikeContext(plan.seed, plan.nodes, plan.regions, plan.minutes)
-        return parse_strikes(plan.strike_specs, scene)
+        context = StrikeContext(plan.seed, plan.nodes, plan.regions, plan.minutes)
+        return parse_strikes(plan.strike_specs, context)
     if plan.strikes is not None:
         return plan.strikes
     # A separate generator, so that the run's draws do not depend on the number of faults.
@@ -250,7 +250,7 @@ def _settle(world: World, plan: Plan) -> None:
 def _run_with_faults(world: World, plan: Plan, strikes: Sequence[Strike]) -> None:
     """Run the simulated workload for its planned duration, injecting the scheduled faults."""
     begin_us = world.now_us
-    workload = Workload(world, plan.load.at(plan.pace))
+    workload = Workload(world, plan.load.scaled(plan.pace))
     workload.start()
     end_us = begin_us + round(plan.minutes * 60 * SECOND_US)
     for strike in strikes:
@@ -281,7 +281,7 @@ def recover(world: World) -> float:
             f"the hosts had not converged {CONVERGE_S:g} s after the faults ended",
         )
     took_s = world.now_s - healed_s
-    world.run(until_s=world.now_s + SEAL_S)
+    world.run(until_s=world.now_s + FLUSH_S)
     ahead_s = _ahead_s(world)
     if ahead_s > AHEAD_S_MAX:
         raise Violation(
@@ -325,10 +325,10 @@ def is_settled(world: World) -> bool:
         syncs = [sync for sync in engine.reconcile.status() if sync.peer in keys]
         if not all(sync.in_sync for sync in syncs) or (not syncs and len(honest) > 1):
             return False
-    return not _is_stopped(world)
+    return not _has_blocked_writer(world)
 
 
-def _is_stopped(world: World) -> bool:
+def _has_blocked_writer(world: World) -> bool:
     """
     Whether some simulated host still refuses to write although it could finish its repair.
 

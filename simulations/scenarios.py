@@ -229,9 +229,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
     "slow_link": Scenario(
         "one connection has 1 s of latency; 5% of packets are lost", strikes=_slow
     ),
-    "clock_jump": Scenario(
-        "one host's clock jumps an hour ahead, another's back", strikes=_clocks
-    ),
+    "clock_jump": Scenario("one host's clock jumps an hour ahead, another's back", strikes=_clocks),
     "coming_and_going": Scenario(
         "two thirds of the hosts repeatedly leave and return", strikes=_coming_and_going
     ),
@@ -371,7 +369,7 @@ def plan_of(
         faults=scenario.faults,
         latency=scenario.latency,
         regions=scenario.regions,
-        load=evolve(scenario.load.at(pace).in_bursts(burst), grant_s=grant_s),
+        load=evolve(scenario.load.scaled(pace).in_bursts(burst), grant_s=grant_s),
         overlay=scenario.overlay,
     )
     return (

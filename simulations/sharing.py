@@ -47,7 +47,7 @@ TASKS_PER_AGENT: Final = (1, 2, 4, 8, 16)
 #: The interval between progress messages, in virtual seconds.
 PROGRESS_S: Final = 1.0
 #: The time limit for convergence after the last result, in virtual seconds.
-EQUAL_S_MAX: Final = 60.0
+CONVERGE_S_MAX: Final = 60.0
 #: Thresholds for Python's cycle collector. A world has tens of millions of objects and few cycles,
 #: and with the defaults a fifth of the time is spent scanning them.
 COLLECT_AFTER: Final = (100_000, 50, 100_000)
@@ -68,7 +68,7 @@ class SharingResult:
     took_s: float
     lost_claims: int
     #: Claims lost while there were more tasks than agents.
-    needless: int
+    avoidable_lost_claims: int
     begun_again: int
     #: Per node, while tasks were being worked on.
     messages: float
@@ -92,7 +92,8 @@ class SharingResult:
         return (
             f"{self.nodes} nodes, {self.agents:,} agents, {self.tasks:,} tasks of {self.work_s:g}"
             f" s: {self.took_s:.1f} s (ideal {self.best_s:.1f}, upper bound {self.bound_s:.1f});"
-            f" {self.needless / self.tasks:.3f} claims lost per task ({self.lost_claims} in all),"
+            f" {self.avoidable_lost_claims / self.tasks:.3f} claims lost per task"
+            f" ({self.lost_claims} in all),"
             f" {self.begun_again} restarted; {self.messages:,.0f} messages and"
             f" {self.kilobytes:,.0f} kB per node; {self.cpu_s:,.0f} s of CPU, {self.memory_mb:,} MB"
         )
@@ -137,7 +138,7 @@ class ProgressReporter:
         )
 
 
-def check_end(world: World, tasks: int) -> None:
+def check_outcome(world: World, tasks: int) -> None:
     """
     Check that all simulated hosts converge, and that each task was done exactly once.
 
@@ -146,9 +147,9 @@ def check_end(world: World, tasks: int) -> None:
     """
     replicas = [host.running.replica for host in world.hosts]
     is_equal = world.run_until(
-        lambda: len({replica.frontier_hash() for replica in replicas}) == 1, within_s=EQUAL_S_MAX
+        lambda: len({replica.frontier_hash() for replica in replicas}) == 1, within_s=CONVERGE_S_MAX
     )
-    assert is_equal, f"hosts store different log entries {EQUAL_S_MAX:g} s after the last result"
+    assert is_equal, f"hosts store different log entries {CONVERGE_S_MAX:g} s after the last result"
     assert len({replica.state_hash() for replica in replicas}) == 1, (
         "hosts with the same log entries have different states"
     )
@@ -219,7 +220,7 @@ def share(
         work_s=work_s,
         took_s=took_s,
         lost_claims=load.lost.count,
-        needless=load.lost.avoidable,
+        avoidable_lost_claims=load.lost.avoidable,
         begun_again=load.starts.restarts,
         messages=messages / nodes,
         kilobytes=octets / nodes / 1000,
@@ -228,7 +229,7 @@ def share(
     )
     if echo is not None:
         echo(str(result))
-    check_end(world, tasks)
+    check_outcome(world, tasks)
     assert not result.begun_again, f"{result.begun_again} tasks were restarted"
     return result
 

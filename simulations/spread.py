@@ -99,7 +99,7 @@ class Loss:
     """The peak connections per host, and time to converge, after half the simulated hosts die."""
 
     links_most: int
-    equal_s: float
+    converged_s: float
 
 
 def large_world(nodes: int, regions: int, *, is_full: bool = False, seed: int = 7) -> World:
@@ -203,7 +203,7 @@ def main() -> None:
     print(measure(world), flush=True)
     loss = lose_half(world)
     print(
-        f"half of the hosts die: the rest converge after {loss.equal_s:.1f} s, "
+        f"half of the hosts die: the rest converge after {loss.converged_s:.1f} s, "
         f"with at most {loss.links_most} connections each",
         flush=True,
     )

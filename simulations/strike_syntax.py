@@ -27,7 +27,7 @@ from simulations.strike import SECOND_US, STRIKES_MAX, Fault, Strike
 
 _SYNTAX: Final = re.compile(
     r"(?:(?P<count>\d{1,4}) +)?(?P<kind>\w+)(?: +\((?P<amount>-?\d{1,12})\))?"
-    r"(?: +at +(?P<whom>[\w,-]+))?(?: +from +(?P<begin>\w+))?(?: +for +(?P<span>\w+))?"
+    r"(?: +at +(?P<hosts>[\w,-]+))?(?: +from +(?P<begin>\w+))?(?: +for +(?P<span>\w+))?"
 )
 #: Enough hosts to find out how many a kind affects.
 _MANY: Final = 12
@@ -126,12 +126,12 @@ def _targets(parts: re.Match[str], context: StrikeContext, random: Random) -> li
 
     An empty tuple means that the targets are to be drawn at random.
     """
-    named = context.parse_hosts(parts["whom"]) if parts["whom"] else ()
+    named = context.parse_hosts(parts["hosts"]) if parts["hosts"] else ()
     width = max_targets(FAULTS[parts["kind"]])
     if width != 1:
         if named and not width:
             raise ValueError(
-                f"the fault {parts['kind']} affects the whole network; remove 'at {parts['whom']}'"
+                f"the fault {parts['kind']} affects the whole network; remove 'at {parts['hosts']}'"
             )
         return [named] * int(parts["count"] or 1)
     count = int(parts["count"] or len(named) or 1)

@@ -87,7 +87,7 @@ class Load:
     #: Whether the regional agents report their progress.
     reports: bool = False
 
-    def at(self, pace: float) -> Load:
+    def scaled(self, pace: float) -> Load:
         """Return a copy of these workload settings with the write rates multiplied by *pace*."""
         return evolve(
             self, eventual_per_s=self.eventual_per_s * pace, local_per_s=self.local_per_s * pace
@@ -95,7 +95,7 @@ class Load:
 
     def in_bursts(self, size: int) -> Load:
         """Return these workload settings with the same write rates, but in bursts of *size*."""
-        return evolve(self.at(1 / size), at_once=size)
+        return evolve(self.scaled(1 / size), at_once=size)
 
 
 @define(eq=False)

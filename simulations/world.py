@@ -196,14 +196,14 @@ class World:
             for region in regions:
                 self.submit(founder, *homes.swarm_writes(founder, region))
         for host in self.hosts[1:]:
-            grant = homes.admission(
+            grant = homes.membership_request(
                 founder, host.signer.public, founder.next_request(), akind=MEMBER, label=host.name
             )
             scopes = (homes.swarm_of(founder, host.region),) if is_confined else grant.scopes
             founder.put(evolve(grant, scopes=scopes))
         self.run(until_s=self.now_s + 1)
         for host in self.hosts[1:]:
-            homes.copy_of(founder, host.disk, host.name)
+            homes.create_from_copy(founder, host.disk, host.name)
             host.start()
         for first, second in _default_edges(count, self.random) if edges is None else edges:
             self.hosts[first].add_peer(self.hosts[second].address)
@@ -240,7 +240,7 @@ class World:
         if by.attacker is not None:
             return
         seed = seed_of(self.seed, f"ticket {name}")
-        request = homes.invitation(by, SeedSigner(seed), by.next_request())
+        request = homes.invitation_request(by, SeedSigner(seed), by.next_request())
 
         def enter(ticket: Ticket) -> None:
             host = self.add(name, region, is_open=is_open)

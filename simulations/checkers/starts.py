@@ -51,11 +51,11 @@ class StartedOnce(Checker):
     #: For measurements, which run to the end and check the count after reporting their metrics.
     only_counts: bool = False
     #: The extra starts per task that the faults so far allow.
-    _excused: int = 0
+    _restarts_allowed: int = 0
     _path_changes: int = 0
 
     def fault_injected(self, what: str) -> None:
-        self._excused += 1
+        self._restarts_allowed += 1
 
     def begin(self, host: Host, task: WorknodeId) -> None:
         """Count that an agent on *host* starts *task*; fail if it was started too many times."""
@@ -63,11 +63,13 @@ class StartedOnce(Checker):
         if path_changes != self._path_changes:
             self._path_changes = path_changes
             # The fault itself accounts for two components.
-            self._excused += max(0, len(set(components_of(self.world).values())) - 2)
+            self._restarts_allowed += max(0, len(set(components_of(self.world).values())) - 2)
         self.count[task] += 1
         what = f"task {task.hex()[:8]} was started {self.count[task]} times"
-        is_fine = self.only_counts or self.count[task] <= 1 + self._excused
-        self.require(host, f"{what}; faults explain at most {self._excused} restarts", that=is_fine)
+        is_fine = self.only_counts or self.count[task] <= 1 + self._restarts_allowed
+        self.require(
+            host, f"{what}; faults explain at most {self._restarts_allowed} restarts", that=is_fine
+        )
 
     @property
     def restarts(self) -> int:

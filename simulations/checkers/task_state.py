@@ -199,7 +199,7 @@ class Reopened(_TaskChecker):
 
 
 @define(eq=False)
-class NewWork(_TaskChecker):
+class NoStaleCompletion(_TaskChecker):
     """Checks that work claimed before a task was reopened does not complete the task afterwards."""
 
     NAME: ClassVar[str] = "new work"
@@ -264,7 +264,7 @@ class Claimable(_TaskChecker):
 
 
 @define(eq=False)
-class Tokens(_TaskChecker):
+class FencingTokens(_TaskChecker):
     """Checks that the current claim on a task has a greater fencing token than all others."""
 
     NAME: ClassVar[str] = "tokens"
@@ -313,11 +313,11 @@ class LostClaimsStayLost(_TaskChecker):
         self._ended.pop(host.number, None)
 
     def quiesced(self) -> None:
-        copies = Acknowledgements.of(self.world).restored
+        restored = Acknowledgements.of(self.world).restored
         writable = {
             host.signer.public
             for host in self.world.honest
-            if not host.running.replica.writer.write_barrier() and host.number not in copies
+            if not host.running.replica.writer.write_barrier() and host.number not in restored
         }
         for host in self.world.honest:
             for node, view in TaskViews.of(self.world).views.get(host.number, {}).items():
@@ -328,4 +328,12 @@ class LostClaimsStayLost(_TaskChecker):
                 self.require(host, what, that={*open_claims} <= {view.holder})
 
 
-CLASSES: Final = (SameState, Reopened, NewWork, ResultsKept, Claimable, Tokens, LostClaimsStayLost)
+CLASSES: Final = (
+    SameState,
+    Reopened,
+    NoStaleCompletion,
+    ResultsKept,
+    Claimable,
+    FencingTokens,
+    LostClaimsStayLost,
+)

@@ -266,13 +266,13 @@ class ExactlyOnce(Checker):
         exists = host.running.replica.store.exists
         if exists(node):
             return False
-        books, copies = self._acks.by_host.items(), self._acks.restored
+        by_host, restored = self._acks.by_host.items(), self._acks.restored
         origin_parents = origins.parents(host)
         while not exists(node):
             if not any(
                 node in acknowledged.created
-                for number, acknowledged in books
-                if number not in copies
+                for number, acknowledged in by_host
+                if number not in restored
             ):
                 return True
             if node not in origin_parents:

@@ -13,8 +13,8 @@ from mesh.core.records import PutSnapshot
 from simulations.faults.sampling import (
     draw_hosts,
     duration_us,
+    has_recovered_log,
     is_expendable,
-    knows_its_log,
     log_uniform,
     running,
 )
@@ -114,7 +114,7 @@ class Damage:
     def begin(self, world: World, strike: Strike) -> None:
         for host in running(world, strike.hosts):
             last = host.disk.store.last_n()
-            if last < 2 or not (knows_its_log(host) and _may_lose(world, host)):
+            if last < 2 or not (has_recovered_log(host) and _may_lose_data(world, host)):
                 continue
             world.watch.fault_injected(strike.kind)
             host.may_lack_own_entries = True
@@ -123,7 +123,7 @@ class Damage:
             first = random.randint(2, last)
             lost = range(first, min(last, first + random.randrange(UNREADABLE_MAX)) + 1)
             host.disk.unreadable |= frozenset(lost)
-            world.doctor.call()
+            world.doctor.start()
 
     def end(self, world: World, strike: Strike) -> None:
         """Do nothing when this disk damage fault ends: the simulated operator repairs the host."""
@@ -185,7 +185,7 @@ class RestoreBackup:
         host, backup = world.fault_state.pop(strike, (None, None))
         if host is None or host.disk.unreadable:
             return
-        if host.disk.store.last_n() == backup.store.last_n() or not _may_lose(world, host):
+        if host.disk.store.last_n() == backup.store.last_n() or not _may_lose_data(world, host):
             return
         if host.is_honest and not _is_replicated(world, host):
             if not is_expendable(world, host):
@@ -196,17 +196,17 @@ class RestoreBackup:
         host.die(is_power_loss=True)
         host.disk.replace(backup.store)
         world.watch.disk_replaced(host)
-        world.doctor.call()
+        world.doctor.start()
         world.after(RESTORE_US, host.restart, host.incarnation)
 
 
-def _may_lose(world: World, host: Host) -> bool:
+def _may_lose_data(world: World, host: Host) -> bool:
     """
     Whether *host* can safely lose disk data: no other host is still recovering its own log.
 
     A recovering host might need entries of which this one has the only copy.
     """
-    return all(knows_its_log(other) for other in world.honest if other is not host)
+    return all(has_recovered_log(other) for other in world.honest if other is not host)
 
 
 def _is_replicated(world: World, host: Host) -> bool:

@@ -11,8 +11,8 @@ from mesh.core.writes import Create
 from simulations.faults.sampling import (
     draw_hosts,
     duration_us,
+    has_recovered_log,
     is_expendable,
-    knows_its_log,
     running,
 )
 from simulations.strike import SECOND_US, Strike
@@ -37,7 +37,7 @@ class Join:
 
     def begin(self, world: World, strike: Strike) -> None:
         late = sum(host.name.startswith("late") for host in world.hosts)
-        if late >= LATE_MAX or not all(map(knows_its_log, world.honest)):
+        if late >= LATE_MAX or not all(map(has_recovered_log, world.honest)):
             return
         for host in running(world, strike.hosts):
             if not host.is_honest:

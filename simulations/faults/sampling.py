@@ -94,7 +94,7 @@ def is_expendable(world: World, host: Host) -> bool:
     return len(honest) >= HONEST_MIN and are_connected(honest)
 
 
-def knows_its_log(host: Host) -> bool:
+def has_recovered_log(host: Host) -> bool:
     """
     Whether a host has all entries of its own log that other hosts store, even after a data loss.
 

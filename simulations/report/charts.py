@@ -309,7 +309,7 @@ def sharing(runs: Sequence[SharingResult]) -> str:
         )
         lost.plot(
             tasks_per_agent,
-            [run.needless / run.tasks for run in matching],
+            [run.avoidable_lost_claims / run.tasks for run in matching],
             "o-",
             color=colour,
             label=name,

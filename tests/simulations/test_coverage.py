@@ -3,7 +3,7 @@
 from attrs import define
 
 from simulations.checkers import CHECKERS, Checker
-from simulations.coverage import Coverage, lacking, merged
+from simulations.coverage import Coverage, merged, undercovered
 from simulations.run import Plan, simulate
 from simulations.strike import SECOND_US, Strike
 from simulations.workload import Load
@@ -33,7 +33,7 @@ def test_fault_is_covered_by_a_checker_that_runs_afterwards() -> None:
 def test_tallies_are_summed_and_low_coverage_is_reported() -> None:
     total = merged([{"kill × counting": 2}, {"kill × counting": 3, "cut × counting": 1}])
     assert total == {"cut × counting": 1, "kill × counting": 5}
-    found = lacking(total, faults=["kill", "cut", "step"], checkers=["counting"], least=5)
+    found = undercovered(total, faults=["kill", "cut", "step"], checkers=["counting"], least=5)
     assert found == {"cut × counting": 1, "step × counting": 0}
 
 
@@ -42,7 +42,7 @@ def test_every_checker_runs_after_a_kill() -> None:
     load = Load(agents=3, work_s=5.0)
     result = simulate(Plan(seed=4, nodes=4, minutes=1, strikes=(strike,), load=load))
     assert result.violations == ()
-    assert lacking(result.checks, faults=["kill"], checkers=CHECKERS, least=1) == {}
+    assert undercovered(result.checks, faults=["kill"], checkers=CHECKERS, least=1) == {}
 
 
 def test_run_with_only_ineffective_faults_fails() -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from mesh.core.writes import Create
 from simulations.faults import FAULTS, GROUPS, kinds
-from simulations.faults.sampling import is_expendable, knows_its_log
+from simulations.faults.sampling import has_recovered_log, is_expendable
 from simulations.run import Plan, simulate, strikes_of
 from simulations.strike import Strike
 from simulations.world import World
@@ -87,7 +87,7 @@ def test_no_host_loses_entries_that_a_restored_host_needs() -> None:
     assert len(world.hosts) == 3
     # The restored host has reached the others and recovered its log.
     world.run(until_s=60.0)
-    assert knows_its_log(hosts[0])
+    assert has_recovered_log(hosts[0])
     FAULTS["damage"].begin(world, damage)
     assert not hosts[1].is_up
 

@@ -11,8 +11,8 @@ from simulations.linearizability import NEVER_US, Change, Outcome, linearize
 
 def change(began: int, ended: int, *values: str) -> Change:
     """Build a compare-and-set from its old and new value, and any outcome and value found."""
-    seen, wanted, answer, found = (*values, "made", "")[:4]
-    return Change(began, ended, seen, wanted, cast("Outcome", answer), found)
+    seen, wanted, outcome, found = (*values, "succeeded", "")[:4]
+    return Change(began, ended, seen, wanted, cast("Outcome", outcome), found)
 
 
 @pytest.mark.parametrize(
@@ -21,13 +21,19 @@ def change(began: int, ended: int, *values: str) -> Change:
         ([change(0, 1, "", "a"), change(2, 3, "a", "b")], True),
         # Both saw the initial value, and both succeeded.
         ([change(0, 5, "", "a"), change(0, 5, "", "b")], False),
-        ([change(0, 5, "", "a"), change(0, 5, "", "b", "late", "a")], True),
+        ([change(0, 5, "", "a"), change(0, 5, "", "b", "conflict", "a")], True),
         # A change lost a race before any other change began.
-        ([change(3, 5, "", "a"), change(0, 1, "", "b", "late", "a")], False),
+        ([change(3, 5, "", "a"), change(0, 1, "", "b", "conflict", "a")], False),
         # An unanswered change can explain what the next one found, but need not have succeeded.
-        ([change(0, NEVER_US, "", "a", "unknown", ""), change(5, 6, "", "b", "late", "a")], True),
+        (
+            [change(0, NEVER_US, "", "a", "unknown", ""), change(5, 6, "", "b", "conflict", "a")],
+            True,
+        ),
         ([change(0, NEVER_US, "", "a", "unknown", ""), change(5, 6, "", "b")], True),
-        ([change(9, NEVER_US, "", "a", "unknown", ""), change(5, 6, "", "b", "late", "a")], False),
+        (
+            [change(9, NEVER_US, "", "a", "unknown", ""), change(5, 6, "", "b", "conflict", "a")],
+            False,
+        ),
         # Overlapping changes may take effect in either order.
         ([change(0, 9, "b", "a"), change(1, 2, "", "b")], True),
         ([change(0, 1, "b", "a"), change(2, 3, "", "b")], False),

@@ -10,7 +10,7 @@ from simulations.checkers.starts import LOST_SHARE_MAX
 from simulations.sharing import (
     REGIONS,
     SharingResult,
-    check_end,
+    check_outcome,
     region_latency,
     settled_world,
     share,
@@ -21,7 +21,7 @@ from simulations.sharing import (
 def test_eight_regions_finish_the_tasks_of_one_within_the_limit(work_s: float) -> None:
     run = share(nodes=REGIONS, agents=4, tasks=96, work_s=work_s)
     assert run.best_s < run.took_s <= run.bound_s
-    assert run.needless <= LOST_SHARE_MAX * run.tasks
+    assert run.avoidable_lost_claims <= LOST_SHARE_MAX * run.tasks
     assert run.begun_again == 0
 
 
@@ -34,7 +34,7 @@ def test_a_run_reports_progress() -> None:
 
 def test_a_task_that_is_not_done_fails_the_run() -> None:
     with pytest.raises(AssertionError, match="0 of 1 tasks done"):
-        check_end(settled_world(2, seed=0), 1)
+        check_outcome(settled_world(2, seed=0), 1)
 
 
 def test_chart_includes_each_run() -> None:

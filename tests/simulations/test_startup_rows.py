@@ -74,7 +74,7 @@ def test_signed_row_is_not_signed_again(alone_s: float, more: int) -> None:
     assert not host.disk.store.pending()
     host.die()
     host.disk.replace(backup.store)
-    world.doctor.call()
+    world.doctor.start()
     if alone_s:
         world.partition({0, 1}, {2}, during=(world.now_s, world.now_s + alone_s))
     host.start()
@@ -136,7 +136,7 @@ def restore_isolated(world: World, host: Host, backup: Disk) -> None:
     """Restore a host from *backup*, and start it while it can reach no peer."""
     host.die()
     host.disk.replace(backup.store)
-    world.doctor.call()
+    world.doctor.start()
     world.partition({0, 1}, {2})
     host.start()
     world.run(until_s=world.now_s + 1)
