@@ -1,5 +1,5 @@
 """
-A mesh node: Worknodes, replica, gossip, engine, and the drivers around them.
+A mesh node: the replicated tree of tasks, its peer protocols, and the code that runs them.
 
 `import mesh` is cheap. Names that need trio are imported on first use.
 """

@@ -1,11 +1,11 @@
 """
 Gossip: connection management, broadcast and anti-entropy.
 
-Three independent state machines spread entries through the mesh. `membership` keeps links to known
-peers, and `views` selects a subset of them in a large mesh. `broadcast` pushes new entries along a
-Plumtree per author, which is fast but best-effort. `reconcile` periodically compares frontiers with
-each peer and fetches whatever is missing, which guarantees convergence; log events call this
-"repair".
+Three independent state machines spread signed log entries through the mesh. `membership` keeps
+connections (links) to known peers, and `views` selects a subset of them in a large mesh.
+`broadcast` pushes new entries along a Plumtree per author, which is fast but best-effort.
+`reconcile` periodically compares version vectors (frontiers) with each peer and fetches whatever is
+missing, which guarantees convergence; log events call this "repair".
 
 They perform no I/O, and see the replica only through `mesh.core.ports.ReplicaPort`.
 """

@@ -1,8 +1,8 @@
 """
-Bisection: finds the first entry at which two replicas' copies of a lane differ.
+Bisection: finds the first entry at which two replicas' copies of an author's log differ.
 
-The copies agree at seq 0 (the mesh id) and differ at *high*. Each request asks for up to
-`HEADERS_MAX` signed headers in between, so a lane of n entries takes log₁₇ n requests. Where an
+The copies agree at sequence number 0 (the mesh id) and differ at *high*. Each request asks for up
+to `HEADERS_MAX` signed headers in between, so a log of n entries takes log₁₇ n requests. Where an
 equal position is followed by a different one, the two differing headers prove the fork.
 """
 
@@ -19,9 +19,10 @@ from mesh.gossip.ranges import LaneKey
 @frozen
 class ForkFound:
     """
-    Two unverified headers with the same author, lane and seq, ascending by id.
+    Unverified evidence of a fork: two different entry headers for one position of a log.
 
-    The receiver must verify both signatures and pass the pair to the replica.
+    The headers are ordered by id. The caller must verify the author's signature on both, and then
+    pass the pair to the replica.
     """
 
     first: SignedHeader
@@ -30,7 +31,11 @@ class ForkFound:
 
 @frozen
 class SearchFailed:
-    """The search found no fork: the copies no longer differ, or the peer did not cooperate."""
+    """
+    The failure of a search through a peer's copy of a log, for a fork or a forked branch.
+
+    Either the peer's copy has changed since the search began, or the peer did not cooperate.
+    """
 
     reason: str
 
@@ -41,7 +46,11 @@ def _as_fork(mine: SignedHeader, theirs: SignedHeader) -> ForkFound:
 
 @define
 class Bisection:
-    """A search for where a log differs from a peer's copy: equal at *low*, not at *high*."""
+    """
+    A search for the first entry at which this node's and a peer's copies of a log differ.
+
+    The copies are known to be equal at sequence number *low*, and different at *high*.
+    """
 
     key: LaneKey
     high: int
@@ -51,7 +60,11 @@ class Bisection:
     steps: int = 0
 
     def ask(self, request: int) -> tuple[int, ...]:
-        """Return the seqs to request, spread evenly over (low, high] and including high."""
+        """
+        Choose the log positions whose entry headers to request from the peer next.
+
+        They are spread evenly over the remaining search interval (low, high], and include high.
+        """
         width = self.high - self.low
         parts = min(width, HEADERS_MAX)
         self.requested = tuple(self.low + -(-width * i // parts) for i in range(1, parts + 1))
@@ -65,20 +78,21 @@ class Bisection:
         local_header: Callable[[int], SignedHeader | None],
     ) -> ForkFound | SearchFailed | None:
         """
-        Narrow the search with the peer's headers. None means that another request is needed.
+        Narrow the search for a fork in a log, using the entry headers that the peer returned.
 
-        A lying peer can only end the search or prolong it to its limit, because a fork proof needs
-        two signatures by the author.
+        Return the fork or the failure, or None if another request is needed. A lying peer can only
+        end the search or prolong it to its step limit, because proving a fork takes two signatures
+        by the log's author.
         """
         lane, author = self.key
         if len(headers) != len(self.requested):
-            return SearchFailed(f"{len(headers)} headers for {len(self.requested)} numbers")
+            return SearchFailed(f"expected {len(self.requested)} headers, got {len(headers)}")
         for seq, theirs in zip(self.requested, headers, strict=True):
             mine = local_header(seq)
             if mine is None or theirs is None:
                 return SearchFailed(f"no header at {seq}")
             if (theirs.header.author, theirs.header.lane, theirs.header.seq) != (author, lane, seq):
-                return SearchFailed(f"a header of another lane or number for {seq}")
+                return SearchFailed(f"the header for {seq} belongs to another log or position")
             if mine.id == theirs.id:
                 self.low = seq
                 continue

@@ -1,10 +1,11 @@
 """
 Fetching the selected (pinned) branch of a forked log: headers first, then entries.
 
-A forked lane's row covers one branch. A node that followed another branch lacks it from an unknown
-position, so it requests headers from the tip down. The pin names the tip and each header names its
-predecessor, so a peer cannot substitute other entries. The entries are then requested by id, lowest
-first, and the replica accepts them even if the lane is full.
+The head that a node advertises for a forked log covers one branch. A node that followed another
+branch lacks the selected one from an unknown position, so it requests headers from the tip down.
+The entry that selects the branch (the pin) names the tip and each header names its predecessor, so
+a peer cannot substitute other entries. The entries are then requested by id, lowest first, and the
+replica accepts them even if the log has reached its size limit.
 
 Source: docs/internals/formats/wire.md §Forks.
 """
@@ -25,11 +26,12 @@ from mesh.gossip.ranges import LaneKey
 @define
 class BranchFetch:
     """
-    The download of one branch of a forked log from one peer.
+    The download from one peer of the branch that was chosen to resolve a fork in a log.
 
-    The downward walk is abandoned if it is incomplete at *until_ms*. Only the lowest
-    `BRANCH_IDS_MAX` ids are kept; once those are stored, the walk restarts from the tip. These
-    limits are needed because a pin can name any seq, and a peer can fabricate its own headers.
+    It walks the entry headers from the branch's tip back to an entry that is stored locally, and is
+    abandoned if that is incomplete at *until_ms*. Only the oldest `BRANCH_IDS_MAX` entry ids are
+    kept; once those entries are stored, the walk restarts from the tip. These limits are needed
+    because a malicious author can sign a branch of any length.
     """
 
     key: LaneKey
@@ -50,7 +52,7 @@ class BranchFetch:
         self._next = self.tip
 
     def ask(self, request: int) -> tuple[int, ...]:
-        """Return the seqs of the headers to request."""
+        """Choose the log positions of the next headers to request, moving back from the tip."""
         top = self.seq - self.depth
         self.requested = tuple(range(max(top - HEADERS_MAX + 1, 1), top + 1))
         self.request = request
@@ -61,9 +63,14 @@ class BranchFetch:
         headers: Sequence[SignedHeader | None],
         is_stored: Callable[[int, bytes], bool],
     ) -> SearchFailed | None:
-        """Process the requested headers. *is_stored* tells whether (seq, id) is stored."""
+        """
+        Check that a peer's entry headers continue the branch's hash chain, and record their ids.
+
+        *is_stored* reports whether the entry with a sequence number and id is stored locally; the
+        walk back from the tip ends there. Return a failure if the headers do not fit, else None.
+        """
         if len(headers) != len(self.requested):
-            return SearchFailed(f"{len(headers)} headers for {len(self.requested)} numbers")
+            return SearchFailed(f"expected {len(self.requested)} headers, got {len(headers)}")
         for seq, signed in zip(reversed(self.requested), reversed(headers), strict=True):
             if signed is None or signed.id != self._next or signed.header.seq != seq:
                 return SearchFailed(f"no header of the branch at {seq}")
@@ -73,10 +80,14 @@ class BranchFetch:
             if is_stored(seq - 1, self._next):
                 self.is_whole = True
                 return None
-        return SearchFailed("a branch that begins nowhere") if self.requested[0] == 1 else None
+        return SearchFailed("the branch has no valid start") if self.requested[0] == 1 else None
 
     def missing(self, is_stored: Callable[[int, bytes], bool]) -> tuple[bytes, ...]:
-        """Return the next ids to request, lowest first, dropping those that are now stored."""
+        """
+        Return the ids of the next entries of a forked log's branch to request, oldest first.
+
+        Ids of entries that have been stored in the meantime are dropped.
+        """
         while self.ids and is_stored(self.seq - self.depth + 1, self.ids[-1]):
             self.ids.pop()
             self.depth -= 1

@@ -1,8 +1,9 @@
 """
 Log comparison with one peer: summary hashes (roots) first, then each log's head (rows).
 
-Missing entries become the session's wants. An exchange that gains nothing is followed by a pause,
-so two nodes that cannot agree (one withholds entries or lies) only compare roots periodically.
+Missing entries are queued for fetching (`Session.wants`). An exchange that gains nothing is
+followed by a pause, so two nodes that cannot agree (one withholds entries or lies) only compare
+summary hashes periodically.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ class Comparison:
         return Send(session.link, self._encode(message))
 
     def request_roots(self, session: Session, now: Now) -> list[Effect]:
-        """Ask a peer whether the hashes that summarize its logs equal this node's."""
+        """Start comparing logs with a peer by sending it the hashes that summarize this node's."""
         session.compare_later(now.mono_ms)
         if session.blocked:
             return []
@@ -53,7 +54,11 @@ class Comparison:
         return [self._send(session, Roots(*roots, nonce))]
 
     def on_roots(self, session: Session, message: Roots, now: Now) -> list[Effect]:
-        """Answer a peer's summary hashes. If they match ours, postpone our own comparison."""
+        """
+        Reply to a peer's summary hashes of its logs with those of this node's logs.
+
+        If they match, the two nodes are in sync, so this node postpones its own next comparison.
+        """
         if session.blocked:
             return []
         roots = self._replica.roots()
@@ -66,7 +71,11 @@ class Comparison:
         return [self._send(session, RootsReply(*roots, message.nonce, equal))]
 
     def on_reply(self, session: Session, message: RootsReply, now: Now) -> list[Effect]:
-        """Compare the summary hashes in a peer's reply with ours, ignoring its equality flag."""
+        """
+        Handle a peer's reply to a log comparison, and start a sync if the summary hashes differ.
+
+        The hashes are compared locally; the reply's own `equal` flag is not trusted.
+        """
         request = session.roots_request
         if request is None or request.nonce != message.nonce:
             return []
@@ -101,7 +110,11 @@ class Comparison:
         session.full = False
 
     def begin(self, session: Session, now: Now) -> list[Effect]:
-        """Send a peer the log heads that changed since both were last in sync, or all heads."""
+        """
+        Start an anti-entropy exchange by sending a peer the latest position (head) of each log.
+
+        If the two nodes are known to have been in sync before, only logs changed since are listed.
+        """
         if session.blocked:
             return []
         common = None if session.full else self._common.of_peer(session.peer)
@@ -120,7 +133,7 @@ class Comparison:
         return [self._send(session, part) for part in parts]
 
     def on_need_full(self, session: Session, exchange: int, now: Now) -> list[Effect]:
-        """Resend all log heads to a peer that could not use the list of changed ones."""
+        """Send a peer the latest position of every log, after it rejected a partial list."""
         if (
             session.own_exchange is None
             or session.own_exchange.exchange != exchange
@@ -132,11 +145,14 @@ class Comparison:
 
     def on_rows(self, session: Session, rows: Rows, now: Now) -> tuple[list[Effect], list[Effect]]:
         """
-        Handle one message of a peer's list of log heads, whether a request or a response.
+        Handle one message of a peer's list of the latest position (head) of each of its logs.
+
+        The list is either the peer's request to compare, or its response to this node's request.
 
         Returns:
-            Fork proofs, and the parts of the response. Requests must be sent between the two, so
-            that the peer knows of them by the time it has the whole response.
+            Two lists of messages to send: evidence of forked logs that the peer lacks, and this
+                node's response. The caller must send its requests for entries between the two, so
+                that the peer has them by the time it has the whole response.
         """
         if rows.exchange & 1 == session.parity:
             return self._on_response(session, rows, now), []
@@ -176,7 +192,11 @@ class Comparison:
     def _process_rows(
         self, session: Session, rows: Iterable[FrontierRow], now: Now
     ) -> list[Effect]:
-        """Note the logs in which the peer is ahead, and send it the fork evidence it lacks."""
+        """
+        Compare a peer's log heads with the local ones, and queue missing entries for fetching.
+
+        Return messages with any evidence of forked logs that the peer lacks.
+        """
         effects: list[Effect] = []
         trusted = now.mono_ms >= session.backoff_until_ms
         for theirs in rows:
@@ -197,7 +217,7 @@ class Comparison:
         return effects
 
     def _target(self, mine: FrontierRow, theirs: FrontierRow) -> int:
-        """Return the seq up to which the peer's copy of an author's log is worth fetching."""
+        """Return the sequence number up to which a peer's copy of a log is worth fetching."""
         if not mine.proof:
             end = self._replica.end(mine.author, mine.lane)
             return theirs.seq if end is None else min(theirs.seq, end)
@@ -206,7 +226,11 @@ class Comparison:
         return theirs.seq if proof is None else min(theirs.seq, proof[0].header.seq - 1)
 
     def finish(self, session: Session, now: Now) -> list[Effect]:
-        """End a round of anti-entropy and compare again, so "in sync" is reported promptly."""
+        """
+        End a round of anti-entropy with a peer, and start or schedule the next log comparison.
+
+        Comparing again at once lets the status report "in sync" promptly.
+        """
         gained, initiated, served = session.gained, session.initiated, session.served
         session.busy = session.gained = session.initiated = session.served = False
         if gained:

@@ -1,9 +1,10 @@
 """
-Row-by-row comparison of two frontiers, and the common roots that shorten it.
+Comparison of two nodes' log heads (frontier rows), and the shared history that shortens it.
 
-The initiator sends its rows in ascending parts: all of them, or those changed since a root that
-both have confirmed. The responder merges each part with its own rows and returns those in which it
-has more. After one round trip both know what they lack, and neither has stored the other's list.
+The initiator sends its log heads, sorted, in several messages: all heads, or those changed since a
+summary hash (root) that both have confirmed. The responder merges each message with its own heads
+and returns those of the logs in which it has more. After one round trip both know what they lack,
+and neither has stored the other's list.
 """
 
 from __future__ import annotations
@@ -25,18 +26,18 @@ _DOMAIN_COMMON: Final = b"worknode-mesh/v1/common\0"
 
 
 def key_of(row: FrontierRow) -> LaneKey:
-    """Return the sort key of a frontier row, which describes the head of one author's log."""
+    """Return the key that identifies and sorts the log that *row* describes: (log type, author)."""
     return (row.lane, row.author)
 
 
 def all_rows(replica: ReplicaPort) -> list[FrontierRow]:
-    """Return the head of every stored log, ascending by (lane, author)."""
+    """Return the latest position (head) of every stored log, sorted by log type and author."""
     return [*replica.rows(0), *replica.rows(1)]
 
 
 @frozen
 class Difference:
-    """How this node's head of one author's log differs from a peer's."""
+    """How this node's copy of an author's log differs from a peer's, going by the last entries."""
 
     #: The peer has entries beyond the local head.
     want: bool
@@ -51,7 +52,7 @@ class Difference:
 
 
 def compare(mine: FrontierRow, theirs: FrontierRow) -> Difference:
-    """Compare this node's head of one author's log with a peer's."""
+    """Work out how this node's copy of an author's log differs from a peer's, from their heads."""
     same_seq = mine.seq == theirs.seq
     differ = same_seq and mine.seq > 0 and mine.head != theirs.head
     branch = bool(mine.proof) and mine.proof == theirs.proof and mine.head != theirs.head
@@ -67,7 +68,7 @@ def compare(mine: FrontierRow, theirs: FrontierRow) -> Difference:
 
 
 def parts_of(exchange: int, base: bytes, rows: Sequence[FrontierRow]) -> Iterator[Rows]:
-    """Split a list of log heads into messages. An empty list still gives one message."""
+    """Split a list of logs' latest positions into peer messages, always at least one."""
     for part, start in enumerate(range(0, max(len(rows), 1), ROWS_MAX)):
         chunk = tuple(rows[start : start + ROWS_MAX])
         yield Rows(exchange, base, part, start + ROWS_MAX >= len(rows), chunk)
@@ -75,14 +76,18 @@ def parts_of(exchange: int, base: bytes, rows: Sequence[FrontierRow]) -> Iterato
 
 @define
 class PartSequence:
-    """Checks that the messages of a peer's list of log heads arrive in order and sorted."""
+    """Checks that a multi-message list of a peer's log positions arrives in order and sorted."""
 
     exchange: int
     _next: int = 0
     _last: LaneKey = (-1, NodeKey(b""))
 
     def accept(self, rows: Rows) -> bool:
-        """Whether *rows* is the next expected message of the list; if so, advance."""
+        """
+        Whether *rows* is the next message expected in a peer's list of log positions.
+
+        If it is, the message after it is expected from then on.
+        """
         if rows.exchange != self.exchange or rows.part != self._next:
             return False
         if rows.rows:
@@ -95,7 +100,11 @@ class PartSequence:
 
 @define
 class RowMerge:
-    """The state of a response that merges this node's log heads with a peer's sorted list."""
+    """
+    The progress of this node's response to a peer's sorted list of its logs' latest positions.
+
+    The peer's list arrives in several messages, and each is merged with the local list in turn.
+    """
 
     parts: PartSequence
     #: The local rows that may differ: all, or those changed since the base.
@@ -104,7 +113,12 @@ class RowMerge:
     sent: int = 0
 
     def merge_part(self, rows: Rows, replica: ReplicaPort) -> list[FrontierRow]:
-        """Return the local log heads, within this message's range, that the peer lacks."""
+        """
+        Merge one message of a peer's sorted list of log heads with this node's own list.
+
+        Return the local heads, up to the last log in the message, of the logs for which this node
+        has something that the peer lacks.
+        """
         theirs = {key_of(row): row for row in rows.rows}
         end = max(theirs, default=(-1, NodeKey(b"")))
         offered = {}
@@ -124,7 +138,12 @@ class RowMerge:
         return [offered[key] for key in sorted(offered)]
 
     def messages(self, rows: Rows, offered: Sequence[FrontierRow]) -> Iterator[Rows]:
-        """Yield the next response parts. The last part of the peer's list ends the response."""
+        """
+        Yield the messages that report to a peer the heads of logs in which it lacks something.
+
+        *rows* is the peer's message being answered. If it is the peer's last, the final message
+        yielded is marked as the end of the response.
+        """
         if not offered and not rows.last:
             return
         for message in parts_of(rows.exchange, rows.base, offered):
@@ -135,10 +154,12 @@ class RowMerge:
 
 class CommonRoots:
     """
-    Summary hashes of the logs that a peer confirmed as equal, with our version at the time.
+    Remembers when each peer last had the same logs as this node, so later syncs send only changes.
 
-    They are kept in memory only, so the first exchange after a restart sends all rows. A remembered
-    version is always durable, because messages are sent after the commit that they depend on.
+    Each record is a hash that summarizes the logs, and the local replica's change counter (version)
+    at the time. Records are kept in memory only, so the first sync after a restart lists all logs.
+    A remembered version is always durable, because messages are sent after the commit that they
+    depend on.
     """
 
     __slots__ = ("_by_peer", "_versions")
@@ -148,19 +169,23 @@ class CommonRoots:
         self._by_peer: dict[NodeKey, bytes] = {}
 
     def remember(self, peer: NodeKey, roots: tuple[bytes, bytes], version: int) -> None:
-        """Record that *peer* has the same logs that this node had at *version*."""
+        """Record that *peer* has the logs that this node had at change counter *version*."""
         base = digest(_DOMAIN_COMMON, roots[0] + roots[1])
         _put(self._versions, base, version)
         _put(self._by_peer, peer, base)
 
     def of_peer(self, peer: NodeKey) -> tuple[bytes, int] | None:
-        """Return the hash and local version at which *peer* was last in sync, if still known."""
+        """
+        Return the logs' summary hash and local change counter from when *peer* was last in sync.
+
+        Return None if there is no such record.
+        """
         base = self._by_peer.get(peer, b"")
         version = self._versions.get(base)
         return None if version is None else (base, version)
 
     def version(self, base: bytes) -> int | None:
-        """Return the local version at which this node's logs had the summary hash *base*."""
+        """Return the replica's change counter at which its logs had the hash *base*, or None."""
         return self._versions.get(base)
 
 

@@ -112,7 +112,7 @@ IDLE_COMPARE_MS: Final = 15_000
 REPAIR_BACKOFF_MS_MAX: Final = 60_000
 #: Nodes whose addresses fit one message; as many as `mesh.core.limits.LINKS_MAX`.
 PEERS_ANNOUNCED_MAX: Final = 64
-#: A link may announce PEERS_TOLD_MAX nodes per this interval, in ms. Each may be dialled, so
+#: A link may announce PEERS_ANNOUNCED_MAX nodes per this interval, in ms. Each may be dialled, so
 #: without a limit a member could direct unlimited connection attempts at any address.
 ANNOUNCE_INTERVAL_MS: Final = 60_000
 #: Concurrent dials, so that a node with a thousand known peers does not dial them all at once.

@@ -61,7 +61,7 @@ _Key = NodeKey | Address
 
 @frozen
 class OpenLink:
-    """A link to *peer*, and when it opened, in monotonic ms."""
+    """An open connection to *peer*: which side dialled, and when it opened, in monotonic ms."""
 
     peer: NodeKey
     outbound: bool
@@ -69,7 +69,7 @@ class OpenLink:
 
 
 class Membership:
-    """Links, dials and known peers of one node."""
+    """The state machine that tracks a node's peers and connections, and decides when to dial."""
 
     __slots__ = (
         "_by_peer",
@@ -88,7 +88,11 @@ class Membership:
     def __init__(
         self, node: NodeKey, peers: Iterable[tuple[NodeKey, bytes]], random: Random
     ) -> None:
-        """Start from the stored *peers*, as (node, data). *random* provides the jitter."""
+        """
+        Load the known *peers* from their stored (public key, encoded record) pairs.
+
+        *random* provides the jitter for redial delays.
+        """
         self._node = node
         self.random = random
         #: Selects the due targets to dial, and postpones the others.
@@ -119,7 +123,7 @@ class Membership:
     def handle(
         self, event: LinkOpened | LinkClosed | DialFailed | Found | Forget | Tick, now: Now
     ) -> list[Effect]:
-        """Handle one input, then dial the targets that are due."""
+        """Handle one connection, discovery or timer event, then dial the peers that are due."""
         self._is_deadline_stale = True
         effects: list[Effect] = []
         match event:
@@ -146,7 +150,11 @@ class Membership:
     def accepted(
         self, link: int, addresses: Iterable[Address], name: str, now: Now
     ) -> list[Effect]:
-        """Remember a peer whose hello was accepted. A healthy link resets the backoff."""
+        """
+        Store a peer's name and addresses after its opening (hello) message has been accepted.
+
+        The redial backoff is reset when this connection closes.
+        """
         self._is_deadline_stale = True
         opened = self._links.get(link)
         if opened is None:
@@ -162,13 +170,13 @@ class Membership:
         return self._remember(target, now)
 
     def refused(self, link: int) -> None:
-        """Record that one side refused the other, so the next attempt will fail too."""
+        """Record that this node or the peer rejected the other, so a redial will likely fail."""
         if (opened := self._links.get(link)) is not None:
             target = self.targets[opened.peer]
             target.accepted, target.refused = False, True
 
     def learned(self, node: NodeKey, addresses: Iterable[Address], now: Now) -> list[Effect]:
-        """Add addresses that another node announced for a peer."""
+        """Add addresses for peer *node* that another peer reported, and dial it if that is due."""
         self._is_deadline_stale, is_new = True, node not in self.targets
         for address in addresses:
             self._add_address(address, node, now)
@@ -185,7 +193,11 @@ class Membership:
         return self._dial_due(now) if is_due else []
 
     def forget(self, node: NodeKey) -> list[Effect]:
-        """Stop dialling this peer. An existing link stays open."""
+        """
+        Delete a peer's addresses and stored record, so that it is not dialled again.
+
+        An existing connection to it stays open.
+        """
         self._is_deadline_stale = True
         target = self.targets.get(node)
         if target is None:
@@ -201,7 +213,7 @@ class Membership:
 
     @property
     def deadline(self) -> int | None:
-        """When the next dial is due or times out, in monotonic ms."""
+        """When the next connection attempt to a peer is due or times out, in monotonic ms."""
         if self._is_deadline_stale:
             due = [since + DIAL_MS_MAX for _, since in self._dials.values()]
             if self._may_dial():
@@ -210,20 +222,20 @@ class Membership:
         return self._due_ms
 
     def holds(self, link: int) -> bool:
-        """Whether this connection is still in use. A rejected duplicate is not."""
+        """Whether peer connection *link* is in use: not closed or rejected as a duplicate."""
         return link in self._links
 
     def link_of(self, node: NodeKey) -> int | None:
-        """Return the link to a peer, if any."""
+        """Return the id of the connection to peer *node*, or None if there is none."""
         return self._by_peer.get(node)
 
     def peers_view(self) -> tuple[PeerView, ...]:
-        """Return all known peers and addresses, in discovery order."""
+        """Return the connection status of every known peer and address, in order of discovery."""
         ordered = sorted(self.targets.values(), key=lambda target: target.order)
         return tuple(target.view() for target in ordered)
 
     def invalidate_deadline(self) -> None:
-        """Invalidate the cached deadline after changing when targets are due."""
+        """Discard the cached time of the next dial. Call this after rescheduling a peer's dial."""
         self._is_deadline_stale = True
 
     # Links
@@ -264,7 +276,7 @@ class Membership:
         return effects
 
     def _oldest_unverified(self) -> int | None:
-        """Return the oldest link whose hello has not been accepted."""
+        """Return the id of the oldest connection whose peer is not yet verified as a member."""
         links = self._links.items()
         return next(
             (link for link, opened in links if not self.targets[opened.peer].accepted), None
@@ -308,7 +320,11 @@ class Membership:
     # Targets
 
     def _target(self, key: _Key) -> Target:
-        """Return the record of a peer or address to dial; creating one may evict the oldest."""
+        """
+        Return the dialling state for a peer or address, creating it if necessary.
+
+        At the limit on unverified peers and addresses, creating one evicts the oldest of them.
+        """
         if (target := self.targets.get(key)) is not None:
             return target
         hints = [o for o, known in self.targets.items() if self._is_hint(o) and not known.is_member]
@@ -325,7 +341,7 @@ class Membership:
         return not target.remembered and target.link is None and target.dialing is None
 
     def _discard_if_unused(self, key: _Key) -> None:
-        """Forget a peer to dial once it has no address, no link and no stored record."""
+        """Forget a known peer if it has no address to dial, no connection and no record on disk."""
         target = self.targets[key]
         if target.link is None and not target.addresses and not target.remembered:
             del self.targets[key]
@@ -339,7 +355,7 @@ class Membership:
         return [Persist((*records, PutPeer(target.node, target.encode())))]
 
     def _evict(self) -> list[PutPeer]:
-        """Make room for one more remembered peer by evicting the least recently seen."""
+        """If too many peers are stored, delete the disconnected one seen least recently."""
         remembered = [target for target in self.targets.values() if target.remembered]
         absent = [target for target in remembered if target.link is None]
         if len(remembered) <= PEERS_MAX or not absent:
@@ -408,7 +424,12 @@ class Membership:
         return target
 
     def _other_answered(self, address: Address, dialled: Target | None, now: Now) -> None:
-        """Handle a known peer's address that another node now uses, and dial that node."""
+        """
+        Handle a dial that reached a different node than expected, by dialling the address again.
+
+        The new attempt accepts any node. It is skipped if another known peer with that address is
+        already connected or was rejected.
+        """
         others = (target for target in self.targets.values() if target is not dialled)
         owners = [target for target in others if address in target.addresses]
         if not any(target.link is not None or target.refused for target in owners):
@@ -422,12 +443,13 @@ class Membership:
 
 def newer_wins(old: OpenLink, new: LinkOpened, *, node: NodeKey, now: Now) -> bool:
     """
-    Whether a new link replaces the existing link to the same peer.
+    Whether a newly opened connection should replace the existing one to the same peer.
 
-    Of simultaneous links, the one from the lower initiator wins, so both sides keep the same one.
-    Of two from the same initiator the newer wins, since it would not have redialled a working link.
-    The newer also wins if the old one predates its dial: either the old one is dead, or a copy of
-    the peer's home is calling, which can only learn of the conflict by being heard.
+    If both nodes dialled at about the same time, the connection dialled by the node with the lower
+    key wins, so both sides keep the same one. If the same node dialled both, the newer wins, since
+    that node would not have redialled while the old one worked. The newer also wins if the old one
+    is much older: either the old one is dead, or the caller runs from a copy of the peer's data
+    directory, and must be accepted so that it can detect that its key is in use twice.
     """
     if old.outbound == new.outbound or now.mono_ms >= old.opened_ms + SIMULTANEOUS_DIAL_MS_MAX:
         return True

@@ -21,7 +21,7 @@ EXT_NAME: Final = 1
 
 
 class GoodbyeCode(IntEnum):
-    """The machine-readable reason for closing a link. The accompanying text is for people."""
+    """The machine-readable reason for closing a peer connection, sent with a text for people."""
 
     NOT_A_MEMBER = 1
     TICKET_USED = 2
@@ -36,7 +36,12 @@ class GoodbyeCode(IntEnum):
 
 @frozen
 class Join:
-    """A joining node's grant chain, with an optional signature that proves it has the ticket."""
+    """
+    The credentials that a new node presents to a peer when it joins the mesh.
+
+    They are the chain of signed grants that admits it, and optionally a signature that proves that
+    it has the secret of its invitation (ticket).
+    """
 
     chain: tuple[bytes, ...]
     signature: bytes
@@ -45,10 +50,11 @@ class Join:
 @frozen
 class Hello:
     """
-    The first message from each side.
+    The first message that each side sends on a peer connection, describing itself.
 
-    `your_heads` gives the sender's heads of the receiver's two lanes, as the receiver's own signed
-    headers. `ext` contains pairs sorted by key; unknown keys are ignored.
+    `your_heads` reports the latest entry that the sender has of each of the receiver's own two logs
+    (authority and data), as headers signed by the receiver. `ext` contains extension (key, value)
+    pairs sorted by key; unknown keys are ignored.
     """
 
     proto_min: int
@@ -67,18 +73,22 @@ class Hello:
 
     @property
     def name(self) -> str:
-        """The node's name, or an empty string."""
+        """The name of the node that sent this message, or an empty string if it sent none."""
         return next((str(value) for key, value in self.ext if key == EXT_NAME), "")
 
     @property
     def roots(self) -> tuple[bytes, bytes]:
-        """The Merkle roots that summarize the sender's authority logs and data logs."""
+        """The two Merkle roots that summarize the permission and data logs the sender stores."""
         return self.auth_root, self.data_root
 
 
 @frozen
 class Goodbye:
-    """The last message on a link, sent if there is time. `code` may be unknown to this node."""
+    """
+    The last message on a peer connection, with the reason for closing; sent on a best-effort basis.
+
+    `code` is a `GoodbyeCode` value, or one from a newer version that this node does not know.
+    """
 
     code: int
     text: str
@@ -86,7 +96,7 @@ class Goodbye:
 
 @frozen
 class Roots:
-    """A request to compare logs, with the Merkle roots that summarize the sender's."""
+    """A request to a peer to compare logs, with the Merkle roots that summarize the sender's."""
 
     auth_root: bytes
     data_root: bytes
@@ -95,7 +105,7 @@ class Roots:
 
 @frozen
 class RootsReply:
-    """The response to `Roots`: the responder's summary hashes, and whether they matched."""
+    """The reply to a log comparison request: the responder's Merkle roots, and if they matched."""
 
     auth_root: bytes
     data_root: bytes
@@ -106,10 +116,11 @@ class RootsReply:
 @frozen
 class Rows:
     """
-    One message of a list of log heads: all if *base* is empty, else those changed since.
+    One message of a list that gives the latest position (head) of each log that the sender stores.
 
-    The initiator sends its rows. The other side responds under the same exchange number with the
-    rows in which it has something that the initiator lacks.
+    If *base* is empty the list covers all logs; otherwise only those changed since the state with
+    that summary hash. The node that starts a sync sends its list. The peer responds, under the same
+    exchange number, with the heads of the logs in which it has something that the first lacks.
     """
 
     exchange: int
@@ -121,14 +132,18 @@ class Rows:
 
 @frozen
 class NeedFull:
-    """A request for all log heads: the sender cannot use a list of only the changed ones."""
+    """
+    A request that a peer list the latest position of all its logs, not only the changed ones.
+
+    It is sent when this node no longer knows the earlier state that the peer's list was based on.
+    """
 
     exchange: int
 
 
 @frozen
 class Range:
-    """The entries *first* to *last* of one author's log (lane)."""
+    """A range of one author's log entries, from sequence number *first* to *last* inclusive."""
 
     author: NodeKey
     lane: int
@@ -147,7 +162,7 @@ class Get:
 
 @frozen
 class Entries:
-    """The response to `Get` or `GetById`. *done* is false if the budget truncated it."""
+    """A peer's response with requested log entries; *done* is false if cut short by a limit."""
 
     request: int
     entries: tuple[bytes, ...]
@@ -164,7 +179,7 @@ class GetById:
 
 @frozen
 class GetHeaders:
-    """A request for the signed headers at these positions of an author's log (lane)."""
+    """A request to a peer for the signed headers of the entries at *seqs* in one author's log."""
 
     request: int
     author: NodeKey
@@ -174,7 +189,7 @@ class GetHeaders:
 
 @frozen
 class Headers:
-    """The response to `GetHeaders`, in request order; None for missing entries."""
+    """A peer's response with the requested log entry headers, in order; None for any it lacks."""
 
     request: int
     author: NodeKey
@@ -193,9 +208,10 @@ class ForkProof:
 @frozen
 class Push:
     """
-    New entries, sent eagerly or in response to a graft.
+    A peer message with new log entries, sent unasked along the broadcast tree or on request.
 
-    `hops` counts the links crossed before this one: 0 from the author (the paper's round).
+    `hops` is the number of connections that the entries crossed before this one: 0 if the sender is
+    their author. The Plumtree paper calls it the round.
     """
 
     entries: tuple[bytes, ...]
@@ -204,7 +220,12 @@ class Push:
 
 @frozen
 class HaveItem:
-    """An announcement that the sender has an author's log up to *seq*, *hops* links away."""
+    """
+    One item of an announcement: the sender has an author's log up to sequence number *seq*.
+
+    *number* is the author's short alias on this connection, and *hops* is the sender's distance
+    from the author in the broadcast tree.
+    """
 
     number: int
     lane: int
@@ -215,10 +236,11 @@ class HaveItem:
 @frozen
 class Have:
     """
-    An announcement of entries that were not pushed (the paper's IHAVE).
+    A peer message that announces new log entries without their content (Plumtree's IHAVE).
 
-    Each author's key is sent once per link: *authors* get consecutive numbers from *first*. `held`
-    refers to authors by number and is sorted by (number, lane).
+    To save space, each author's key is sent only once per connection: the keys in *authors* get
+    consecutive numbers, starting at *first*. The announced log positions in `held` refer to authors
+    by those numbers, and are sorted by author number and log type.
     """
 
     first: int
@@ -228,7 +250,7 @@ class Have:
 
 @frozen
 class GraftItem:
-    """The sender has an author's log (lane) up to entry *after*, and wants the rest."""
+    """One item of a request for missing entries: an author's log beyond position *after*."""
 
     author: NodeKey
     lane: int
@@ -237,7 +259,7 @@ class GraftItem:
 
 @frozen
 class Graft:
-    """A request to push these authors' entries on this link, starting with the missing ones."""
+    """A request that a peer push some authors' missing and future log entries (Plumtree GRAFT)."""
 
     missed: tuple[GraftItem, ...]
 
@@ -245,9 +267,10 @@ class Graft:
 @frozen
 class Prune:
     """
-    A request to announce these authors' entries on this link instead of pushing them.
+    A request that a peer announce some authors' log entries without pushing them (Plumtree PRUNE).
 
-    *rest* extends it to all authors not yet pushed on this link, except the receiver.
+    If *rest* is true, it also applies to every author whose entries the peer has not yet pushed on
+    this connection, except the peer itself.
     """
 
     authors: tuple[NodeKey, ...]
@@ -256,7 +279,7 @@ class Prune:
 
 @frozen
 class PeerAddresses:
-    """The listen addresses that a node has reported."""
+    """A node's public key and the network addresses on which it is reported to listen."""
 
     node: NodeKey
     addresses: tuple[Address, ...]
@@ -264,14 +287,22 @@ class PeerAddresses:
 
 @frozen
 class Peers:
-    """The sender's connected peers, ascending by key. Like all addresses, these are hints."""
+    """
+    A peer exchange message: the addresses of other nodes that the sender knows, sorted by key.
+
+    The addresses are unverified hints; only a handshake proves which node listens on one.
+    """
 
     peers: tuple[PeerAddresses, ...]
 
 
 @frozen
 class Clock:
-    """The sender's wall clock after an adjustment. It replaces the value in its hello."""
+    """
+    A peer message with the sender's wall-clock time, sent after that clock was adjusted.
+
+    It replaces the time that the sender reported when the connection opened.
+    """
 
     wall_ms: int
 

@@ -1,4 +1,4 @@
-"""Links that a local component needs temporarily, regardless of link selection."""
+"""Peer connections that a local component needs for a while, even if gossip would close them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,11 @@ PIN_MS: Final = 5_000
 
 
 def pin_link(membership: Membership, node: NodeKey, now: Now) -> list[Effect]:
-    """Keep the link to *node*, dialling it if it was skipped as unneeded."""
+    """
+    Keep a connection to peer *node* for the next few seconds, even if gossip does not need it.
+
+    If the peer was not dialled because there are enough other connections, dial it now.
+    """
     target = membership.targets.get(node)
     if target is None:
         return []
@@ -27,6 +31,6 @@ def pin_link(membership: Membership, node: NodeKey, now: Now) -> list[Effect]:
 
 
 def is_pinned(membership: Membership, node: NodeKey, now: Now) -> bool:
-    """Whether a link to *node* was requested recently."""
+    """Whether a local component recently asked to keep the connection to peer *node* open."""
     target = membership.targets.get(node)
     return target is not None and target.pinned_until_ms > now.mono_ms

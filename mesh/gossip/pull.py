@@ -1,8 +1,9 @@
 """
 Fetching from one peer: missing log entries, branches of forked logs, and fork evidence.
 
-One window is in flight per link, and each lane on one link at a time. Entries that a peer
-advertises but does not send are reported and requested from other peers.
+Each connection has one request for entries (a window) in flight, and each log is requested on one
+connection at a time. Entries that a peer advertises but does not send are reported and requested
+from other peers.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ class Pull:
     # The peer's requests
 
     def serve(self, session: Session, request: PullRequest, now: Now) -> list[Effect]:
-        """Respond to a request, or hold it until the link drains."""
+        """Respond to a peer's request for log entries or headers, once the send buffer allows."""
         if session.blocked:
             session.deferred_requests[type(request)] = request
             return []
@@ -50,7 +51,7 @@ class Pull:
     # This node's requests
 
     def send_requests(self, session: Session, now: Now) -> list[Effect]:
-        """Send a peer the next requests for missing entries, unless its send buffer is full."""
+        """Send a peer the next requests for missing log entries, unless its send buffer is full."""
         if session.blocked:
             return []
         effects: list[Effect] = []
@@ -102,7 +103,11 @@ class Pull:
         return _warn(session, "repair.unkept", ("lanes", lanes), now)
 
     def on_entries(self, session: Session, message: Entries) -> bool:
-        """Record which logs a response advanced. Return whether it matched the open request."""
+        """
+        Record which of the logs requested from a peer gained entries from its response.
+
+        Return False, and change nothing, if the response is not for the outstanding request.
+        """
         window = session.window
         if window is None or window.request != message.request:
             return False
@@ -124,14 +129,14 @@ class Pull:
         return True
 
     def release(self, session: Session) -> None:
-        """End the open request to a peer, so that its logs can be requested from other peers."""
+        """Drop the outstanding request to a peer, so that others can be asked for the same logs."""
         if session.window is not None:
             keys = [(item.lane, item.author) for item in session.window.ranges]
             self._in_flight.release(keys, session.link)
             session.window = None
 
     def give_up(self, session: Session, now: Now) -> Effect:
-        """Abandon a stalled round of anti-entropy. The next one starts after a backoff."""
+        """Abandon a stalled round of anti-entropy with a peer, back off, and return a warning."""
         self.release(session)
         lanes = len(session.wants)
         session.reset()
@@ -141,14 +146,18 @@ class Pull:
     # Forks
 
     def on_mismatch(self, session: Session, key: LaneKey, seq: int, now: Now) -> None:
-        """Start finding where a log forks, given that the peer's entry at *seq* is not ours."""
+        """Queue a search for where a log forks, as the peer's entry at *seq* differs from ours."""
         session.wants.drop(key)
         if now.mono_ms >= session.backoff_until_ms and self._stored_seq(key) >= seq:
             session.add_bisection(key, seq)
             session.mark_progress(now.mono_ms)
 
     def on_fork_proved(self, session: Session, key: LaneKey) -> None:
-        """Stop requesting a log's entries beyond its proven fork, except a selected branch."""
+        """
+        Stop requesting ranges of a log from a peer beyond the point where it provably forked.
+
+        The branch chosen to resolve the fork is fetched separately, by entry id.
+        """
         proof = self._replica.fork_proof(key[1], key[0])
         if proof is not None:
             session.wants.cap(key, proof[0].header.seq - 1)
@@ -161,7 +170,12 @@ class Pull:
     def on_headers(
         self, session: Session, message: Headers, now: Now
     ) -> tuple[list[Effect], ForkFound | None]:
-        """Narrow the search for a log's fork with the headers that a peer has sent."""
+        """
+        Continue a search through a forked log with the entry headers that the peer returned.
+
+        The search is either for the point of the fork, or for the entries of the branch chosen to
+        resolve it. Return the effects to run, and the evidence of the fork if it was just found.
+        """
         branch = session.branch
         if branch is not None and branch.request == message.request:
             session.progress_ms = now.mono_ms
@@ -204,14 +218,14 @@ class Pull:
             session.branch = None
             session.branch_timed_out(branch.key)
             session.failed(now.mono_ms)
-            return [_warn(session, "repair.no_branch", ("reason", "it is too long"), now)]
+            return [_warn(session, "repair.no_branch", ("reason", "the branch is too long"), now)]
         if not branch.is_whole:
             return [self._request_headers(session, branch)]
         session.branch_timeouts.pop(branch.key, None)
         return self._fetch_branch(session, branch, now)
 
     def _fetch_branch(self, session: Session, branch: BranchFetch, now: Now) -> list[Effect]:
-        """Request the missing entries of a forked log's selected branch, lowest first."""
+        """Request missing entries of the branch chosen to resolve a log's fork, oldest first."""
         lane, author = branch.key
         ids = branch.missing(lambda seq, entry_id: self._replica.holds(author, lane, seq, entry_id))
         if not ids:
@@ -224,7 +238,11 @@ class Pull:
     def on_branch_entries(
         self, session: Session, message: Entries, now: Now
     ) -> list[Effect] | None:
-        """Handle requested entries of a forked log's branch. Return None if unrequested."""
+        """
+        Continue downloading a branch of a forked log after the peer has sent some of its entries.
+
+        Return the effects to run, or None if the message is not a response to that download.
+        """
         if session.fetch is None or session.fetch.request != message.request:
             return None
         session.fetch = None

@@ -29,7 +29,7 @@ Fields: TypeAlias = tuple[Value, ...]
 
 
 def seq_max(lane: int) -> int:
-    """Return the greatest sequence number of an authority log (*lane* 0) or data log (1)."""
+    """Return the highest sequence number allowed in a permission log (*lane* 0) or data log (1)."""
     return AUTHORITY_SEQ_MAX if lane == 0 else INT_MAX
 
 
@@ -39,12 +39,12 @@ def read_lane(value: Value) -> int:
 
 def read_flag(value: Value, what: str) -> bool:
     if not isinstance(value, bool):
-        raise FormError(f"{what}: expected a bool, got {value!r:.80}")
+        raise FormError(f"{what}: expected a bool in this message field, got {value!r:.80}")
     return value
 
 
 def read_encoded(value: Value) -> tuple[bytes, ...]:
-    """Read a list of encoded entries, checking only their size."""
+    """Read the list of still-encoded log entries in a peer message, checking only their sizes."""
     items = array(value, "entries", most=ENTRIES_MAX)
     return tuple(binary(item, "entry", most=ENTRY_BYTES_MAX) for item in items)
 
@@ -77,7 +77,9 @@ def read_have(fields: Fields) -> Have:
     most = HAVE_AUTHORS_MAX - len(keys) if keys else 0
     items = array(flat, "have", least=3, most=3 * HAVES_MAX)
     if len(items) % 3:
-        raise FormError(f"have: expected integers by threes, got {len(items)}")
+        raise FormError(
+            f"an announcement needs three integers for each log, but has {len(items)} in total"
+        )
     have_items = tuple(map(_read_have_item, items[::3], items[1::3], items[2::3]))
     ascending((2 * item.number + item.lane for item in have_items), "have")
     return Have(unsigned(first, "first", most=most), keys, have_items)

@@ -1,9 +1,9 @@
 """
-The logs (lanes) to fetch from each peer, and the link on which each is being requested.
+The logs (lanes) to fetch from each peer, and the connection on which each is being requested.
 
-A want is a lane and a target seq. Each request starts after the current local head, so an
-interrupted transfer wastes at most one window. Authority lanes come first. A lane is in flight on
-one link at a time (`InFlight`, shared by all links).
+A want is a log and a target sequence number. Each request starts after the last locally stored
+entry, so an interrupted transfer wastes at most one response. Authority logs come first. A log is
+requested on one connection at a time (`InFlight`, shared by all connections).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ LaneKey = tuple[int, NodeKey]
 
 
 class InFlight:
-    """Tracks which link is fetching each author's log, so that no other requests it too."""
+    """Tracks which peer connection is fetching each author's log, to avoid duplicate requests."""
 
     __slots__ = ("_reservations",)
 
@@ -32,7 +32,7 @@ class InFlight:
         self._reservations[key] = (link, now_ms + IN_FLIGHT_MS_MAX)
 
     def is_available(self, key: LaneKey, link: int, now_ms: int) -> bool:
-        """Whether an author's log may be requested on *link*: no other link is fetching it."""
+        """Whether a log may be requested on peer connection *link*: no other one is fetching it."""
         reservation = self._reservations.get(key)
         return reservation is None or reservation[0] == link or reservation[1] <= now_ms
 
@@ -42,7 +42,7 @@ class InFlight:
                 del self._reservations[key]
 
     def reserved_until(self, key: LaneKey) -> int:
-        """Return when a link's reservation to fetch a log expires, or 0 if there is none."""
+        """Return when a connection's exclusive right to fetch a log expires; 0 if none has it."""
         reservation = self._reservations.get(key)
         return 0 if reservation is None else reservation[1]
 
@@ -50,12 +50,12 @@ class InFlight:
 @define
 class Wants:
     """
-    The logs (lanes) to fetch from one peer, each with the last seq that it advertises.
+    The logs to fetch from one peer, each with the last sequence number that the peer advertises.
 
-    A requested lane that did not advance is *stalled*. It is retried in the next pass, which starts
-    when nothing else is left, and only if the previous pass made progress. This serves an authority
-    lane whose author is introduced by a later lane, while a false advertisement costs at most
-    `PASSES_MAX` requests.
+    A log is *stalled* if a request for it added no entries. Stalled logs are retried in another
+    pass when nothing else is left, and only if the previous pass made progress. Retries are needed
+    because one log's entries may be acceptable only after a grant in another log has arrived. A
+    false advertisement costs at most `PASSES_MAX` requests.
     """
 
     _targets: dict[LaneKey, int] = field(factory=dict)
@@ -69,7 +69,11 @@ class Wants:
         return len(self._targets)
 
     def add(self, key: LaneKey, target: int) -> None:
-        """Queue a log for fetching up to *target*. If the queue is full, a later sync finds it."""
+        """
+        Queue a log to be fetched from the peer up to sequence number *target*.
+
+        If the queue is full, the log is skipped; a later sync finds it again.
+        """
         if not self._targets:
             # Further wants belong to a new session.
             self.clear()
@@ -90,22 +94,27 @@ class Wants:
         self.free_ms = 0
 
     def advanced(self, key: LaneKey) -> None:
-        """Record that new entries of a requested log have arrived."""
+        """Record that a request to the peer added new entries to the log *key*."""
         self._has_advanced = True
         self._stalled.discard(key)
 
     def cap(self, key: LaneKey, target: int) -> None:
-        """Fetch a log only up to *target*, because the peer's entries beyond it are invalid."""
+        """Lower the sequence number up to which a log is fetched, as later entries are invalid."""
         if key in self._targets:
             self._targets[key] = min(target, self._targets[key])
 
     def stall(self, key: LaneKey) -> None:
-        """Record that a request for a log's entries returned nothing new."""
+        """Record that a request to the peer added no entries to a log, and skip it for now."""
         if key in self._targets:
             self._stalled.add(key)
 
     def next_pass(self) -> bool:
-        """Retry the logs whose requests stalled, if others advanced. Return whether it did."""
+        """
+        Allow another try for logs whose requests added no entries, and return whether allowed.
+
+        They are retried only if other logs have gained entries since, and a limited number of
+        times.
+        """
         if not self._has_advanced or self._passes >= PASSES_MAX:
             return False
         self._has_advanced = False
@@ -120,12 +129,14 @@ class Wants:
         reserved_until: Callable[[LaneKey], int],
     ) -> tuple[Range, ...]:
         """
-        Return up to `RANGES_MAX` ranges of entries to request, and forget completed logs.
+        Choose the next ranges of log entries to request from the peer, at most `RANGES_MAX`.
+
+        Logs that are now complete are removed from the queue.
 
         Args:
-            stored_seq: Returns the last stored seq of a lane.
-            is_available: Whether no other link has reserved a lane.
-            reserved_until: Returns when a lane becomes free.
+            stored_seq: Returns the sequence number of the last stored entry of a log.
+            is_available: Returns whether no other peer connection is fetching a log.
+            reserved_until: Returns when another connection's reservation of a log expires.
         """
         chosen: list[Range] = []
         self.free_ms = 0

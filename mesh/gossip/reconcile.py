@@ -63,7 +63,12 @@ __all__ = ["ForkFound", "LinkSync", "Outcome", "Reconcile"]
 
 @frozen
 class Outcome:
-    """The result of a message: effects, entries to ingest, and fork evidence to verify."""
+    """
+    The result of handling an anti-entropy message from a peer.
+
+    It has the effects to run, received log entries to pass to the replica, and evidence of forked
+    logs whose signatures the caller must verify.
+    """
 
     effects: list[Effect]
     entries: tuple[bytes, ...] = ()
@@ -100,7 +105,7 @@ class Reconcile:
         self._touched: dict[int, None] = {}
 
     def _session(self, link: int) -> Session | None:
-        """Return a link's sync state, and mark its cached deadline as stale."""
+        """Return a peer connection's anti-entropy state, and invalidate its cached deadline."""
         self._touched[link] = None
         return self._sessions.get(link)
 
@@ -110,10 +115,11 @@ class Reconcile:
         self, link: int, peer: NodeKey, auth_root: bytes, data_root: bytes, now: Now
     ) -> list[Effect]:
         """
-        Start syncing with a peer whose hello, with these summary hashes, was accepted.
+        Start anti-entropy with a newly accepted peer, given the hashes that summarize its logs.
 
-        The node with the lower key initiates, so that only one list of rows is sent. The other side
-        initiates if it hears nothing for slightly more than `REPAIR_INTERVAL_MS`.
+        The node with the lower key starts the comparison, so that only one list of log positions is
+        sent. The other node starts one if it receives nothing for slightly more than
+        `REPAIR_INTERVAL_MS`.
         """
         parity = int(self._node > peer)
         session = Session(link, peer, parity)
@@ -127,7 +133,7 @@ class Reconcile:
         return self._comparison.begin(session, now)
 
     def link_closed(self, link: int, now: Now) -> list[Effect]:
-        """Forget a link, and request the logs that it was fetching from other peers."""
+        """Forget a closed peer connection, and ask other peers for the logs it was fetching."""
         self._touched[link] = None
         session = self._sessions.pop(link, None)
         if session is None:
@@ -136,12 +142,12 @@ class Reconcile:
         return self._resume_others(link, now)
 
     def blocked(self, link: int) -> None:
-        """Pause requests and responses on a link whose send buffer is full."""
+        """Pause anti-entropy requests and responses to a peer whose send buffer is full."""
         if (session := self._session(link)) is not None:
             session.blocked = True
 
     def drained(self, link: int, now: Now) -> list[Effect]:
-        """Resume a link whose send buffer has drained."""
+        """Resume anti-entropy with a peer once its send buffer has room again."""
         session = self._session(link)
         if session is None:
             return []
@@ -155,7 +161,11 @@ class Reconcile:
     # Messages
 
     def handle(self, link: int, message: object, now: Now) -> Outcome:
-        """Handle one message. Unsolicited ones and those on unready links are ignored."""
+        """
+        Handle one anti-entropy message from a peer.
+
+        Unsolicited responses, and messages from peers that are not accepted yet, are ignored.
+        """
         session = self._session(link)
         if session is None:
             return Outcome([])
@@ -215,14 +225,15 @@ class Reconcile:
         now: Now,
     ) -> list[Effect]:
         """
-        Continue after the replica has processed the entries of a response or push.
+        Continue anti-entropy with a peer after the replica has processed the log entries it sent.
 
         Args:
-            link: The link that they arrived on.
-            message: The response or push.
-            stored: (author, lane, seq) of the newly stored entries.
-            mismatches: ((lane, author), seq) where this node has a different entry.
-            now: Both clocks.
+            link: The peer connection on which they arrived.
+            message: The response or unsolicited push that contained them.
+            stored: The author, log type and sequence number of each newly stored entry.
+            mismatches: The logs and sequence numbers at which this node's entry differs from the
+                peer's.
+            now: The current monotonic and wall-clock time.
         """
         session = self._session(link)
         if session is None:
@@ -255,14 +266,16 @@ class Reconcile:
         mismatches: Sequence[tuple[LaneKey, int]] = (),
     ) -> list[Effect]:
         """
-        Resume syncing after a peer's fork evidence was verified and passed to the replica.
+        Continue anti-entropy after a peer's evidence of forked logs has been verified and stored.
+
+        Newly stored evidence is forwarded to all peers that lack it.
 
         Args:
-            link: The link that they arrived on.
-            stored: (author, lane) of the newly stored proofs.
-            now: Both clocks.
-            mismatches: ((lane, author), seq) where a fork's predecessor differs from the local
-                entry, so the copies diverge earlier.
+            link: The peer connection on which the evidence arrived.
+            stored: The author and log type of each log with newly stored evidence.
+            now: The current monotonic and wall-clock time.
+            mismatches: The logs and sequence numbers at which the entry before the fork differs
+                from the local one, which means that the copies diverge even earlier.
         """
         effects: list[Effect] = []
         session = self._session(link)
@@ -275,7 +288,7 @@ class Reconcile:
         return effects + (self._resume(session, now) if session is not None else [])
 
     def gap(self, link: int, author: NodeKey, lane: int, seq: int, now: Now) -> list[Effect]:
-        """Request the missing predecessors of a pushed entry at *seq* from its sender."""
+        """Ask the peer that pushed log entry *seq* for the earlier entries that this node lacks."""
         session = self._session(link)
         if session is None or now.mono_ms < session.backoff_until_ms:
             return []
@@ -286,9 +299,10 @@ class Reconcile:
 
     def proof_stored(self, author: NodeKey, lane: int) -> list[Effect]:
         """
-        Send new evidence that an author's log has forked to every peer that lacks it.
+        Send every peer that lacks it the evidence that an author signed conflicting log entries.
 
-        For proofs that came from an `Outcome`, `forks_done` does this.
+        Call this when the replica itself detects such a fork. For evidence received from a peer,
+        `forks_done` calls it.
         """
         effects: list[Effect] = []
         key = (lane, author)
@@ -308,7 +322,7 @@ class Reconcile:
 
     @property
     def deadline(self) -> int | None:
-        """When `tick` is due, in monotonic ms."""
+        """When the next anti-entropy timer expires, in monotonic ms; None without peers."""
         for link in self._touched:
             session = self._sessions.get(link)
             if session is None:
@@ -319,7 +333,7 @@ class Reconcile:
         return min(self._deadlines.values(), default=None)
 
     def tick(self, now: Now) -> list[Effect]:
-        """Start the comparisons that are due, and abandon stalled sessions."""
+        """Start the log comparisons with peers that are due, and abandon stalled syncs."""
         effects: list[Effect] = []
         for link, session in self._all_sessions():
             if now.mono_ms < session.deadline:
@@ -337,7 +351,7 @@ class Reconcile:
         return effects
 
     def sync_now(self, now: Now) -> list[Effect]:
-        """Compare with every peer now, regardless of backoff and earlier results."""
+        """Compare logs with every idle peer now, regardless of backoff and earlier results."""
         effects: list[Effect] = []
         for _, session in self._all_sessions():
             session.exchange_ms = session.backoff_until_ms = now.mono_ms
@@ -348,22 +362,26 @@ class Reconcile:
         return effects
 
     def frontier_changed(self, now: Now) -> None:
-        """Note that the local logs changed, and schedule a comparison once changes stop."""
+        """Schedule log comparisons with peers, because the locally stored logs have changed."""
         for _, session in self._all_sessions():
             if not session.busy:
                 session.frontier_changed(now.mono_ms)
 
     def equal_peers(self) -> list[NodeKey]:
-        """Return the peers last found equal, if nothing has changed locally since."""
+        """Return the peers whose logs matched this node's, with no local change since then."""
         return [sync.peer for sync in self.status() if sync.in_sync]
 
     def status(self) -> tuple[LinkSync, ...]:
-        """Return the state of each ready link, ascending."""
+        """Return the sync status of each accepted peer connection, ordered by connection id."""
         version = self._replica.version
         return tuple(self._sessions[link].status(version) for link in sorted(self._sessions))
 
     def _all_sessions(self) -> list[tuple[int, Session]]:
-        """Return the sync state of all links for modification, least recently served first."""
+        """
+        Return the anti-entropy state of every peer connection, invalidating cached deadlines.
+
+        The connection that least recently had a turn at fetching log entries comes first.
+        """
         self._touched.update(dict.fromkeys(self._sessions))
         return sorted(self._sessions.items(), key=lambda item: (item[1].reserved_until_ms, item[0]))
 
@@ -374,7 +392,7 @@ class Reconcile:
         return effects
 
     def _resume_others(self, link: int, now: Now) -> list[Effect]:
-        """Let other links request the logs that *link* is no longer fetching."""
+        """Let other peer connections request the logs that connection *link* stopped fetching."""
         effects: list[Effect] = []
         for other, session in self._all_sessions():
             if other != link and session.wants.free_ms:

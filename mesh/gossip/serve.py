@@ -12,7 +12,11 @@ PullRequest = Get | GetById | GetHeaders
 
 
 def respond(query: PullRequest, replica: ReplicaPort) -> Entries | Headers:
-    """Build the response from the stored entries. Cost: at most one window, for any request."""
+    """
+    Build the response to a peer's request for stored log entries or their headers.
+
+    Whatever the peer asks for, about `WINDOW_BYTES` of entries are read at most.
+    """
     match query:
         case Get():
             return _ranges(query, replica)

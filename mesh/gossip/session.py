@@ -1,4 +1,4 @@
-"""The anti-entropy state of one link. Every collection in it is bounded."""
+"""The anti-entropy state of one peer connection. Every collection in it has a size limit."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from mesh.gossip.serve import PullRequest
 
 @frozen
 class RootsRequest:
-    """An unanswered request to compare logs, with the local state when it was sent."""
+    """An unanswered request to a peer to compare logs, with the local log hashes at the time."""
 
     nonce: int
     roots: tuple[bytes, bytes]
@@ -33,7 +33,7 @@ class RootsRequest:
 
 @frozen
 class Window:
-    """An unanswered request for log entries: a `Get`, or a `GetById` if it has no ranges."""
+    """An unanswered request to a peer for log entries: by range, or by id if *ranges* is empty."""
 
     request: int
     ranges: tuple[Range, ...]
@@ -42,7 +42,7 @@ class Window:
 
 @frozen
 class LinkSync:
-    """One link's measured sync state, for `status`."""
+    """A status report on whether this node's logs are in sync with one connected peer's."""
 
     link: int
     peer: NodeKey
@@ -58,7 +58,7 @@ class LinkSync:
 
 @define
 class Session:
-    """The anti-entropy state of one ready link."""
+    """The state of anti-entropy with one connected peer: open requests, queued work and backoff."""
 
     link: int
     peer: NodeKey
@@ -112,7 +112,7 @@ class Session:
     _number: int = 0
 
     def next_number(self) -> int:
-        """Return a fresh number for a request, nonce or exchange on this link."""
+        """Return an unused number to identify a request to this peer and match its response."""
         self._number += 1
         return self._number
 
@@ -120,24 +120,28 @@ class Session:
         return self.next_number() * 2 + self.parity
 
     def add_bisection(self, key: LaneKey, seq: int) -> None:
-        """Queue a log for a search for its fork, unless the queue is full."""
+        """Queue a search for where a log first differs from the peer's copy, if there is room."""
         if seq > 0 and (key in self.split or len(self.split) < BISECTIONS_MAX):
             self.split[key] = seq
 
     def add_branch(self, key: LaneKey, tip: tuple[int, bytes]) -> None:
-        """Queue a forked log's selected branch for download, unless the queue is full."""
+        """Queue the download of the branch chosen to resolve a log's fork, if there is room."""
         if key in self.branches or len(self.branches) < BISECTIONS_MAX:
             self.branches[key] = tip
 
     def next_branch(self, now_ms: int) -> BranchFetch:
-        """Start downloading the queued branch of a forked log that has timed out least often."""
+        """Start the queued download of a forked log's branch that has had the fewest timeouts."""
         key = min(self.branches, key=lambda key: (self.branch_timeouts.get(key, 0), key))
         timeout_ms = min(BRANCH_WALK_MS_MIN << self.branch_timeouts.get(key, 0), BRANCH_WALK_MS_MAX)
         self.branch = BranchFetch(key, *self.branches.pop(key), now_ms + timeout_ms)
         return self.branch
 
     def branch_timed_out(self, key: LaneKey) -> None:
-        """Record that a branch's download timed out: others go first, then it gets more time."""
+        """
+        Record that downloading a forked log's branch timed out.
+
+        Other queued branches are then tried first, and this one's next attempt gets twice the time.
+        """
         # This many doublings already exceed the maximum.
         self.branch_timeouts[key] = min(self.branch_timeouts.pop(key, 0) + 1, 16)
         if len(self.branch_timeouts) > BISECTIONS_MAX:
@@ -165,16 +169,20 @@ class Session:
 
     def compare_later(self, now_ms: int, interval_ms: int = REPAIR_INTERVAL_MS) -> None:
         """
-        Schedule the next comparison after the interval.
+        Schedule the next comparison of logs with this peer for *interval_ms* from now.
 
-        The node with the lower key goes first, and its request serves both sides.
+        The node with the higher key waits a little longer, so that one request serves both sides.
         """
         stagger_ms = interval_ms // 4 if self.parity else 0
         self.compare_ms = now_ms + interval_ms + stagger_ms
         self.settle_ms = None
 
     def frontier_changed(self, now_ms: int) -> None:
-        """Schedule a comparison soon after a burst of changes, and within the interval."""
+        """
+        Schedule a comparison of logs with this peer because the local logs have changed.
+
+        It runs soon after the changes stop, or after the regular interval if they continue.
+        """
         if self.settle_ms is None:
             # After a long quiet period, the next comparison may be far in the future.
             scheduled_ms = self.compare_ms
@@ -189,14 +197,14 @@ class Session:
         self.progress_ms = now_ms
 
     def failed(self, now_ms: int) -> None:
-        """Back off: each failure in a row doubles the pause."""
+        """Back off from syncing with this peer; each consecutive failure doubles the pause."""
         pause = min(REPAIR_INTERVAL_MS << min(self.failures, 8), REPAIR_BACKOFF_MS_MAX)
         self.failures += 1
         self.exchange_ms = max(self.exchange_ms, now_ms + pause)
         self.compare_ms = self.exchange_ms
 
     def suspend_requests(self, now_ms: int) -> None:
-        """Back off, and send this peer no requests until then, whatever it advertises."""
+        """Back off from syncing with this peer, and request no log entries until the pause ends."""
         self.failed(now_ms)
         self.backoff_until_ms = self.exchange_ms
 
@@ -221,7 +229,7 @@ class Session:
 
     @property
     def deadline(self) -> int:
-        """This link's next deadline, in monotonic ms."""
+        """When the next anti-entropy timer for this peer expires, in monotonic ms."""
         if self.busy:
             if not self.has_work:
                 # Only a fork that the engine is verifying keeps the session open. If the engine

@@ -25,7 +25,7 @@ _FORMAT: Final = 1
 
 @frozen
 class PeerView:
-    """The `status` of a peer, or of an address if `node` is empty."""
+    """The connection status of a known peer, or of an address with no known peer (empty `node`)."""
 
     node: NodeKey
     name: str
@@ -45,7 +45,7 @@ class PeerView:
 
 @define
 class Target:
-    """One peer or address, and its redial state."""
+    """A peer or bare address that this node may dial, with its connection and retry state."""
 
     node: NodeKey
     #: Discovery order, which breaks ties among targets that are due together.
@@ -89,9 +89,9 @@ class Target:
 
     def add(self, address: Address, success_ms: int = 0) -> None:
         """
-        Add an address. If there are too many, evict the least recently successful.
+        Add an address at which to dial this peer, evicting the least recently successful if full.
 
-        Addresses from the user are never evicted, because peers can announce any number.
+        Addresses that the user configured are evicted last, because peers can announce any number.
         """
         self.addresses[address] = max(success_ms, self.addresses.get(address, 0))
         if len(self.addresses) > ADDRESSES_MAX:
@@ -102,12 +102,16 @@ class Target:
             self.drop(min(rank, key=rank.__getitem__))
 
     def drop(self, address: Address) -> None:
-        """Forget an address, if it is known."""
+        """Remove an address from those at which this peer is dialled, if it is among them."""
         self.addresses.pop(address, None)
         self.configured.discard(address)
 
     def next_address(self) -> Address | None:
-        """Return this round's next address, most recently successful first; None if it has none."""
+        """
+        Return the next address at which to dial this peer, or None if it has no address.
+
+        Each round of attempts tries every address once, the most recently successful first.
+        """
         if not self.round:
             self.round = self._ranked()
         return self.round.pop(0) if self.round else None
@@ -116,7 +120,7 @@ class Target:
         return sorted(self.addresses, key=lambda known: -self.addresses[known])
 
     def failed(self, reason: str, now_ms: int, random: Random) -> None:
-        """Record a failed attempt: try the next address now, or back off after the last."""
+        """Record a failed dial of this peer: try its next address, or back off after the last."""
         self.last_error = reason
         self.dialing = None
         if self.round:
@@ -126,27 +130,32 @@ class Target:
         self.pause(now_ms, random)
 
     def disconnected(self, opened_ms: int, now_ms: int, random: Random) -> None:
-        """Record the end of a healthy link, and redial soon if it is needed."""
+        """
+        Record that a working connection to this peer closed, and schedule a prompt redial.
+
+        If the connection was short-lived, the peer is assumed to be at its connection limit.
+        """
         self.failures, self.refused = 0, False
         if now_ms < opened_ms + FULL_MS:
             self.full_ms = now_ms
         self.pause(now_ms, random)
 
     def is_full(self, now_ms: int) -> bool:
-        """Whether the peer recently had no room for this node, so that others are preferred."""
+        """Whether this peer recently seemed to be at its connection limit, so is best avoided."""
         return self.full_ms is not None and now_ms < self.full_ms + FULL_MS
 
     def pause(self, now_ms: int, random: Random) -> None:
-        """Back off exponentially, with ±25 % jitter so that nodes do not dial in step."""
+        """Delay the next dial of this peer by an exponential backoff, with ±25 % random jitter."""
         doubled = REDIAL_MS_MIN << min(max(self.failures - 1, 0), 16)
         self.next_ms = now_ms + int(min(doubled, REDIAL_MS_MAX) * (0.75 + random.random() / 2))
 
     def hinted(self, address: Address, now_ms: int) -> None:
         """
-        Dial soon after a report that the target is up, but only once for many reports.
+        Handle a report that this peer is reachable at *address*, by dialling it soon.
 
-        Reports about a peer that refused this node are ignored: each of its dials makes others
-        announce it, which would defeat the backoff. So are reports about an unneeded peer.
+        Repeated reports cause only one dial. A report of an already known address is ignored if no
+        connection to the peer is needed, or if one side rejected the other: every dial by that peer
+        makes other nodes report it again, which would defeat the backoff.
         """
         should_dial = not (self.refused or self.is_postponed) or address not in self.addresses
         self.add(address)
@@ -159,7 +168,7 @@ class Target:
         self.next_ms = min(self.next_ms, soonest)
 
     def encode(self) -> bytes:
-        """Encode the peer for storage."""
+        """Encode this peer's name, last-seen time and addresses for storage on disk."""
         addresses = tuple((host, port, at) for (host, port), at in sorted(self.addresses.items()))
         return encode((_FORMAT, self.name, self.last_seen_ms, addresses))
 
@@ -181,7 +190,7 @@ class Target:
 
 
 def decode_target(node: NodeKey, data: bytes, order: int) -> Target | None:
-    """Decode a stored peer. Return None if the data is damaged or in another format."""
+    """Decode a peer's stored name and addresses. Return None if damaged or in an unknown format."""
     try:
         value = decode(data, size_max=PEER_BYTES_MAX)
         version, name, last_seen, addresses = record(value, 4, "peer")

@@ -1,9 +1,9 @@
 """
-Broadcast state of one link: what the peer has, and whose entries are pushed or announced.
+Broadcast state of one peer connection: what the peer has, and what is pushed or announced.
 
-A link is eager or lazy per author, so the eager links for one author form a tree rooted at that
-author. Receivers shape the tree: they prune links that deliver duplicates, and graft links that
-announce missing entries.
+A connection (link) is eager or lazy per author, so the eager links for one author form a tree
+rooted at that author. Receivers shape the tree: they prune links that deliver duplicates, and graft
+links that announce missing entries.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ Lane = tuple[NodeKey, int]
 
 
 def put(table: dict[K, V], key: K, value: V, size_max: int) -> None:
-    """Set a key and mark it newest. Evict the oldest key beyond *size_max*."""
+    """Set *key* in a size-limited dict, evicting the least recently set key beyond *size_max*."""
     table.pop(key, None)
     table[key] = value
     if len(table) > size_max:
@@ -39,7 +39,12 @@ def put(table: dict[K, V], key: K, value: V, size_max: int) -> None:
 
 @frozen
 class LinkPush:
-    """One link's counters for `status`. The last three count message items; the rest, entries."""
+    """
+    The broadcast counters of one peer connection, for the status report.
+
+    `pushed` and `dropped` count log entries. The others count the items of announcement, graft and
+    prune messages.
+    """
 
     link: int
     pushed: int
@@ -55,7 +60,7 @@ class LinkPush:
 
 @define
 class Announcements:
-    """One link's queued announcements of new entries, and the short aliases of their authors."""
+    """The announcements of new log entries queued for one peer, and aliases for their authors."""
 
     #: Lane → (seq, hops), the oldest first; at most ANNOUNCED_MAX.
     waiting: dict[Lane, tuple[int, int]] = field(factory=dict)
@@ -66,13 +71,22 @@ class Announcements:
         put(self.waiting, lane, (seq, hops), ANNOUNCED_MAX)
 
     def forget_numbers(self) -> None:
-        """Restart the authors' aliases, because a message that assigned one may have been lost."""
+        """
+        Discard the numbers that abbreviate authors' keys in announcements to this peer.
+
+        They are assigned again, because a message that assigned one may have been dropped.
+        """
         self._numbers.clear()
 
     def message_fields(
         self, lanes: list[tuple[Lane, tuple[int, int]]]
     ) -> tuple[int, tuple[NodeKey, ...], tuple[HaveItem, ...]]:
-        """Return the fields of one announcement, replacing authors' keys with short aliases."""
+        """
+        Return the fields of a message that announces log positions to a peer.
+
+        Authors' keys are replaced with short numbers. The fields are the first newly assigned
+        number, the newly numbered keys, and the positions.
+        """
         if len(self._numbers) + len(lanes) > HAVE_AUTHORS_MAX:
             # Reset only between messages: the peer reads a message's numbers before its lanes.
             self._numbers.clear()
@@ -87,7 +101,7 @@ class Announcements:
 
 @define
 class Link:
-    """The broadcast state of one link."""
+    """The Plumtree state of one peer connection: what the peer has, and what is pushed to it."""
 
     peer: NodeKey = NodeKey(b"")
     ready: bool = False
@@ -114,25 +128,25 @@ class Link:
     pruned: int = 0
 
     def learn(self, author: NodeKey, lane: int, seq: int) -> None:
-        """Record that the peer has an author's log (lane) up to at least *seq*."""
+        """Record that the peer has an author's log up to at least sequence number *seq*."""
         key = (author, lane)
         put(self.known, key, max(seq, self.known.get(key, 0)), KNOWN_LANES_MAX)
 
     def lacks(self, author: NodeKey, lane: int, seq: int) -> bool:
-        """Whether the peer may lack the entry. It always has its own entries."""
+        """Whether the peer may lack entry *seq* of an author's log; it never lacks its own."""
         return author != self.peer and self.known.get((author, lane), 0) < seq
 
     def set_eager(self, author: NodeKey, *, to: bool) -> None:
         put(self.eager, author, to, TREES_MAX)
 
     def prune(self, author: NodeKey) -> None:
-        """Stop pushing an author's entries on this link in both directions; only announce them."""
+        """Record that an author's log entries are only announced on this connection, not sent."""
         put(self.refused, author, None, TREES_MAX)
         self.set_eager(author, to=False)
         self.pruned += 1
 
     def graft(self, author: NodeKey) -> None:
-        """Push an author's entries on this link in both directions."""
+        """Record that an author's new log entries are sent in full on this peer connection."""
         self.refused.pop(author, None)
         self.set_eager(author, to=True)
         self.grafted += 1
@@ -143,9 +157,10 @@ class Link:
 
 def haves(links: Mapping[int, Link], rotation: int) -> Iterator[tuple[int, Have]]:
     """
-    Drain the queued announcements, by link.
+    Empty the queued announcements of new log entries, yielding (connection id, message) pairs.
 
-    Each *rotation* starts with a different link, so that the same few are not always chosen.
+    Each log is announced to only a few peers. *rotation* selects the connection to start with, so
+    that the same few are not always chosen.
     """
     order = sorted(
         link for link, state in links.items() if state.announcements.waiting and not state.blocked

@@ -54,12 +54,12 @@ from mesh.gossip.targets import Target
 
 #: How long the set of live nodes is cached, in ms. Many dials may need it at once.
 REGIONS_CACHE_MS: Final = 1_000
-NOT_NEEDED: Final = "not needed: there are links enough"
+NOT_NEEDED: Final = "not needed: there are enough connections"
 
 
 @frozen
 class LinkInfo:
-    """A link considered for eviction."""
+    """The facts about a peer connection that decide whether to close it when there are too many."""
 
     key: NodeKey
     region: str
@@ -72,7 +72,7 @@ class LinkInfo:
 
 @define
 class Views:
-    """The link selection policy for `Membership`, and the periodic exchange of addresses."""
+    """Chooses which peers to stay connected to in a large mesh, and shares addresses with them."""
 
     own: NodeKey
     region: str
@@ -102,7 +102,11 @@ class Views:
     # -- whom to dial ---------------------------------------------------------------------------
 
     def choose(self, due: Sequence[Target], now: Now) -> list[Target]:
-        """Return the due targets that are needed, and postpone the others."""
+        """
+        Return the peers to dial now, out of those due for a dial, and postpone the others.
+
+        In a large mesh only a few connections are needed, so most peers are postponed.
+        """
         regions = self._regions(now)
         if len(regions) <= ALL_PAIRS_MAX and not self._may_be_large(now):
             return self._postpone_others(due, due, regions, now)
@@ -144,14 +148,22 @@ class Views:
         return self._postpone_others(due, wanted, regions, now)
 
     def _may_be_large(self, now: Now) -> bool:
-        """Whether the mesh may be large, with some heartbeats not received yet."""
+        """
+        Whether the mesh may be too large to connect to every peer, although few are known alive.
+
+        This is the case while connections are too new to have delivered every node's heartbeat.
+        """
         has_few = len(self._linked()) < DENSE_MIN
         if has_few and len(self.membership.targets) <= ALL_PAIRS_MAX:
             return False
         return all(info.since_ms + self.beat_ms > now.mono_ms for info in self.links.values())
 
     def _probes(self, absent: Sequence[Target], now: Now) -> list[Target]:
-        """Choose absent nodes to probe: many while links are few, otherwise one at a time."""
+        """
+        Choose which seemingly offline peers to dial, to find out whether they are back.
+
+        Several are chosen while this node has few connections, otherwise one per interval.
+        """
         count = VIEW_MIN - len(self._linked())
         if count <= 0 and now.mono_ms >= self._probed_ms + REDIAL_MS_MAX:
             self._probed_ms, count = now.mono_ms, 1
@@ -177,12 +189,12 @@ class Views:
         return list(wanted)
 
     def _linked(self) -> list[NodeKey]:
-        """Return the peers that are linked or about to be."""
+        """Return the keys of the peers that are connected or being dialled."""
         targets = self.membership.targets.values()
         return [t.node for t in targets if t.link is not None or t.dialing is not None]
 
     def _regions(self, now: Now) -> dict[NodeKey, str]:
-        """Return the region of every live node, including this one."""
+        """Return the location label (region) of every live node by key, including this node's."""
         linked = {info.key: info.region for info in self.links.values()}
         if now.mono_ms >= self._live_regions_ms + REGIONS_CACHE_MS:
             self._live_regions_ms, known = now.mono_ms, self.membership.targets
@@ -206,7 +218,12 @@ class Views:
         *,
         has_link: bool,
     ) -> list[Target]:
-        """Return the node to dial in another region, if this node is a gateway to it."""
+        """
+        Return which peers in another location (region) this node should dial, if any.
+
+        Only a few designated pairs of nodes, the gateways, connect two regions. If this node's
+        designated peer is unavailable and no connection to that region exists, another is chosen.
+        """
         partners = gateways(self.own, self.region, region, regions)
         free = [target for target in targets if not target.is_full(now.mono_ms)]
         designated = [target for target in free if target.node in partners and not target.failures]
@@ -220,7 +237,12 @@ class Views:
         return [min(free, key=lambda target: rank[target.order])] if free else []
 
     def _is_needed(self, info: LinkInfo, regions: Mapping[NodeKey, str]) -> bool:
-        """Whether a link is within this region, or is one of those that connect two regions."""
+        """
+        Whether a peer connection is worth keeping in a large mesh, given the peer's location.
+
+        It is if the peer is in this node's region, or if this is one of the few connections
+        designated to join the two regions.
+        """
         if info.region == self.region:
             return True
         ours = gateways(self.own, self.region, info.region, regions)
@@ -253,7 +275,11 @@ class Views:
         return effects + self._disconnect(excess)
 
     def _dispensable(self, now: Now) -> dict[int, LinkInfo]:
-        """Return the connections that may be closed because neither side has asked to keep them."""
+        """
+        Return the peer connections that may be closed when this node has too many.
+
+        This excludes peers that would redial at once, and those that a local component needs.
+        """
         return {
             link: info
             for link, info in self.links.items()
@@ -273,15 +299,15 @@ class Views:
             self.membership.invalidate_deadline()
 
     def handle(self, link: int, message: object, now: Now) -> list[Effect]:  # noqa: ARG002
-        raise AssertionError("it hears nothing")
+        raise AssertionError("connection selection handles no peer messages, but received one")
 
     @property
     def deadline(self) -> int | None:
-        """The next review, in monotonic ms. A small mesh is reviewed only on other ticks."""
+        """When to next look for surplus peer connections, in monotonic ms; None in a small mesh."""
         return self.review_ms if self.is_large else None
 
     def tick(self, now: Now) -> list[Effect]:
-        """Close unneeded links, and send addresses to one peer."""
+        """In a large mesh, close surplus peer connections and send addresses to a random peer."""
         if now.mono_ms < self.review_ms:
             return []
         self.review_ms = now.mono_ms + REVIEW_MS
@@ -328,9 +354,10 @@ def gateways(
     node: NodeKey, own_region: str, other_region: str, regions: Mapping[NodeKey, str]
 ) -> set[NodeKey]:
     """
-    Return the nodes in region *other_region* that *node*, in region *own_region*, should link to.
+    Return the peers in another location (region) to which *node* should connect.
 
-    Nodes that know the same members compute the same pairs. Cost: O(nodes).
+    Only a few pairs of nodes, the gateways, connect *own_region* with *other_region*, so the result
+    is usually empty. All nodes that know the same members compute the same pairs. Cost: O(nodes).
     """
     adjacent = _adjacent_regions(own_region, regions)
     if other_region not in adjacent:
@@ -352,7 +379,12 @@ def gateways(
 
 
 def _adjacent_regions(own_region: str, regions: Mapping[NodeKey, str]) -> set[str]:
-    """Return the regions to link to: all if there are few, else those a power of two apart."""
+    """
+    Return the other locations (regions) to which nodes in *own_region* should connect directly.
+
+    With few regions, that is all of them. Otherwise it is those whose distance from *own_region* in
+    the sorted, circular list of names is a power of two.
+    """
     names = sorted({*regions.values(), own_region})
     if len(names) <= REGIONS_ALL_MAX:
         return {*names} - {own_region}
@@ -370,17 +402,17 @@ def surplus(
     links: Mapping[int, LinkInfo], needed: Collection[int], *, own_region: str, now_ms: int
 ) -> list[int]:
     """
-    Choose the links to close so that at most `LINKS_KEPT_MAX` remain.
+    Choose the peer connections to close so that at most `LINKS_KEPT_MAX` remain.
 
-    The least valuable link is closed first, and the newest among equals. Evicting an established
-    peer would make it dial others in turn, whereas the newcomer has already received other
-    addresses. Urgent peers are admitted regardless: those unknown to the mesh, such as a member
-    that has just joined, and those that dial again after being evicted.
+    The least valuable connection is closed first, and the newest among equals. Evicting an
+    established peer would make it dial others in turn, whereas the newcomer has already received
+    other addresses. A newcomer is kept regardless if it may have no alternative: it is unknown to
+    the mesh, such as a member that has just joined, or it dials again after being evicted.
 
     Args:
-        links: The closable links. Of those opened at the same time, the last is the newest.
-        needed: The gateway links to other regions.
-        own_region: This node's region.
+        links: The connections that may be closed, by id. A higher id is newer.
+        needed: The ids of those worth keeping, such as the designated ones to other regions.
+        own_region: This node's location label (region).
         now_ms: The monotonic time.
     """
     remaining = dict(links)

@@ -1,5 +1,5 @@
 """
-Backup of a home to one file, made while the node runs and verified before it is renamed.
+Backup of a node's data directory to one file, made while the node runs and verified first.
 
 The file is an ordinary zip archive. It contains a consistent copy of `mesh.db`, the key, the node's
 settings and, last, the manifest `backup.json` with their checksums. With a passphrase the archive
@@ -52,7 +52,7 @@ _BACKUP_LOCK: Final = Lock()
 
 @frozen
 class BackupResult:
-    """A summary of a finished backup."""
+    """A finished backup: its path, size in bytes, and numbers of log entries and attached files."""
 
     path: Path
     size: int
@@ -69,28 +69,29 @@ def back_up(
     with_files: bool = False,
 ) -> BackupResult:
     """
-    Back up *home* to the new file *target*, atomically, durably and with mode 0600.
+    Back up a node's data directory to a new archive file, atomically, durably and with mode 0600.
 
-    Call this in a thread of the process that holds the home. Writes continue meanwhile, and those
-    committed after the start are not included. Cost: reads the database twice, and needs its size
-    in free space.
+    Call this in a thread of the process that has locked the directory. Writes continue meanwhile,
+    and those committed after the start are not included. Cost: reads the database twice, and needs
+    its size in free space.
 
     Args:
-        home: The home of this process's node, or one with no running node.
-        target: A path that does not exist yet.
+        home: The data directory of this process's node, or one with no running node.
+        target: The archive's path, which must not exist yet.
         wall_ms: The current time.
-        passphrase_file: Holds the encryption passphrase; without it the result is a plain zip file.
+        passphrase_file: Contains the encryption passphrase; without it the result is a plain zip
+            file.
         with_files: Also include the attached files that this node stores.
 
     Raises:
         UsageError: The passphrase file is empty or unreadable.
         Conflict: *target* exists, or another backup is in progress.
-        NotHereYet: This new member has only the state so far, and not the log.
+        NotHereYet: The node has just joined, and has not received the complete log yet.
         StorageError: The database is damaged, or the file cannot be written.
     """
     passphrase = read_passphrase(passphrase_file) if passphrase_file is not None else b""
     if os.path.lexists(target):
-        raise Conflict(f"{target} already exists", hint="choose another file name")
+        raise Conflict(f"the backup file {target} already exists", hint="choose another file name")
     if not _BACKUP_LOCK.acquire(blocking=False):
         raise Conflict("another backup of this node is in progress", hint="wait until it is done")
     # A fixed name, so that the next backup removes what a crash left behind.
@@ -119,11 +120,15 @@ def back_up(
 
 
 def _verify_copy(copy: Path) -> dict[str, Any]:
-    """Verify each entry of the copy against its hash, and return facts for the manifest."""
+    """
+    Check a database copy's log entries against their hashes before it is backed up.
+
+    Return the mesh id and the number of entries, for the backup's manifest.
+    """
     with SqliteStore(copy) as store:
         if store.meta(META_BACKFILL) is not None:
             raise NotHereYet(
-                "this new member is still receiving the log, so a backup would be incomplete",
+                "this node has just joined and is still receiving data, so it cannot be backed up",
                 hint="`mesh status` shows the progress; until then back up another member",
             )
         if problems := store.check():
@@ -135,7 +140,7 @@ def _verify_copy(copy: Path) -> dict[str, Any]:
 
 
 def _write(part: Path, home: Home, copy: Path, facts: dict[str, Any], *, with_files: bool) -> int:
-    """Write the archive, and return the number of attached files in it."""
+    """Write the backup's zip archive to *part*, and return the number of attached files in it."""
     part.unlink(missing_ok=True)
     with _create_private(part) as file:
         sums = {}
@@ -162,7 +167,11 @@ def _write(part: Path, home: Home, copy: Path, facts: dict[str, Any], *, with_fi
 
 
 def _add_blobs(archive: zipfile.ZipFile, store: BlobStore) -> int:
-    """Add every intact blob. Their names are their checksums, so the manifest omits them."""
+    """
+    Add every uncorrupted attached file to the backup archive, and return their number.
+
+    Each is named after its hash, so the backup's manifest needs no checksums for them.
+    """
     count = 0
     for digest in sorted(store.scan()):
         # A file may be deleted meanwhile.
@@ -190,7 +199,7 @@ def _create_private(path: Path) -> BinaryIO:
 
 
 def read_passphrase(path: Path) -> bytes:
-    """Return the first line of a file. Raises UsageError if it is empty or unreadable."""
+    """Read a backup passphrase from a file's first line. Raise UsageError if there is none."""
     try:
         with path.open("rb") as file:
             passphrase = file.readline(PASSPHRASE_BYTES_MAX).strip()
@@ -207,7 +216,7 @@ def read_passphrase(path: Path) -> bytes:
 
 
 def copy_with_checksum(source: Any, sink: BinaryIO | Any) -> str:
-    """Copy *source* to *sink*, and return its checksum in the manifest's format."""
+    """Copy *source* to *sink*, and return the data's BLAKE2b checksum in hexadecimal."""
     hasher = blake2b(digest_size=32)
     while chunk := source.read(_CHUNK_BYTES):
         hasher.update(chunk)

@@ -1,10 +1,10 @@
 """
-Bootstrap: a new member of a large mesh fetches a peer's state before it starts.
+Bootstrap: a node that joins a large mesh downloads a peer's state before it first starts.
 
-It dials the members named in its ticket, exchanges hellos as on any link, and requests the state or
-the whole log in chunks (`mesh.replica.bootstrap.sender`). On any failure the home is unchanged, and
-the log arrives through anti-entropy instead. The data is verified later, while the node runs
-(`mesh.node.bootstrap_verify`).
+It dials the members named in its invitation (ticket), exchanges hello messages as on any
+connection, and requests the state or the whole log in chunks (`mesh.replica.bootstrap.sender`). On
+any failure the data directory is unchanged, and the log arrives through anti-entropy instead. The
+data is verified later, while the node runs (`mesh.node.bootstrap_verify`).
 """
 
 from __future__ import annotations
@@ -72,15 +72,16 @@ async def bootstrap_home(
     on_progress: Callable[[int], None] = lambda _: None,
 ) -> int:
     """
-    Fetch a member's state or log into a home that has joined but never run.
+    Download a peer's state snapshot or whole log for a node that has joined but never run.
 
     Args:
-        home_path: A home with no running node.
-        peers: Member addresses to try besides those in the ticket.
-        on_progress: Called after each chunk with the number of bytes received.
+        home_path: The new node's data directory. The node must not be running.
+        peers: Addresses of peers to try, besides those in the node's invitation.
+        on_progress: Called after each chunk with the number of bytes received so far.
 
     Returns:
-        The number of entries now stored, or 0 if nothing was transferred and nothing changed.
+        The number of log entries that the download covers, or 0 if nothing was transferred and
+            nothing changed.
     """
     with suppress(*_TRANSFER_ERRORS):
         home = Home.open(home_path)
@@ -126,7 +127,12 @@ async def _transfer(
 def _install(
     store: SqliteStore, file: BinaryIO, genesis: Entry, backfill_record: PutMeta | None
 ) -> int:
-    """Install the received log or snapshot. *backfill_record* notes that entries follow later."""
+    """
+    Store the log or state snapshot downloaded from a peer, and mark it as not yet verified.
+
+    *backfill_record* is passed for a snapshot, and records that its log entries must still be
+    fetched. Return the number of log entries that the download covers.
+    """
     last = 0
     take = import_all if backfill_record is None else import_state
 
@@ -146,7 +152,7 @@ def _install(
 
 @define(eq=False)
 class _PeerConnection:
-    """A channel to a member of the mesh."""
+    """An encrypted connection to the peer from which a new node downloads its initial data."""
 
     stream: trio.abc.Stream
     channel: Channel
@@ -158,7 +164,7 @@ class _PeerConnection:
         await self.stream.send_all(self.channel.take_output())
 
     async def receive(self, kinds: type | tuple[type, ...]) -> object:
-        """Return the next message of these types, skipping all others."""
+        """Return the peer's next message that is of one of these types, discarding all others."""
         while True:
             while self.received:
                 event = self.received.popleft()
@@ -171,7 +177,7 @@ class _PeerConnection:
             with trio.fail_after(PART_S_MAX):
                 data = await self.stream.receive_some(_READ_BYTES)
             if not data:
-                raise HandshakeFailed("the peer disconnected")
+                raise HandshakeFailed("the peer disconnected during the initial download")
             self.received.extend(self.channel.receive(bytes(data)))
             # This also answers the peer's keepalive pings.
             if answer := self.channel.take_output():
@@ -185,7 +191,7 @@ class _PeerConnection:
 
 
 async def _dial_first(addresses: Sequence[Address], keys: ChannelKeys) -> _PeerConnection | None:
-    """Dial all *addresses*, and return the first member of this mesh that answers."""
+    """Dial all *addresses* at once, and return the first authenticated connection, or None."""
     connections: list[_PeerConnection] = []
 
     async def dial(address: Address) -> None:
@@ -212,7 +218,12 @@ async def _dial_first(addresses: Sequence[Address], keys: ChannelKeys) -> _PeerC
 async def _negotiate(
     connection: _PeerConnection, replica: Replica, store: SqliteStore
 ) -> BootstrapRequest | RangeRequest | None:
-    """Return what the member offers to transfer, or None."""
+    """
+    Greet a peer, and find out whether it will send a state snapshot or its whole log.
+
+    Return the request message that fetches the chunks of that download, or None if the peer offers
+    neither.
+    """
     name = (store.meta(META_NAME) or b"").decode(errors="ignore")
     # Advertise no addresses, because this node is not listening yet.
     config = EngineConfig(name)
@@ -238,7 +249,7 @@ async def _negotiate(
 
 
 class _ChunkReader(RawIOBase):
-    """The received chunks as a file, which a worker thread stores while the rest arrives."""
+    """A file-like view of a download from a peer, which a thread stores while the rest arrives."""
 
     def __init__(
         self, connection: _PeerConnection, request: bytes, on_progress: Callable[[int], None]

@@ -1,5 +1,5 @@
 """
-The subprocess that verifies bootstrap data on a copy of the database.
+The subprocess that verifies, on a copy of the database, what a new node downloaded from a peer.
 
 `mesh.node.bootstrap_verify` starts it. The state is checked first. Each entry includes its
 predecessor's hash, so the last signature of a log authenticates all of it; the other signatures
@@ -39,20 +39,30 @@ _NICENESS: Final = 10
 
 
 def main() -> None:
-    """Run the subprocess; its command-line arguments are those of `find_problems`."""
+    """
+    Verify a new node's downloaded data, and print the problems found as JSON.
+
+    This is the entry point of a subprocess. Its arguments are the path of a database copy and the
+    name of the check to run.
+    """
     os.nice(_NICENESS)
     # Everything that the process allocates stays in use until it exits.
     gc.disable()
-    print(json.dumps(find_problems(Path(sys.argv[1]), sys.argv[2])))  # noqa: T201 - to who started it
+    print(json.dumps(find_problems(Path(sys.argv[1]), sys.argv[2])))  # noqa: T201 - read by the parent process
 
 
 def find_problems(copy: Path, check: str) -> dict[str, str]:
     """
-    Return the problem found in the `log`, or else in the `state`; empty if there is none.
+    Verify the log and state snapshot that a new node downloaded from a peer.
 
     Args:
-        copy: A copy of the database, which is modified.
-        check: `STATE` applies every entry; `SIGNATURES` verifies every signature.
+        copy: A copy of the node's database, which is modified.
+        check: `STATE` replays the log and compares the result with the snapshot; `SIGNATURES`
+            verifies the signature of every log entry.
+
+    Returns:
+        A description of the first problem under the key `log` or `state`, depending on which is
+            wrong. The other value is empty, and both are if there is no problem.
     """
     with SqliteStore(copy) as store:
         mesh_id = store.meta(META_MESH) or b""
@@ -65,7 +75,11 @@ def find_problems(copy: Path, check: str) -> dict[str, str]:
 
 
 def _state_problem(store: SqliteStore, mesh_id: bytes) -> str:
-    """Return how the received snapshot differs from a replay of the log, which must be valid."""
+    """
+    Describe how a downloaded state snapshot differs from a replay of the log; "" if equal.
+
+    An invalid log raises an exception instead.
+    """
     load = partial(
         load_entry_store,
         store,
@@ -83,7 +97,7 @@ def _state_problem(store: SqliteStore, mesh_id: bytes) -> str:
     try:
         from_snapshot = load()
         if from_snapshot.saved_n != snapshot[0]:
-            return "it cannot be read"
+            return "the snapshot cannot be read"
         # A malicious sender could otherwise leave another member's write pending forever.
         waiting_problem = (
             ""
@@ -91,12 +105,17 @@ def _state_problem(store: SqliteStore, mesh_id: bytes) -> str:
             else "the operations that wait for an origin"
         )
         return difference(from_snapshot, replayed) or waiting_problem
-    except Exception as error:  # noqa: BLE001 - whatever somebody else's snapshot leads to
-        return f"it cannot be read: {error}"
+    except Exception as error:  # noqa: BLE001 - a peer's snapshot can cause any error
+        return f"the snapshot cannot be read: {error}"
 
 
 def _unchained_entries(entry_store: EntryStore) -> Iterator[Entry | SignedHeader]:
-    """Yield what no later entry authenticates: log heads, forked branches and fork proofs."""
+    """
+    Yield the log entries whose signatures must be checked, as no later entry hashes them.
+
+    These are the last entry of each log and of each forked branch, and the entry headers that are
+    stored as evidence of forks.
+    """
     for key in entry_store.ledger.lanes():
         if lane := entry_store.ledger.lane(*key):
             yield from (
@@ -108,7 +127,7 @@ def _unchained_entries(entry_store: EntryStore) -> Iterator[Entry | SignedHeader
 
 
 def _log_problem(store: SqliteStore, mesh_id: bytes) -> str:
-    """Return the first problem in the entries or their index."""
+    """Describe the first invalid log entry or wrong row of the log's index; "" if there is none."""
     touching: dict[WorknodeId, list[int]] = {}
     for stored in store.entries():
         try:

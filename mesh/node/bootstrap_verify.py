@@ -46,7 +46,11 @@ E = TypeVar("E")
 async def verify_bootstrap(
     store: SqliteStore, driver: Driver[Any], log: Callable[[Log], None]
 ) -> None:
-    """Verify any bootstrap data that is still unverified, and act on the result."""
+    """
+    Verify the data that this node downloaded from a peer when it joined, if not yet done.
+
+    If the data is invalid, the node's state is rebuilt without the invalid part.
+    """
     received_count = int.from_bytes(store.meta(META_UNVERIFIED) or b"", "big")
     if not received_count:
         return
@@ -91,13 +95,13 @@ async def _discard_state(
     # An engine that is being rebuilt would miss this, and may have loaded the same state.
     distrusted = await _running_engine(driver)
     driver.distrust(StorageError(f"this node received invalid bootstrap data: {problem}"))
-    while await _running_engine(driver) is distrusted:  # noqa: ASYNC110 - as rare as a lie
+    while await _running_engine(driver) is distrusted:  # noqa: ASYNC110 - only after invalid data
         await trio.sleep(POLL_S)
 
 
 async def _running_engine(driver: Driver[Any]) -> Any:
-    """Return the engine, after waiting for any rebuild to finish."""
-    while driver.failure is not None:  # noqa: ASYNC110 - as rare as a failure
+    """Return the node's state machine (engine), waiting if it is being reloaded after a failure."""
+    while driver.failure is not None:  # noqa: ASYNC110 - only after a failure
         await trio.sleep(POLL_S)
     return driver.engine
 
@@ -123,7 +127,12 @@ def _copy_database(store: SqliteStore, folder: Path) -> Path:
 
 
 def load_bootstrapped(store: SqliteStore, author: NodeKey, load: Callable[[], E]) -> E:
-    """Call *load*; if the bootstrap data is invalid, keep only this node's entries and retry."""
+    """
+    Call *load* to load a node whose initial download from a peer is not verified yet.
+
+    If that download is known to be invalid or loading fails, discard it, keeping the log entries
+    that this node (*author*) wrote itself, and load again.
+    """
     if store.meta(META_BOOTSTRAP_FAILED) is None:
         try:
             return load()
@@ -136,9 +145,9 @@ def load_bootstrapped(store: SqliteStore, author: NodeKey, load: Callable[[], E]
 
 def discard_bootstrap(store: SqliteStore, author: NodeKey) -> None:
     """
-    Discard the bootstrap data, keeping what this node, *author*, has written since.
+    Delete the data downloaded from a peer on joining, keeping what this node has written since.
 
-    As after a repair, the node writes again once a member has sent it the log.
+    *author* is this node's key. The node accepts writes again once a peer has sent it the log.
     """
     received_count = int.from_bytes(store.meta(META_UNVERIFIED) or b"", "big")
     mesh_id = store.meta(META_MESH) or b""

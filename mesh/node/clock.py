@@ -19,7 +19,7 @@ _offset_ms: Final = int(os.environ.get(OFFSET_VARIABLE, "0"))
 
 
 def system_now() -> Now:
-    """Read both clocks. Call it only inside trio, whose clock tests may replace."""
+    """Return the current monotonic and wall-clock time. Must be called inside trio."""
     return Now(mono_ms=int(trio.current_time() * 1000), wall_ms=wall_ms())
 
 

@@ -20,7 +20,7 @@ from crdt.classes import define, field
 
 @define(eq=False)
 class _Job:
-    """A function to run, the task that waits for it, and its outcome."""
+    """A function call queued for the database commit thread, with its waiting task and result."""
 
     run: Callable[..., Any]
     arguments: tuple[Any, ...]
@@ -38,7 +38,7 @@ def _run_jobs(jobs: _Jobs) -> None:
     while (job := jobs.get()) is not None:
         try:
             job.value = job.run(*job.arguments)
-        except BaseException as error:  # noqa: BLE001 - it is raised where it was asked for
+        except BaseException as error:  # noqa: BLE001 - re-raised in the waiting task
             job.error = error
         try:
             job.loop.run_sync_soon(trio.lowlevel.reschedule, job.task)
@@ -54,13 +54,17 @@ def _refuse_abort(_: object) -> trio.lowlevel.Abort:
 
 @define(eq=False, weakref_slot=True)
 class Worker:
-    """Runs jobs in order, on a thread that starts on first use and ends with this object."""
+    """
+    A dedicated thread that runs database commits in order, off the event loop.
+
+    The thread starts on first use, and ends when this object is garbage-collected.
+    """
 
     _jobs: _Jobs = field(factory=SimpleQueue)
     _is_running: bool = False
 
     async def __call__(self, run: Callable[..., Any], *arguments: Any) -> Any:
-        """Run *run* on the thread and return its result. Cancellation waits for it to finish."""
+        """Call *run* on the commit thread and return its result. Cancellation waits for it."""
         if not self._is_running:
             self._is_running = True
             # Pass only the queue, so that the thread does not keep this object alive.

@@ -37,14 +37,18 @@ def _ignore(name: str) -> None:
 
 def parse(setting: str) -> tuple[str, int]:
     """
-    Parse `name:count`; the count defaults to 1.
+    Parse the `name:count` setting that makes a test kill this process at a named point in the code.
+
+    The process is killed the *count*-th time that it reaches that point; the default is 1.
 
     Raises:
-        ValueError: The name or count is invalid. A crash test that never crashes proves nothing.
+        ValueError: The name or count is invalid, so the test would never crash.
     """
     name, _, count = setting.partition(":")
     if name not in NAMES:
-        raise ValueError(f"{VARIABLE}={setting!r}: no crash point {name!r}; there are {NAMES}")
+        raise ValueError(
+            f"{VARIABLE}={setting!r}: unknown crash point {name!r}; use one of {NAMES}"
+        )
     times = int(count or "1")
     if times < 1:
         raise ValueError(f"{VARIABLE}={setting!r}: the count must be at least 1")
@@ -54,7 +58,12 @@ def parse(setting: str) -> tuple[str, int]:
 def crash_after(
     name: str, times: int, *, die: Callable[[], None] | None = None
 ) -> Callable[[str], None]:
-    """Return a `reach` function that calls *die* when *name* is reached for the *times*-th time."""
+    """
+    Return a hook for crash tests, which the code calls with the name of each point it reaches.
+
+    The *times*-th time that the hook is called with *name*, it calls *die*, which by default kills
+    this process.
+    """
     left = times
 
     def reach(point: str) -> None:

@@ -77,13 +77,13 @@ E = TypeVar("E", bound=EnginePort)
 
 
 class LinkTable(Protocol):
-    """The driver's interface to the links."""
+    """The operations on peer connections (links) that the node's main loop needs."""
 
     is_paused: bool
 
     @property
     def next_number(self) -> int:
-        """A lower bound on the numbers of links opened from now on."""
+        """The id that the next peer connection will get; all earlier connections have lower ids."""
 
     def connect(self, address: Address, node: NodeKey | None) -> None: ...
 
@@ -97,29 +97,32 @@ class LinkTable(Protocol):
 
 
 class Recorder(Protocol):
-    """Records the engine's inputs and effects; see `mesh.node.recorder`."""
+    """Records the inputs and outputs of the node's state machine, so that a run can be replayed."""
 
     def loaded(self, now: Now) -> None:
-        """Record that the engine was built from disk."""
+        """Record, for replay, that the node's state machine was loaded from the database."""
 
     def record_input(self, now: Now, item: Input | None) -> None:
-        """Record an input, or None for `start`."""
+        """Record one input to the node's state machine for replay; None means its start call."""
 
     def flushed(self, now: Now, effects: list[Effect]) -> None:
-        """Record the end of a batch, with all its effects."""
+        """Record, for replay, the end of a batch of inputs and all the effects that it produced."""
 
     def committed(self, *, is_durable: bool) -> None:
-        """Record the outcome of the batch's commit."""
+        """Record, for replay, whether the database commit for a batch of inputs succeeded."""
 
 
 @define(eq=False)
 class Driver(Generic[E]):
     """
-    Runs one engine.
+    The node's main loop, which runs its I/O-free state machine (engine) against real I/O.
+
+    It feeds queued inputs to the engine in batches, commits each batch's writes to the database,
+    and only then sends the batch's messages and replies.
 
     Attributes:
         engine: The current engine, for reading only; it is replaced after a failed commit.
-        failure: The reason that writes are refused, or None.
+        failure: The error because of which writes are currently refused, or None.
     """
 
     engine: E
@@ -152,14 +155,18 @@ class Driver(Generic[E]):
     async def request(
         self, make: Callable[[int], Input], *, timeout_s: float = REQUEST_S_MAX
     ) -> object:
-        """Send a request to the engine and return its reply; see `Requests.ask` for the errors."""
+        """
+        Submit a request to the node's state machine, and return the value of its reply.
+
+        *make* builds the request from a request number. `Requests.ask` lists the errors raised.
+        """
         # Wait for the first rebuild, which is quick; after repeated failures, fail immediately.
         if self.failure is not None and self._failures > 1:
             raise copy(self.failure) from self.failure.__cause__
         return await self.requests.ask(self.inbox.put, make, timeout_s=timeout_s)
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Start the engine, then serve batches until cancelled."""
+        """Start the node's state machine, then feed it batches of inputs until cancelled."""
         try:
             if self._recorder is not None:
                 self._recorder.loaded(self._clock())
@@ -183,7 +190,7 @@ class Driver(Generic[E]):
             )
 
     def distrust(self, error: MeshError) -> None:
-        """Rebuild the engine from the log, because a reader found unreadable data in its state."""
+        """Schedule a rebuild of the node's state from its log, as a reader found it corrupt."""
         if self.failure is None:
             self._rebuild_reason = error
             self.readers.hold()
@@ -196,7 +203,12 @@ class Driver(Generic[E]):
         return (self._due_ms + 1) / 1000
 
     async def _attempt(self, collect: Callable[[list[Input]], list[Effect]] | None) -> None:
-        """Run one batch; without *collect*, the batch of `start`."""
+        """
+        Process one batch of inputs: run the state machine, commit, then send and reply.
+
+        *collect* feeds the inputs to the state machine; if it is None, the batch is the state
+        machine's start call. If the batch fails, so do its requests, and the state is reloaded.
+        """
         taken: list[Input] = []
         began_s = trio.current_time()
         try:
@@ -226,7 +238,11 @@ class Driver(Generic[E]):
         return self._flush(step.start(self.engine, now))
 
     def _collect(self, taken: list[Input]) -> list[Effect]:
-        """Pass queued inputs to the engine, up to the limits of a batch."""
+        """
+        Feed one batch of queued inputs to the node's state machine, and return its effects.
+
+        The inputs are also appended to *taken*. A batch is limited by count and by time.
+        """
         effects: list[Effect] = []
         self.readers.hold()
         reach("before_engine")
@@ -373,7 +389,11 @@ class Driver(Generic[E]):
         self._note("driver.batch_failed", error, in_a_row=self._failures)
 
     async def _recover(self) -> None:
-        """Rebuild the engine at once, and start it after a delay that grows with each failure."""
+        """
+        Reload the node's state from disk after a failed batch of inputs, and resume work.
+
+        After repeated failures, resuming is delayed with exponential backoff.
+        """
         is_loaded = await self._reload()
         if self._failures > 1:
             pause_s = RECOVER_S_MIN * 2 ** min(self._failures - 2, 10)
@@ -400,7 +420,7 @@ class Driver(Generic[E]):
                     await self._in_thread(self._store.commit, [PutSnapshot(0, b"")])
                     self._rebuild_reason = None
                 engine: E = await self._in_thread(self._load, now)
-        except Exception as error:  # noqa: BLE001 - reads go on, it is tried again
+        except Exception as error:  # noqa: BLE001 - loading is retried
             self._failures += 1
             self.failure = step.storage_error(error)
             self._note("driver.load_failed", self.failure, in_a_row=self._failures)
@@ -429,7 +449,11 @@ class Driver(Generic[E]):
 
 
 class _Watched(list[Record]):
-    """A list of records that signals when the last has been written, just before COMMIT."""
+    """
+    A list of database records that lets a crash test kill the process just before COMMIT.
+
+    Iterating past the last record triggers the `in_commit` crash point.
+    """
 
     def __iter__(self) -> Iterator[Record]:
         yield from super().__iter__()

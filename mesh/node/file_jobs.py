@@ -19,9 +19,12 @@ from mesh.storage.blobs import BlobStore
 
 class FileJobs:
     """
-    Two queues, so that hashing a finished download does not delay what peers read.
+    Runs the disk reads and writes of peer-to-peer file transfers in worker threads.
 
-    The state machine limits the number of jobs. *replica* returns the current replica.
+    Reads and writes have separate queues, so that hashing a finished download does not delay peers'
+    reads. The queues need no limit, because the transfer state machine limits its outstanding jobs.
+    *replica* returns the node's current replica, and *put* delivers a job's result to the state
+    machine.
     """
 
     def __init__(
@@ -38,7 +41,7 @@ class FileJobs:
             self._stores[0].send_nowait(job)
 
     async def run(self) -> None:
-        """Run jobs until cancelled."""
+        """Run the queued disk reads and writes of file transfers until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._run_stores)
             async for job in self._reads[1]:

@@ -29,7 +29,7 @@ _STATE: Final = struct.Struct(">BQ")
 
 
 class LogState(IntEnum):
-    """The state of an attempt's output log, as reported by the node that ran the attempt."""
+    """Whether the captured output of a task's run is missing, still growing or complete."""
 
     MISSING = 0
     GROWING = 1
@@ -37,22 +37,35 @@ class LogState(IntEnum):
 
 
 def file_subject(file_id: WorknodeId) -> bytes:
-    """Name a file by its record, so that only what a valid log entry refers to is served."""
+    """
+    Return the identifier with which to request an attached file's content from a peer.
+
+    It contains the id of the file's metadata record, not a path or hash, so peers serve only files
+    that were validly attached.
+    """
     return _FILE + file_id
 
 
 def log_subject(task: WorknodeId, node: NodeKey, attempt: int) -> bytes:
-    """Name the output of an attempt on the node that ran it."""
+    """Return the identifier with which to request a task run's output from the node that ran it."""
     return _LOG + _RUN.pack(task, node, attempt)
 
 
 def log_state_subject(task: WorknodeId, node: NodeKey, attempt: int) -> bytes:
-    """Name the state of an attempt's output log. The node answers even if it has none."""
+    """
+    Return the identifier with which to ask a peer for the state and size of a task run's output.
+
+    The node that ran the task responds even if it has no such output.
+    """
     return _LOG_STATE + _RUN.pack(task, node, attempt)
 
 
 def parse_log_state(data: bytes) -> tuple[LogState, int]:
-    """Return a log's state and size. Anything malformed reads as a missing log."""
+    """
+    Decode a peer's report of the state and size of a task run's output.
+
+    A malformed report is treated as saying that the output is missing.
+    """
     try:
         state, size = _STATE.unpack(data)
         return (LogState(state), size) if size < 1 << 62 else (LogState.MISSING, 0)
@@ -61,7 +74,12 @@ def parse_log_state(data: bytes) -> tuple[LogState, int]:
 
 
 def content_of(home: Path, replica: Replica, subject: bytes) -> Path | bytes | None:
-    """Return the file or the bytes that *subject* names, or None if this node does not serve it."""
+    """
+    Resolve the identifier (*subject*) in a peer's file transfer request to the data to send.
+
+    Return the path of an attached file or of a task run's output, the encoded state of such an
+    output, or None if this node does not serve it.
+    """
     kind, key = subject[:1], subject[1:]
     if kind == _FILE:
         record = file_record(replica.store, WorknodeId(key))

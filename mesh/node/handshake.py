@@ -40,7 +40,11 @@ _READ_BYTES: Final = 1024
 
 @frozen
 class ChannelKeys:
-    """The keys that authenticate this process; the static key lasts as long as the process."""
+    """
+    The keys with which this process authenticates itself in Noise handshakes with peers.
+
+    The Noise static key is generated for each process, and signed with the node's identity key.
+    """
 
     mesh_id: bytes
     node_key: NodeKey
@@ -50,7 +54,7 @@ class ChannelKeys:
 
     @classmethod
     def create(cls, signer: Signer, mesh_id: bytes) -> ChannelKeys:
-        """Generate keys for *signer*'s node."""
+        """Generate a Noise static key, and sign it with the node's identity key (*signer*)."""
         static_key = os.urandom(32)
         public = static_public(static_key)
         payload = identity_payload(
@@ -62,7 +66,7 @@ class ChannelKeys:
         return cls(mesh_id, signer.public, payload, public, static_key)
 
     def channel(self, *, outbound: bool) -> Channel:
-        """Return one side of a new connection, with its own ephemeral key."""
+        """Create the Noise state for one new peer connection, with a fresh ephemeral key."""
         make = Channel.initiator if outbound else Channel.responder
         return make(
             prologue=prologue(self.mesh_id),
@@ -74,7 +78,11 @@ class ChannelKeys:
 
 @frozen
 class Authenticated:
-    """A finished handshake. *early* has the events that arrived with its last message."""
+    """
+    The result of a successful handshake: the peer's verified key and the handshake hash.
+
+    *early* contains any messages that arrived in the same read as the end of the handshake.
+    """
 
     peer: NodeKey
     handshake_hash: bytes
@@ -90,17 +98,18 @@ async def run_handshake(
     message_s_max: float = HANDSHAKE_S_MAX,
 ) -> Authenticated:
     """
-    Authenticate the other end, which must be *expected* unless that is None.
+    Perform the Noise handshake on a new connection, and verify the identity of the peer.
 
     Args:
         stream: The connection.
-        channel: This side of the channel.
+        channel: This side's Noise state for the connection.
         keys: The keys that authenticate this process.
-        expected: The dialled node; None for an inbound connection or an unknown node.
+        expected: The public key that the peer must have; None accepts any node.
         message_s_max: The timeout of each message from the peer, however it is fragmented.
 
     Raises:
-        HandshakeFailed: The peer is too slow, in another mesh, not *expected*, or this node.
+        HandshakeFailed: The peer is too slow, belongs to another mesh, is not *expected*, or has
+            this node's own key.
         trio.BrokenResourceError: The connection broke.
     """
     try:
@@ -119,7 +128,8 @@ async def run_handshake(
                     return _authenticate(events, keys, expected)
     except trio.TooSlowError as error:
         raise HandshakeFailed(
-            f"no handshake within {HANDSHAKE_S_MAX:g} s, {message_s_max:g} s for each message"
+            f"the peer completed no handshake within {HANDSHAKE_S_MAX:g} s, or took over "
+            f"{message_s_max:g} s for one of its messages"
         ) from error
 
 
@@ -131,7 +141,7 @@ def _authenticate(
     peer = verify_identity(done.payload, mesh_id=keys.mesh_id, static_public=done.remote_static)
     if peer == keys.node_key:
         if done.remote_static == keys.static_public:
-            raise OwnNode("that address belongs to this machine")
+            raise OwnNode("the dialled address is this node's own, so it connected to itself")
         raise HandshakeFailed(COPY_RUNS_THERE)
     if expected is not None and peer != expected:
         raise OtherNode(

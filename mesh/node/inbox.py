@@ -39,14 +39,14 @@ def _size(item: Input) -> int:
 
 
 def _source(item: Input) -> int | None:
-    """Return the item's link, or None for local inputs. Order is kept only within a source."""
+    """Return the id of the peer connection that an input came from, or None if it is local."""
     link = getattr(item, "link", None)
     return link if isinstance(link, int) else None
 
 
 @define(eq=False)
 class _Queue:
-    """The queued items of one source."""
+    """The inputs waiting for the node's state machine from one peer, or from local clients."""
 
     items: deque[Input] = field(factory=deque)
     bytes: int = 0
@@ -60,7 +60,11 @@ class _Queue:
 
 @define(eq=False)
 class Inbox:
-    """A fair queue with many producers and one consumer, FIFO within each source."""
+    """
+    The input queue of the node's state machine, shared fairly among peers and local clients.
+
+    It has many producers and one consumer. The inputs of each source stay in order.
+    """
 
     items_max: int = INBOX_MAX
     bytes_max: int = INBOX_BYTES_MAX
@@ -86,11 +90,11 @@ class Inbox:
 
     @property
     def is_full(self) -> bool:
-        """Whether the next `put` must wait. The byte limit may be exceeded by one message."""
+        """Whether the input queue is at its limit of items or bytes, so producers must wait."""
         return self._count >= self.items_max or self._bytes >= self.bytes_max
 
     async def put(self, item: Input) -> None:
-        """Add *item*, after waiting for room. If this is cancelled, *item* was not added."""
+        """Queue an input for the state machine, waiting for room; not queued if cancelled."""
         await trio.lowlevel.checkpoint_if_cancelled()
         source = _source(item)
         while source is not None and (queue := self._queues.get(source)) and queue.is_full:
@@ -100,7 +104,11 @@ class Inbox:
         self.push(item)
 
     def put_back(self, items: Sequence[Input]) -> None:
-        """Add *items* at the front, ignoring the limits; the caller must limit their number."""
+        """
+        Insert inputs at the front of the queue, ignoring its size limits, and wake the consumer.
+
+        The caller must limit their number.
+        """
         for item in reversed(items):
             source = _source(item)
             queue = self._queue(source)
@@ -114,7 +122,11 @@ class Inbox:
         self._arrived.set()
 
     def push(self, item: Input) -> None:
-        """Add *item* at once, ignoring the limits; only for inputs sent once per link."""
+        """
+        Queue an input immediately, without checking the queue's size limits.
+
+        Other classes should use this only for inputs that occur at most once per peer connection.
+        """
         queue = self._queue(_source(item))
         queue.items.append(item)
         queue.bytes += _size(item)
@@ -141,7 +153,7 @@ class Inbox:
         }
 
     async def wait(self, until_s: float) -> None:
-        """Wait for an item, or until *until_s* on trio's clock (which may be infinite)."""
+        """Wait until an input is queued, or until *until_s* on trio's clock (may be infinite)."""
         if self._count:
             # Let other tasks run between batches, however full the inbox is.
             await trio.lowlevel.checkpoint()
@@ -151,13 +163,22 @@ class Inbox:
             await self._arrived.wait()
 
     async def gather(self, until_s: float) -> None:
-        """Let more items arrive until *until_s*, for as long as all queued ones may wait."""
+        """
+        Wait until *until_s* for more inputs to arrive, so that they share one database commit.
+
+        Return early as soon as any queued input is one that must not be delayed.
+        """
         if self._count and not self._urgent.is_set() and trio.current_time() < until_s:
             with trio.CancelScope(deadline=until_s):
                 await self._urgent.wait()
 
     def pop(self) -> Input | None:
-        """Remove and return the oldest item of the next source, or None if the inbox is empty."""
+        """
+        Remove and return the next input to process, or None if the queue is empty.
+
+        It is the oldest input of the source (a peer, or local clients) that has used the least
+        processing time.
+        """
         if not self._count:
             return None
         source = min(self._queues, key=self._used_ms.__getitem__)
@@ -180,7 +201,7 @@ class Inbox:
         return item
 
     def charge(self, item: Input, cost_ms: int) -> None:
-        """Charge *cost_ms* of engine time to the source of the item that `pop` last returned."""
+        """Add the time spent processing *item* to its source's total, for fair queueing."""
         self.served_s = perf_counter()
         if self._count:
             source = _source(item)

@@ -19,17 +19,17 @@ from mesh.node.link import Link
 
 @define(eq=False)
 class Keepalive:
-    """The keepalive timer of *links*, which it checks whenever one of them is due."""
+    """One shared timer that pings all peer connections and closes the unresponsive ones."""
 
     links: Mapping[int, Link]
     _opened: trio.Event = field(factory=trio.Event)
 
     def opened(self) -> None:
-        """Wake the timer for a new link."""
+        """Wake the keepalive timer, so that it includes a newly opened peer connection."""
         self._opened.set()
 
     async def run(self) -> None:
-        """Check the links until cancelled."""
+        """Ping peer connections when due and close the unresponsive ones, until cancelled."""
         while True:
             self._opened = trio.Event()
             now_s = trio.current_time()

@@ -65,12 +65,13 @@ _SILENCE_S: Final = KEEPALIVE_TIMEOUT_MS / 1000
 @define(eq=False)
 class Link:
     """
-    An authenticated connection.
+    An authenticated, encrypted connection to one peer, with a size-limited send queue.
 
     Attributes:
-        dropped: The number of messages not sent because the outbox was full.
+        dropped: The number of messages not sent because the send queue (outbox) was full.
         rtt_ms: The last measured round-trip time, or None before the first.
-        has_spoken: Whether a message has arrived; anyone can make a key and open a link.
+        has_received_message: Whether the peer has sent a message. Anyone can generate a key and
+            connect, so connections without one are the first to be closed.
     """
 
     number: int
@@ -108,21 +109,23 @@ class Link:
 
     @property
     def outbox_bytes(self) -> int:
-        """The number of bytes waiting to be encrypted and written."""
+        """The number of bytes queued for this peer that are not yet encrypted and written."""
         return self._outbox_bytes
 
     def send(self, data: bytes) -> bool:
         """
-        Queue one message until `flush`.
+        Queue one message for the peer; it is written at the next call of `flush`.
 
         Returns:
-            False if it was dropped because the link is closing or its outbox is full.
+            False if it was dropped because the connection is closing or its send queue is full.
 
         Raises:
-            LocalError: It exceeds `MESSAGE_BYTES_MAX`, which is a bug in the engine.
+            LocalError: The message exceeds `MESSAGE_BYTES_MAX`, which is a bug in the caller.
         """
         if len(data) > MESSAGE_BYTES_MAX:
-            raise LocalError(f"message of {len(data)} bytes, limit {MESSAGE_BYTES_MAX}")
+            raise LocalError(
+                f"cannot send a message of {len(data)} bytes: the limit is {MESSAGE_BYTES_MAX}"
+            )
         if self._closing is not None:
             return False
         if self._outbox_bytes + len(data) > OUTBOX_BYTES_MAX:
@@ -134,7 +137,11 @@ class Link:
         return True
 
     def flush(self) -> None:
-        """Write queued data, immediately if the socket accepts it, to save a loop iteration."""
+        """
+        Write the queued messages to the peer's socket, at once if it accepts them.
+
+        Whatever cannot be written without blocking is left to the writer task.
+        """
         stream = self._stream
         if isinstance(stream, trio.SocketStream) and not (self._is_writing or self._unsent):
             # A full socket takes only part and a broken one nothing; the writer task handles both.
@@ -146,7 +153,11 @@ class Link:
         self._wake.set()
 
     def close(self, reason: str) -> None:
-        """Send queued data and an authenticated close; `run` returns within `CLOSE_S_MAX`."""
+        """
+        Begin closing the connection: send the queued messages, then *reason*, to the peer.
+
+        The connection ends within `CLOSE_S_MAX` seconds even if the peer does not respond.
+        """
         if self._closing is None:
             self._closing = reason
             self._wake.set()
@@ -157,10 +168,12 @@ class Link:
 
     async def run(self, early: Sequence[ChannelEvent]) -> str:
         """
-        Serve the connection until it ends.
+        Read from and write to the peer until the connection ends.
+
+        *early* contains messages that were already received together with the handshake.
 
         Returns:
-            The reason from the side that closed it, truncated for display.
+            The reason for closing, from whichever side closed, truncated for display.
         """
         self.received_s = self._opened_s = trio.current_time()
         self._request_ping(self.received_s)
@@ -232,7 +245,9 @@ class Link:
                 case Closed(reason):
                     self._end(f"{CLOSED_BY_PEER}{reason}")
                 case HandshakeDone():
-                    raise AssertionError("a second handshake on one channel")
+                    raise AssertionError(
+                        "an established peer connection reported a second handshake"
+                    )
                 case _:
                     assert_never(event)
 
@@ -312,10 +327,10 @@ class Link:
 
     def check_liveness(self, now_s: float) -> float:
         """
-        Send a ping if one is due, and close the link if the peer is unresponsive.
+        Ping the peer if that is due, and close the connection if the peer is unresponsive.
 
         Returns:
-            The time of the next check.
+            When to call this again, on trio's clock.
         """
         if self._nursery is None:
             # The link is still being announced to the engine.
@@ -341,7 +356,11 @@ class Link:
 
 
 def _measurement_round(now_s: float) -> int:
-    """Return the measurement round, which all links share so that their reports coincide."""
+    """
+    Return the index of the fixed time interval, for round-trip measurements, that has *now_s*.
+
+    Each peer connection reports its round-trip time once per interval, so the reports coincide.
+    """
     return int(now_s // MEASURE_S)
 
 

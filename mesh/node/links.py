@@ -54,10 +54,10 @@ REFUSALS_AT_ONCE_MAX: Final = 16
 @define(eq=False)
 class Links:
     """
-    The open links by number; numbers are never reused within a process.
+    A node's peer connections: accepts and dials them, and sends and closes by connection id.
 
-    `is_paused` is set while the engine is rebuilt, and `is_offline` for the whole run of a node
-    that must not use the network.
+    Ids are never reused within a process. `is_paused` blocks new connections while the node's state
+    is reloaded, and `is_offline` prevents dialling for a node that must not use the network.
     """
 
     keys: ChannelKeys
@@ -86,12 +86,12 @@ class Links:
 
     @property
     def open(self) -> dict[int, Link]:
-        """The open links, by number."""
+        """The open peer connections, by connection id."""
         return self._open
 
     @property
     def next_number(self) -> int:
-        """A lower bound on the numbers of links opened from now on."""
+        """The id that the next peer connection will get; all earlier connections have lower ids."""
         return self._next_number
 
     async def run(
@@ -99,7 +99,7 @@ class Links:
         listeners: Sequence[trio.SocketListener],
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Take ownership of the listeners, and accept connections until cancelled."""
+        """Accept peer connections on *listeners* until cancelled, and then close the listeners."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             nursery.start_soon(self.keepalive.run)
@@ -110,16 +110,17 @@ class Links:
                 await trio.sleep_forever()
 
     def connect(self, address: Address, node: NodeKey | None) -> None:
-        """Dial in the background; the result is a `LinkOpened` or `DialFailed` input."""
+        """Dial a peer in the background; the outcome is queued as `LinkOpened` or `DialFailed`."""
         assert self._nursery is not None, "links are not running"
         self._nursery.start_soon(self._dial, address, node)
 
     def send(self, number: int, data: bytes) -> bool:
         """
-        Queue a message until `flush`.
+        Queue a message on peer connection *number*; it is written at the next call of `flush`.
 
         Returns:
-            False if the outbox is full. A closed link never counts as full.
+            False if the connection's send queue is full or it is closing. A message for a
+                connection that is already gone is discarded, and True is returned.
         """
         link = self._open.get(number)
         if link is None:
@@ -128,25 +129,25 @@ class Links:
         return link.send(data)
 
     def flush(self) -> None:
-        """Write the queued messages, with one write per link."""
+        """Write the queued messages to the peers' sockets, with one write per connection."""
         while self._waiting:
             self._waiting.popitem()[1].flush()
 
     def disconnect(self, number: int, reason: str) -> None:
-        """Close a link with an authenticated reason; do nothing if it is already closed."""
+        """Close peer connection *number*, if it is still open, and send the peer the reason."""
         link = self._open.get(number)
         if link is not None:
             link.close(reason)
 
     def reset(self, reason: str) -> None:
-        """Close all links and cancel pending connections; new ones may be opened immediately."""
+        """Close all peer connections and cancel pending handshakes; new ones remain allowed."""
         for scope in list(self._connecting):
             scope.cancel()
         for link in list(self._open.values()):
             link.close(reason)
 
     async def close_all(self, reason: str) -> None:
-        """Close all links permanently, waiting up to about `CLOSE_S_MAX`."""
+        """Close all peer connections for shutdown, refuse new ones, and wait briefly for them."""
         self.is_paused = True
         self.reset(reason)
         self._emptied = trio.Event()
@@ -160,7 +161,7 @@ class Links:
         await self.serve_stream(stream, address)
 
     async def serve_stream(self, stream: trio.abc.Stream, address: Address) -> None:
-        """Serve an accepted connection until it ends."""
+        """Authenticate an incoming peer connection, and then serve it until it ends."""
         if not self.pace.admits(address[0]):
             self._warn("link.refused", address, "too many connection attempts in a short time")
             await trio.aclose_forcefully(stream)
@@ -171,7 +172,7 @@ class Links:
             self._connecting.add(scope)
             try:
                 if self.is_paused:
-                    raise DialError("this node is not accepting connections now")  # noqa: TRY301
+                    raise DialError("this node accepts no connections while it restarts or stops")  # noqa: TRY301
                 ready = await run_handshake(
                     stream,
                     channel,
@@ -217,7 +218,10 @@ class Links:
         self, address: Address, node: NodeKey | None
     ) -> tuple[trio.SocketStream, Channel, Authenticated]:
         if self.is_offline or self.is_paused or self._dials > DIALS_MAX:
-            raise DialError("this node is not opening connections now")
+            raise DialError(
+                "cannot dial: this node is offline, restarting or stopping, or has too many "
+                "connection attempts in progress"
+            )
         stream = await dial(address)
         try:
             channel = self.keys.channel(outbound=True)
@@ -286,7 +290,11 @@ class Links:
             self._refusals -= 1
 
     def _close_idle_link(self) -> None:
-        """Close a link that has sent nothing. That takes a moment, so it helps the next caller."""
+        """
+        Start closing one peer connection that has never sent a message, to free its slot.
+
+        Closing takes a moment, so the slot benefits a later connection, not the current one.
+        """
         for link in self._open.values():
             if not link.has_received_message:
                 link.close("closed to make room for another connection")

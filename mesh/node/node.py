@@ -67,7 +67,7 @@ SEAL_S_MAX: Final = 5.0
 
 @define(eq=False)
 class Node:
-    """A running node, created by `open_node`."""
+    """A handle on the mesh node running in this process, to read its state and submit writes."""
 
     _parts: Parts = field(repr=False)
     _tasks: Backlog | None = field(default=None, repr=False)
@@ -98,27 +98,31 @@ class Node:
 
     @property
     def name(self) -> str:
-        """The node's current name, set when it joined or by `mesh rename`."""
+        """The node's current display name, set when it joined or by `mesh rename`."""
         return profile_name(self.replica.store, self.node_key) or self._parts.config.name
 
     @property
     def listen_addresses(self) -> tuple[Address, ...]:
-        """The listening addresses, with the ports that the system chose."""
+        """The addresses on which this node accepts peers, with the ports actually bound."""
         return self._parts.bound
 
     @property
     def advertised(self) -> tuple[Address, ...]:
-        """The addresses that peers are told to dial."""
+        """The addresses that this node publishes for peers to connect to."""
         return self._parts.advertised()
 
     @property
     def replica(self) -> Replica:
-        """The replica, for reading. Do not cache it: it is replaced after a failed commit."""
+        """
+        This node's copy of the shared data, for reading only.
+
+        Do not keep a reference: the object is replaced after a failed database commit.
+        """
         return self._parts.driver.engine.replica
 
     @property
     def tasks(self) -> Backlog:
-        """The backlog: tasks that can be started, in priority order."""
+        """The queue of tasks that are ready to be started, in priority order."""
         store = self.replica.store
         if self._tasks is None or self._tasks.store is not store:
             self._tasks = Backlog(store, self.now().wall_ms, Enforcement(self.replica))
@@ -126,7 +130,7 @@ class Node:
 
     @property
     def astray(self) -> OrphanIndex:
-        """The index of Worknodes that were added to an already archived parent."""
+        """The index of orphaned tree items: those added under an already archived parent."""
         store = self.replica.store
         if self._astray is None or self._astray.store is not store:
             self._astray = OrphanIndex(store, self.node_key)
@@ -134,19 +138,23 @@ class Node:
 
     @property
     def beats(self) -> Beats:
-        """The liveness of the members, for reading. Like `replica`, do not cache it."""
+        """
+        The heartbeat tracker, which knows which nodes of the mesh are alive; for reading only.
+
+        Do not keep a reference: the object is replaced after a failed database commit.
+        """
         return self._parts.driver.engine.machines.beats
 
     def log(self, line: Log) -> None:
-        """Write a line to the node's log."""
+        """Write a line to the node's diagnostic log file."""
         self._parts.log(line)
 
     def now(self) -> Now:
-        """Return both clocks, as the engine sees them."""
+        """Return the current monotonic and wall-clock time."""
         return system_now()
 
     def status(self) -> dict[str, object]:
-        """Return the node's status, which contains only measured values."""
+        """Return the node's status report: its peers, sync state, addresses and queue lengths."""
         parts, failure = self._parts, self.failure
         heard_ms = {
             link: int(connection.received_s * 1000) for link, connection in parts.links.open.items()
@@ -173,7 +181,7 @@ class Node:
 
     @property
     def busy_s(self) -> float:
-        """When a call or a peer last gave the node work, by `perf_counter`."""
+        """When the node last had a client call or other input to process, by `perf_counter`."""
         return max(self.asked_s, self._parts.driver.inbox.served_s)
 
     @property
@@ -187,12 +195,12 @@ class Node:
 
     @property
     def requests(self) -> tuple[Request, ...]:
-        """The join requests from the local network."""
+        """The pending requests of machines on the local network that want to join this mesh."""
         discovery = self._parts.discovery
         return () if discovery is None else tuple(discovery.requests.values())
 
     def peer_names(self) -> dict[NodeKey, str]:
-        """Return the known peers' own names. Cost: O(peers), much less than `status`."""
+        """Return the name that each known peer reported for itself, by key. Cost: O(peers)."""
         return {view.node: view.name for view in self.known_peers() if view.node}
 
     def peers_gone(self) -> list[NodeKey]:
@@ -200,12 +208,12 @@ class Node:
         return [view.node for view in self.known_peers() if view.node and view.state != "connected"]
 
     def hellos(self) -> dict[NodeKey, Hello]:
-        """Return the hello message of each connected member."""
+        """Return the opening (hello) message in which each connected peer described itself."""
         states = self._parts.driver.engine.links.values()
         return {state.peer: state.hello for state in states if state.hello is not None}
 
     def distances(self) -> dict[str, float]:
-        """Return the lowest round-trip time in ms to each region that has a connected peer."""
+        """Return the lowest round-trip time in ms to a connected peer, per location (region)."""
         rtt_by_region: dict[str, float] = {}
         for state in self._parts.driver.engine.links.values():
             if state.hello is not None and state.rtt_ms is not None:
@@ -214,28 +222,34 @@ class Node:
         return rtt_by_region
 
     def subscribe(self, after: int | None = None) -> Subscription:
-        """Subscribe to events after a cursor, or from now on; see `Subscriptions.subscribe`."""
+        """Subscribe to this node's change events, after event number *after* or from now on."""
         return self._parts.subscriptions.subscribe(after)
 
     async def request(
         self, make: Callable[[int], Input], *, timeout_s: float = REQUEST_S_MAX
     ) -> object:
         """
-        Submit an input that carries a request number, and wait for its reply.
+        Submit a request to the node's state machine, and return the value of its reply.
 
-        If the caller is cancelled while waiting, the outcome is unknown.
+        *make* builds the request from a unique request number. If the caller is cancelled while
+        waiting, the request may or may not take effect.
 
         Raises:
             BackPressure: The node is too busy. The request was not performed.
             Unknown: The request was accepted, but no reply came in time.
-            MeshError: The engine or the disk reported an error.
+            MeshError: The state machine rejected the request, or the disk failed.
         """
         return await self._parts.driver.request(make, timeout_s=timeout_s)
 
     async def submit(
         self, writes: Sequence[Write], *, session: str = "", level: str = EVENTUAL
     ) -> object:
-        """Apply *writes* atomically; they are durable on return. Errors as for `request`."""
+        """
+        Apply *writes* to the shared data atomically; they are on disk when this returns.
+
+        *session* names the agent that is writing, and *level* is the consistency level. It raises
+        the same errors as `request`.
+        """
         return await self.request(lambda number: Submit(number, tuple(writes), level, session))
 
     async def issue_grant(
@@ -250,7 +264,11 @@ class Node:
         caveats: Sequence[tuple[int, object]] = (),
         label: str = "",
     ) -> object:
-        """Grant *perms* over the Worknodes *scopes* to *audience*. Errors as for `request`."""
+        """
+        Sign a grant that gives the key *audience* permissions on the subtrees in *scopes*.
+
+        *perms* is a bit mask of permissions. It raises the same errors as `request`.
+        """
         return await self.request(
             lambda number: IssueGrant(
                 number,
@@ -266,11 +284,11 @@ class Node:
         )
 
     async def settled(self) -> None:
-        """Wait until everything that `replica` shows is durable; see `Readers.settled`."""
+        """Wait for any database commit in progress, so that the caller reads only durable state."""
         await self._parts.driver.readers.settled()
 
     def distrust(self, error: MeshError) -> None:
-        """Have the replica rebuilt from the log, because its state is unreadable."""
+        """Schedule a rebuild of the node's state from its log, as the caller found it corrupt."""
         self._parts.driver.distrust(error)
 
     async def sync_now(self) -> object:
@@ -282,24 +300,28 @@ class Node:
         await self.request(lambda number: Forget(number, peer))
 
     async def seal(self, *, timeout_s: float = REQUEST_S_MAX) -> object:
-        """Sign and append all pending writes, so that they can replicate."""
+        """Sign all buffered local writes and append them to the log, so that peers receive them."""
         return await self.request(Seal, timeout_s=timeout_s)
 
     def voting(self, voters: tuple[NodeKey, ...]) -> Group | None:
-        """Return this node's state in a voter group, for reading; None unless that is active."""
+        """Return this node's Raft state in the group formed by *voters*, or None if not running."""
         return self._parts.driver.engine.machines.voting.groups.get(voters)
 
     async def idle(self, agents: int) -> None:
-        """Set the number of local agents waiting for work; the next heartbeat announces it."""
+        """Set the number of local agents waiting for work, which heartbeats report to peers."""
         if agents != self.beats.idle:
             await self._parts.driver.inbox.put(Idle(agents))
 
     async def find(self, address: Address, source: str, node: NodeKey | None = None) -> None:
-        """Supply an address where a member may be listening."""
+        """
+        Report an address at which a peer may be listening, so that this node dials it.
+
+        *source* is where the address came from, and *node* is the peer's key if known.
+        """
         await self._parts.driver.inbox.put(Found(address, source, node))
 
     async def find_all(self, addresses: Sequence[Address], source: str) -> None:
-        """Supply several addresses where members may be listening."""
+        """Report addresses at which peers may be listening, so that this node dials them."""
         for address in addresses:
             await self.find(address, source)
 
@@ -319,27 +341,27 @@ async def open_node(
     beat_s: float = BEAT_MS / 1000,
 ) -> AsyncIterator[Node]:
     """
-    Run the node in *home* for the duration of the block.
+    Run a mesh node from its data directory for the duration of an `async with` block.
 
-    However the block ends, pending writes are appended (within `SEAL_S_MAX`) and peers notified.
+    However the block ends, buffered writes are appended to the log and peers are notified.
 
     Args:
-        home: A home created by `init_mesh` or `prepare_join`; it is locked while the node runs.
-        listen: Empty for a node that only dials. With port 0 the system chooses one.
-        peers: Addresses where members may be listening, besides the remembered ones.
-        mdns: Whether to announce this node and discover members on the local network.
+        home: A data directory from `init_mesh` or `prepare_join`; locked while the node runs.
+        listen: Where to accept peers; empty for a node that only dials. Port 0 picks a free one.
+        peers: Addresses where peers may be listening, besides the remembered ones.
+        mdns: Whether to announce this node and discover peers on the local network.
         name: Overrides the node's name for this run.
-        region: The node's region; its agents are offered the tasks of that region first.
-        record: A new folder in which to record all inputs.
-        advertise: The addresses that peers are told to dial, if they differ from *listen*.
+        region: A label for the node's location; its agents are offered tasks with that label first.
+        record: A new folder in which to record all inputs, for replay.
+        advertise: The addresses that peers should dial, if they differ from *listen*.
         is_offline: Never dial. With no listeners and no mDNS, the network is not used at all.
-        beat_s: The heartbeat interval.
+        beat_s: The heartbeat interval in seconds.
 
     Raises:
         UsageError: `beat_s` is out of range, or `region` is not a valid name.
-        NotFound: The home does not exist.
-        Precondition: The home has no mesh yet, or is not private.
-        Conflict: Another process is using the home or one of the addresses.
+        NotFound: The data directory does not exist.
+        Precondition: The directory belongs to no mesh yet, or other users can access it.
+        Conflict: Another process is using the directory or one of the addresses.
         StorageError: The disk failed, or the database is damaged.
     """
     self_test()

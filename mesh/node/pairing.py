@@ -38,7 +38,7 @@ _CHANNEL_ERRORS: Final = (ChannelError, trio.BrokenResourceError, trio.ClosedRes
 
 @define(eq=False)
 class PairingChannel:
-    """An encrypted channel to an unauthenticated machine."""
+    """An encrypted connection to a machine that is unauthenticated until people compare a code."""
 
     stream: trio.abc.Stream
     channel: Channel
@@ -47,7 +47,7 @@ class PairingChannel:
 
     @classmethod
     async def begin(cls, stream: trio.abc.Stream, *, outbound: bool) -> PairingChannel:
-        """Perform the handshake with single-use keys, which reveal no identity."""
+        """Open an encrypted connection for pairing, with throwaway keys that hide identity."""
         keys = ChannelKeys.create(SeedSigner(os.urandom(32)), p.PAIRING_ID)
         channel = keys.channel(outbound=outbound)
         done = await run_handshake(stream, channel, keys, expected=None)
@@ -62,30 +62,38 @@ class PairingChannel:
         await self.stream.send_all(self.channel.take_output())
 
     async def receive(self, kind: int, *, within_s: float = ANSWER_S_MAX) -> Sequence[object]:
-        """Return the next message, which must be of this kind. Raises HandshakeFailed."""
+        """
+        Return the fields of the other machine's next pairing message.
+
+        Raises:
+            HandshakeFailed: The message is not of type *kind*, does not arrive within *within_s*
+                seconds, or the other machine disconnects.
+        """
         try:
             with trio.fail_after(within_s):
                 while not self._received:
                     data = await self.stream.receive_some(_READ_BYTES)
                     if not data:
-                        raise HandshakeFailed("the other machine disconnected")
+                        raise HandshakeFailed("the other machine disconnected during pairing")
                     for event in self.channel.receive(bytes(data)):
                         if isinstance(event, Closed):
-                            raise HandshakeFailed("the other machine disconnected")
+                            raise HandshakeFailed("the other machine disconnected during pairing")
                         if isinstance(event, Message):
                             self._received.append(event.data)
         except trio.TooSlowError as error:
-            raise HandshakeFailed(f"no message within {within_s:g} s") from error
+            raise HandshakeFailed(
+                f"the other machine sent no pairing message within {within_s:g} s"
+            ) from error
         return p.decode_pairing(self._received.popleft(), kind)
 
     async def end(self) -> None:
-        """Close the connection."""
+        """Close the connection to the machine being paired."""
         await trio.aclose_forcefully(self.stream)
 
 
 @define(eq=False)
 class PairingOffer:
-    """The member's side of a pairing, waiting for a person to compare the code."""
+    """An existing node's side of admitting a new machine, while people compare a code on both."""
 
     name: str
     code: str
@@ -94,10 +102,12 @@ class PairingOffer:
     @classmethod
     async def to(cls, address: Address, name: str, *, mesh: str, by: str) -> PairingOffer:
         """
-        Dial the joining node *name* and derive a shared code.
+        Dial the machine *name* that wants to join, and derive a short code for people to compare.
+
+        *mesh* and *by* are the names of this mesh and this node, which the other machine displays.
 
         Raises:
-            Unavailable: It does not answer, or does not follow the pairing protocol.
+            Unavailable: The machine does not respond, or does not follow the pairing protocol.
         """
         stream = None
         try:
@@ -112,20 +122,20 @@ class PairingOffer:
             if stream is not None:
                 await trio.aclose_forcefully(stream)
             raise Unavailable(
-                f"{name} does not answer at {tcp.text_of(address)}: {error}",
+                f"the joining machine {name} does not respond at {tcp.text_of(address)}: {error}",
                 hint="check that `mesh join` is still running there",
             ) from error
         return cls(name, p.short_code(connection.handshake_hash, nonce, other), connection)
 
     async def admit(self, ticket: str) -> None:
-        """Send the ticket, and wait until the person at the other machine has also confirmed."""
+        """Send the joining machine its invitation, and wait for its user to confirm the code."""
         try:
             await self._connection.send(p.TICKET, ticket)
             await self._connection.receive(p.WELCOME, within_s=CONFIRM_S_MAX)
         except _CHANNEL_ERRORS as error:
             raise Unavailable(
-                f"{self.name} did not join: {error}",
-                hint="revoke the ticket with `mesh revoke TICKET`, then try again",
+                f"the machine {self.name} was sent an invitation, but did not join: {error}",
+                hint="revoke the invitation with `mesh revoke TICKET`, then try again",
             ) from error
         finally:
             await self.end()
@@ -137,10 +147,11 @@ class PairingOffer:
 @define(eq=False)
 class PairingListener:
     """
-    The joining side of a pairing, which waits for a member to dial it.
+    A new machine's side of joining by code comparison: it waits for a mesh node to dial it.
 
     Attributes:
-        agrees: Shows the user the mesh, member and code, and returns whether the codes match.
+        confirm: Shows the user the mesh's name, the dialling node's name and a short code, and
+            returns whether the code matches the one on that node's screen.
     """
 
     confirm: Callable[[str, str, str], Awaitable[bool]]
@@ -149,7 +160,10 @@ class PairingListener:
 
     async def ticket(self, listeners: Sequence[trio.SocketListener]) -> str:
         """
-        Wait until a member has dialled and both people have confirmed; return the ticket.
+        Wait for a mesh node to connect and send an invitation (ticket), and return it.
+
+        The invitation is accepted only after the users of both machines have confirmed that they
+        see the same code.
 
         Raises:
             Denied: `ATTEMPTS_MAX` codes went unconfirmed, so an attacker may be guessing.

@@ -50,7 +50,7 @@ _SEED_BYTES: Final = 7
 
 @frozen
 class Options:
-    """The options of a running node; see `open_node`."""
+    """The start-up settings of a node, such as its name, discovery and heartbeat interval."""
 
     mdns: bool
     name: str | None
@@ -63,7 +63,7 @@ class Options:
 
 @define(eq=False)
 class Parts:
-    """The components of a node that run or must be closed."""
+    """The components of a running node, such as its main loop, database and peer connections."""
 
     home: Home
     mesh_id: bytes
@@ -83,7 +83,7 @@ class Parts:
     scope: trio.CancelScope = field(factory=trio.CancelScope)
 
     def advertised(self) -> tuple[Address, ...]:
-        """Return the addresses that peers should dial, given the machine's current interfaces."""
+        """Return the addresses at which peers should dial this node on its current interfaces."""
         return _advertised(self.bound, own_addresses(), self.advertise)
 
     async def run(
@@ -92,11 +92,11 @@ class Parts:
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         """
-        Run until `scope` is cancelled.
+        Run the node's background tasks until `self.scope` is cancelled.
 
-        Once started, this is shielded from outer cancellation, so that the links and the engine
-        survive for a clean shutdown. During startup it can be cancelled, since there are no peers
-        to notify yet.
+        Once started, they are shielded from outer cancellation, so that the peer connections and
+        the main loop survive for a clean shutdown. Startup itself can be cancelled, since there are
+        no peers to notify yet.
         """
         with self.scope:
             async with trio.open_nursery() as nursery:
@@ -115,7 +115,7 @@ class Parts:
                 task_status.started()
 
     def close(self) -> None:
-        """End the recording; other resources are closed by the code that opened them."""
+        """Finish the replay recording of the node's inputs, if any; nothing else is closed."""
         if self.recorder is not None:
             self.recorder.close(self.driver.engine.replica.state_hash())
 
@@ -128,10 +128,10 @@ async def assemble(
     options: Options,
 ) -> Parts:
     """
-    Load the engine and connect the components. Cost: that of reading the log.
+    Load a node's state by reading its log, and construct its components without starting them.
 
     Raises:
-        Precondition: The home has no mesh yet.
+        Precondition: The data directory belongs to no mesh yet.
         StorageError: The disk failed, or the database is damaged.
     """
     mesh_id = _mesh_id(home, store)
@@ -206,7 +206,11 @@ def _advertised(
 def _listening(
     bound: Sequence[Address], advertise: Sequence[Address] | None, host: str
 ) -> tuple[Address, ...] | None:
-    """Return the addresses to advertise to a peer that reaches us at *host*. Cost: a few ms."""
+    """
+    Return the addresses to advertise to a peer that is connected to the local address *host*.
+
+    Those closest to *host* come first. Return None if the network interfaces cannot be listed.
+    """
     try:
         return nearest_first(_advertised(bound, own_addresses(), advertise), host)
     except OSError:
@@ -238,10 +242,10 @@ def _extra(config: EngineConfig) -> tuple[object, ...]:
 
 def replay(folder: Path, signer: SeedSigner) -> ReplayResult:
     """
-    Replay a recording of the node that has *signer*'s key.
+    Rerun the recorded inputs of the node with *signer*'s key, and check for identical results.
 
     Raises:
-        StorageError: The recording is unreadable or from another version.
+        StorageError: The recording in *folder* is unreadable or from another version.
     """
     rng = random.Random()  # noqa: S311 - seeded from the recording before its first use
     is_seeded = False
@@ -264,7 +268,11 @@ def replay(folder: Path, signer: SeedSigner) -> ReplayResult:
 
 @contextmanager
 def open_log(home: Home, ids: Mapping[str, bytes]) -> Iterator[Callable[[Log], None]]:
-    """Open the home's rate-limited log, which adds *ids* to each line."""
+    """
+    Open the node's diagnostic log file, and yield a rate-limited function that writes to it.
+
+    Every line includes the identifiers in *ids*.
+    """
     lines = NodeLog.at(home.log_path, ids=ids)
     limiter = LogLimiter()
 

@@ -23,22 +23,23 @@ _ROUNDS: Final = 2
 
 @define(eq=False)
 class Readers:
-    """The barrier in front of the replica, closed from a batch's first input until its commit."""
+    """A barrier that blocks reads of the node's state while it has changes not yet on disk."""
 
     _is_closed: bool = False
     _refusal: MeshError | None = None
     _waiters: trio.lowlevel.ParkingLot = field(factory=trio.lowlevel.ParkingLot)
 
     def hold(self) -> None:
-        """Close the barrier: from now on the engine may have uncommitted state."""
+        """Make readers of the node's state wait, as it is about to get uncommitted changes."""
         self._is_closed = True
 
     async def open_barrier(self, *, is_answered: bool = False) -> None:
         """
-        Open the barrier after a commit, and return once the waiting readers have run.
+        Let readers access the node's state after a commit, and yield so that waiting ones run.
 
         Args:
-            is_answered: Requests were just answered, and their callers will read the result.
+            is_answered: Requests have just been answered, so yield even if no reader is waiting
+                yet: their callers will read the result.
         """
         self._is_closed, self._refusal = False, None
         if self._waiters or is_answered:
@@ -47,16 +48,22 @@ class Readers:
                 await trio.lowlevel.checkpoint()
 
     def reject_readers(self, error: MeshError) -> None:
-        """Fail readers with *error* until the next batch, because the durable state is unknown."""
+        """
+        Make reads of the node's state fail with *error*, until the barrier is next opened.
+
+        This is used when the node is stopping, or its committed state could not be reloaded.
+        """
         self._refusal = error
         self._waiters.unpark_all()
 
     async def settled(self) -> None:
         """
-        Wait until the replica is durable; it stays so until the caller's next checkpoint.
+        Wait until the node's in-memory state has no uncommitted changes, so it is safe to read.
+
+        That remains true until the caller's next `await`.
 
         Raises:
-            Unavailable: The commit is taking too long.
+            Unavailable: The database commit is taking too long.
             MeshError: The commit failed, and the state could not be reloaded.
         """
         if self._is_closed and self._refusal is None:

@@ -41,7 +41,7 @@ _LENGTH_BYTES: Final = 4
 
 @define(eq=False)
 class Recorder:
-    """Writes one recording; see `Recorder.create`."""
+    """Writes every input of the node's state machine to a file, so that the run can be replayed."""
 
     _file: BinaryIO | None
     _log: Callable[[Log], None]
@@ -59,14 +59,14 @@ class Recorder:
         log: Callable[[Log], None],
     ) -> Recorder:
         """
-        Start a recording in *folder*, which must be new or empty. Cost: copies the database.
+        Start recording a node's inputs for replay, beginning with a copy of its database.
 
         Args:
-            folder: Created with mode 0700 if it does not exist.
-            store: The store to copy; nothing may be committed to it meanwhile.
-            seed: The engine's random seed.
-            extra: The engine's other parameters, as strings, numbers, bytes and tuples.
-            log: Notified if the recording ends early.
+            folder: Where to record. It must be empty, or is created with mode 0700.
+            store: The database to copy; nothing may be committed to it meanwhile.
+            seed: The random seed of the node's state machine.
+            extra: Its other parameters, as strings, numbers, bytes and tuples.
+            log: Receives a warning if the recording ends early.
 
         Raises:
             Conflict: *folder* is not empty.
@@ -75,39 +75,43 @@ class Recorder:
         try:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             if any(folder.iterdir()):
-                raise Conflict(f"{folder} is not empty", hint="record into a new folder")
+                raise Conflict(
+                    f"cannot record into {folder}: it is not empty", hint="record into a new folder"
+                )
             store.backup_to(folder / DATABASE)
             flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
             file = os.fdopen(os.open(folder / INPUTS, flags, 0o600), "wb")
         except OSError as error:
-            raise StorageError(f"{folder}: cannot record: {error.strerror}") from error
+            raise StorageError(
+                f"cannot record the node's inputs in {folder}: {error.strerror}"
+            ) from error
         recorder = cls(file, log)
         recorder._write(("record", VERSION, seed, extra))
         return recorder
 
     def loaded(self, now: Now) -> None:
-        """Record that the engine was built from disk."""
+        """Record, for replay, that the node's state machine was loaded from the database."""
         self._write(("loaded", now.mono_ms, now.wall_ms))
 
     def record_input(self, now: Now, item: Input | None) -> None:
-        """Record an input, or None for `start`."""
+        """Record one input to the node's state machine for replay; None means its start call."""
         if item is None:
             self._write(("start", now.mono_ms, now.wall_ms))
         else:
             self._write(("input", now.mono_ms, now.wall_ms, item))
 
     def flushed(self, now: Now, effects: list[Effect]) -> None:
-        """Record the end of a batch, with a digest of its effects."""
+        """Record the end of a batch of inputs, with a hash of its effects for a replay to check."""
         if self._file is not None:
             self._write(("flush", now.mono_ms, now.wall_ms, digest(effects)))
 
     def committed(self, *, is_durable: bool) -> None:
-        """Record the outcome of the batch's commit."""
+        """Record, for replay, whether the database commit for a batch of inputs succeeded."""
         self._write(("commit", is_durable))
         self._guard(lambda file: file.flush())
 
     def close(self, state_hash: bytes = b"") -> None:
-        """End the recording; a replay compares *state_hash*."""
+        """End the recording with the hash of the node's final state, for a replay to check."""
         self._write(("end", state_hash))
         if self._file is not None:
             self._guard(lambda file: file.close())
@@ -136,7 +140,7 @@ class Recorder:
         try:
             action(self._file)
         except OSError as error:
-            self._stop(f"the disk refused: {error.strerror}")
+            self._stop(f"cannot write to the disk: {error.strerror}")
 
     def _stop(self, reason: str) -> None:
         self._log(Log("warning", "recorder.stopped", (("reason", reason),)))
@@ -150,7 +154,9 @@ class Recorder:
 
 def frames(path: Path) -> Iterator[tuple[object, ...]]:
     """
-    Yield the frames of a recording, omitting a last one that a crash truncated.
+    Yield the decoded records (frames) of a file in which a node's inputs were recorded.
+
+    A final record that a crash truncated is omitted.
 
     Raises:
         StorageError: The file is unreadable or from another version.

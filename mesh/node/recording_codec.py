@@ -43,7 +43,7 @@ KNOWN: Final[Mapping[str, type]] = _classes(inputs, writes)
 
 
 def structure(source: object) -> Value:
-    """Convert *source* to a value that the codec can encode."""
+    """Convert an object to nested tuples of scalars, which can be serialized in a recording."""
     if source is None or isinstance(source, bool | int | str | bytes):
         return source
     if isinstance(source, float):
@@ -64,10 +64,10 @@ def structure(source: object) -> Value:
 
 def restore(value: Value, known: Mapping[str, type] = KNOWN) -> Any:
     """
-    Convert a value back to the object that `structure` made it from.
+    Rebuild a recorded object from the nested tuples of scalars that represent it.
 
     Raises:
-        StorageError: The class is unknown, so the recording is from another version.
+        StorageError: Its class is unknown, so the recording is from another version.
     """
     match value:
         case None | bool() | int() | str() | bytes():
@@ -86,20 +86,22 @@ def restore(value: Value, known: Mapping[str, type] = KNOWN) -> Any:
 
 
 def _version_error(value: Value) -> StorageError:
-    return StorageError(f"a recording of another version: {str(value)[:80]}")
+    return StorageError(
+        f"the recording was made by another version, and has an unknown value: {str(value)[:80]}"
+    )
 
 
 def pack(item: object) -> bytes:
-    """Encode *item* as bytes."""
+    """Serialize an object, such as a state machine input, for a recording of a node's run."""
     return encode(structure(item), depth_max=DEPTH_MAX)
 
 
 def unpack(data: bytes) -> Any:
-    """Decode the result of `pack`. Raises StorageError."""
+    """Deserialize an object from a recording of a node's run. Raise StorageError if invalid."""
     try:
         return restore(decode(data, size_max=len(data), depth_max=DEPTH_MAX))
     except CodecError as error:
-        raise StorageError(f"a recording is damaged: {error}") from error
+        raise StorageError(f"the recording of the node's inputs is damaged: {error}") from error
 
 
 def digest(items: Iterable[object]) -> bytes:

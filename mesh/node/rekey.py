@@ -1,12 +1,12 @@
 """
-Key replacement for a home whose key is unusable, because it was copied or its clock ran ahead.
+Replacement of a node's key that is unusable, because it was copied or its clock ran ahead.
 
-Only a member can admit the new key, so this needs a ticket. The old key could admit its successor
-only if its authority log were not in doubt, and after the home has run twice this machine cannot
-know that.
+Only a member can admit the new key, so this needs an invitation (ticket). The old key could admit
+its successor only if its authority log were not in doubt, and after two copies of the node have
+run, this machine cannot know that.
 
-The old database and key are kept next to the new ones. The new home starts like any new member's,
-but with all stored entries of other authors, and with the old key's data set aside
+The old database and key are kept next to the new ones. The node starts like any new member, but
+with all stored entries of other authors, and with the old key's data set aside
 (`mesh.replica.repair.rekey`).
 """
 
@@ -49,7 +49,7 @@ from mesh.storage.schema import repair_marker, storage_error
 
 @frozen
 class RekeyResult:
-    """The result of a key replacement."""
+    """The result of replacing a node's identity key: the new key, kept files and entry counts."""
 
     #: The path of the old database, next to which the old key is kept.
     aside: Path
@@ -66,14 +66,16 @@ def rekey_home(
     home: Home, ticket_text: str, wall_ms: int, *, accept_absent: bool = False
 ) -> RekeyResult:
     """
-    Give *home*, whose node must be stopped, a new key that the ticket admits.
+    Replace the identity key of a stopped node, and rejoin its mesh with an invitation (ticket).
+
+    The old key and database are kept in the node's data directory, *home*.
 
     Raises:
         UsageError: The ticket is mistyped, or is the one that admitted the old key.
-        Precondition: The ticket has expired, or the home has no readable mesh.
+        Precondition: The ticket has expired, or the database is too damaged to identify the mesh.
         Conflict: The ticket is for another mesh.
         Denied: The ticket does not admit this node.
-        HomeInUse: A process is using the home.
+        HomeInUse: A process is using the data directory.
         StorageError: The disk failed, an earlier repair was interrupted, or the database is from a
             newer version.
     """
@@ -89,7 +91,7 @@ def rekey_home(
 def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> RekeyResult:
     if repair_marker(home.database_path).exists():
         raise StorageError(
-            f"{home.database_path}: a repair was interrupted",
+            f"cannot replace the key: a repair was interrupted on {home.database_path}",
             hint="run `mesh doctor --repair` first, then repeat this command",
         )
     ticket, facts = read_ticket(ticket_text)
@@ -134,23 +136,27 @@ def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> RekeyResu
 
 
 def _checked_mesh_id(home: Home, salvaged: Salvage, ticket: Ticket) -> bytes:
-    """Return the id of the home's mesh, if *ticket* is an unused ticket for it."""
+    """
+    Return the id of the node's mesh, after checking that the invitation *ticket* is for it.
+
+    Raise an error if it is for another mesh, or is the one that admitted the node's old key.
+    """
     mesh_id = salvaged.mesh_id()
     if mesh_id is None:
         raise Precondition(
             f"{home.database_path} is too damaged to repair: the mesh's first log entry cannot be "
             "read",
-            hint="run `mesh join` with that ticket in another --home",
+            hint="join again as a new node: run `mesh join TICKET` with another --home",
         )
     if mesh_id != ticket.mesh:
         raise Conflict(
-            f"{home.path} belongs to the mesh {mesh_id.hex()[:8]}, but the ticket is for the mesh "
-            f"{ticket.mesh.hex()[:8]}",
+            f"{home.path} belongs to the mesh {mesh_id.hex()[:8]}, but the invitation ticket is "
+            f"for the mesh {ticket.mesh.hex()[:8]}",
             hint="ask a member of this node's mesh for a ticket: mesh invite",
         )
     if salvaged.meta.get(META_JOIN_SEED) == ticket.seed:
         raise UsageError(
-            "this ticket was already used to admit this node's old key",
+            "this invitation ticket was already used to admit this node's old key",
             hint="ask a member for a new ticket: mesh invite",
         )
     return mesh_id

@@ -1,11 +1,11 @@
 """
-Repair of a home whose database is damaged or whose writer is blocked.
+Repair of a node whose database is damaged or that is blocked from writing.
 
 `repair_home` keeps the old files unchanged next to a new database, which it fills with everything
 that is readable. Each entry's hash and signature are verified first
 (`mesh.replica.repair.rebuild`), and the rest is fetched from peers. The node does not write until
 its peers have reported how much of its own log they have (`mesh.replica.repair.recovery`), so a
-repaired home cannot fork that log.
+repaired node cannot fork that log.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ _COMMIT_RECORDS_MAX: Final = 1_000
 
 @frozen
 class RepairResult:
-    """The result of a repair."""
+    """The result of repairing a node's database: the reason, and how much data was recovered."""
 
     #: Why the repair was needed; empty if it was not.
     reason: str = ""
@@ -71,17 +71,21 @@ class RepairResult:
 
 def repair_home(home: Home, *, accept_absent: bool = False, alone: bool = False) -> RepairResult:
     """
-    Repair *home*, whose node must be stopped. A second call resumes an interrupted repair.
+    Rebuild the database of a stopped node from its readable data, if it needs a repair.
+
+    Afterwards the node accepts no writes until its peers have reported how much of its own log they
+    have. Calling this again resumes an interrupted repair.
 
     Args:
-        home: Its old files are kept next to the new ones.
-        accept_absent: Resume writing after one member has reported, for a mesh in which some
-            members never return. If one of those has more of this node's log, the log forks.
-        alone: Resume writing without any report, for the last member of a mesh. Same risk.
+        home: The node's data directory. The old files are kept next to the new ones.
+        accept_absent: Resume writing after one peer has reported, for a mesh in which some peers
+            never return. If one of those has more of this node's log, the log forks: it gets two
+            different entries at one position.
+        alone: Resume writing without any report, for the last node of a mesh. Same risk.
 
     Raises:
-        HomeInUse: A process is using the home.
-        Precondition: Even the genesis entry is unreadable; nothing is changed.
+        HomeInUse: A process is using the data directory.
+        Precondition: Even the mesh's first log entry is unreadable; nothing is changed.
         StorageError: The disk failed, or the database is from a newer version.
     """
     mode = WAIT_FOR_NOBODY if alone else WAIT_FOR_ONE if accept_absent else WAIT_FOR_ALL
@@ -114,12 +118,15 @@ def _repair(home: Home, mode: bytes) -> RepairResult:
                     records.append(PutMeta(META_RESTORED, str(wall_ms()).encode()))
                 store.commit(records)
                 return RepairResult(
-                    reason or "it was repaired, and waits for its peers", waits=True
+                    reason or "the node was already repaired, and is waiting for its peers",
+                    waits=True,
                 )
             if not reason:
                 if mode == WAIT_FOR_ONE and store.meta(META_REISSUE) is not None:
                     store.commit([PutMeta(META_REISSUE, WAIT_FOR_ONE)])
-                    return RepairResult("the work of the old key waits for members", waits=True)
+                    return RepairResult(
+                        "the old key's writes are waiting for reports from peers", waits=True
+                    )
                 return RepairResult()
     source = old_database(home) if mark.exists() else path
     new = new_database(home)
@@ -133,17 +140,17 @@ def _repair(home: Home, mode: bytes) -> RepairResult:
 
 def describe_damage(home: Home) -> str:
     """
-    Return what is wrong with the database, or "" if all of it is readable and authentic.
+    Describe the damage to a node's database, or return "" if it is all readable and authentic.
 
     Cost: reads the log and verifies every signature, 60 s per million entries.
 
     Raises:
         StorageError: The database cannot be checked, because it is from a newer version or the disk
-            or another process prevents it. That is no reason to replace a healthy home.
+            or another process prevents it. Such a database may be intact, and must not be replaced.
     """
     path = home.database_path
     if not path.exists():
-        return f"{path} is gone"
+        return f"{path} is missing"
     try:
         with SqliteStore(path) as store:
             problems = store.check()
@@ -151,7 +158,7 @@ def describe_damage(home: Home) -> str:
                 return problems[0]
             mesh_id = store.meta(META_MESH)
             if mesh_id is None:
-                return "the name of the mesh is gone"
+                return "the mesh id is missing from the database"
             return _first_unsigned(store, mesh_id) or describe_unreadable(store)
     except MeshError as error:
         if is_unusable(error):
@@ -160,7 +167,11 @@ def describe_damage(home: Home) -> str:
 
 
 def refuse_unusable(home: Home) -> None:
-    """Raise StorageError if the database may be intact but cannot be used at present."""
+    """
+    Raise StorageError if the database cannot be opened for a reason other than corruption.
+
+    For example, it may be from a newer version, or locked by another process.
+    """
     if home.database_path.exists():
         try:
             SqliteStore(home.database_path).close()
@@ -178,7 +189,11 @@ def _first_unsigned(store: SqliteStore, mesh_id: bytes) -> str:
 
 
 def read_files(source: Path) -> Salvage:
-    """Salvage the readable data from a copy, so that SQLite does not modify the original files."""
+    """
+    Return whatever is still readable in a possibly damaged database.
+
+    It works on a temporary copy, so that SQLite does not modify the original files.
+    """
     folder = source.with_name("repair")
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(mode=0o700)
@@ -198,7 +213,14 @@ def read_files(source: Path) -> Salvage:
 def _build(
     new: Path, home: Home, salvaged: Salvage, mode: bytes, reason: str, *, is_damaged: bool
 ) -> tuple[int, int, int, bool]:
-    """Write the new database; return (entries kept, set aside, unreadable, must wait)."""
+    """
+    Write a replacement database at *new* from the data salvaged from the old one.
+
+    Returns:
+        The numbers of log entries restored, of this node's own entries held back until its log is
+            complete, and of unreadable records; and whether the node must wait for its peers before
+            it writes again.
+    """
     mesh_id = salvaged.mesh_id()
     if mesh_id is None:
         raise Precondition(
@@ -223,7 +245,7 @@ def _build(
 
 
 def remains_of(salvaged: Salvage, mesh_id: bytes, *, is_damaged: bool) -> SalvagedHome:
-    """Return the salvaged data that can be trusted."""
+    """Filter the data salvaged from a database down to what is validly signed and decodable."""
     # Do this before counting unreadable records, since bad signatures add to that count.
     entries = salvaged.signed(mesh_id)
     remains = SalvagedHome(
@@ -240,7 +262,11 @@ def remains_of(salvaged: Salvage, mesh_id: bytes, *, is_damaged: bool) -> Salvag
 
 
 def write_database(new: Path, salvaged: Salvage, records: Sequence[Record]) -> None:
-    """Write a complete database, durable on return. On failure nothing is left behind."""
+    """
+    Create a replacement database at *new* from *records* and the salvaged change events.
+
+    It is durable on return. On failure, the partial file is removed.
+    """
     try:
         _write_records(new, salvaged, records)
     except BaseException:
@@ -258,6 +284,6 @@ def _write_records(new: Path, salvaged: Salvage, records: Sequence[Record]) -> N
         # Closing checkpoints the write-ahead log unless the disk fails; only the main file is
         # moved.
         raise StorageError(
-            f"{new}: cannot be written completely",
+            f"the new database {new} could not be written completely",
             hint="free space on the disk, then run `mesh doctor --repair` again",
         )

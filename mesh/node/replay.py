@@ -27,12 +27,12 @@ from mesh.node.recording_codec import digest
 @frozen
 class ReplayResult:
     """
-    The result of a replay.
+    The result of rerunning a node's recorded inputs and comparing with the original run.
 
     Attributes:
         mismatch: A description of the first difference, or None.
-        state_hash: The final state hash of the replayed engine.
-        recorded_state_hash: That of the recorded engine; empty if the recording ended in a crash.
+        state_hash: The hash of the final state in the rerun.
+        recorded_state_hash: The hash of the original run's final state; empty if that run crashed.
     """
 
     batches: int
@@ -43,12 +43,12 @@ class ReplayResult:
 
     @property
     def is_equal(self) -> bool:
-        """Whether the replay matched everything that was recorded."""
+        """Whether rerunning the recorded inputs gave the same results as the original run."""
         return self.mismatch is None
 
 
 class ReplayStore(StorePort, Protocol):
-    """A store over the copied database."""
+    """The temporary copy of a recording's database, against which its inputs are rerun."""
 
     def close(self) -> None:
         """Close the database file."""
@@ -59,7 +59,11 @@ S = TypeVar("S", bound=ReplayStore)
 
 @define(eq=False)
 class Replayer(Generic[S]):
-    """Feeds a recording to engines built by *load* from the store, seed, extra values and time."""
+    """
+    Reruns a node's recorded inputs on a freshly loaded state machine, and compares the results.
+
+    *load* builds the state machine from the database, the recorded settings and the time.
+    """
 
     _store: S
     _load: Callable[[S, Any, Now], EnginePort]
@@ -72,7 +76,7 @@ class Replayer(Generic[S]):
     _recorded_hash: bytes = b""
 
     def run(self, recorded: Iterator[tuple[object, ...]]) -> ReplayResult:
-        """Replay all frames, or up to the first difference."""
+        """Rerun the recorded steps in order, stopping at the first whose result differs."""
         mismatch = None
         for frame in recorded:
             mismatch = self._frame(frame)
@@ -80,14 +84,16 @@ class Replayer(Generic[S]):
                 break
         state_hash = self._state_hash(self._engine) if self._engine is not None else b""
         if mismatch is None and self._recorded_hash not in (b"", state_hash):
-            mismatch = "the state at the end has another hash"
+            mismatch = "the final state's hash differs from the recorded one"
         return ReplayResult(self._batches, self._inputs, mismatch, state_hash, self._recorded_hash)
 
     def _frame(self, frame: tuple[object, ...]) -> str | None:
         match frame:
             case ("record", version, seed, extra):
                 if version != VERSION:
-                    raise StorageError(f"a recording of version {version}, expected {VERSION}")
+                    raise StorageError(
+                        f"cannot replay a recording in format version {version}, only {VERSION}"
+                    )
                 self._extra = (seed, extra)
             case (str(kind), int(mono_ms), int(wall_ms), *rest):
                 return self._timed_frame(kind, Now(mono_ms, wall_ms), rest)
@@ -122,7 +128,9 @@ class Replayer(Generic[S]):
 
     def _step(self, call: Callable[[EnginePort], list[Effect]]) -> None:
         if self._engine is None:
-            raise StorageError("a recording that does not begin with a loaded engine")
+            raise StorageError(
+                "the recording is damaged: it has a step before the node's state is loaded"
+            )
         try:
             self._effects += call(self._engine)
         except step.BatchFailed:
@@ -144,7 +152,9 @@ class Replayer(Generic[S]):
 
 
 def _version_error(frame: tuple[object, ...]) -> StorageError:
-    return StorageError(f"a recording of another version: frame {str(frame)[:60]}")
+    return StorageError(
+        f"the recording was made by another version, and has an unknown record: {str(frame)[:60]}"
+    )
 
 
 def _input(item: object) -> Input:
@@ -159,7 +169,9 @@ def replay_with(
     state_hash: Callable[[Any], bytes],
 ) -> ReplayResult:
     """
-    Replay the recording in *folder* without modifying it.
+    Rerun the node inputs recorded in *folder*, and compare the results with the original run.
+
+    It works on a temporary copy of the recorded database, so the recording is not modified.
 
     Raises:
         StorageError: The recording is unreadable or from another version.
@@ -169,7 +181,9 @@ def replay_with(
         try:
             shutil.copyfile(folder / DATABASE, database)
         except OSError as error:
-            raise StorageError(f"{folder}: no recording: {error.strerror}") from error
+            raise StorageError(
+                f"{folder} contains no recording that can be replayed: {error.strerror}"
+            ) from error
         store = open_store(database)
         try:
             return Replayer(store, load, state_hash).run(frames(folder / INPUTS))

@@ -35,7 +35,7 @@ class _Waiter:
 
 @define(eq=False)
 class Requests:
-    """The unanswered requests, by number."""
+    """Tracks requests to the node's state machine that await a reply, by request number."""
 
     _numbers: Iterator[int] = field(factory=lambda: itertools.count(1))
     _waiting: dict[int, _Waiter] = field(factory=dict)
@@ -52,18 +52,22 @@ class Requests:
         timeout_s: float = REQUEST_S_MAX,
     ) -> object:
         """
-        Enqueue `make(number)` and wait for its reply.
+        Queue a request for the node's state machine, and wait for the value of its reply.
+
+        *make* builds the request from a new request number, and *put* queues it.
 
         Raises:
-            BackPressure: Too many requests wait, or the engine took none in time. Nothing happened.
-            Unknown: The engine took the request, but did not reply in time.
-            MeshError: The engine or the disk reported an error.
+            BackPressure: Too many requests are waiting, or this one was not started in time. It had
+                no effect.
+            Unknown: The request was started, but there was no reply in time.
+            MeshError: The state machine rejected the request, or the disk failed.
         """
         if self._stopped is not None:
             raise copy(self._stopped)
         if len(self._waiting) >= REQUESTS_MAX:
             raise BackPressure(
-                f"{REQUESTS_MAX} requests are already waiting", hint="try again later"
+                f"the node is too busy: {REQUESTS_MAX} requests are already waiting",
+                hint="try again later",
             )
         number = next(self._numbers)
         waiter = self._waiting[number] = _Waiter()
@@ -92,10 +96,11 @@ class Requests:
 
     def taken(self, item: Input) -> bool:
         """
-        Record that the engine is about to receive *item*.
+        Record that the node's state machine is about to process the input *item*.
 
         Returns:
-            False for an abandoned request. It was reported as not performed, so it must be skipped.
+            False if *item* is a request whose caller has stopped waiting. It must then be skipped,
+                because the caller may have been told that it was not performed.
         """
         number = number_of(item)
         if number is None:
@@ -107,20 +112,20 @@ class Requests:
         return True
 
     def answer(self, reply: Reply) -> None:
-        """Deliver a reply; do nothing if its request was abandoned."""
+        """Pass a reply to the task that made the request, unless that task has stopped waiting."""
         waiter = self._waiting.get(reply.request)
         if waiter is not None and not waiter.done.is_set():
             waiter.value, waiter.error = reply.value, reply.error
             waiter.done.set()
 
     def fail(self, item: Input, error: MeshError) -> None:
-        """Fail *item* with *error* if it is a request."""
+        """If the input *item* is a request, make the task that waits for it raise *error*."""
         number = number_of(item)
         if number is not None:
             self.answer(Reply(number, error=error))
 
     def fail_accepted(self, error: MeshError) -> None:
-        """Fail the requests that the engine had taken but not answered."""
+        """Fail with *error* all requests that the state machine has started but not answered."""
         for number, waiter in list(self._waiting.items()):
             if waiter.is_accepted:
                 self.answer(Reply(number, error=error))
@@ -128,7 +133,9 @@ class Requests:
     def stop(self) -> None:
         """Fail all waiting and future requests, because the node is stopping."""
         self._stopped = Unavailable("the node is stopping", hint="start it again: mesh up")
-        self.fail_accepted(Unknown("the node stopped before it answered"))
+        self.fail_accepted(
+            Unknown("the node stopped before it responded, so the operation's outcome is unknown")
+        )
         for number in list(self._waiting):
             self.answer(Reply(number, error=self._stopped))
 

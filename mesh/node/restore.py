@@ -1,8 +1,8 @@
 """
-Restore of a home from a backup, without forking the node's log.
+Restore of a node's data directory from a backup, without forking the node's log.
 
-The restored home has the original's key, but the original's log may have grown since the backup, so
-a new entry could take a position that is already used. The home is therefore treated as repaired
+The restored node has the original's key, but the original's log may have grown since the backup, so
+a new entry could take a position that is already used. The node is therefore treated as repaired
 (`mesh.replica.repair.recovery`): it writes only after every member has reported how much of this
 log it has, and all of that has been fetched. Meanwhile it also detects whether the original is
 still running.
@@ -54,7 +54,7 @@ _DAMAGED_HINT: Final = "use another backup, or fetch the replicated data with `m
 
 @frozen
 class RestoreResult:
-    """The result of a restore."""
+    """The result of restoring a node from a backup: its directory, key and log entry count."""
 
     home: Path
     node_key: NodeKey
@@ -69,13 +69,13 @@ def restore_home(
     source: Path, home_path: Path, wall_ms: int, *, passphrase_file: Path | None = None
 ) -> RestoreResult:
     """
-    Create a new home at *home_path* from the backup *source*.
+    Create a node's data directory at *home_path* from the backup file *source*.
 
-    Everything is built and verified in a staging folder. The key is moved into place last, and only
-    then is the directory a home.
+    Everything is built and verified in a staging folder. The node's key is moved into place last,
+    so an interrupted restore does not leave a directory from which a node could start.
 
     Raises:
-        HomeExists: The directory already is a home.
+        HomeExists: The directory already contains a node.
         UsageError: The backup is encrypted, and *passphrase_file* is None.
         Precondition: The passphrase is wrong, or the file is damaged, from a newer version or not a
             backup.
@@ -89,7 +89,8 @@ def restore_home(
         is_begun = (staging / KEY).exists()
         if home.exists or (home.database_path.exists() and not is_begun):
             raise HomeExists(
-                f"{home.path} already has a node", hint="use a new folder: mesh --home DIR restore"
+                f"cannot restore into {home.path}: it already has a node's data",
+                hint="use a new folder: mesh --home DIR restore",
             )
         with home.lock():
             shutil.rmtree(staging, ignore_errors=True)
@@ -109,16 +110,16 @@ def restore_home(
 
 @contextmanager
 def _open_archive(source: Path, staging: Path, passphrase_file: Path | None) -> Iterator[BinaryIO]:
-    """Return the archive: the file itself, or its decrypted contents."""
+    """Open a backup's zip archive, decrypting it into a temporary file if it is encrypted."""
     with source.open("rb") as file:
-        is_sealed = file.read(len(ENCRYPTED_MAGIC)) == ENCRYPTED_MAGIC
+        is_encrypted = file.read(len(ENCRYPTED_MAGIC)) == ENCRYPTED_MAGIC
         file.seek(0)
-        if not is_sealed:
+        if not is_encrypted:
             yield file
             return
         if passphrase_file is None:
             raise UsageError(
-                f"{source} is encrypted with a passphrase",
+                f"the backup {source} is encrypted with a passphrase",
                 hint="pass a file that contains it with --passphrase-file",
             )
         passphrase = read_passphrase(passphrase_file)
@@ -137,14 +138,15 @@ def _open_archive(source: Path, staging: Path, passphrase_file: Path | None) -> 
 
 
 def _unpack(file: Any, source: Path, staging: Path) -> dict[str, Any]:
-    """Extract and verify every file, and return the manifest."""
+    """Extract a backup into *staging*, verifying each file's checksum, and return its manifest."""
     try:
         with zipfile.ZipFile(file) as archive:
             with archive.open(MANIFEST) as packed:
                 manifest: dict[str, Any] = json.loads(packed.read(MANIFEST_BYTES_MAX))
             if manifest["format"] > FORMAT:
                 raise Precondition(
-                    f"{source} has a newer format ({manifest['format']}, this one reads {FORMAT})",
+                    f"the backup {source} has a newer format ({manifest['format']}) than this "
+                    f"version can read ({FORMAT})",
                     hint="upgrade worknode-mesh on this machine",
                 )
             sums = manifest["blake2b"]
@@ -184,14 +186,22 @@ def _invalid_backup(source: Path, reason: str) -> Precondition:
 def _prepare_home(
     staging: Home, manifest: dict[str, Any], wall_ms: int
 ) -> tuple[NodeKey, int, int, bool]:
-    """Prepare the home in *staging* to run; return (key, entries, backup time, must wait)."""
+    """
+    Prepare an extracted backup so that a node can safely start from it.
+
+    A node that ever had peers must not write until they report its writes since the backup.
+
+    Returns:
+        The node's key, its number of log entries, the time of the backup, and whether the node must
+            wait for its peers.
+    """
     key = SeedSigner(staging.seed()).public
     backup_ms = int(manifest["made_ms"])
     with SqliteStore(staging.database_path) as store:
         # If the node never contacted a peer, nobody else can have more of its log.
         had_peers = bool(store.peers()) or store.meta("sent") is not None
         if had_peers:
-            reason = f"this home was restored from a back-up of {iso(backup_ms)}"
+            reason = f"this home was restored from a backup of {iso(backup_ms)}"
             restored = PutMeta(META_RESTORED, str(wall_ms).encode())
             store.commit([PutMeta(META_BLOCKED, reason.encode()), restored])
     try:
@@ -206,7 +216,7 @@ def _prepare_home(
 def _put_in_place(staging: Home, home: Home) -> None:
     if wal_of(staging.database_path).exists():
         raise StorageError(
-            f"{staging.database_path}: cannot be written completely",
+            f"the restored database {staging.database_path} could not be written completely",
             hint="free space on the disk, then restore again",
         )
     remove(home.database_path)

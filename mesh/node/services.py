@@ -11,10 +11,10 @@ _Service = TypeVar("_Service")
 
 class Services:
     """
-    The services of one node, by class: the process supervisor, the search index, and so on.
+    A registry, by class, of a node's long-lived helper objects, such as its search index.
 
-    Features are layered above the node and imported on first use, so the node cannot name their
-    classes. Handlers receive this object as `context.services`.
+    They belong to features, which are layered above the node and imported on first use, so the node
+    cannot refer to their classes. Operation handlers receive this as `context.services`.
     """
 
     def __init__(self) -> None:
@@ -22,11 +22,11 @@ class Services:
         self._closing = ExitStack()
 
     def on_close(self, callback: Callable[[], None]) -> None:
-        """Call *callback* when the node closes, before its home is unlocked."""
+        """Register *callback* to run as the node closes, before its data directory is unlocked."""
         self._closing.callback(callback)
 
     def close(self) -> None:
-        """Run the callbacks of `on_close`, the latest first."""
+        """Run the registered shutdown callbacks, in reverse order of registration."""
         self._closing.close()
 
     def add(self, service: _Service) -> _Service:
@@ -35,7 +35,7 @@ class Services:
         return service
 
     def remove(self, cls: type) -> None:
-        """Unregister a service that has stopped."""
+        """Unregister the node's service object of class *cls*, if there is one."""
         self._by_class.pop(cls, None)
 
     def find(self, cls: type[_Service]) -> _Service | None:

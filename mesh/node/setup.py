@@ -1,5 +1,5 @@
 """
-Creation of a home, for a new mesh or for a new member of an existing one.
+Creation of a node's data directory (home), for a new mesh or to join an existing one.
 
 Both are complete on disk before anything is sent, and both can be repeated after a crash, reusing
 what already exists. A member that retries presents the same bytes: two different grants at one
@@ -44,12 +44,16 @@ _ADDRESSES_BYTES_MAX: Final = 16 * 1024
 
 
 class OtherTicket(Conflict):
-    """The home has already started to join the same mesh with another ticket."""
+    """The error when a data directory is already joining this mesh with a different invitation."""
 
 
 @frozen
 class CreatedHome:
-    """A newly created home. *replaced* is the name of the empty mesh that it had before."""
+    """
+    The path and identity of a node's newly created data directory.
+
+    If the directory held an unused mesh that was deleted to make way, *replaced* is its name.
+    """
 
     home: Path
     mesh_id: bytes
@@ -62,16 +66,17 @@ class CreatedHome:
 
 def init_mesh(home_path: Path, name: str, wall_ms: int, *, node_name: str = "") -> CreatedHome:
     """
-    Create a mesh in which this node has the only root key.
+    Create a new mesh with this node as its first member, whose key is the root of all permissions.
 
     Args:
-        home_path: Must not contain a mesh. A key left by an interrupted attempt is reused.
+        home_path: The node's data directory, which must not contain a mesh yet. A key left by an
+            interrupted attempt is reused.
         name: The mesh's name, at most 64 bytes; it is permanent and visible to all members.
         wall_ms: The current time.
         node_name: This node's name; defaults to that of the mesh.
 
     Raises:
-        Conflict: The home belongs to a mesh, or another process is using it.
+        Conflict: The directory belongs to a mesh, or another process is using it.
         UsageError: The name is too long.
         StorageError: The disk failed.
     """
@@ -98,16 +103,17 @@ def init_mesh(home_path: Path, name: str, wall_ms: int, *, node_name: str = "") 
 
 def prepare_join(home_path: Path, ticket_text: str, name: str, wall_ms: int) -> CreatedHome:
     """
-    Create what a new member needs before it dials: its key, grant and delegation chain.
+    Set up a data directory for joining a mesh with an invitation (ticket), without connecting yet.
 
-    A second call with the same ticket updates only the addresses. A mesh that was created here but
-    never used is replaced.
+    This creates the node's key and its signed membership grant. A second call with the same ticket
+    updates only the peer addresses. A mesh that was created in this directory but never used is
+    replaced.
 
     Raises:
         UsageError: The ticket is mistyped or inconsistent.
         Precondition: The ticket has expired.
-        Denied: The join grant does not allow admitting this node.
-        Conflict: The home belongs to another mesh, or another process is using it.
+        Denied: The ticket's permissions do not allow admitting this node.
+        Conflict: The directory belongs to another mesh, or another process is using it.
         StorageError: The disk failed.
     """
     _check_name(name)
@@ -126,7 +132,7 @@ def prepare_join(home_path: Path, ticket_text: str, name: str, wall_ms: int) -> 
             records += member_records(ticket, facts, grant, store.last_n() + 1, name=name)
         elif store.meta(META_JOIN_SEED) not in (None, ticket.seed):
             raise OtherTicket(
-                f"{home.path} has already started to join this mesh with another ticket",
+                f"{home.path} is already joining this mesh with another invitation ticket",
                 hint="start it (`mesh up`) to use that ticket, or join from another --home",
             )
         store.commit(records)
@@ -135,7 +141,12 @@ def prepare_join(home_path: Path, ticket_text: str, name: str, wall_ms: int) -> 
 
 
 def _remove_empty_mesh(home: Home, ticket: Ticket, facts: TicketFacts, wall_ms: int) -> str:
-    """Remove the home's other mesh and return its name. Raises Conflict unless it is empty."""
+    """
+    Delete a mesh that was created in this data directory but never used, so as to join another.
+
+    Return its name, or "" if there is no other mesh. Raise Conflict if that mesh has any data or
+    was joined rather than created here.
+    """
     with SqliteStore(home.database_path) as store:
         existing_mesh = store.meta(META_MESH)
         if existing_mesh in {None, ticket.mesh}:
@@ -144,8 +155,8 @@ def _remove_empty_mesh(home: Home, ticket: Ticket, facts: TicketFacts, wall_ms: 
         is_founder = store.meta(META_JOIN_SEED) is None
         if not is_founder or len(list(islice(store.entries(), 2))) > 1 or store.pending():
             raise Conflict(
-                f"{home.path} belongs to the mesh {existing_mesh.hex()[:8]}, but the ticket is "
-                f"for the mesh {ticket.mesh.hex()[:8]}",
+                f"{home.path} belongs to the mesh {existing_mesh.hex()[:8]}, but the invitation "
+                f"ticket is for the mesh {ticket.mesh.hex()[:8]}",
                 hint="choose another --home; each data directory belongs to one mesh",
             )
         name = (store.meta(META_MESH_NAME) or existing_mesh.hex()[:8].encode()).decode()
@@ -161,7 +172,7 @@ def _remove_empty_mesh(home: Home, ticket: Ticket, facts: TicketFacts, wall_ms: 
 
 
 def read_ticket(text: str) -> tuple[Ticket, TicketFacts]:
-    """Parse a ticket and verify its chain. Raises UsageError if it is mistyped or invalid."""
+    """Parse an invitation (ticket) and verify its chain of signed grants, or raise UsageError."""
     try:
         ticket = decode_ticket(text)
         return ticket, verify_ticket(ticket)
@@ -172,7 +183,7 @@ def read_ticket(text: str) -> tuple[Ticket, TicketFacts]:
 
 
 def refuse_expired(facts: TicketFacts, wall_ms: int) -> None:
-    """Raise Precondition if the ticket has expired before its first use."""
+    """Raise `Precondition` if an invitation (ticket) has expired by the time *wall_ms*."""
     if facts.exp_ms <= wall_ms:
         raise Precondition(
             f"the invitation ticket expired {(wall_ms - facts.exp_ms) // 1000} s ago",
@@ -205,18 +216,24 @@ def _refuse_lost_database(home: Home) -> None:
 
 def _check_name(name: str) -> None:
     if len(name.encode()) > LABEL_BYTES_MAX:
-        raise UsageError(f"a name has at most {LABEL_BYTES_MAX} bytes, got {len(name.encode())}")
+        raise UsageError(
+            f"a mesh or node name has at most {LABEL_BYTES_MAX} bytes, got {len(name.encode())}"
+        )
 
 
 def read_chain(data: bytes | None) -> tuple[bytes, ...]:
-    """Decode the entries of a `join_chain` value; empty if it is absent."""
+    """
+    Decode the stored chain of grants that admitted this node into its encoded log entries.
+
+    Return an empty tuple if none is stored.
+    """
     value = decode(data, size_max=TICKET_BYTES_MAX + ENTRY_BYTES_MAX) if data else ()
     assert isinstance(value, tuple)
     return tuple(item for item in value if isinstance(item, bytes))
 
 
 def read_addresses(data: bytes | None) -> tuple[Address, ...]:
-    """Decode the addresses of a `tickets_peers` value; empty if it is absent or damaged."""
+    """Decode the stored peer addresses from this node's invitation; empty if absent or damaged."""
     try:
         value = decode(data or b"", size_max=_ADDRESSES_BYTES_MAX)
     except CodecError:

@@ -42,13 +42,15 @@ _DECODE_ERRORS: Final = (CapabilityError, CodecError, AssertionError, TypeError,
 
 def describe_unreadable(store: SqliteStore) -> str:
     """
-    Describe the first unreadable value outside the log, or return "" if there is none.
+    Describe the first undecodable database value outside the log, or return "" if there is none.
+
+    This covers buffered writes, evidence of forked logs, metadata and change events.
 
     Raises:
-        StorageError: The store itself found unreadable data.
+        StorageError: The database itself reported unreadable data.
     """
     if not all(_is_decodable(decode_row, data) for _, data in store.pending()):
-        return f"{store.path}: a local write that waits cannot be read"
+        return f"{store.path}: a buffered local write cannot be read"
     if not all(_is_decodable(_decode_proof, data) for data in store.proofs()):
         return f"{store.path}: a fork proof cannot be read"
     for key, read in _META_DECODERS.items():
@@ -62,7 +64,7 @@ def describe_unreadable(store: SqliteStore) -> str:
 
 
 def readable(remains: SalvagedHome) -> SalvagedHome:
-    """Return *remains* without its unreadable values, which are counted."""
+    """Drop undecodable values from data salvaged from a database, counting them as unreadable."""
     pending = [row for row in remains.pending if _is_decodable(decode_row, row[1])]
     proofs = [row for row in remains.proofs if _is_decodable(_decode_proof, row[2])]
     peers = [row for row in remains.peers if set(map(type, row)) == {bytes}]
@@ -84,7 +86,11 @@ def readable(remains: SalvagedHome) -> SalvagedHome:
 
 
 def readable_events(rows: Iterable[tuple[Any, ...]]) -> list[tuple[int, int, bytes]]:
-    """Return the readable event rows, one per cursor; *rows* are ordered newest first."""
+    """
+    Keep only the salvaged database rows of change events that decode and do not overlap.
+
+    Each row covers a range of event numbers. *rows* must be ordered newest first.
+    """
     readable_rows: list[tuple[int, int, bytes]] = []
     for first, last, data in rows:
         is_before = not readable_rows or (type(last) is int and last < readable_rows[-1][0])

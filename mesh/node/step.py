@@ -18,7 +18,7 @@ from mesh.node.requests import number_of
 
 
 class BatchFailed(Exception):
-    """The batch was not applied; its requests fail with `error`."""
+    """Raised when processing or committing a batch of inputs fails; its requests get `error`."""
 
     def __init__(self, error: MeshError) -> None:
         super().__init__(str(error))
@@ -26,17 +26,22 @@ class BatchFailed(Exception):
 
 
 def start(engine: EnginePort, now: Now) -> list[Effect]:
-    """Return the engine's initial effects. Raises BatchFailed."""
+    """Start the node's state machine and return its effects; any error becomes `BatchFailed`."""
     return _guard(lambda: engine.start(now))
 
 
 def flush(engine: EnginePort, now: Now) -> list[Effect]:
-    """Return the effects at the end of a batch. Raises BatchFailed."""
+    """End a batch of state machine inputs and return its effects; errors become `BatchFailed`."""
     return _guard(lambda: engine.flush(now))
 
 
 def handle(engine: EnginePort, item: Input, now: Now) -> list[Effect]:
-    """Return the effects of one input, or of its rejection. Raises BatchFailed."""
+    """
+    Pass one input to the node's state machine, and return the effects to run.
+
+    If it rejects the input, the effects report that: an error reply, a log line, or disconnecting
+    the peer at fault. A storage error or a bug raises `BatchFailed`.
+    """
     try:
         return engine.handle(item, now)
     except StorageError as error:
@@ -77,7 +82,7 @@ def _internal_error(error: Exception) -> MeshError:
 
 
 def storage_error(error: BaseException) -> MeshError:
-    """Convert a failure of the disk or of loading the engine to a user-facing error."""
+    """Wrap an exception from writing or loading the database in a user-facing error."""
     if isinstance(error, MeshError):
         return error
     failure = StorageError(

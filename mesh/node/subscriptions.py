@@ -32,10 +32,10 @@ SUBSCRIBERS_MAX: Final = 256
 @frozen
 class Reset:
     """
-    A notice that events are missing after the subscriber's cursor.
+    A notice to a subscriber that the events after its last position cannot be delivered.
 
-    They are no longer retained, or the cursor is from another home. A subscriber that derives state
-    from events must reload that state and continue from *cursor*.
+    They are no longer retained, or the position comes from another database. A subscriber that
+    derives state from events must reload that state, and continue from position *cursor*.
     """
 
     cursor: int
@@ -44,7 +44,7 @@ class Reset:
 @define(eq=False)
 class Subscription:
     """
-    An endless asynchronous iterator of `Event` and `Reset`.
+    An endless asynchronous iterator over a node's change events, with a `Reset` for any gap.
 
     Attributes:
         cursor: The position of the last event delivered; persist it to resume from there.
@@ -85,7 +85,11 @@ class Subscription:
             await self._wake.wait()
 
     def offer(self, event: Event) -> None:
-        """Buffer a new event; only `Subscriptions.publish` calls this."""
+        """
+        Buffer a new event for this subscriber and wake it.
+
+        A full buffer is emptied first; the subscriber then reads those events from the database.
+        """
         if len(self._buffer) >= BUFFER_EVENTS_MAX:
             self._buffer.clear()
         self._buffer.append(event)
@@ -112,7 +116,7 @@ class Subscription:
 
 @define(eq=False)
 class Subscriptions:
-    """All subscribers of one node."""
+    """Distributes a node's change events to all of its subscribers."""
 
     _reader: EventReader
     last_cursor: int = field(init=False)
@@ -126,7 +130,7 @@ class Subscriptions:
 
     def subscribe(self, after: int | None = None) -> Subscription:
         """
-        Subscribe from now on, or from *after*, the cursor of the last event seen.
+        Subscribe to the node's change events, from now on or after the event position *after*.
 
         Use the result in a `with` block or close it: it takes one of `SUBSCRIBERS_MAX` slots.
 
@@ -134,23 +138,25 @@ class Subscriptions:
             BackPressure: All slots are in use.
         """
         if len(self._all) >= SUBSCRIBERS_MAX:
-            raise BackPressure(f"the limit of {SUBSCRIBERS_MAX} subscribers is reached")
+            raise BackPressure(
+                f"this node's limit of {SUBSCRIBERS_MAX} event subscribers is reached"
+            )
         subscription = Subscription(self.last_cursor if after is None else after, self)
         self._all.add(subscription)
         return subscription
 
     def forget(self, subscription: Subscription) -> None:
-        """Free the slot of *subscription*."""
+        """Stop delivering events to *subscription*, and stop counting it towards the limit."""
         self._all.discard(subscription)
 
     def publish(self, events: Sequence[Event]) -> None:
-        """Publish events that are already stored. Cost: O(events × subscribers)."""
+        """Deliver newly committed events to all subscribers. Cost: O(events × subscribers)."""
         for event in events:
             self.last_cursor = max(self.last_cursor, event.cursor)
             for subscription in self._all:
                 subscription.offer(event)
 
     def read(self, after: int) -> list[Event]:
-        """Read a page from the store, omitting events that are stored but not yet published."""
+        """Read the next stored events after position *after*, omitting any not yet published."""
         page = self._reader.events(after, PAGE_EVENTS)
         return [event for event in page if event.cursor <= self.last_cursor]

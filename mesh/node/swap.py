@@ -1,5 +1,5 @@
 """
-Crash-safe replacement of a home's database, which loses neither the old nor the new one.
+Crash-safe replacement of a node's database, which loses neither the old nor the new one.
 
 First the old files are copied aside. Then a marker file is written, which prevents a node from
 starting. Finally the new files are moved into place and the marker is removed.
@@ -31,36 +31,43 @@ _INTACT: Final = "whole"
 
 
 def new_database(home: Home) -> Path:
-    """Return the path at which the replacement database is built."""
+    """Return the temporary path at which a repair builds the node's replacement database."""
     return home.database_path.with_name(home.database_path.name + ".new")
 
 
 def new_key(home: Home) -> Path:
-    """Return the path at which the replacement key is written."""
+    """Return the temporary path at which a node's new identity key is written before it is used."""
     return home.key_path.with_name(home.key_path.name + ".next")
 
 
 def old_database(home: Home) -> Path:
-    """Return the old database that the repair marker file names. StorageError if it is damaged."""
+    """
+    Return the path of the copy of the old database that an unfinished repair has kept.
+
+    Raises:
+        StorageError: The marker file that records the unfinished repair is damaged.
+    """
     return home.database_path.with_name(_read_marker(home)[0])
 
 
 def is_new_key(home: Home) -> bool:
     """
-    Whether a key replacement was interrupted with only the final move left to do.
+    Whether a replacement of the node's key was interrupted with only the final renames left.
 
     Raises:
-        StorageError: The marker is damaged.
+        StorageError: The marker file that records the unfinished replacement is damaged.
     """
     return repair_marker(home.database_path).exists() and _read_marker(home)[1:] == [_NEW_KEY]
 
 
 def was_intact(home: Home) -> bool:
     """
-    Whether the interrupted repair was of an undamaged database.
+    Whether the database was undamaged when the now interrupted repair began.
+
+    Such a repair is of a node that was only behind its peers, for example after a restore.
 
     Raises:
-        StorageError: The marker is damaged.
+        StorageError: The marker file that records the unfinished repair is damaged.
     """
     return _read_marker(home)[1:] == [_INTACT]
 
@@ -71,7 +78,7 @@ def _read_marker(home: Home) -> list[str]:
     fields = marker.read_bytes().decode(errors="replace").split()
     if not fields or not fields[0].startswith(path.name + ".") or "/" in fields[0]:
         raise StorageError(
-            f"{marker}: does not name the old database",
+            f"the repair's marker file {marker} is damaged: it does not name the old database",
             hint=f"write the name of the newest {path.name}.damaged-… or {path.name}.old-… that "
             "is in the same folder into this file, then try again",
         )
@@ -79,7 +86,7 @@ def _read_marker(home: Home) -> list[str]:
 
 
 def install_replacement(home: Home) -> None:
-    """Move the new database, and any new key, into place. Safe to repeat after a crash."""
+    """Finish a repair by moving the new database, and any new key, into place. Safe to repeat."""
     path = home.database_path
     if new_database(home).exists():
         new_database(home).replace(path)
@@ -92,7 +99,7 @@ def install_replacement(home: Home) -> None:
 
 
 def preserve_key(home: Home) -> Path:
-    """Keep the old key under a second name, and return that path."""
+    """Keep the node's key file under a second name before it is replaced; return that path."""
     for known in sorted(home.path.glob(f"{home.key_path.name}.old-*")):
         if known.samefile(home.key_path):
             # An interrupted replacement has already kept this key.
@@ -115,7 +122,12 @@ def _unused_path(path: Path, label: str) -> Path:
 def preserve_database(
     home: Home, *, label: str = "damaged", is_key_new: bool = False, is_intact: bool = False
 ) -> Path:
-    """Copy the old files durably before anything changes them, then write the marker."""
+    """
+    Copy the node's database before it is replaced, and return the path of the durable copy.
+
+    It then writes a marker file that names the copy, and that prevents the node from starting until
+    the replacement is finished.
+    """
     path = home.database_path
     mark = repair_marker(path)
     aside = _unused_path(path, label)
@@ -131,7 +143,7 @@ def preserve_database(
 
 
 def _write_atomically(path: Path, content: Path | str) -> None:
-    """Create a file with *content* atomically."""
+    """Atomically create the file *path* with the text *content*, or as a copy if that is a path."""
     part = path.parent / PART
     part.unlink(missing_ok=True)
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -152,7 +164,7 @@ def _write_atomically(path: Path, content: Path | str) -> None:
 
 
 def remove(*paths: Path) -> None:
-    """Remove database files together with their companion files."""
+    """Delete SQLite database files together with their `-wal` and `-shm` files."""
     for path in paths:
         for name in (path.name, path.name + "-wal", path.name + "-shm"):
             path.with_name(name).unlink(missing_ok=True)

@@ -42,7 +42,7 @@ _CHECKPOINT_ENTRIES: Final = 50
 
 
 class AuditResult(TypedDict):
-    """The matching entries, and the delegation chain of each grant that they use."""
+    """The result of `mesh audit`: matching log entries, and the grants that authorize them."""
 
     what: str
     name: str
@@ -81,7 +81,12 @@ async def audit(context: Context, args: AuditArgs) -> AuditResult:
 async def _select_entries(
     context: Context, reference: str | None, limit: int
 ) -> tuple[str, str, list[int]]:
-    """Resolve *reference* to (kind, name, latest entry numbers, ascending); None means the mesh."""
+    """
+    Select the log entries to audit for a node, agent, entry id or tree item named by the user.
+
+    With no *reference*, select from the whole log. Return what kind of thing was named, its display
+    name, and the local numbers of its latest *limit* entries, oldest first.
+    """
     replica = context.node.replica
     if reference is None:
         last = range(max(1, replica.table.last - limit + 1), replica.table.last + 1)
@@ -91,7 +96,8 @@ async def _select_entries(
     if len(matches) > 1:
         names = ", ".join(match.name for match in matches)
         raise Conflict(
-            f"{reference!r:.80} is ambiguous: it matches {names}", hint="use the id instead"
+            f"the node or agent name {reference!r:.80} is ambiguous: it matches {names}",
+            hint="use the id instead",
         )
     if matches:
         (target,) = matches
@@ -100,8 +106,8 @@ async def _select_entries(
     if _ENTRY.fullmatch(reference.strip().lower()) and (entries := _by_id(replica, reference)):
         if len(entries) > 1:
             raise Conflict(
-                f"{reference} is ambiguous: it matches {len(entries)} entries",
-                hint="use a longer prefix",
+                f"{reference} is ambiguous: it matches {len(entries)} log entries",
+                hint="use a longer prefix of the entry's id",
             )
         return "operation", replica.table.ids[entries[0]].hex(), entries
     worknode_id = resolve(replica, reference)
@@ -113,7 +119,11 @@ async def _select_entries(
 
 
 def _by_id(replica: Replica, reference: str) -> list[int]:
-    """Return the entries with this id prefix. Cost: O(entries), or O(1) for a full id."""
+    """
+    Return the local numbers of the log entries whose id starts with the hex *reference*.
+
+    Cost: O(entries), or O(1) for a full id.
+    """
     reference = reference.strip().lower()
     if len(reference) == 64:
         n = replica.table.number.get(bytes.fromhex(reference))
@@ -122,7 +132,7 @@ def _by_id(replica: Replica, reference: str) -> list[int]:
 
 
 async def _entries_by_author(store: EntryStore, target: Target, limit: int) -> list[int]:
-    """Return the latest entries of a node or of one of its agents."""
+    """Return the local numbers of the latest log entries written by a node or by one agent."""
     assert target.node is not None
     if target.what == "node":
         both = [
@@ -143,7 +153,11 @@ async def _entries_by_author(store: EntryStore, target: Target, limit: int) -> l
 
 
 def _newest_first(store: EntryStore, author: NodeKey, lane: int) -> Iterator[int]:
-    """Yield the entry numbers of one author's log (lane), newest first, with forked branches."""
+    """
+    Yield the local numbers of the entries in one author's log, newest first.
+
+    If the log has forked, the entries of all its branches are included.
+    """
     log = store.ledger.lane(author, lane)
     if log is None:
         return
@@ -157,7 +171,7 @@ def _newest_first(store: EntryStore, author: NodeKey, lane: int) -> Iterator[int
 
 
 def _row(context: Context, n: int) -> AuditEntry:
-    """Describe entry *n*: its author, its grant and which of its operations are valid."""
+    """Build the audit report's row for log entry *n*: its author, grant and valid operations."""
     replica = context.node.replica
     entry, table = replica.entry_store.read(n), replica.table
     views = Views(replica, label=context.labels())
@@ -184,14 +198,19 @@ def _row(context: Context, n: int) -> AuditEntry:
 
 
 def _note(n: int, replica: Replica) -> str | None:
-    """Return a note for a valid entry that is parked or was adopted."""
+    """
+    Return the audit remark for a valid log entry that is a special case, or None.
+
+    The cases are an entry that is not applied yet because its timestamp is in the future, and one
+    that was restored (adopted) after its author was revoked.
+    """
     if n in replica.table.parked:
         return "its timestamp is in the future"
     return "adopted" if n in replica.table.adopted else None
 
 
 def _authority_operations(context: Context, act: AuthorityEntry | None) -> list[AuditOperation]:
-    """Describe an authority entry as a list of operations."""
+    """Describe a log entry that changes permissions, such as a grant, for the audit report."""
     label = context.labels()
     if act is None:
         return []
@@ -220,10 +239,10 @@ def _authority_operations(context: Context, act: AuthorityEntry | None) -> list[
 
 
 def _operations(replica: Replica, entry: Entry, n: int) -> list[AuditOperation]:
-    """Describe each operation of a data entry, with the reason if it is invalid."""
+    """Describe each operation in a log entry that changes data, with the reason if invalid."""
     data, ledger = data_of(entry), replica.entry_store.ledger
     assert data is not None
-    is_valid, births = replica.table.counts(n), replica.store.authorization_origins()
+    is_valid, origins = replica.table.counts(n), replica.store.authorization_origins()
     authority = (
         ledger.adopter(entry.header, entry.id)
         if n in replica.table.adopted
@@ -252,7 +271,7 @@ def _operations(replica: Replica, entry: Entry, n: int) -> list[AuditOperation]:
                 author=entry.header.author,
                 session=data.session,
                 seq=entry.header.seq,
-                births=births,
+                births=origins,
             )
             reason = None if validation.verdict is Verdict.COUNTS else validation.reason
         exists = replica.store.exists(op.node)

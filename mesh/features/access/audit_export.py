@@ -34,7 +34,7 @@ _CHECKPOINT_ENTRIES: Final = 50
 
 
 class AuditOperation(Change):
-    """One operation of an entry, and the reason if it was rejected."""
+    """One operation of an audited log entry: the change, whether it is valid, and if not, why."""
 
     worknode: WorknodeRef | None
     counts: bool
@@ -42,7 +42,7 @@ class AuditOperation(Change):
 
 
 class AuditEntry(TypedDict):
-    """A log entry with its author, grant and validation result."""
+    """One log entry in an audit report, with its author, authorizing grant and validity."""
 
     entry: str
     at: str
@@ -62,7 +62,7 @@ async def write_export(
     context: Context, target: Path, rows: Sequence[AuditEntry], metadata: dict[str, str]
 ) -> None:
     """
-    Write *rows* and the evidence needed to verify them to a new file.
+    Export audited log entries to a new JSON file, with the evidence to verify them offline.
 
     Raises:
         Conflict: *target* exists.
@@ -76,7 +76,7 @@ async def write_export(
     headers = _supporting_headers(replica, requested)
     if (count := len(authority_entries) + len(requested) + len(headers)) > EXPORTED_MAX:
         raise Precondition(
-            f"the export needs {count} entries, but the limit is {EXPORTED_MAX}",
+            f"the audit export needs {count} log entries, but the limit is {EXPORTED_MAX}",
             hint="export fewer entries with --limit",
         )
     document = {
@@ -113,7 +113,12 @@ async def _encoded(replica: Replica, numbers: Iterable[int]) -> AsyncIterator[by
 
 
 def _supporting_headers(replica: Replica, requested: Sequence[int]) -> list[int]:
-    """Return the other entries of revoked, forked or adopted logs, from the first requested on."""
+    """
+    Return the additional log entries whose signed headers an audit export must include.
+
+    If an author was revoked, its log forked, or exported entries were restored after a revocation,
+    a verifier needs that log's hash chain from the first exported entry onwards.
+    """
     table, ledger = replica.table, replica.entry_store.ledger
     first: dict[NodeKey, int] = {}
     for n in requested:
@@ -135,7 +140,11 @@ def _fork_proof(replica: Replica, author: NodeKey, lane: int) -> list[list[str]]
 
 
 def _origins(replica: Replica, requested: Sequence[int]) -> list[list[str | int]]:
-    """Return the origin (parent and key at creation) of each touched Worknode and ancestor."""
+    """
+    Return the original parent and key of each tree item that the exported entries change.
+
+    The items' ancestors are included, so that a verifier can check that a grant covers each item.
+    """
     births = replica.store.births
     origins: dict[WorknodeId, list[str | int]] = {}
 
@@ -163,6 +172,8 @@ def _write(target: Path, text: str) -> None:
         with os.fdopen(os.open(target, flags, 0o600), "w", encoding="utf-8") as file:
             file.write(text)
     except FileExistsError:
-        raise Conflict(f"{target} already exists", hint="choose another file name") from None
+        raise Conflict(
+            f"the export file {target} already exists", hint="choose another file name"
+        ) from None
     except OSError as error:
-        raise StorageError(f"cannot write {target}: {error.strerror}") from error
+        raise StorageError(f"cannot write the audit export {target}: {error.strerror}") from error

@@ -21,7 +21,7 @@ Order = Literal["same", "before", "after", "concurrent"]
 
 
 class EntryRef(TypedDict):
-    """A log entry with its time and author."""
+    """A short description of a log entry: its id, timestamp and author."""
 
     entry: str
     at: str
@@ -29,7 +29,7 @@ class EntryRef(TypedDict):
 
 
 class OrderResult(TypedDict):
-    """The causal order of `first` relative to `second`."""
+    """Whether the write `first` happened before, after or concurrently with the write `second`."""
 
     order: Order
     first: EntryRef
@@ -37,7 +37,11 @@ class OrderResult(TypedDict):
 
 
 async def order(context: Context, args: OrderArgs) -> OrderResult:
-    """Compare two entries by what each author had seen; clocks play no part."""
+    """
+    Report whether one write happened before, after or concurrently with another.
+
+    The order is causal: it depends on what each author had received, not on timestamps.
+    """
     replica = context.node.replica
     first, second = _entry(replica, args["first"]), _entry(replica, args["second"])
     relation: Order
@@ -56,7 +60,11 @@ async def order(context: Context, args: OrderArgs) -> OrderResult:
 
 
 def _entry(replica: Replica, text: str) -> int:
-    """Return the entry with id prefix *text*, or the last entry that wrote to that Worknode."""
+    """
+    Return the local number of the log entry that the user's *text* refers to.
+
+    *text* is a prefix of the entry's id, or names a tree item and means the last write to it.
+    """
     if len(text) >= _DIGITS_MIN and set(text.lower()) <= set("0123456789abcdef"):
         for n in replica.table.starting_with(text.lower()):
             return n

@@ -29,7 +29,11 @@ _CODES: Final = {code: name[3:].lower() for name, code in vars(ops).items() if n
 
 
 class GrantTerms(TypedDict, total=False):
-    """The contents of a grant; absent from a link that is not a readable grant."""
+    """
+    The readable contents of a permission grant: recipient, permissions, scope and expiry.
+
+    These keys are omitted for a step in a delegation chain that is not a readable grant.
+    """
 
     to: str
     to_name: str
@@ -42,7 +46,7 @@ class GrantTerms(TypedDict, total=False):
 
 
 class ChainLink(GrantTerms):
-    """One link of a delegation chain."""
+    """One grant in a chain of delegated permissions, with its issuer and whether it is valid."""
 
     grant: str
     at: str
@@ -53,7 +57,11 @@ class ChainLink(GrantTerms):
 
 
 def chain_of(context: Context, leaf: bytes) -> list[ChainLink]:
-    """Return the stored links of the chain from the founder to the grant *leaf*."""
+    """
+    Describe the chain of delegations that leads from the mesh's root key to the grant *leaf*.
+
+    Grants that this node has not received are omitted, together with those before them.
+    """
     acts = context.node.replica.entry_store.ledger.links.acts
     links = []
     while leaf and (act := acts.get(leaf)) is not None:
@@ -102,7 +110,11 @@ def _link(context: Context, act: AuthorityEntry) -> ChainLink:
 
 
 def _caveat(key: int, value: object) -> str:
-    """Describe a caveat briefly. An unknown caveat denies everything."""
+    """
+    Describe a restriction (caveat) on a grant in a few words, for display.
+
+    A caveat that this version does not know makes the grant allow nothing, and is shown as such.
+    """
     name = _CAVEATS.get(key)
     if name is None:
         return f"caveat {key}, which denies everything"

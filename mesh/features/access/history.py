@@ -1,4 +1,4 @@
-"""The `history` operation: every write to a Worknode, including superseded and invalid ones."""
+"""The `history` operation: every write to a tree item, including superseded and invalid ones."""
 
 from __future__ import annotations
 
@@ -45,7 +45,11 @@ _VERBS: Final = {
 
 
 class Change(TypedDict):
-    """The effect of one operation; only a task result has `text`."""
+    """
+    A description of one write to a tree item: the action, the field and the value.
+
+    `text` is present only if the write records the result of a task.
+    """
 
     did: str
     field: str | None
@@ -54,7 +58,11 @@ class Change(TypedDict):
 
 
 class HistoryRow(Change):
-    """A change with its author and validity; `entry` is None until it is signed and appended."""
+    """
+    One change in a tree item's history, with its author, time and validity.
+
+    `entry` is the id of its log entry, or None if the write is still buffered on this node.
+    """
 
     at: str
     by: str
@@ -86,7 +94,11 @@ async def history(context: Context, args: HistoryArgs) -> list[HistoryRow]:
 
 
 def _skipped(store: Store, worknode_id: WorknodeId) -> frozenset[tuple[object, ...]]:
-    """Return the moves of *worknode_id* that the tree skipped, as (entry id, index)."""
+    """
+    Return the moves of a tree item that had no effect because they would have formed a cycle.
+
+    Each is identified by the id of its log entry and its index within that entry.
+    """
     record = store.worknodes.get(worknode_id)
     effective = store.tree.effective_move_key(worknode_id) or ()
     moves = record.moves if record is not None else ()
@@ -100,7 +112,7 @@ def _rows_of(
     n: int,
     skipped: frozenset[tuple[object, ...]],
 ) -> list[HistoryRow]:
-    """Return one row per operation of entry *n* on *worknode_id*, each with its own timestamp."""
+    """Return a history row for each operation in log entry *n* that changes the given tree item."""
     entry = replica.entry_store.read(n)
     data = data_of(entry)
     if data is None:
@@ -131,7 +143,7 @@ def _rows_of(
 
 
 def invalid_reason(replica: Replica, views: Views, entry: Entry) -> str:
-    """Return why an entry is invalid; for a revocation, include its author and reason."""
+    """Explain why a log entry is invalid; if its grant was revoked, say by whom and why."""
     ledger = replica.entry_store.ledger
     reason, leaf = ledger.judge(entry.header, entry.id)[1], entry.header.leaf
     while reason is Reason.GRANT_VOID and (act := ledger.links.acts.get(leaf)) is not None:
@@ -175,7 +187,7 @@ def describe_change(op: Op) -> Change:
 
 
 def _decision(payload: ops.SetAdd) -> Decision | None:
-    """Return the voters' decision that *payload* records, if any."""
+    """Decode the majority decision on a field's value that a write records; None if it has none."""
     if (payload.ns, payload.name) != DECISIONS[:2] or not isinstance(payload.value, bytes):
         return None
     try:

@@ -1,4 +1,4 @@
-"""Short references to members and Worknodes in results."""
+"""Short references to member nodes and tree items, for use in results."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from mesh.worknode.text import id_text
 
 
 class MemberRef(TypedDict):
-    """A member's key and name."""
+    """A reference to a node of the mesh in a command's result: its public key and name."""
 
     node_id: str
     name: str
 
 
 class WorknodeRef(TypedDict):
-    """A Worknode's id and title."""
+    """A reference to a tree item, such as a task, in a command's result: id, short id and title."""
 
     id: str
     short: str
@@ -26,7 +26,7 @@ class WorknodeRef(TypedDict):
 
 
 def worknode_ref(replica: Replica, worknode_id: WorknodeId) -> WorknodeRef:
-    """Return a reference to an existing Worknode."""
+    """Return the id, short id and title of an existing tree item, for a command's result."""
     return {
         "id": id_text(worknode_id),
         "short": short_id(replica, worknode_id),

@@ -35,13 +35,13 @@ _DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
 
 
 class AuthorEntries(MemberRef):
-    """The number of affected entries by one author."""
+    """An author, and how many of its log entries a revocation or its reversal affects."""
 
     entries: int
 
 
 class Impact(TypedDict):
-    """The entries and Worknodes affected by a change of authority."""
+    """A summary of the log entries and tree items that a revocation or its reversal affects."""
 
     entries: int
     authors: list[AuthorEntries]
@@ -50,14 +50,14 @@ class Impact(TypedDict):
 
 
 class Scope(TypedDict):
-    """The Worknode to which a revocation is limited."""
+    """The tree item, by id and title, to whose subtree a revocation of permissions is limited."""
 
     id: str
     title: str
 
 
 class RevokeResult(Impact):
-    """A revocation, or its preview if `done` is false."""
+    """The result of revoking permissions with `mesh revoke`; only a preview if `done` is false."""
 
     what: str
     name: str
@@ -72,7 +72,11 @@ class RevokeResult(Impact):
 
 
 class AdoptResult(MemberRef, Impact):
-    """An adoption, or its preview if `done` is false."""
+    """
+    The result of `mesh adopt`, which makes a revoked author's writes valid again.
+
+    It is only a preview if `done` is false.
+    """
 
     done: bool
     adoption: str | None
@@ -93,8 +97,8 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
     grants = [grant for leaves in revocable_grants.values() for grant in leaves]
     if not grants:
         raise Denied(
-            f"this node may not revoke {target.name}: it did not issue that grant, directly or "
-            "through other members",
+            f"this node may not revoke the permissions of {target.name}: it did not grant them, "
+            "directly or through nodes that it invited",
             hint=f"ask {issuer_names(context, target.grants)} to revoke it",
         )
     plans = [plan_revocation(replica.entry_store, grant, since_ms) for grant in grants]
@@ -140,15 +144,15 @@ async def adopt(context: Context, args: AdoptArgs) -> AdoptResult:
         )
     if replica.entry_store.ledger.retires(author):
         raise Denied(
-            f"cannot adopt the writes of {member.name}: it founded the mesh, so no member has "
-            "authority over it",
-            hint="if that machine comes back, invite it, and it will repeat its invalid writes",
+            f"cannot restore the revoked writes of {member.name}: that node created the mesh, so "
+            "no other member has authority over it",
+            hint="if that machine comes back, invite it again; it will then redo those writes",
         )
     if may_adopt(replica.writer, author, node.now()) is None:
         raise Denied(
-            f"this node may not adopt the writes of {member.name}: it did not admit that member, "
-            "directly or through others",
-            hint="run this on the node that invited the member, or on the mesh's founder",
+            f"this node may not restore the revoked writes of {member.name}: it did not admit "
+            "that member, directly or through others",
+            hint="run this on the node that invited the member, or that created the mesh",
         )
     result: AdoptResult = {
         "name": member.name,
@@ -165,14 +169,14 @@ async def adopt(context: Context, args: AdoptArgs) -> AdoptResult:
 
 
 def _outdated(context: Context) -> list[MemberRef]:
-    """Return the connected peers whose version ignores revocations."""
+    """Return the connected peers that run a version too old to enforce revocations."""
     peers = context.node.status()["outdated"]
     assert isinstance(peers, list)
     return peers
 
 
 def _scoped_to(replica: Replica, target: Target, worknode_id: WorknodeId) -> Target:
-    """Return *target* with only the grants that are scoped to exactly this Worknode."""
+    """Narrow what is to be revoked to the grants whose scope is exactly the given tree item."""
     links = replica.entry_store.ledger.links
     authorities = ((leaf, links.acts[leaf].passes) for leaf in target.grants)
     scoped = tuple(
@@ -180,14 +184,15 @@ def _scoped_to(replica: Replica, target: Target, worknode_id: WorknodeId) -> Tar
     )
     if not scoped or worknode_id == replica.store.root:
         raise Precondition(
-            f"{target.name} has no grant limited to {title_of(replica, worknode_id)}",
+            f"nothing to revoke: {target.name} has no grant limited to the item "
+            f"{title_of(replica, worknode_id)}",
             hint="omit --on to revoke its mesh-wide permissions",
         )
     return evolve(target, grants=scoped)
 
 
 def parse_since(text: str | None, now_ms: int) -> int | None:
-    """Parse a past time: a duration counts back from now, and a date means its midnight."""
+    """Parse a `--since` value into Unix ms: a duration ago, a date's midnight, or a time."""
     if not text:
         return None
     try:
@@ -197,14 +202,18 @@ def parse_since(text: str | None, now_ms: int) -> int | None:
     since_ms = parse_instant(text, now_ms, LocalZone())
     if since_ms > now_ms:
         raise UsageError(
-            f"{text!r:.80} is in the future",
+            f"the time {text!r:.80} for --since is in the future",
             hint="use a time such as 2h, 2026-12-24 or 2026-12-24 18:00",
         )
     return since_ms
 
 
 def _removed_members(context: Context, plans: list[RevocationPlan]) -> list[MemberRef]:
-    """Return the members that would lose their membership, including those the target invited."""
+    """
+    Return the nodes that these revocations would remove from the mesh.
+
+    That includes nodes whose membership derives from an invitation by a revoked node.
+    """
     ledger, label = context.node.replica.entry_store.ledger, context.labels()
     revoked = {grant for plan in plans for grant in plan.grants}
     removed: list[MemberRef] = []
@@ -223,7 +232,7 @@ def _removed_members(context: Context, plans: list[RevocationPlan]) -> list[Memb
 
 
 async def impact_of(context: Context, entries: Sequence[int]) -> Impact:
-    """Summarize the authors of *entries* (local numbers) and the Worknodes that they touch."""
+    """Summarize who wrote the given log entries, and which tree items those entries change."""
     replica, label = context.node.replica, context.labels()
     by_author: dict[NodeKey, int] = {}
     nodes: dict[WorknodeId, None] = {}

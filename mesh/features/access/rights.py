@@ -19,7 +19,7 @@ EXPIRY_WARNING_MS: Final = 7 * 86_400_000
 
 
 class ExpiringGrant(TypedDict):
-    """A grant to or from this node that expires soon, and that no other grant replaces."""
+    """A permission grant to or from this node that expires soon, and that no later one replaces."""
 
     holder: str
     paths: list[str]
@@ -27,7 +27,7 @@ class ExpiringGrant(TypedDict):
 
 
 def grant_end_ms(replica: Replica, entry: int) -> int:
-    """Return when the grant under which a log entry was written expires; 0 if it is revoked."""
+    """Return when the grant that authorized a log entry expires, in Unix ms; 0 if it is revoked."""
     ledger = replica.entry_store.ledger
     author, leaf = replica.table.authors[entry], replica.table.leaves[entry]
     used = ledger.authority(leaf, author)
@@ -40,8 +40,9 @@ def has_lost_permission(
     """
     Whether the author of the log entry numbered *entry* has since lost its permission.
 
-    That is so if the grant that it wrote under is revoked or has expired by *at_ms*, and no other
-    grant gives its node one of *perms* on the Worknode. A revoked session never regains it.
+    That is so if the grant that authorized the entry is revoked or has expired by *at_ms*, and no
+    other grant gives the author's node one of *perms* on the tree item *worknode_id*. An agent
+    whose own grant was revoked does not fall back on its node's permissions.
     """
     ledger = replica.entry_store.ledger
     author, leaf = replica.table.authors[entry], replica.table.leaves[entry]
@@ -61,14 +62,18 @@ def has_lost_permission(
 
 
 def _grants(ledger: Ledger, member: NodeKey, at_ms: int) -> Iterator[Authority]:
-    """Yield the grants to *member*, without those of its sessions, that are valid at *at_ms*."""
+    """
+    Yield the unrevoked permission grants to the node *member* that are valid at *at_ms*.
+
+    Grants to individual agents on that node are excluded.
+    """
     for leaf, grant in ledger.grants_to(member):
         if grant.akind == MEMBER and at_ms < grant.exp_ms and not ledger.cuts_of(leaf):
             yield grant
 
 
 def expiring_grants(context: Context) -> list[ExpiringGrant]:
-    """Return the grants that this node holds or has issued and that expire soon."""
+    """Return the permission grants to or from this node that expire within a week, unreplaced."""
     replica, now_ms = context.node.replica, context.node.now().wall_ms
     ledger, expiring = replica.entry_store.ledger, []
     for member in ledger.members():

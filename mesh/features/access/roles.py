@@ -29,7 +29,7 @@ TASK_TTL: Final = "1h"
 
 
 class RoleView(TypedDict):
-    """A role and its permissions."""
+    """A role, which is a named set of permissions, as commands display it."""
 
     name: str
     help: str
@@ -39,7 +39,7 @@ class RoleView(TypedDict):
 
 
 class GrantResult(MemberRef):
-    """A new grant and the member that received it."""
+    """The result of `mesh grant`: the permissions granted, their scope, and the receiving node."""
 
     worknode: WorknodeRef
     role: str | None
@@ -70,7 +70,7 @@ async def role(context: Context, args: RoleArgs) -> RoleView:
         raise UsageError(str(error), hint="use a list such as read,comment,claim") from None
     if not perms & permissions.READ:
         raise UsageError(
-            "a role must allow `read`",
+            "a role must include the `read` permission",
             hint="add `read` to --allow; every member stores all data, so reading cannot be denied",
         )
     description = (
@@ -95,11 +95,11 @@ def _role_view(role: Role) -> RoleView:
 
 
 async def restrict(context: Context, args: RestrictArgs) -> RoleView:
-    """Restrict one agent session of this node to a role, by issuing it a narrower grant."""
+    """Limit a named agent on this node to a role's permissions, by issuing it a narrower grant."""
     await context.node.settled()
     node, store = context.node, context.node.replica.store
-    requested, standing = role_of(store, args["role"]), node.replica.writer.session_grants
-    own = next(iter(standing.candidates(b"", node.now())), None)
+    requested, session_grants = role_of(store, args["role"]), node.replica.writer.session_grants
+    own = next(iter(session_grants.candidates(b"", node.now())), None)
     available = own.perms & ~permissions.DELEGATE if own else 0
     if own is None or not available & ~requested.perms:
         raise Precondition(
@@ -127,15 +127,15 @@ async def grant(context: Context, args: GrantArgs) -> GrantResult:
     assert member.node is not None
     if not member.grants:
         raise Precondition(
-            f"{member.name} founded this mesh and already has every permission"
+            f"{member.name} created this mesh and already has every permission"
             if member.node in replica.entry_store.ledger.links.roots
-            else f"{member.name} is no longer a member",
+            else f"cannot grant permissions to {member.name}: it is no longer a member",
             hint="to admit a node, use `mesh invite`",
         )
     if not args["on"] and not args["role"]:
         raise UsageError(
-            "the grant needs an item or a role",
-            hint="name an item, or use --role for the whole mesh",
+            "the grant needs an item or a role, to define what it allows",
+            hint="name an item, such as a task, to give access to it, or use --role for the mesh",
         )
     scope = resolve(replica, args["on"]) if args["on"] else replica.store.root
     requested = role_of(replica.store, args["role"]) if args["role"] else None

@@ -19,7 +19,7 @@ from mesh.worknode.reading import read_fields
 
 
 def ownership_filter(context: Context) -> Callable[[WorknodeId], bool]:
-    """Return a test of whether the caller holds a Worknode or is assigned to it."""
+    """Return a predicate for whether the caller has claimed a tree item or is assigned to it."""
     replica, caller = context.node.replica, Caller.of(context)
     names = names_of(context, caller)
 
@@ -33,18 +33,22 @@ def ownership_filter(context: Context) -> Callable[[WorknodeId], bool]:
 
 
 def assignees(replica: Replica, worknode_id: WorknodeId) -> list[str]:
-    """Return a Worknode's assignees, as they were written."""
+    """Return the names of those assigned to a task or other item, sorted and not normalized."""
     members = read_fields(replica, worknode_id).members(NS_PLAIN, "assignees", SET)
     return sorted(name for name in members if isinstance(name, str))
 
 
 def name_of(context: Context) -> str:
-    """Return the name under which the caller is assigned tasks."""
+    """Return the name to record when assigning a task to the caller: its agent or node name."""
     return sessions.label(context.session) or context.node.name
 
 
 def names_of(context: Context, caller: Caller) -> frozenset[str]:
-    """Return all names of the caller, normalized for comparison."""
+    """
+    Return every name by which a task may be assigned to the caller, normalized for matching.
+
+    These are its agent, session and node names, and the name of the OS user that runs the node.
+    """
     replica = context.node.replica
     agent = agent_name(replica, agent_of(replica, caller.author, caller.session))
     names = {context.node.name, sessions.label(context.session), agent}

@@ -42,12 +42,15 @@ _OUTCOMES: Final[dict[str, AttemptOutcome]] = {
 
 class Attempt(TypedDict):
     """
-    One claim under which a task was worked on. Reviews and landings use attempt numbers too.
+    One attempt at a task: who claimed it, when, how it ended and what resources it used.
+
+    Attempt numbers can have gaps, because claims to review or merge the work take numbers too.
 
     Attributes:
-        outcome: `delivered` has no verdict yet, and `rejected` failed its review or landing;
-            `duplicate` finished after another attempt's result; `lost` was taken over or lost a
-            race; `released` and `asked` ended without using one of the task's retries.
+        outcome: `delivered` means submitted and awaiting review or merge, and `rejected` that one
+            of those failed; `duplicate` finished after another attempt's result; `lost` was taken
+            over or lost a race for the claim; `released` and `asked` (stopped to ask a question)
+            ended without using one of the task's retries.
         reason: The failure reason, the question, or the first line of the result.
         agent: The coding agent that ran; `agent_session` is the id with which it can be resumed.
     """
@@ -66,7 +69,11 @@ class Attempt(TypedDict):
 
 
 def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]) -> list[Attempt]:
-    """Return the latest attempts on a task, oldest first; *questions* are those of the task."""
+    """
+    Return the latest attempts by agents to do a task, oldest first.
+
+    *questions* are those asked on the task, and identify the attempts that ended with a question.
+    """
     replica = context.node.replica
     state = replica.store.task_state(task_id)
     questions_by_attempt = {question["attempt"]: question["text"] for question in questions}

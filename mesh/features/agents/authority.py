@@ -14,7 +14,7 @@ _AGENT_PROGRAMS = ("worker-", "claude", "codex", "cursor", "gemini", "opencode")
 
 
 def permission_filter(context: Context, perms: int) -> Callable[[WorknodeId], bool]:
-    """Return a test of whether one of the caller's grants gives all of *perms* on a Worknode."""
+    """Return a predicate for whether the caller has all the permissions *perms* on a tree item."""
     replica = context.node.replica
     grants = replica.writer.session_grants.candidates(
         session_id(context.session), context.node.now()
@@ -29,24 +29,25 @@ def permission_filter(context: Context, perms: int) -> Callable[[WorknodeId], bo
 
 
 def has_anywhere(context: Context, perms: int) -> bool:
-    """Return whether the caller has *perms* on any part of the tree."""
-    standing = context.node.replica.writer.session_grants
-    grants = standing.candidates(session_id(context.session), context.node.now())
+    """Return whether the caller has all the permissions *perms* on at least one subtree."""
+    session_grants = context.node.replica.writer.session_grants
+    grants = session_grants.candidates(session_id(context.session), context.node.now())
     return any(not perms & ~grant.perms for grant in grants)
 
 
 def is_restricted_to_fields(context: Context) -> bool:
-    """Return whether a grant of the caller allows only certain fields or operations."""
-    standing = context.node.replica.writer.session_grants
-    grants = standing.candidates(session_id(context.session), context.node.now())
+    """Return whether any of the caller's grants is limited to certain fields or kinds of write."""
+    session_grants = context.node.replica.writer.session_grants
+    grants = session_grants.candidates(session_id(context.session), context.node.now())
     return any(key in {CAVEAT_FIELDS, CAVEAT_OPS} for grant in grants for key, _ in grant.caveats)
 
 
 def is_agent(context: Context) -> bool:
     """
-    Return whether the caller is recognisably a worker, a coding agent or a program with a token.
+    Return whether the caller appears to be an automated agent rather than a person.
 
-    This prevents mistakes, not deception: a process can give itself any session name.
+    It recognizes task workers, coding agents and programs that use an API token. This prevents
+    mistakes, not deception: a process can choose the name by which it is judged.
     """
     if context.token is not None or context.outer_operation == "mcp":
         return not context.is_person

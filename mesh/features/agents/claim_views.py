@@ -32,7 +32,7 @@ LeaseState = Literal["held", "silent", "over"]
 
 
 class ClaimView(TypedDict):
-    """A claim as a JSON document; see `claim_view`."""
+    """The JSON form of an agent's claim on a task: who made it, when, and its lease's state."""
 
     agent: str | None
     name: str
@@ -48,7 +48,7 @@ class ClaimView(TypedDict):
 
 
 class ResultView(TypedDict):
-    """The result of one attempt: a line of text, or the id of a document."""
+    """The result of one attempt at a task: a line of text, or the id of a document that has it."""
 
     by: str
     attempt: int
@@ -58,7 +58,7 @@ class ResultView(TypedDict):
 
 
 class WorkView(WorknodeSummary):
-    """A task with its claim, its accepted result, and the results of duplicate attempts."""
+    """A task with its claim, its accepted result, and results from agents that also finished it."""
 
     claim: ClaimView | None
     result: ResultView | None
@@ -66,7 +66,7 @@ class WorkView(WorknodeSummary):
 
 
 class TaskRef(TypedDict):
-    """A task that another document refers to."""
+    """The id, title and status of a task, for mentioning it within another command result."""
 
     id: str
     short: str
@@ -76,48 +76,52 @@ class TaskRef(TypedDict):
 
 @frozen
 class Caller:
-    """The caller: this node, and one of its sessions."""
+    """The identity of the agent calling an operation: its node's key and its session id."""
 
     author: NodeKey
     session: bytes
 
     @classmethod
     def of(cls, context: Context) -> Caller:
-        """Return the caller of the current operation."""
+        """Return the identity (node key and session id) of the agent calling this operation."""
         return cls(context.node.node_key, session_id(context.session))
 
     def has_made(self, replica: Replica, claim: Step) -> bool:
-        """Return whether this caller made the claim."""
+        """Return whether this calling agent is the one that made the given claim on a task."""
         author = replica.author_of(claim.at)
         return author == self.author and claim.session == self.session
 
     def last_claim(self, replica: Replica, state: TaskState) -> Step | None:
-        """Return the caller's latest claim on a task, valid or not."""
+        """Return this calling agent's latest claim on a task, even if it has ended, or None."""
         own = [claim for claim in state.claims.values() if self.has_made(replica, claim)]
         return max(own, key=lambda claim: claim.attempt, default=None)
 
 
 def holder_name(context: Context, claim: Step) -> str:
-    """Return the display name of the agent that made a claim."""
+    """Return the display name of the agent that made the given claim on a task."""
     return actor_name(context, context.node.replica.author_of(claim.at), claim.session)
 
 
 def actor_name(context: Context, author: NodeKey, session: bytes) -> str:
-    """Return the display name of a session's agent, or else of its node."""
+    """Return the display name of the agent with this node key and session id, or of its node."""
     replica = context.node.replica
     name = agent_name(replica, agent_of(replica, author, session))
     return name or Views(replica, label=context.labels()).who(author)
 
 
 def current_delivery(replica: Replica, task_id: WorknodeId) -> Delivery | None:
-    """Return the task's submitted result (delivery), unless it was rejected or superseded."""
+    """Return the work submitted on a task for review or merge, unless rejected or superseded."""
     record = replica.store.worknodes.get(task_id)
     delivery = record and delivery_of(record, record.task_state(replica.store.order))
     return delivery if delivery and delivery.is_current else None
 
 
 def claim_for_result(replica: Replica, task_id: WorknodeId, result: Step) -> Step:
-    """Return the claim under which a result's work was done: the agent's, not the reviewer's."""
+    """
+    Return the claim of the agent that did the work for a task's result.
+
+    If a reviewer recorded the result, this is the claim of the agent that submitted the work.
+    """
     state = replica.store.task_state(task_id)
     delivery = current_delivery(replica, task_id) if result is state.result else None
     delivered = delivery and state.claims.get((replica.author_of(delivery.dot), delivery.attempt))
@@ -126,10 +130,11 @@ def claim_for_result(replica: Replica, task_id: WorknodeId, result: Step) -> Ste
 
 def claim_view(context: Context, task_id: WorknodeId, caller: Caller) -> ClaimView | None:
     """
-    Return the task's current claim, else the caller's last claim on it, else None.
+    Describe the current claim on a task, or else the caller's last one; None if neither exists.
 
-    `lease` is `held`, `silent` (expired, so that others are offered the task) or `over`. `away`
-    means that the holder's node is unresponsive. `told` is how a finished claim ended.
+    `lease` is `held`, `silent` (expired, so that others are offered the task) or `over` (the claim
+    has ended). `away` means that the claimant's node is unresponsive, `won` that the current claim
+    is the caller's, and `told` is how a finished claim ended.
     """
     replica = context.node.replica
     state = replica.store.task_state(task_id)
@@ -155,24 +160,28 @@ def claim_view(context: Context, task_id: WorknodeId, caller: Caller) -> ClaimVi
 
 
 def is_lease_expired(context: Context, task_id: WorknodeId) -> bool:
-    """Return whether the holder's lease has expired, so that others are offered the task."""
+    """Return whether the lease of the claim on a task has expired, so others may take it over."""
     return offers.is_holder_unresponsive(context.node.beats, context.node.replica.store, task_id)
 
 
 def is_unresponsive(context: Context, author: NodeKey) -> bool:
-    """Return whether a node is unresponsive. A person's claim there still does not expire."""
+    """
+    Return whether the node *author* has missed enough heartbeats to be considered down.
+
+    This does not imply that its claims have expired: those made by people never do.
+    """
     beats = context.node.beats
     return beats.silent(author, lease_ms=LEASE_BEATS * beats.beat_ms)
 
 
 def claim_outcome(state: TaskState, claim: Step) -> str | None:
-    """Return how a claim has ended; None while it is valid."""
+    """Return how a claim on a task ended, such as by release or failure; None if still active."""
     outcome = state.outcomes.get(claim.at, HOLDS)
     return None if outcome == HOLDS else outcome
 
 
 def work_view(context: Context, task_id: WorknodeId) -> WorkView:
-    """Return a task with its claim and results, as the caller sees them."""
+    """Describe a task for output, with its current claim (or the caller's last) and its results."""
     replica = context.node.replica
     state = replica.store.task_state(task_id)
 
@@ -197,12 +206,12 @@ def work_view(context: Context, task_id: WorknodeId) -> WorkView:
 
 
 def task_ref(task: WorknodeSummary) -> TaskRef:
-    """Reduce a task to the keys that identify it inside another document."""
+    """Reduce a task's summary to its id, short id, title and status."""
     return TaskRef(id=task["id"], short=task["short"], title=task["title"], status=task["status"])
 
 
 def result_summary(replica: Replica, result: Step) -> str | None:
-    """Return a result in one line: its text, or the title of its document."""
+    """Summarize a task's result in one line: its text, or the title of the document that has it."""
     value = result.value[1] if isinstance(result.value, tuple) else None
     if isinstance(value, str):
         return value
@@ -223,13 +232,11 @@ def last_failure(replica: Replica, task: WorknodeId) -> str | None:
 
 
 def next_step_hint(status: str, short: str) -> str:
-    """Return a hint on how to make a task with this *status* claimable."""
+    """Return a hint that names the command to make a task with this *status* claimable again."""
     match status:
         case "failed" | "expired":
             return f"requeue it: mesh redrive {short}"
-        case "completed":
-            return f"reopen it: mesh reopen {short}"
-        case "blocked" | "cancelled":
+        case "completed" | "blocked" | "cancelled":
             return f"reopen it: mesh reopen {short}"
         case _:
             return "see what it waits for: mesh ready --explain"
@@ -247,6 +254,6 @@ def _id_list(replica: Replica, task_ids: Sequence[WorknodeId]) -> str:
 
 
 def _marked_id(replica: Replica, task_id: WorknodeId) -> str:
-    """Return a short id, marked if the task has failed, since waiting for it is futile."""
+    """Return the short id of a task that blocks another, with "(failed)" added if it has failed."""
     has_failed = read_fields(replica, task_id).register(*STATUS) == "failed"
     return short_id(replica, task_id) + (" (failed)" if has_failed else "")

@@ -13,7 +13,11 @@ from mesh.worknode.view import WorknodeView, kind_of
 
 
 def with_live_fields(context: Context, agent: WorknodeId, view: WorknodeView) -> WorknodeView:
-    """Return the view of a session's agent, with its status and current work filled in."""
+    """
+    Add an agent's current status, task and project to the displayed view of its record.
+
+    These are derived from task claims and heartbeats rather than stored.
+    """
     node, replica = context.node, context.node.replica
     origin = replica.store.births.get(agent)
     if origin is None or origin.parent != folder(replica):

@@ -27,7 +27,7 @@ _PREFIX_CHARACTERS_MIN: Final = 4
 
 @frozen
 class Target:
-    """A principal: its display name, and the grants that revoking it would end."""
+    """A node, agent or invitation named by a user, with the grants that revoking it would end."""
 
     what: str
     name: str
@@ -38,7 +38,11 @@ class Target:
 
 
 def target_of(context: Context, reference: str) -> Target:
-    """Resolve *reference* to a ticket, to a node by its name or key, or to an agent."""
+    """
+    Resolve a user's *reference* to the invitation, node or agent whose access is to be revoked.
+
+    Raise an error if it is unknown or ambiguous, or has no grants to revoke.
+    """
     if reference.strip().lower().startswith(TICKET_PREFIX):
         return _ticket(context.node.replica, reference)
     matches = nodes_of(context, reference) or agents_of(context, reference)
@@ -49,7 +53,10 @@ def target_of(context: Context, reference: str) -> Target:
         )
     if len(matches) > 1:
         names = ", ".join(f"{match.name}" for match in matches)
-        raise Conflict(f"{reference!r:.80} is ambiguous: {names}", hint="use the id instead")
+        raise Conflict(
+            f"the node or agent name {reference!r:.80} is ambiguous: {names}",
+            hint="use the id instead",
+        )
     (target,) = matches
     if not target.grants:
         is_leader = target.node is not None and context.node.replica.entry_store.ledger.leads(
@@ -57,7 +64,7 @@ def target_of(context: Context, reference: str) -> Target:
         )
         raise Precondition(
             _why_nothing_to_revoke(context, target),
-            hint="if that key is lost or stolen, take the mesh over with its recovery code: "
+            hint="if that node's key is lost or stolen, replace it using the mesh's recovery code: "
             "mesh recover"
             if is_leader and target.what == "node"
             else "`mesh status` lists the revoked members",
@@ -66,7 +73,7 @@ def target_of(context: Context, reference: str) -> Target:
 
 
 def _why_nothing_to_revoke(context: Context, target: Target) -> str:
-    """Return why the target has no grant to revoke."""
+    """Explain why a node or agent has no permission grant that could be revoked."""
     ledger = context.node.replica.entry_store.ledger
     if target.what == "agent":
         return (
@@ -77,7 +84,7 @@ def _why_nothing_to_revoke(context: Context, target: Target) -> str:
     if ledger.rotation is not None and ledger.retires(target.node):
         return revoked_by(ledger, ledger.rotation)
     if target.node in ledger.links.roots:
-        return f"{target.name} founded this mesh, so no member can revoke its key"
+        return f"{target.name} created this mesh, so no member can revoke its key"
     cuts = (cut for act in ledger.grants_held(target.node) for cut in ledger.cuts_of(act.id))
     cut = next(cuts, None)
     return revoked_by(ledger, cut) if cut else f"{target.name} is not a member"
@@ -95,16 +102,18 @@ def _ticket(replica: Replica, reference: str) -> Target:
 
 
 def node_of(context: Context, reference: str) -> Target:
-    """Resolve *reference* to one node, whether or not it is still a member."""
+    """Find the one node with this name or key prefix, even if it is no longer a mesh member."""
     matches = nodes_of(context, reference)
     if not matches:
         raise NotFound(
-            f"no member is named {reference!r:.80}", hint="`mesh status` lists the revoked members"
+            f"no member of this mesh is named {reference!r:.80}",
+            hint="`mesh status` lists the revoked members",
         )
     if len(matches) > 1:
         ids = ", ".join(match.node.hex()[:8] for match in matches if match.node)
         raise Conflict(
-            f"{reference!r:.80} matches {len(matches)} nodes", hint=f"use one of these ids: {ids}"
+            f"the name {reference!r:.80} matches {len(matches)} nodes",
+            hint=f"use one of these ids: {ids}",
         )
     return matches[0]
 
@@ -144,7 +153,7 @@ def _is_node(replica: Replica, author: NodeKey) -> bool:
 
 
 def agents_of(context: Context, reference: str) -> list[Target]:
-    """Find agents by display name, session or id."""
+    """Return the agents whose display name, session name or id prefix matches *reference*."""
     replica = context.node.replica
     agents = []
     for agent in replica.store.siblings(folder(replica)):
@@ -175,6 +184,6 @@ def display_name(context: Context, peer_key: NodeKey) -> str:
 
 
 def issuer_names(context: Context, grants: Iterable[bytes]) -> str:
-    """Return the names of the members that issued these grants."""
+    """Return the comma-separated names of the nodes that issued these permission grants."""
     acts = context.node.replica.entry_store.ledger.links.acts
     return ", ".join(sorted({display_name(context, acts[g].header.author) for g in grants}))

@@ -22,7 +22,7 @@ _PREFIXES: Final = {"question": "Question: ", "answer": "Answer: "}
 
 
 class Answer(TypedDict):
-    """An answer, with its author and time."""
+    """An answer to a question on a task: its text, author and time."""
 
     text: str
     by: str
@@ -30,7 +30,11 @@ class Answer(TypedDict):
 
 
 class Question(Answer):
-    """A question, the attempt that asked it (None if there was no claim), and its answer."""
+    """
+    A question asked on a task, with its answer if it has one.
+
+    `attempt` is the number of the attempt that asked it, or None if the asker had no claim.
+    """
 
     attempt: int | None
     answer: Answer | None
@@ -44,7 +48,7 @@ def dialogue_write(
     author: str,
     attempt: int | None = None,
 ) -> Append:
-    """Return the comment that records a question or an answer."""
+    """Return the write that adds a question or an answer to a task, as a comment."""
     comment: dict[str, object] = {"type": kind, "author": author, "text": _PREFIXES[kind] + text}
     if attempt is not None:
         comment["attempt"] = attempt
@@ -52,7 +56,7 @@ def dialogue_write(
 
 
 def questions_of(context: Context, task_id: WorknodeId) -> list[Question]:
-    """Return the questions on a task, oldest first."""
+    """Return the questions that were asked on a task, with their answers, oldest first."""
     questions: list[Question] = []
     for hlc, _, value in log(context.node.replica, task_id, NS_COMMENT, _COMMENTS):
         match comment := to_json(value):
@@ -72,5 +76,5 @@ def questions_of(context: Context, task_id: WorknodeId) -> list[Question]:
 
 
 def is_dialogue(comment: object) -> bool:
-    """Whether a comment, as a view shows it, is a question or an answer."""
+    """Whether a task's comment, in its JSON form, is a question or an answer."""
     return isinstance(comment, dict) and comment.get("type") in ("question", "answer")

@@ -1,8 +1,8 @@
 """
-The agent registry: each session gets a Worknode in the agents folder at its first claim.
+The agent registry: each agent session gets an item in the agents folder at its first claim.
 
-The id is derived from the node's key and the session. Any replica can thus tell whose a claim is,
-and a session never gets a second Worknode.
+The item's id is derived from the node's key and the session. Any replica can thus determine which
+agent made a claim, and a session never gets a second item.
 """
 
 from __future__ import annotations
@@ -32,12 +32,17 @@ _CROSS_REGION_PREFIX: Final = "helped "
 
 
 def folder(replica: Readable) -> WorknodeId:
-    """Return the id of the agents folder, whether or not it exists."""
+    """Return the id of the tree folder that contains all agent records, even if not yet created."""
     return folder_of(replica.store.root)
 
 
 def agent_of(replica: Readable, author: NodeKey, session: bytes) -> WorknodeId:
-    """Return the id of a session's agent. *session* is `H16(session, name)` or empty."""
+    """
+    Return the id of the record of the agent identified by a node's key and a session id.
+
+    *session* is the 16-byte hash of the agent's session name, or empty for the node's default
+    agent. The id is computed, so the record need not exist.
+    """
     return worknode_id(folder(replica), CLASS_OWN, own_key(author, session or NO_SESSION))
 
 
@@ -45,9 +50,10 @@ def agent_writes(
     replica: Replica, session: str, process: str, *, node_name: str, region: str
 ) -> list[Write]:
     """
-    Return the writes that create a session's agent, or update its machine group and OS *process*.
+    Return the writes that create or update the record of the local agent named *session*.
 
-    There are none if it is up to date.
+    The record includes the agent's location label (*region*) and its OS *process*. There are no
+    writes if it is up to date.
     """
     session_key = session_id(session)
     agent, parent = agent_of(replica, replica.author, session_key), folder(replica)
@@ -83,13 +89,17 @@ def _is_alive(process: str) -> bool:
 
 
 def cross_region_write(replica: Readable, session: str, region: str) -> Write:
-    """Return the write that counts one more task completed for another region."""
+    """Return the write that counts a task that an agent completed for another location (region)."""
     agent = agent_of(replica, replica.author, session_id(session))
     return Increment(agent, NS_SELF, _CROSS_REGION_PREFIX + region, 1)
 
 
 def cross_region_counts(replica: Readable) -> dict[str, Counter[str]]:
-    """Count, per region, the tasks completed for each other region. Cost: O(agents)."""
+    """
+    Count the tasks that agents in each location (region) completed for each other location.
+
+    The result is keyed by the agents' region, and then by the tasks'. Cost: O(agents).
+    """
     counts: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for agent in replica.store.tree.family(folder(replica)):
         reader = read_fields(replica, agent)
@@ -101,13 +111,13 @@ def cross_region_counts(replica: Readable) -> dict[str, Counter[str]]:
 
 
 def session_name(replica: Readable, agent: WorknodeId) -> str:
-    """Return an agent's session name; empty if it is unknown here."""
+    """Return the session name under which an agent acts on its node; empty if not known here."""
     name = read_fields(replica, agent).register(NS_SELF, _SESSION)
     return name if isinstance(name, str) else ""
 
 
 def session_label(replica: Replica, author: NodeKey, session: bytes) -> str | None:
-    """Return the name of a session on any node; None if it has none or is unknown here."""
+    """Return the display name for an agent's session id on node *author*; None if unknown."""
     if not session:
         return None
     if name := session_name(replica, agent_of(replica, author, session)):
@@ -120,17 +130,21 @@ def session_label(replica: Replica, author: NodeKey, session: bytes) -> str | No
 
 
 def process_of(replica: Readable, agent: WorknodeId) -> sessions.Process | None:
-    """Return the process whose exit ends an agent's session; None if there is none."""
+    """Return the OS process whose exit means that the agent is gone; None if none is recorded."""
     process = read_fields(replica, agent).register(NS_SELF, _PROCESS)
     return sessions.read_process(process) if isinstance(process, str) else None
 
 
 def agent_name(replica: Readable, agent: WorknodeId) -> str:
-    """Return an agent's display name; empty if it is unknown here."""
+    """Return an agent's display name; empty if this node has no record of the agent."""
     name = read_fields(replica, agent).register(NS_PLAIN, "title")
     return name if isinstance(name, str) else ""
 
 
 def agent_text(replica: Readable, agent: WorknodeId) -> str | None:
-    """Return an agent's id, or None if it has no Worknode because it may not create one."""
+    """
+    Return the id of an agent's record as text, or None if the record does not exist.
+
+    An agent has no record if it lacks the permission to create one.
+    """
     return id_text(agent) if replica.store.exists(agent) else None

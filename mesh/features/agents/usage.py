@@ -33,10 +33,11 @@ _LABELS: Final = ("agent", "agent_session", "model")
 
 class Usage(TypedDict):
     """
-    The total of one or more attempts. What no attempt has reported is None.
+    The total time, LLM tokens and cost of one or more attempts at tasks; None if unreported.
 
     `input_tokens` excludes `cached_tokens`, and `tokens` is the sum of all three counts.
-    `unpriced_runs` reported tokens but no cost, so `cost_usd` does not include them.
+    `unpriced_runs` is the number of attempts that reported tokens but no cost, which `cost_usd`
+    therefore omits.
     """
 
     runs: int
@@ -50,7 +51,7 @@ class Usage(TypedDict):
 
 
 class Used(NamedTuple):
-    """What one run has consumed; None if it was not reported."""
+    """The time, LLM tokens and cost that one attempt at a task consumed; None if not reported."""
 
     duration_ms: int
     input_tokens: int | None
@@ -64,13 +65,13 @@ class Used(NamedTuple):
 
     @property
     def is_unpriced(self) -> bool:
-        """Whether it has used tokens at an unknown cost."""
+        """Whether LLM tokens were used but no cost was reported for them."""
         return self.cost_micros is None and bool(self.tokens)
 
 
 @define
 class UsageSum:
-    """The running total of any number of runs."""
+    """An accumulator for the time, LLM tokens and cost of any number of attempts at tasks."""
 
     runs: int = 0
     unpriced_runs: int = 0
@@ -97,7 +98,11 @@ class UsageSum:
 
 @define
 class Reported:
-    """The merged reports on one attempt; `at_ms` is the time of the latest."""
+    """
+    The LLM tokens, cost, time and model that an agent reported for one attempt at a task.
+
+    It merges all reports on that attempt; `at_ms` is the time of the latest that changed it.
+    """
 
     at_ms: int = 0
     input_tokens: int | None = None
@@ -114,7 +119,11 @@ class Reported:
         return _add(_add(self.input_tokens, self.cached_tokens), self.output_tokens)
 
     def merge(self, report: Mapping[str, object]) -> bool:
-        """Take in one report, ignoring malformed values; return whether it added anything."""
+        """
+        Merge in one usage report from an agent, and return whether any value changed.
+
+        Counts only ever increase, and malformed values are ignored.
+        """
         changes: dict[str, object] = {}
         for name in _COUNTS:
             count, known = report.get(name), getattr(self, name)
@@ -131,12 +140,13 @@ class Reported:
 @define
 class Run:
     """
-    One claim under which a task was worked on, and its usage.
+    One agent's attempt at a task, from its claim to its end, with the usage that it reported.
 
     Attributes:
-        end: Its own result, else the step by which it lost the task; None if there is neither.
-        is_delivered: Whether it ended in a delivery for review or landing.
-        result: Its own successful result, or the reviewer's or lander's result on its delivery.
+        end: The task operation that ended it: its own result, or the one by which it lost the task;
+            None if there is neither.
+        is_delivered: Whether it ended by submitting work for review or merge.
+        result: Its own successful result, or the outcome of reviewing or merging its work.
     """
 
     claim: Step
@@ -147,12 +157,12 @@ class Run:
 
     @property
     def at_ms(self) -> int:
-        """The time by which the run belongs to a period."""
+        """The time to which usage reports date this attempt: its last report, or else its claim."""
         return max(milliseconds(self.claim.hlc), self.reported.at_ms)
 
     @property
     def duration_ms(self) -> int:
-        """The reported running time, else the time for which the claim was held."""
+        """How long the attempt ran: as its agent reported, or else from its claim to its end."""
         if self.reported.run_ms is not None or self.end is None:
             return self.reported.run_ms or 0
         return max(0, milliseconds(self.end.hlc) - milliseconds(self.claim.hlc))
@@ -165,7 +175,7 @@ class Run:
 
 
 def runs_of(replica: Replica, task_id: WorknodeId) -> list[Run]:
-    """Return the runs of a task in order. Claims of reviewers and landers are not runs."""
+    """Return agents' attempts at a task in order, excluding claims made to review or merge it."""
     record = replica.store.worknodes.get(task_id)
     if record is None or not record.steps:
         return []
@@ -179,12 +189,17 @@ def runs_of(replica: Replica, task_id: WorknodeId) -> list[Run]:
 
 
 def counted_runs(replica: Replica, task_id: WorknodeId) -> list[Run]:
-    """Return the runs for sums and budgets."""
+    """Return those attempts at a task that are included in usage totals and budgets."""
     return [run for run in runs_of(replica, task_id) if is_counted(replica, task_id, run)]
 
 
 def is_counted(replica: Replica, task_id: WorknodeId, run: Run) -> bool:
-    """Return whether sums and budgets include a run. Checks and lost races need reported usage."""
+    """
+    Return whether an attempt at a task is included in usage totals and budgets.
+
+    All are, except two kinds if they reported no usage: claims that lost a race for the task, and
+    attempts at a task that only checks another task's work.
+    """
     if run.reported.at_ms:
         return True
     has_lost = not run.result and replica.store.task_state(task_id).outcomes[run.claim.at] == LOST
@@ -192,7 +207,7 @@ def is_counted(replica: Replica, task_id: WorknodeId, run: Run) -> bool:
 
 
 def took_s(replica: Replica, task: WorknodeId) -> int | None:
-    """Return the running time of the attempt that completed a task, without review and landing."""
+    """Return the seconds that a task's successful attempt ran, excluding review and merge."""
     result = replica.store.task_state(task).result
     if result is None:
         return None
@@ -239,7 +254,7 @@ class _Replay:
 
 
 def reports_of(replica: Replica, task_id: WorknodeId) -> dict[tuple[NodeKey, int], Reported]:
-    """Return the merged reports on a task by (author, attempt)."""
+    """Return the token and cost usage reported on a task, by reporting node and attempt number."""
     merged: dict[tuple[NodeKey, int], Reported] = {}
     for hlc, author, value in log(replica, task_id, NS_WORK, _LOG):
         report = to_json(value)
@@ -251,13 +266,17 @@ def reports_of(replica: Replica, task_id: WorknodeId) -> dict[tuple[NodeKey, int
 
 
 def report_write(task_id: WorknodeId, attempt: int, report: Mapping[str, object]) -> Append:
-    """Return the write that records *report*, whose keys are attributes of `Reported`."""
+    """
+    Return the write that appends an attempt's token, cost and time usage to a task.
+
+    The keys of *report* are attribute names of `Reported`; values of None are omitted.
+    """
     values = {name: value for name, value in report.items() if value is not None}
     return Append(task_id, NS_WORK, _LOG, from_json({**values, "attempt": attempt}))
 
 
 def total_usage(runs: Iterable[Run]) -> Usage:
-    """Add up the usage of *runs*."""
+    """Add up the time, LLM tokens and cost of the given attempts at tasks."""
     total = UsageSum()
     for run in runs:
         total.add(run.used)

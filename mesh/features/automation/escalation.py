@@ -31,14 +31,14 @@ from mesh.worknode.view import WorknodeSummary, kind_of
 
 
 class EscalationStep(TypedDict):
-    """A recipient, and the delay after the previous step."""
+    """One step in escalating stuck work: whom to notify, and how long after the previous step."""
 
     whom: str
     after_s: int
 
 
 class OpenEscalation(WorknodeRef):
-    """An unresolved escalation, and the recipients notified so far."""
+    """An unresolved request for help with stuck work, and the recipients notified so far."""
 
     about: Json
     since: str | None
@@ -46,7 +46,7 @@ class OpenEscalation(WorknodeRef):
 
 
 class Escalations(TypedDict):
-    """The escalation path of a subtree, and its open escalations."""
+    """Who is notified, and in what order, when work in a subtree is stuck; and the open cases."""
 
     of: WorknodeRef
     said_at: str | None
@@ -55,7 +55,7 @@ class Escalations(TypedDict):
 
 
 async def set_(context: Context, args: EscalationSetArgs) -> Escalations:
-    """Set the escalation path of a subtree; its last step must be a person."""
+    """Set who is notified, in order, when work in a subtree is stuck; the last must be a person."""
     replica = context.node.replica
     subtree = resolve(replica, args["on"]) if args["on"] else replica.store.root
     if not args["whom"] or not args["whom"][-1].startswith(PERSON):
@@ -78,7 +78,7 @@ async def show(context: Context, args: EscalationShowArgs) -> Escalations:
 
 
 def _view(context: Context, node: WorknodeId) -> Escalations:
-    """Return the escalation path that applies to *node*, and the open escalations below it."""
+    """Describe who is notified about stuck work under a tree item, and the open cases there."""
     replica = context.node.replica
     owner, steps = path_of(replica, node)
     escalations: list[OpenEscalation] = []
@@ -108,17 +108,19 @@ def _view(context: Context, node: WorknodeId) -> Escalations:
 
 
 async def escalate(context: Context, args: EscalateArgs) -> WorknodeSummary:
-    """Open an escalation for a task, starting at the first step of its path."""
+    """Raise an alert that a task is stuck, so that the configured contacts are notified in turn."""
     replica = context.node.replica
     about = resolve(replica, args["node"])
     if not path_of(replica, about)[1]:
         raise Precondition(
-            "no contacts are set for escalations",
+            "cannot escalate: no contacts are set to be notified about stuck work",
             hint="set them: mesh escalation set WHOM… @PERSON",
         )
     parent, nonce = replica.store.parent(about), os.urandom(NONCE_BYTES)
     if parent is None:
-        raise Precondition("the root item cannot be escalated", hint="name the task that is stuck")
+        raise Precondition(
+            "the root of the task tree cannot be escalated", hint="name the task that is stuck"
+        )
     alert = worknode_id(parent, CLASS_OWN, own_key(replica.author, nonce))
     title = checked_title(args["reason"] or f"Help is needed: {title_of(replica, about)}")
     writes: list[Write] = [
@@ -132,12 +134,12 @@ async def escalate(context: Context, args: EscalateArgs) -> WorknodeSummary:
 
 
 async def end(context: Context, args: EscalationEndArgs) -> WorknodeSummary:
-    """Resolve an escalation, so that nobody else is notified. Other alerts can be ended too."""
+    """Mark an alert, such as one about stuck work, as resolved, so no one else is notified."""
     replica = context.node.replica
     alert = resolve(replica, args["alert"])
     if kind_of(replica.store, alert) != KIND:
         raise Precondition(
-            f"{short_id(replica, alert)} is not an escalation",
+            f"{short_id(replica, alert)} is not an escalation or other alert",
             hint="list the open escalations: mesh escalation show",
         )
     writes: list[Write] = [SetRegister(alert, NS_WORK, "status", "over")]

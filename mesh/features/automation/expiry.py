@@ -39,7 +39,11 @@ _NOTICE_MS: Final = 3_000
 
 
 async def watch_expiry(node: Node) -> None:
-    """Run `clean_up` for as long as the node runs."""
+    """
+    Every second, release claims and pause triggers whose permissions have expired or been revoked.
+
+    This runs until it is cancelled.
+    """
     while True:
         await trio.sleep(_INTERVAL_S)
         try:
@@ -53,7 +57,11 @@ async def watch_expiry(node: Node) -> None:
 
 @define(eq=False)
 class _GrantEnds:
-    """An index of the claims whose grant ends, so that the others are never examined."""
+    """
+    An index of the claimed tasks whose claimant's grant expires or is revoked, with the time.
+
+    It avoids examining claims under permanent grants at every check.
+    """
 
     _store: Store | None = None
     _changed: set[WorknodeId] = field(factory=set)
@@ -63,7 +71,7 @@ class _GrantEnds:
 
     def ended(self, node: Node, now_ms: int) -> list[WorknodeId]:
         """
-        Return the claimed tasks whose grant has ended.
+        Return the claimed tasks whose claimant's permission grant has expired or been revoked.
 
         Only changed tasks are read, or all claimed ones after a new grant or revocation.
         """
@@ -86,7 +94,11 @@ class _GrantEnds:
 
 
 async def clean_up(node: Node) -> None:
-    """End the claims and triggers whose token or grant has ended. Cost: O(own claims + tokens)."""
+    """
+    Release task claims and pause triggers whose API token or grant has expired or been revoked.
+
+    Cost: O(this node's claims + tokens).
+    """
     await node.settled()
     tokens, now_ms = tokens_of(node), node.now().wall_ms
     valid, ended = tokens.valid(now_ms), tokens.ended(now_ms)
@@ -101,7 +113,7 @@ async def clean_up(node: Node) -> None:
 
 
 def _why_orphaned(node: Node, task_id: WorknodeId, valid: list[Token], ended: list[Token]) -> str:
-    """Return why the holder of a task can never finish it; empty if it can."""
+    """Explain why the agent that claimed a task no longer has access to it; "" if it still does."""
     replica = node.replica
     claim = replica.store.task_state(task_id).holder
     if claim is None:

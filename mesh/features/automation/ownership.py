@@ -1,8 +1,8 @@
 """
-Ownership of triggers: who may change one, and whose rights keep it firing.
+Ownership of triggers: who may change one, and whose permissions keep it firing.
 
-A spawn trigger runs a program as the machine's user, so only that user controls it. Any other
-trigger lasts as long as the token and the grant with which it was last changed.
+A trigger that starts a program runs it as the machine's user, so only that user controls it. Any
+other trigger lasts as long as the token and the grant with which it was last changed.
 """
 
 from __future__ import annotations
@@ -45,7 +45,12 @@ _TAG_CHARACTERS: Final = 16
 
 
 async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
-    """Guard: refuse changes to a trigger that is not the caller's, and record permitted ones."""
+    """
+    Reject *writes* that change an automation rule (trigger) that the caller may not change.
+
+    Return additional writes that record the API token used for a permitted change, and the owner's
+    approval if the trigger starts a program.
+    """
     store, token = context.node.replica.store, context.token
     is_creating = any(isinstance(write, Create) and write.kind == KIND for write in writes)
     if is_creating:
@@ -93,7 +98,8 @@ def _check_move(context: Context, move: Move) -> None:
 def _reject_scoped_token(token: Token | None) -> None:
     if token is not None and token.under:
         raise Denied(
-            f"the token {token.name!r} is confined to a subtree, so it cannot change triggers",
+            f"the API token {token.name!r} is confined to a subtree, so it cannot change triggers "
+            "(automation rules)",
             hint=(
                 "triggers act with the node's permissions; use `mesh trigger` on the node's machine"
             ),
@@ -101,7 +107,11 @@ def _reject_scoped_token(token: Token | None) -> None:
 
 
 def _require_owner(context: Context, trigger: Trigger | None) -> None:
-    """Raise Denied unless the caller controls *trigger*, which is None while it is created."""
+    """
+    Raise `Denied` unless the caller may change an automation rule that starts a program.
+
+    Only the user of the machine that runs the program may. *trigger* is None for a new rule.
+    """
     token, owner = context.token, context.node.node_key
     if trigger is not None and trigger.owner is not None:
         owner = trigger.owner
@@ -112,13 +122,14 @@ def _require_owner(context: Context, trigger: Trigger | None) -> None:
     if owner != context.node.node_key or context.outer_operation or not is_trusted:
         machine = context.labels()(owner) or owner.hex()[:8]
         raise Denied(
-            f"only the owner of {machine} may change a trigger that starts a program there",
+            f"only the owner of {machine} may change a trigger (automation rule) that starts a "
+            "program there",
             hint=f"use `mesh trigger` in a terminal on {machine}",
         )
 
 
 def was_set_with(replica: Readable, trigger_id: WorknodeId, token: Token) -> bool:
-    """Whether *token* was the last to change a trigger."""
+    """Whether an automation rule (trigger) was last changed using this API token."""
     return (
         read_fields(replica, trigger_id).register(NS_PLAIN, _TOKEN)
         == token.digest[:_TAG_CHARACTERS]
@@ -126,7 +137,7 @@ def was_set_with(replica: Readable, trigger_id: WorknodeId, token: Token) -> boo
 
 
 def why_suspended(node: Node, trigger: Trigger) -> str | None:
-    """Return why a trigger must not fire until somebody resumes it, or None if it may."""
+    """Explain why an automation rule (trigger) is suspended until resumed; None if it may fire."""
     replica = node.replica
     expires_ms = read_fields(replica, trigger.node).register(NS_PLAIN, _TOKEN_EXPIRY)
     is_mine = bool(trigger.program) and trigger.owner == node.node_key
@@ -154,7 +165,11 @@ def _has_lost_grant(node: Node, trigger: Trigger) -> bool:
 
 
 def _was_archived(replica: Readable, trigger: Trigger) -> bool:
-    """Whether the trigger was archived since it was set; restoring it must not restart it."""
+    """
+    Whether an automation rule or an ancestor was archived since the rule was last changed.
+
+    Such a rule must not start running again merely because it is restored from the archive.
+    """
     store = replica.store
     lineage = {trigger.node, trigger.place, *ancestors_of(store, trigger.node)}
     records = (store.worknodes.get(worknode_id) for worknode_id in lineage)

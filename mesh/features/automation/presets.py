@@ -1,4 +1,4 @@
-"""Built-in trigger templates for the usual needs of an unattended swarm."""
+"""Built-in trigger templates for the usual needs of agents that work unattended."""
 
 from __future__ import annotations
 
@@ -108,7 +108,11 @@ TEMPLATES: Final[Mapping[str, tuple[Mapping[str, Any], ...]]] = {
 
 
 def in_current_wording(stored: Any) -> Any:
-    """Update the template texts in a trigger's fields, so that an upgrade causes no duplicate."""
+    """
+    Replace template texts from older versions in a stored automation rule with today's.
+
+    Comparing rules in this form prevents adding a template twice after an upgrade.
+    """
     if isinstance(stored, dict):
         return {key: in_current_wording(value) for key, value in stored.items()}
     return _REWORDED.get(stored, stored) if isinstance(stored, str) else stored
@@ -116,11 +120,11 @@ def in_current_wording(stored: Any) -> Any:
 
 def expand_template(name: str, args: TriggerAddArgs) -> list[TriggerAddArgs]:
     """
-    Return the arguments of each trigger that a template adds.
+    Expand a built-in template of automation rules into `mesh trigger add` arguments for each.
 
     Raises:
-        UsageError: The template is unknown, or it has several triggers and an argument was
-            overridden.
+        UsageError: The template is unknown, or it has several rules and the user overrode an
+            argument.
     """
     rows = TEMPLATES.get(name)
     if rows is None:
@@ -130,7 +134,7 @@ def expand_template(name: str, args: TriggerAddArgs) -> list[TriggerAddArgs]:
     overrides = {key: value for key, value in args.items() if value not in (None, (), False)}
     if len(rows) > 1 and (set(overrides) - {"template", "under", "zone"}):
         raise UsageError(
-            f"{name} makes {len(rows)} triggers, so its options cannot be overridden",
+            f"the template {name} adds {len(rows)} triggers, so its options cannot be overridden",
             hint="add the template without options, then change each trigger",
         )
     return [cast("TriggerAddArgs", {**args, **row, **overrides, "template": None}) for row in rows]

@@ -1,8 +1,9 @@
 """
-Operations that park a task on a question, and resume it with the answer.
+Operations that block a task on a question, and resume it with the answer.
 
-A parked task is `blocked` and has the `_question` register. Asking also opens an escalation with a
-message to all people, so it needs no set-up; if an escalation path is set, that is followed too.
+Such a task has the status `blocked` and the `_question` register. Asking also opens an escalation
+with a message to all people, so it needs no set-up; if escalation contacts are set, they are
+notified too.
 """
 
 from __future__ import annotations
@@ -45,13 +46,13 @@ _BLOCKED: Final = "blocked"
 
 
 class TaskQuestions(WorknodeSummary):
-    """A task with its questions and their answers."""
+    """A task's summary, with the questions that were asked on it and their answers."""
 
     questions: list[Question]
 
 
 class OpenQuestion(TypedDict):
-    """An unanswered question."""
+    """An unanswered question that blocks a task, with who asked it and when."""
 
     task: WorknodeRef
     text: str
@@ -60,7 +61,12 @@ class OpenQuestion(TypedDict):
 
 
 async def ask(context: Context, args: AskArgs) -> TaskQuestions:
-    """Block a task on a question. It must be unclaimed or the caller's; a repeat is a no-op."""
+    """
+    Ask people a question about a task, and block the task until it is answered.
+
+    The task must be unclaimed, or claimed by the caller, whose claim is then released. Repeating
+    the same question has no effect.
+    """
     task_id, text = _task(context, args["node"]), _require_text(args["text"], "question")
     replica, caller = context.node.replica, Caller.of(context)
     task_state, short = replica.store.task_state(task_id), short_id(replica, task_id)
@@ -72,17 +78,18 @@ async def ask(context: Context, args: AskArgs) -> TaskQuestions:
             return _view(context, task_id)
     if (status := read_fields(replica, task_id).register(*STATUS)) in ENDED:
         raise Precondition(
-            f"task {short} is {status}, so it cannot wait for an answer",
+            f"task {short} is {status}, so it cannot be paused for a question",
             hint=f"comment on it instead: mesh comment {short} TEXT",
         )
     if current_delivery(replica, task_id) is not None:
         raise Precondition(
-            f"the work on {short} was already submitted, so it cannot wait for an answer",
+            f"the work on {short} was already submitted, so it cannot be paused for a question",
             hint=f"comment on it instead: mesh comment {short} TEXT",
         )
     if task_state.holder is not None and not is_holder:
         raise Conflict(
-            f"{short} is claimed by {holder_name(context, task_state.holder)}",
+            f"cannot pause task {short} for a question: it is claimed by "
+            f"{holder_name(context, task_state.holder)}",
             hint=f"send that agent a message: mesh tell {short} TEXT",
         )
     attempt = own.attempt if own is not None and is_holder else None
@@ -138,14 +145,14 @@ def _escalation(
 
 
 async def answer(context: Context, args: AnswerArgs) -> TaskQuestions:
-    """Answer the open questions of a task and make it ready."""
+    """Answer a task's open questions, and unblock the task so that it can be claimed again."""
     task_id, text = _task(context, args["node"]), _require_text(args["text"], "answer")
     alerts = await open_escalations(context, task_id)
     replica = context.node.replica
     if all(question["answer"] for question in questions_of(context, task_id)):
         short = short_id(replica, task_id)
         raise Precondition(
-            f"{short} has no open question",
+            f"task {short} has no open question to answer",
             hint=f"to pass information to the next agent, add a comment: mesh comment {short} TEXT",
         )
     writes: list[Write] = [
@@ -167,7 +174,7 @@ async def answer(context: Context, args: AnswerArgs) -> TaskQuestions:
 
 
 async def questions(context: Context, args: QuestionsArgs) -> list[OpenQuestion]:
-    """Return the questions on which tasks are parked, oldest first."""
+    """List the unanswered questions that are blocking tasks, oldest first."""
     await refresh_backlog(context.node, TimeSlices(context.node))
     replica, backlog = context.node.replica, context.node.tasks
     root = resolve(replica, args["under"]) if args["under"] else replica.store.root
@@ -195,7 +202,7 @@ def _task(context: Context, name: str) -> WorknodeId:
     task_id = resolve(replica, name)
     if (kind := kind_of(replica.store, task_id)) not in CLAIMABLE:
         raise Precondition(
-            f"{short_id(replica, task_id)} is a {kind}, and only tasks wait for answers",
+            f"{short_id(replica, task_id)} is a {kind}, and only tasks can have questions",
             hint="name a task; `mesh questions` lists those that have a question",
         )
     return task_id

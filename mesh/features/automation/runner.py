@@ -1,4 +1,4 @@
-"""The runner, which executes a node's controllers and submits the writes that they request."""
+"""The background loop that evaluates a node's automation rules and performs their actions."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ LIVE_S: Final = 60.0
 
 
 async def run_controllers(node: Node) -> None:
-    """Run the controllers for as long as the node runs."""
+    """Evaluate the automation rules, such as triggers and escalations, until cancelled."""
     runner = Runner(node)
     while True:
         is_behind = False
@@ -39,7 +39,7 @@ async def run_controllers(node: Node) -> None:
             is_behind = await runner.step()
         except DamagedRecord as error:
             node.distrust(error)
-        except Exception as error:  # noqa: BLE001 - no trigger is worth a node
+        except Exception as error:  # noqa: BLE001 - a trigger must not stop the node
             # Usually a disk error or a home that may not write. The next step retries.
             runner.log_failure(f"{type(error).__name__}: {error}")
         await trio.sleep(0 if is_behind else POLL_S)
@@ -47,7 +47,12 @@ async def run_controllers(node: Node) -> None:
 
 @define(eq=False)
 class Runner:
-    """The controllers of one node, recreated whenever its replica is replaced."""
+    """
+    Evaluates a node's automation rules, such as triggers, and performs the actions that are due.
+
+    The objects that evaluate them (controllers) are recreated whenever the node's state is
+    reloaded.
+    """
 
     node: Node
     _store: Store | None = None
@@ -56,7 +61,7 @@ class Runner:
     _logged: dict[bytes, str] = field(factory=dict)
 
     async def step(self) -> bool:
-        """Perform the actions that are due, and return whether more work remains."""
+        """Perform the automation actions that are due, and return whether more are already due."""
         node = self.node
         await node.settled()
         replica, now = node.replica, node.now()
@@ -73,7 +78,7 @@ class Runner:
         return is_behind
 
     def log_failure(self, error: str) -> None:
-        """Log why a step failed, unless the same error was just logged."""
+        """Log why evaluating the automation rules failed, unless it is the same as last time."""
         if self._logged.get(b"") != error:
             self._logged[b""] = error
             self.node.log(Log("warning", "trigger.not_looked", (("error", error),)))
@@ -103,7 +108,7 @@ class Runner:
             node.log(Log("warning", "trigger.not_done", (by, ("error", problem))))
 
     def _live_members(self) -> list[NodeKey]:
-        """Return the live members, including this node."""
+        """Return the mesh's nodes that were seen alive in the last minute, including this one."""
         node, now = self.node, self.node.now()
         last_heard = (
             (key, node.beats.last_heard_s(key, now))
@@ -113,7 +118,11 @@ class Runner:
 
 
 def _start(node: Node, program: Program) -> None:
-    """Start *program* under supervision unless it runs. Raises Precondition if not allowed."""
+    """
+    Start the program of an automation rule under supervision, unless it was already started.
+
+    Raise `Precondition` if this node does not allow that program.
+    """
     supervisor = supervisor_of(node)
     if program.name not in supervisor.processes:
         time_s = float(program.time_s) if program.time_s else None

@@ -52,7 +52,7 @@ _DERIVED: Final = frozenset({"failures"})
 
 
 class TriggerView(WorknodeRef):
-    """A trigger, with its next firing and any reason why it cannot fire."""
+    """An automation rule (trigger) as displayed, with its next run and any reason it cannot run."""
 
     status: str | None
     path: str
@@ -67,13 +67,13 @@ class TriggerView(WorknodeRef):
 
 
 class AddedTrigger(TriggerView):
-    """The result of `trigger add`; `existed` is true if an identical trigger was there."""
+    """An automation rule that `trigger add` created, or an identical one that already `existed`."""
 
     existed: bool
 
 
 class Firing(TypedDict):
-    """One predicted firing, and the titles or commands that it would produce."""
+    """One predicted run of an automation rule, with the titles or commands it would produce."""
 
     at: str | None
     about: str | None
@@ -81,13 +81,13 @@ class Firing(TypedDict):
 
 
 class TriggerTest(TriggerView):
-    """A trigger with its predicted firings."""
+    """The result of a dry run of an automation rule (trigger): the rule and its predicted runs."""
 
     firings: list[Firing]
 
 
 async def add(context: Context, args: TriggerAddArgs) -> AddedTrigger | list[AddedTrigger]:
-    """Add a trigger, or all the triggers of a template."""
+    """Add a rule that acts on a schedule or event (a trigger), or all the rules of a template."""
     if args["template"] is None:
         return await _add(context, args)
     return [
@@ -97,7 +97,11 @@ async def add(context: Context, args: TriggerAddArgs) -> AddedTrigger | list[Add
 
 
 async def _add(context: Context, args: TriggerAddArgs) -> AddedTrigger:
-    """Add one trigger, unless an identical one exists: set-up scripts are run more than once."""
+    """
+    Add one automation rule (trigger), or return an identical existing one.
+
+    This makes it safe to run a set-up script more than once.
+    """
     replica = context.node.replica
     fields = {**_firing_fields(context, args), "zone": args["zone"] or zone_name()}
     fields |= {"action": await _action(context, args), "program": _program(context, args)}
@@ -109,7 +113,7 @@ async def _add(context: Context, args: TriggerAddArgs) -> AddedTrigger:
             return {**_view(context, node), "existed": True}
     if len(existing) >= TRIGGERS_MAX:
         raise BackPressure(
-            f"the limit of {TRIGGERS_MAX} triggers is reached",
+            f"the limit of {TRIGGERS_MAX} triggers (automation rules) is reached",
             hint="remove some: mesh trigger remove",
         )
     composed = create_writes(
@@ -142,7 +146,7 @@ def _is_identical(
 
 
 def _firing_fields(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
-    """Parse and validate the fields that say when the trigger fires."""
+    """Parse and validate the schedule or condition on which an automation rule (trigger) runs."""
     kind, text, where = args["type"], args["when"], args["where"]
     if not kind or not text:
         raise UsageError(
@@ -169,14 +173,14 @@ def _firing_fields(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
         predicate = Predicate(str(fields["condition"]), parse_context(context))
         for name in set(predicate.unknown) - _DERIVED:
             raise UsageError(
-                f"no kind of item has a field {name!r:.60}",
+                f"the trigger's condition is invalid: no kind of item has a field {name!r:.60}",
                 hint=f"use a condition such as 'status = failed'; for a custom field: new:{name}",
             )
     return fields
 
 
 async def _action(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
-    """Build the trigger's action in the format that `mesh.triggers.effects` reads."""
+    """Build the stored form of what an automation rule does: create a task, notify or escalate."""
     action: dict[str, Json] = {}
     if args["create"]:
         action["create"] = {"title": args["create"], "fields": dict(args["set"])}
@@ -200,7 +204,7 @@ async def _action(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
 
 
 def _program(context: Context, args: TriggerAddArgs) -> dict[str, Json] | None:
-    """Parse the command line of the program that the trigger starts on this node."""
+    """Parse the command and time limit of the program that an automation rule starts, if any."""
     if not args["spawn"]:
         return None
     try:
@@ -221,7 +225,7 @@ def _name(args: TriggerAddArgs) -> str:
 def _dry_run(
     context: Context, node: WorknodeId, parent: WorknodeId, fields: dict[str, Json]
 ) -> None:
-    """Compose the trigger's item as a dry run, so that its author sees errors immediately."""
+    """Simulate a new automation rule's action without writing, so that errors show at once."""
     now_ms = context.node.now().wall_ms
     trigger = Trigger(
         node,
@@ -239,7 +243,11 @@ def _dry_run(
 
 
 def all_triggers(context: Context) -> list[WorknodeId]:
-    """Return the triggers that are not archived. Cost: O(unfinished Worknodes)."""
+    """
+    Return the ids of all automation rules (triggers) that are not archived.
+
+    Cost: O(unfinished tree items).
+    """
     store = context.node.replica.store
     return find_below(store, store.root, lambda node: kind_of(store, node) == KIND)
 
@@ -249,7 +257,7 @@ async def list_(context: Context, _: TriggerListArgs) -> list[TriggerView]:
 
 
 def _view(context: Context, node: WorknodeId) -> TriggerView:
-    """Describe a trigger, with its next firing if that is predictable."""
+    """Describe an automation rule (trigger) for output, with its next run if that is scheduled."""
     replica = context.node.replica
     view, trigger = context.view(node), read_trigger(replica, node, is_any=True)
     assert trigger is not None, "it was looked up as one"
@@ -282,14 +290,14 @@ def _resolve(context: Context, name: str) -> WorknodeId:
     node = resolve(replica, name)
     if kind_of(replica.store, node) != KIND:
         raise Precondition(
-            f"{short_id(replica, node)} is not a trigger",
+            f"{short_id(replica, node)} is not a trigger (an automation rule)",
             hint="list the triggers: mesh trigger list",
         )
     return node
 
 
 async def test(context: Context, args: TriggerTestArgs) -> TriggerTest:
-    """Show when the trigger would fire and what it would do, without doing it."""
+    """Show when an automation rule (trigger) would run and what it would do, without running it."""
     replica, node = context.node.replica, _resolve(context, args["node"])
     trigger = read_trigger(replica, node, is_any=True)
     assert trigger is not None, "it was looked up as one"
@@ -310,7 +318,7 @@ async def test(context: Context, args: TriggerTestArgs) -> TriggerTest:
 
 
 def _causes(context: Context, trigger: Trigger) -> Iterator[Cause]:
-    """Yield the next firings of a schedule, or the Worknodes that match the condition now."""
+    """Yield what would make an automation rule run: its next scheduled times, or matching items."""
     now_ms, replica = context.node.now().wall_ms, context.node.replica
     if trigger.type == "cron":
         at_ms = now_ms
@@ -339,14 +347,17 @@ async def pause(context: Context, args: TriggerPauseArgs) -> TriggerView:
 
 
 async def resume(context: Context, args: TriggerResumeArgs) -> TriggerView:
-    """Resume a trigger. Firings missed while it was paused are skipped."""
+    """Resume a paused automation rule (trigger). Runs missed while it was paused are skipped."""
     return await _set_status(context, args["node"], "enabled")
 
 
 async def _set_status(context: Context, name: str, status: str) -> TriggerView:
     node = _resolve(context, name)
     if is_archived(context.node.replica.store, node):
-        raise Precondition("the trigger was removed", hint="add it again: mesh trigger add")
+        raise Precondition(
+            "the trigger was removed, so it cannot be paused or resumed",
+            hint="add it again: mesh trigger add",
+        )
     view = _view(context, node)
     # Resuming a suspended trigger makes the caller responsible for it.
     if view["problem"] or {view["status"], context.view(node)["status"]} != {status}:
@@ -356,7 +367,7 @@ async def _set_status(context: Context, name: str, status: str) -> TriggerView:
 
 
 async def remove(context: Context, args: TriggerRemoveArgs) -> TriggerView:
-    """Archive a trigger together with the messages that it has sent."""
+    """Archive an automation rule (trigger), together with the messages that it has sent."""
     node = _resolve(context, args["node"])
     await archive(context, {"node": id_text(node)})
     return _view(context, node)

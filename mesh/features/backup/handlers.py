@@ -1,4 +1,4 @@
-"""The operation `backup`."""
+"""The `backup` operation, which writes a node's data to an archive file."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class BackupResult(TypedDict):
 
 
 async def backup(context: Context, args: BackupArgs) -> BackupResult:
-    """Back up the home to the new file `file`, an absolute path on the node's machine."""
+    """Back up the node's data directory to a new archive, at an absolute path on its machine."""
     target = Path(args["file"])
     if not target.is_absolute():
         raise UsageError(

@@ -30,9 +30,10 @@ async def back_up_hourly(
     node: Node, folder: Path, passphrase_file: Callable[[], str] = str
 ) -> None:
     """
-    Back up *node* to *folder* periodically for as long as it runs.
+    Back up the node's data directory to *folder* every hour, until cancelled.
 
-    *passphrase_file* returns the current location of the passphrase, if backups are encrypted.
+    *passphrase_file* is a function that returns the path of the file with the encryption
+    passphrase, or "" for no encryption.
     """
     while True:
         now_s = node.now().wall_ms / 1000
@@ -57,13 +58,17 @@ def list_backups(folder: Path, node_id: str) -> list[Path]:
 
 
 def newest_age_s(folder: Path, home: Home) -> float | None:
-    """Return the age of the newest backup of *home*. Raises OSError if the folder is missing."""
+    """
+    Return the age in seconds of the newest backup in *folder* of the node stored in *home*.
+
+    Return None if there is no backup. Raise OSError if the folder is missing.
+    """
     backups = list_backups(folder, SeedSigner(home.seed()).public.hex())
     return time.time() - backups[-1].stat().st_mtime if backups else None
 
 
 def _wait_s(node: Node, folder: Path, now_s: float) -> float:
-    """Return the time until the next backup is due; restarts do not cause extra backups."""
+    """Return the seconds until the next hourly backup, judged by the age of the newest one."""
     backups = list_backups(folder, node.node_key.hex())
     age_s = now_s - backups[-1].stat().st_mtime if backups else PERIOD_S
     # A clock that was set back must not postpone the backup.

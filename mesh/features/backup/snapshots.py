@@ -31,14 +31,14 @@ PAUSE_S_MAX: Final = 60.0
 
 @define(eq=False)
 class SnapshotScheduler:
-    """The snapshot schedule of *node*. A clean shutdown also saves a snapshot."""
+    """Decides when to save a snapshot of the node's state, which shortens log replay at startup."""
 
     node: Node
     _not_before_s: float = 0.0
     _is_first: bool = True
 
     async def save_if_due(self) -> None:
-        """Save a snapshot if one is due."""
+        """Save a snapshot of the node's state if the log has grown enough since the last one."""
         replica, started_s = self.node.replica, trio.current_time()
         last = replica.table.last
         is_long = last - replica.snapshot_n >= max(TAIL_ENTRIES_MAX, last // TAIL_SHARE)
@@ -60,7 +60,7 @@ class SnapshotScheduler:
 
 
 async def _prepare(node: Node) -> None:
-    """Do most of a snapshot's work in time slices, so that calls and peers need not wait."""
+    """Encode most of a state snapshot in advance, in short slices that let other requests run."""
     slices = TimeSlices(node)
     # The snapshot itself finds the same damage, and has the state rebuilt.
     with suppress(DamagedRecord):
@@ -69,7 +69,11 @@ async def _prepare(node: Node) -> None:
 
 
 async def save_rebuilt(node: Node, report: Report) -> None:
-    """Save a state that was rebuilt from a long log, so that the first request does not wait."""
+    """
+    Save a state snapshot at startup if the node had none and has replayed a long log.
+
+    Otherwise, the snapshot would be saved later and delay the first request.
+    """
     if not node.replica.snapshot_n and node.replica.table.last >= TAIL_ENTRIES_MAX:
         report("saving a snapshot, so that the next start is fast")
         # The driver has already logged the disk error.
@@ -78,7 +82,7 @@ async def save_rebuilt(node: Node, report: Report) -> None:
 
 
 async def save_periodically(node: Node) -> None:
-    """Save snapshots for as long as the node runs."""
+    """Save a snapshot of the node's state whenever one is due, until cancelled."""
     scheduler = SnapshotScheduler(node)
     while True:
         await trio.sleep(POLL_S)

@@ -17,7 +17,7 @@ _TTL: Final = "15m"
 
 
 class ApproveResult(TypedDict):
-    """A pairing request: the code to compare, and whether the node was admitted."""
+    """A machine that asks to join, the code for people to compare, and whether it was admitted."""
 
     name: str
     address: str | None
@@ -48,14 +48,16 @@ async def approve(context: Context, args: ApproveArgs) -> ApproveResult:
         }
     if offered is None or (args["who"] and args["who"] != offered.name):
         raise Precondition(
-            "no join request is waiting for that code", hint="start again: mesh approve"
+            "no machine that asked to join is waiting for that confirmation code",
+            hint="start again: mesh approve",
         )
     node.offered = None
     try:
         if _digits(args["code"]) != _digits(offered.code):
             raise Denied(
-                "the code does not match: the connection may have been intercepted",
-                hint="the node was not admitted; try again, or copy a ticket from `mesh invite`",
+                "the code does not match the one for the joining machine: the connection may have "
+                "been intercepted",
+                hint="it was not admitted; try again, or send it an invitation from `mesh invite`",
             )
         invitation = await invite(
             context,
@@ -79,7 +81,11 @@ def _digits(code: str) -> str:
 
 
 def _find_request(requests: tuple[Request, ...], who: str | None) -> Request:
-    """Return the one join request that matches *who*."""
+    """
+    Return the one pending request to join the mesh whose machine name or address is *who*.
+
+    If *who* is None, there must be exactly one request.
+    """
     if not requests:
         raise Precondition(
             "no node on this network is asking to join",

@@ -44,14 +44,14 @@ _ORPHANS_LISTED_MAX: Final = 3
 
 
 class Orphans(TypedDict):
-    """Worknodes added under an archived parent: their number and the first few."""
+    """The number of tree items that were added under an archived parent, and the first few."""
 
     count: int
     worknodes: list[WorknodeRef]
 
 
 class StatusResult(NodeStatus):
-    """The status of a node and its home directory."""
+    """The result of `mesh status`: the node's peers, sync state, version and disk usage."""
 
     version: str
     region: str
@@ -65,14 +65,18 @@ class StatusResult(NodeStatus):
 
 
 class SyncResult(TypedDict):
-    """The connected peers, and whether all of them are in sync."""
+    """The result of `mesh sync`: the connected peers, and whether all match this node's data."""
 
     in_sync: bool
     peers: list[PeerStatus]
 
 
 class InviteResult(TypedDict):
-    """Single-use tickets; `ticket` is the first of `tickets`."""
+    """
+    The result of `mesh invite`: single-use invitations (tickets) with which nodes can join.
+
+    `ticket` is the first of `tickets`.
+    """
 
     ticket: str
     tickets: list[str]
@@ -81,20 +85,20 @@ class InviteResult(TypedDict):
 
 
 class ForgetResult(PeerStatus):
-    """The forgotten peer, and whether all nodes forget it."""
+    """The peer that `mesh forget` removed from the peer list, and whether on all nodes."""
 
     everywhere: bool
 
 
 class DownResult(TypedDict):
-    """The node that was asked to stop."""
+    """The result of `mesh down`: the id of the node asked to stop, and whether it was running."""
 
     node_id: str
     was_running: bool
 
 
 def status_of(context: Context) -> NodeStatus:
-    """Return the node's status, without network figures if it is not running."""
+    """Return the node's status report, with the network details blanked if it is not running."""
     report = node_status(context.node)
     if not context.is_running:
         report.update({"running": False, "listen": [], "peers": [], "mdns": "off"})
@@ -119,12 +123,12 @@ async def status(context: Context, _: StatusArgs) -> StatusResult:
 
 
 async def _duplicates(context: Context) -> int:
-    """Count the tasks that ran more than once. While the index is built, some may be missing."""
+    """Count the tasks that ran more than once; too few while the search index is being built."""
     return (await ready_index(context.node) or index_of(context.node)).duplicates()
 
 
 def unsent(context: Context) -> int:
-    """Count this node's entries that no peer has been sent; 0 if it is the only member."""
+    """Count this node's own log entries not yet sent to any peer; 0 if it is the only member."""
     replica = context.node.replica
     if len(replica.entry_store.ledger.members()) < 2:
         return 0
@@ -134,7 +138,7 @@ def unsent(context: Context) -> int:
 
 
 def _orphans(context: Context) -> Orphans:
-    """Count the Worknodes added to an already archived parent, and list the first few."""
+    """Count the tree items added under an already archived parent, and list the first few."""
     replica, orphans = context.node.replica, context.node.astray.find()
     listed = [worknode_ref(replica, worknode_id) for worknode_id in orphans[:_ORPHANS_LISTED_MAX]]
     return {"count": len(orphans), "worknodes": listed}
@@ -161,7 +165,7 @@ async def forget(context: Context, args: ForgetArgs) -> ForgetResult:
     if not matches:
         raise NotFound(
             f"no peer is named {name!r:.80}",
-            hint="`mesh peers` lists them; to remove a note, use `mesh archive`",
+            hint="`mesh peers` lists the peers; to remove a saved note instead, use `mesh archive`",
         )
     if len(matches) > 1:
         ids = ", ".join(peer["node_id"][:8] for peer in matches)
@@ -169,7 +173,7 @@ async def forget(context: Context, args: ForgetArgs) -> ForgetResult:
     (peer,) = matches
     if peer["state"] == "connected":
         raise Precondition(
-            f"{name!r:.80} is still connected",
+            f"cannot forget the peer {name!r:.80}: it is still connected",
             hint="stop it first: run `mesh down` on that machine",
         )
     key = NodeKey(bytes.fromhex(peer["node_id"]))
@@ -183,7 +187,11 @@ async def forget(context: Context, args: ForgetArgs) -> ForgetResult:
 
 
 def _unlisted(context: Context, listed: set[str]) -> list[PeerStatus]:
-    """Return the members that this node does not list as peers; other nodes still may."""
+    """
+    Return placeholder peer statuses for mesh members that are not in this node's peer list.
+
+    Other nodes may still list them, so they can be named in `mesh forget --everywhere`.
+    """
     node, label = context.node, context.labels()
     return [
         {
@@ -226,7 +234,7 @@ def _count_in_sync(peers: list[PeerStatus]) -> int:
 
 
 def _is_in_sync(peers: list[PeerStatus]) -> bool:
-    """Whether at least one peer is connected and all connected peers have matching digests."""
+    """Whether at least one peer is connected, and all connected peers match this node's data."""
     return bool(peers) and _count_in_sync(peers) == len(peers)
 
 
@@ -237,7 +245,7 @@ async def invite(context: Context, args: InviteArgs) -> InviteResult:
     ttl_ms = parse_duration(args["ttl"]) * 1_000
     if ttl_ms == 0:
         raise UsageError(
-            "ttl is 0, so the ticket would expire immediately",
+            "ttl is 0, so the invitation ticket would expire immediately",
             hint="use a longer time, such as --ttl 1h",
         )
     exp_ms = node.now().wall_ms + ttl_ms
@@ -267,7 +275,12 @@ async def _ticket(
     exp_ms: int,
     addresses: tuple[Address, ...],
 ) -> str:
-    """Issue one single-use ticket; using a join key twice would fork its log."""
+    """
+    Create and encode an invitation (ticket) with which one new node can join with *role*.
+
+    Each invitation has its own temporary key, because two nodes that signed with the same key would
+    produce conflicting log entries.
+    """
     node = context.node
     seed = os.urandom(SEED_BYTES)
     grant = await node.issue_grant(

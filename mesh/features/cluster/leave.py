@@ -28,13 +28,17 @@ _FILES_POLL_S: Final = 0.25
 
 
 class RenameResult(MemberRef):
-    """The node with its new and previous names."""
+    """The result of `mesh rename`: this node's id, and its new and previous names."""
 
     was: str
 
 
 class LeaveResult(MemberRef):
-    """A departure, or its preview if `done` is false."""
+    """
+    The result of this node leaving the mesh; only a preview if `done` is false.
+
+    `sole_copies` is the number of attached files that no other node is known to have.
+    """
 
     mesh: str
     members: int
@@ -60,7 +64,7 @@ async def rename(context: Context, args: RenameArgs) -> RenameResult:
 
 
 async def _set_profile_field(node: Node, field: str, value: Value, *, title: str = "") -> None:
-    """Set a field of this node's profile, creating the profile if necessary."""
+    """Set a field of the shared record that describes this node, creating the record if needed."""
     profile = profile_id(node.replica.store.root, node.node_key)
     writes = agent_writes(node.replica, "", "", node_name=title or node.name, region="")
     if title and not writes:
@@ -81,8 +85,10 @@ async def leave(context: Context, args: LeaveArgs) -> LeaveResult:
             )
         if node.node_key in ledger.links.roots:
             raise Precondition(
-                "this node founded the mesh: only its key can revoke the members it invited",
-                hint="first run `mesh grant NODE --role root`, then leave with --force",
+                "this node should not leave: it founded the mesh, so only its key can revoke the "
+                "members it invited",
+                hint="give another node full control (`mesh grant NODE --role root`), then leave "
+                "with --force",
             )
         if not context.is_running:
             raise Precondition(
@@ -117,22 +123,27 @@ async def leave(context: Context, args: LeaveArgs) -> LeaveResult:
 
 
 async def _hand_over_files(node: Node, deadline_s: float) -> None:
-    """Wait until every file stored here is confirmed by another member. Raises Unavailable."""
+    """
+    Wait until another node has a copy of each attached file stored here, before leaving.
+
+    Raise `Unavailable` if that has not happened by *deadline_s*.
+    """
     if node.replica.writer.session_grants.revocation_reason():
         return
     while waiting := await sole_copies(node):
         if trio.current_time() >= deadline_s:
             names = ", ".join(f"{record.name!r:.80}" for record in waiting[:3])
             raise Unavailable(
-                f"no other member has a copy of {len(waiting)} file(s) yet, such as {names}",
-                hint="keep an upgraded member with free quota online and raise --timeout, "
-                "or give the files up with --force",
+                f"cannot leave the mesh: no other member has a copy of {len(waiting)} file(s) "
+                f"yet, such as {names}",
+                hint="keep a member with a current version and free file storage online and raise "
+                "--timeout, or abandon the files with --force",
             )
         await trio.sleep(_FILES_POLL_S)
 
 
 async def _release_claims(node: Node) -> None:
-    """Release the claims of this node's agents."""
+    """Release every task that an agent on this node has claimed."""
     await node.settled()
     for task in node.tasks.claimed([node.node_key]):
         replica = node.replica
@@ -143,7 +154,7 @@ async def _release_claims(node: Node) -> None:
 
 
 async def _wait_until_replicated(context: Context, timeout_s: float) -> None:
-    """Wait until another member has all of this node's writes. Raises Unavailable."""
+    """Wait until another node has all of this node's writes; raise `Unavailable` on timeout."""
     if context.node.replica.writer.session_grants.revocation_reason():
         return
     await context.node.seal()
@@ -154,6 +165,6 @@ async def _wait_until_replicated(context: Context, timeout_s: float) -> None:
             await trio.sleep(_POLL_S)
         return
     raise Unavailable(
-        f"no member has all of this node's writes after {timeout_s:g} s",
+        f"cannot leave the mesh: no member has all of this node's writes after {timeout_s:g} s",
         hint="check the connections with `mesh peers`, or abandon the unsent writes with --force",
     )

@@ -26,7 +26,11 @@ _STEWARD_HINT: Final = (
 
 
 class RecoverResult(Impact):
-    """A takeover, or its preview if `done` is false."""
+    """
+    The result of taking control of a mesh with its recovery code; a preview if `done` is false.
+
+    `out` lists the nodes that lose their membership.
+    """
 
     name: str
     mesh: str
@@ -41,7 +45,10 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
     signer = _recovery_signer(node.replica, args["code"] or "")
     replica, now = node.replica, node.now()
     if replica.writer.blocked:
-        raise Precondition(replica.writer.blocked, hint="run mesh doctor")
+        raise Precondition(
+            f"cannot recover the mesh from a node that may not write: {replica.writer.blocked}",
+            hint="run mesh doctor",
+        )
     if replica.entry_store.ledger.retires(replica.author):
         raise Precondition(
             "this node's key was revoked by an earlier `mesh recover`",
@@ -84,7 +91,7 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
 
 
 def _recovery_signer(replica: Replica, code: str) -> SeedSigner:
-    """Return the key that *code* encodes, if it is the recovery code of this mesh."""
+    """Derive the signing key from *code*, and check that it is this mesh's recovery key."""
     genesis = replica.entry_store.ledger.genesis
     assert genesis is not None, "a running node has the genesis entry"
     if not any(genesis.recovery):
@@ -95,7 +102,9 @@ def _recovery_signer(replica: Replica, code: str) -> SeedSigner:
     try:
         signer = recovery_key(code)
     except TicketError as error:
-        raise UsageError(str(error), hint="the code was shown once, by `mesh init`") from None
+        raise UsageError(
+            str(error), hint="the recovery code was shown once, by `mesh init`"
+        ) from None
     if signer.public in genesis.roots or not genesis.is_root(signer.public):
         raise Denied(
             "this is the recovery code of another mesh",
@@ -105,7 +114,11 @@ def _recovery_signer(replica: Replica, code: str) -> SeedSigner:
 
 
 def _is_connected_to_others(context: Context) -> bool:
-    """Whether a member other than the founder is connected, or no such member exists."""
+    """
+    Whether another member that could also have used the recovery code is connected.
+
+    That is any member but this node and the mesh's creator. Also true if there is no such member.
+    """
     ledger = context.node.replica.entry_store.ledger
     others = set(ledger.members()) - ledger.links.roots - {context.node.node_key}
     peers = status_of(context)["peers"]
@@ -114,7 +127,7 @@ def _is_connected_to_others(context: Context) -> bool:
 
 
 def _has_recovered_with(replica: Replica, key: NodeKey) -> bool:
-    """Whether this node took over the mesh with the recovery key *key* and still leads it."""
+    """Whether this node took control of the mesh with the recovery key *key*, and still has it."""
     ledger = replica.entry_store.ledger
     granted = (act for act in ledger.grants_held(replica.author) if act.header.author == key)
     return any(act.counts and not ledger.cuts_of(act.id) for act in granted)

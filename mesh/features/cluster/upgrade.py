@@ -32,14 +32,14 @@ _MISSING_FEATURE_EFFECTS: Final = {
 
 
 class MemberVersion(MemberRef):
-    """A member's version, if it is connected, and any incompatibilities."""
+    """Another node's software version (None if not connected), and how it is incompatible."""
 
     version: str | None
     problems: list[str]
 
 
 class UpgradeResult(TypedDict):
-    """The versions of this node and the other members."""
+    """The result of `mesh upgrade --check`: the software versions of all nodes in the mesh."""
 
     version: str
     rules: int
@@ -47,7 +47,7 @@ class UpgradeResult(TypedDict):
 
 
 async def upgrade(context: Context, args: UpgradeArgs) -> UpgradeResult:
-    """List each member with its version, if connected, and its incompatibilities with this node."""
+    """List the other nodes' software versions, and their incompatibilities with this node's."""
     if not args["check"]:
         raise UsageError(
             "this command only checks versions; it installs nothing",
@@ -75,7 +75,7 @@ async def upgrade(context: Context, args: UpgradeArgs) -> UpgradeResult:
 
 
 def _refused(status: NodeStatus) -> dict[str, list[str]]:
-    """Return the goodbye texts of peers that disconnected for lack of a common protocol version."""
+    """Return, by node id, the messages of peers that disconnected over incompatible protocols."""
     return {
         goodbye["node_id"]: [goodbye["text"]]
         for goodbye in status["goodbyes"]
@@ -84,7 +84,7 @@ def _refused(status: NodeStatus) -> dict[str, list[str]]:
 
 
 def incompatibilities(hello: Hello) -> list[str]:
-    """Return the incompatibilities between this version and the sender of *hello*."""
+    """List how a peer's software is incompatible with this node's, judging by its hello message."""
     problems = [text for bit, text in _MISSING_FEATURE_EFFECTS.items() if not hello.features & bit]
     if hello.features & ~FEATURES or hello.proto_max > PROTO_MAX:
         problems.append("has newer features than this node: upgrade this one")

@@ -32,7 +32,7 @@ Expected = Sequence[tuple[str, Json]]
 
 @frozen
 class _LevelledWrite:
-    """A write with its field's configured level and the level that applies now."""
+    """A write, with the consistency level configured for its field and the one it will use now."""
 
     write: Write
     level: Level | None
@@ -52,21 +52,24 @@ async def submit(
     context: Context, writes: Sequence[Write], *, expect: Expected = (), local: bool = False
 ) -> None:
     """
-    Apply the *writes* of one update.
+    Apply the writes of one update, each at the consistency level configured for its field.
 
-    With *local*, fields that need no vote are replicated with a later batch.
+    A field at the `consensus` level is written only after a majority of the voting nodes agrees;
+    *expect* lists values that it must currently have. With *local*, writes that need no vote are
+    buffered on this node and replicated later.
 
     Raises:
-        Conflict: A field that voters decide was changed concurrently; nothing is written.
-        Unavailable: No majority of the voters is reachable.
-        Unknown: The voters did not respond in time, and may still accept the write.
+        Conflict: A field that needs a vote was changed concurrently; nothing is written.
+        Unavailable: No majority of the voting nodes is reachable.
+        Unknown: The voting nodes did not respond in time, and may still accept the write.
     """
     levelled = [_LevelledWrite.of(context, write) for write in writes]
     decided = [item for item in levelled if item.effective == "consensus"]
     if expect and len(decided) != 1:
         raise UsageError(
-            "--if needs an update of exactly one field with the consistency level `consensus`",
-            hint="see `mesh levels list`",
+            "--if needs an update of exactly one field with the consistency level `consensus` "
+            "(decided by majority vote)",
+            hint="`mesh levels list` shows the consistency level of each field",
         )
     if len(decided) > 1:
         names = ", ".join(
@@ -105,7 +108,11 @@ async def _write(
 
 
 def _text_versions(context: Context, levelled: Sequence[_LevelledWrite]) -> list[Write]:
-    """Return the writes that let edits of long texts merge with concurrent ones."""
+    """
+    Return extra writes that record which version of a long text field each edit was based on.
+
+    They allow concurrent edits of that text to be merged.
+    """
     versions: list[Write] = []
     for write in (item.write for item in levelled if item.level is None):
         if isinstance(write, SetRegister) and write.name in VERSION_CELLS and write.ns == NS_PLAIN:
@@ -119,7 +126,12 @@ def _text_versions(context: Context, levelled: Sequence[_LevelledWrite]) -> list
 async def _decide(
     context: Context, expect: Expected, write: SetRegister, level: Level
 ) -> list[Write]:
-    """Ask the voters to accept *write*, and return the writes that record their decision."""
+    """
+    Put a field's new value to a majority vote, and return the writes that record the decision.
+
+    Raise `Conflict` if another node's different value won. At the `auto` consistency level, fall
+    back to an ordinary write if no majority responds.
+    """
     store, is_auto = context.node.replica.store, level.name == "auto"
     try:
         outcome = await _request_decision(context, expect, write, level)
@@ -143,7 +155,8 @@ async def _decide(
     current = format_value(to_json(decision.value))
     short = short_id(context.node.replica, write.node)
     raise Conflict(
-        f"{winner} changed the field first: {write.name} is now {current}",
+        f"the update was rejected because {winner} changed the field first: {write.name} is now "
+        f"{current}",
         hint=f"check the current value, then retry: mesh show {short}",
     )
 
@@ -183,11 +196,13 @@ async def _request_decision(
 
 
 def _check_conditions(context: Context, expect: Expected, write: SetRegister) -> None:
-    """Raise an error unless the `--if` conditions name this field and are true."""
+    """Raise an error unless each `--if` condition names the written field and its value now."""
     replica, parsing = context.node.replica, parse_context(context)
     current = to_json(read_fields(replica, write.node).register(write.ns, write.name))
     kind = parsing.registry.get(kind_of(replica.store, write.node))
     for name, expected in expect:
         if field_of(kind, name).name != write.name:
-            raise UsageError(f"--if names {name}, but the update changes {write.name}")
+            raise UsageError(
+                f"--if names {name}, but the update changes {write.name}; use the same field"
+            )
         check_expected(kind, name, expected, current, parsing)

@@ -17,7 +17,11 @@ from mesh.worknode.voters import nearest_voters
 
 
 async def publish(context: Context, task: WorknodeId, certificate: bytes) -> bool:
-    """Publish the handover of *task* to new voters, if *certificate* certifies one."""
+    """
+    If *certificate* transfers a run-once task to new voting nodes, record it on the task.
+
+    Return whether it was such a certificate.
+    """
     try:
         Succession.decode(certificate)
     except FormError:
@@ -28,11 +32,13 @@ async def publish(context: Context, task: WorknodeId, certificate: bytes) -> boo
 
 async def hand_over(context: Context, subtree: WorknodeId) -> int:
     """
-    Hand the open exclusive tasks in the subtree *subtree* over to its current voters.
+    Transfer a subtree's open run-once (exclusive) tasks to the nodes that now vote on claims.
+
+    Each transfer must be approved by a majority of the task's previous voting nodes.
 
     Returns:
-        The number of tasks that keep their voters, because they are claimed or those have no
-            majority.
+        The number of tasks that keep their previous voting nodes, for example because they are
+            claimed or no majority of those nodes is reachable.
     """
     unreachable: set[tuple[NodeKey, ...]] = set()
     slices, remaining = TimeSlices(context.node), 0

@@ -52,7 +52,7 @@ VOTED_LEVELS: Final = frozenset({"consensus", "auto"})
 
 
 class LevelView(TypedDict):
-    """A consistency level, where it was set, and its voters."""
+    """A field's consistency level as displayed: the subtree it is set on, and its voting nodes."""
 
     level: LevelName
     under: str
@@ -62,26 +62,26 @@ class LevelView(TypedDict):
 
 
 class FieldLevel(LevelView):
-    """The level that is configured for a field."""
+    """A field's name, with the consistency level that is configured for writes to it."""
 
     field: str
 
 
 class EffectiveLevel(LevelView):
-    """A configured level, with the level that a write would use now and the reason."""
+    """A field's configured consistency level, with the one that a write would use now, and why."""
 
     now: LevelName
     why: str
 
 
 class Levels(TypedDict, total=False):
-    """The key that `mesh show` adds if any field has a configured level."""
+    """The part of `mesh show` output that lists an item's fields with a set consistency level."""
 
     levels: dict[str, EffectiveLevel]
 
 
 async def levels_set(context: Context, args: LevelsSetArgs) -> list[FieldLevel]:
-    """Set the consistency level of a field for a subtree."""
+    """Set the consistency level, such as eventual or consensus, of a field within a subtree."""
     replica = context.node.replica
     subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
     name, field = _parse_field(context, args["field"])
@@ -109,7 +109,11 @@ async def levels_set(context: Context, args: LevelsSetArgs) -> list[FieldLevel]:
 
 
 def _is_set_above(replica: Replica, subtree: WorknodeId, name: str) -> bool:
-    """Whether *subtree* would inherit a different level if it had none of its own."""
+    """
+    Whether a field in *subtree* would inherit a consistency level if its own were removed.
+
+    It can inherit one from an ancestor, or from the same field's setting for all item types.
+    """
     unqualified = name.rpartition(".")[2]
     inherited = [
         dict(levels_at(replica.store, ancestor))
@@ -121,7 +125,11 @@ def _is_set_above(replica: Replica, subtree: WorknodeId, name: str) -> bool:
 
 
 def _parse_field(context: Context, text: str) -> tuple[str, Field]:
-    """Parse `KIND.FIELD`, or `FIELD` for all kinds, into its register name and definition."""
+    """
+    Parse a field name, optionally qualified by an item type as in `task.title`.
+
+    Return the normalized name, and the field's definition.
+    """
     registry = parse_context(context).registry
     kind, dot, name = text.rpartition(".")
     definition = registry.known(kind) if dot else registry.get("")
@@ -130,7 +138,7 @@ def _parse_field(context: Context, text: str) -> tuple[str, Field]:
     if len((LEVEL_PREFIX + full_name).encode()) > NAME_BYTES_MAX:
         raise UsageError(
             f"the field name {full_name!r:.80} is too long",
-            hint="use the field name without its kind",
+            hint="use the field name without the item type before the dot",
         )
     return full_name, field
 
@@ -138,7 +146,8 @@ def _parse_field(context: Context, text: str) -> tuple[str, Field]:
 def _check_level_applies(name: str, field: Field, level: str) -> None:
     if level == "local" and field.type not in _BUFFERABLE:
         raise UsageError(
-            f"the field {name} is a {field.type}, whose writes always replicate immediately",
+            f"the field {name} cannot have the consistency level `local` (buffered): it is a "
+            f"{field.type}, whose writes always replicate immediately",
             hint="use the consistency level `eventual` for it",
         )
     if level not in VOTED_LEVELS:
@@ -158,7 +167,7 @@ def _check_level_applies(name: str, field: Field, level: str) -> None:
 
 
 async def levels_list(context: Context, args: LevelsListArgs) -> list[FieldLevel]:
-    """List the levels that are set on a Worknode or inherited from its ancestors."""
+    """List the fields' consistency levels that are set on a tree item or inherited by it."""
     replica = context.node.replica
     subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
     configured: dict[str, Level] = {}
@@ -170,7 +179,12 @@ async def levels_list(context: Context, args: LevelsListArgs) -> list[FieldLevel
 def effective_level(
     context: Context, worknode_id: WorknodeId, name: str, level: Level
 ) -> tuple[LevelName, str]:
-    """Return the level that a write to the field would use now, and the reason."""
+    """
+    Return the consistency level that a write to a field would use now, and the reason.
+
+    The level `auto` resolves to `consensus` if writes often conflict and a majority of the voting
+    nodes is reachable, and otherwise to `eventual`.
+    """
     replica = context.node.replica
     if level.name != "auto":
         return level.name, f"as set for everything below {short_id(replica, level.place)}"
@@ -184,7 +198,7 @@ def effective_level(
 
 
 def level_view(context: Context, level: Level) -> LevelView:
-    """Describe a level for output."""
+    """Describe a field's consistency level for output, including the nodes that vote on writes."""
     label = context.labels()
     return {
         "level": level.name,
@@ -198,7 +212,7 @@ def level_view(context: Context, level: Level) -> LevelView:
 
 
 def levels_of(context: Context, worknode_id: WorknodeId) -> Levels:
-    """Return the `levels` key for a Worknode's fields, or nothing if all use the default."""
+    """Describe the consistency levels configured for a tree item's fields; empty if none are."""
     store = context.node.replica.store
     configured = levels_for(store, worknode_id, kind_of(store, worknode_id))
     levels: dict[str, EffectiveLevel] = {}

@@ -1,9 +1,10 @@
 """
-Recovery of an exclusive task whose holder or voters are permanently gone.
+Recovery of an exclusive (run-once) task whose claimant or voting nodes are permanently gone.
 
 If the voters still have a majority, releasing the absent holder's claim is enough. Otherwise no
-valid permit for the task can be signed again, so it is cancelled and replaced by a successor with
-other voters. Both give up the guarantee that the task runs once, and therefore need ADMIN.
+valid quorum certificate for the task can be signed again, so it is cancelled and replaced by a
+successor with other voters. Both give up the guarantee that the task runs once, and therefore need
+ADMIN.
 """
 
 from __future__ import annotations
@@ -47,7 +48,11 @@ _WARNING: Final = "the task may run twice: an absent node may have started or fi
 
 
 class Recovery(TypedDict):
-    """The outcome of a recovery. `removed_voters` were taken off the subtree's voters."""
+    """
+    The result of recovering a stuck run-once task: its claim was released, or it was replaced.
+
+    `removed_voters` names the unavailable nodes that no longer vote on claims in that subtree.
+    """
 
     task: WorknodeRef
     action: Literal["released", "replaced"]
@@ -57,7 +62,12 @@ class Recovery(TypedDict):
 
 
 async def recover(context: Context, args: VotersRecoverArgs) -> Recovery:
-    """Make a stuck exclusive task claimable again, or replace it."""
+    """
+    Unblock a run-once (exclusive) task whose claimant or voting nodes are permanently gone.
+
+    Either the claim is released, or the task is replaced by a copy with voting nodes that are
+    available. The task may then run twice.
+    """
     node = context.node
     await node.settled()
     task = resolve(node.replica, args["node"])
@@ -84,12 +94,17 @@ async def recover(context: Context, args: VotersRecoverArgs) -> Recovery:
 
 
 def _voters_of(context: Context, task: WorknodeId) -> tuple[NodeKey, ...]:
-    """Return the task's voters, or raise Precondition if it is not a case for recovery."""
+    """
+    Return the nodes that vote on claims of a run-once task, after checking it can be stuck.
+
+    Raise `Precondition` if this node is stopped, or the task is not run-once (exclusive), has
+    ended, or is claimed by a reachable node.
+    """
     node, replica = context.node, context.node.replica
     record, short = replica.store.worknodes.get(task), short_id(replica, task)
     if not context.is_running:
         raise Precondition(
-            "the node is not running, so it cannot tell which nodes are gone",
+            "the node is not running, so it cannot determine which other nodes are unreachable",
             hint="start it: mesh up",
         )
     if record is None or not record.is_exclusive:
@@ -105,7 +120,8 @@ def _voters_of(context: Context, task: WorknodeId) -> tuple[NodeKey, ...]:
     if (holder := holder_of(node, task)) in reachable(node):
         assert holder is not None, "None is not a node"
         raise Precondition(
-            f"{short} is claimed by {context.labels()(holder)}, which is reachable",
+            f"task {short} needs no recovery: it is claimed by {context.labels()(holder)}, which "
+            "is reachable",
             hint=f"to release the claim anyway: mesh release --force {short}",
         )
     return record.seats[-1].keys
@@ -113,9 +129,10 @@ def _voters_of(context: Context, task: WorknodeId) -> tuple[NodeKey, ...]:
 
 async def _reject_if_claimable(context: Context, task: WorknodeId) -> None:
     """
-    Raise Precondition if the voters would grant a claim on the task, so it is not stuck.
+    Raise `Precondition` if a run-once task can be claimed normally, and so needs no recovery.
 
-    A refusal reveals a quorum certificate (permit) whose claim was never published.
+    It tests this by claiming and releasing the task. If the voting nodes refuse, they have already
+    approved a claim that never reached the log, so the task is stuck.
     """
     node = context.node
     try:
@@ -136,7 +153,11 @@ async def _reject_if_claimable(context: Context, task: WorknodeId) -> None:
 async def _replace(
     context: Context, task: WorknodeId, audit_write: Write
 ) -> tuple[WorknodeId, list[NodeKey]]:
-    """Cancel *task* and create its successor. Return that, and the voters that were removed."""
+    """
+    Cancel a stuck run-once task, and create a copy on which the available nodes can vote.
+
+    Return the copy's id, and the unavailable nodes that were removed from the subtree's voters.
+    """
     node, replica = context.node, context.node.replica
     store = replica.store
     parent = store.parent(task) or store.root
@@ -147,7 +168,8 @@ async def _replace(
         remaining = tuple(key for key in keys if key in able) or tuple(able & {node.node_key})
         if not remaining:
             raise Precondition(
-                "no voting node is available, and this node cannot vote either",
+                "cannot replace the stuck task: no voting node is available to approve claims on "
+                "it, and this node cannot vote either",
                 hint="make a running node a voter: mesh voters add NODE",
             )
         writes.append(voters_write(subtree, remaining))
@@ -193,7 +215,11 @@ def _copy_fields(context: Context, task: WorknodeId, successor: WorknodeId) -> I
 
 
 def _transfer_links(context: Context, task: WorknodeId, successor: WorknodeId) -> Iterator[Write]:
-    """Move a stuck task's subtasks, plans and dependants to the task that replaces it."""
+    """
+    Move a stuck task's subtasks and file-change rules (plans) to the task that replaces it.
+
+    Tasks that depend on the stuck task are made to depend on the replacement too.
+    """
     replica, backlog = context.node.replica, context.node.tasks
     for child in replica.store.siblings(task):
         if kind_of(replica.store, child) in CLAIMABLE | {"plan"}:

@@ -1,4 +1,4 @@
-"""Exclusive tasks that nobody can claim, because their voters or their holder are unreachable."""
+"""Exclusive (run-once) tasks that are stuck because their voters or claimant are unreachable."""
 
 from __future__ import annotations
 
@@ -18,20 +18,24 @@ Cause: TypeAlias = Literal["no_majority", "holder_away"]
 
 
 class StuckTask(WorknodeRef):
-    """An open exclusive task, and the unreachable or abstaining nodes that it waits for."""
+    """A run-once task that cannot be claimed, and the unavailable nodes that it is waiting for."""
 
     cause: Cause
     waits_for: list[str]
 
 
 def reachable(node: Node) -> set[NodeKey]:
-    """Return this node, its connected peers, and those that it would dial on demand."""
+    """Return the keys of this node, its connected peers, and live peers it can dial on demand."""
     peers = (peer for peer in node.known_peers() if peer.state in {"connected", "spare"})
     return {node.node_key, *(peer.node for peer in peers)}
 
 
 def abstaining(node: Node) -> set[NodeKey]:
-    """Return the nodes known to have lost their voting state: this one, and connected peers."""
+    """
+    Return the nodes known not to vote because they lost their record of past votes.
+
+    Only this node and its connected peers are considered.
+    """
     keys = {key for key, hello in node.hellos().items() if (EXT_ABSTAINS, True) in hello.ext}
     if abstains(node.replica.entry_store.reader.meta, node.node_key):
         keys.add(node.node_key)
@@ -39,22 +43,26 @@ def abstaining(node: Node) -> set[NodeKey]:
 
 
 def able_to_vote(node: Node) -> set[NodeKey]:
-    """Return the nodes that would answer a request for a vote now."""
+    """Return the nodes that can vote now: they are reachable and have their voting records."""
     return reachable(node) - abstaining(node)
 
 
 def has_majority(keys: Collection[NodeKey], able: set[NodeKey]) -> bool:
-    """Whether more than half of the voters *keys* are *able* to vote."""
+    """Whether more than half of the voting nodes in *keys* are in the set *able*."""
     return 2 * len(able.intersection(keys)) > len(keys)
 
 
 def can_decide(context: Context, keys: Collection[NodeKey]) -> bool:
-    """Whether a majority of these voters can be asked now."""
+    """Whether a majority of the voting nodes *keys* is reachable and able to vote now."""
     return has_majority(keys, able_to_vote(context.node))
 
 
 async def open_exclusive_tasks(node: Node, subtree: WorknodeId) -> list[WorknodeId]:
-    """Return the open exclusive tasks below *subtree*. Cost: O(open tasks), in time slices."""
+    """
+    Return the unfinished run-once (exclusive) tasks below *subtree*.
+
+    Cost: O(open tasks), yielding to other work in between.
+    """
     slices, tasks = TimeSlices(node), []
     await refresh_backlog(node, slices)
     for task in node.tasks.open():
@@ -68,10 +76,10 @@ async def open_exclusive_tasks(node: Node, subtree: WorknodeId) -> list[Worknode
 
 def holder_of(node: Node, task: WorknodeId) -> NodeKey | None:
     """
-    Return the node that holds an exclusive task.
+    Return the node that has claimed a run-once task, or been approved by vote to claim it.
 
-    A node can die between receiving its permit and publishing its claim. Only the voters know of
-    that permit, so it is found only on a voter whose group is active.
+    A node can die after the vote but before it publishes its claim. Only the voting nodes know of
+    that approval, so it is found only if this node is one of them and its Raft group is running.
     """
     replica = node.replica
     if (claim := replica.store.task_state(task).holder) is not None:
@@ -85,7 +93,11 @@ def holder_of(node: Node, task: WorknodeId) -> NodeKey | None:
 
 
 async def stuck_tasks(context: Context, subtree: WorknodeId) -> list[StuckTask]:
-    """Return the exclusive tasks below *subtree* that wait for absent nodes, most urgent first."""
+    """
+    Return the run-once tasks below *subtree* that cannot be claimed, most urgent first.
+
+    Either the node that claimed the task or a majority of its voting nodes is unavailable.
+    """
     node, label = context.node, context.labels()
     tasks = await open_exclusive_tasks(node, subtree)
     present, able, slices = reachable(node), able_to_vote(node), TimeSlices(node)

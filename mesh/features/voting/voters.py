@@ -1,4 +1,4 @@
-"""Exclusive tasks: managing their voters, creating them, and claiming one by majority vote."""
+"""Exclusive (run-once) tasks: managing their voters, creating them, and claiming them by vote."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ STUCK_LISTED_MAX: Final = 100
 
 
 class VoterView(TypedDict):
-    """One voter, and whether it is reachable, the leader, or has lost its voting state."""
+    """A node that votes on claims: whether it is reachable, the Raft leader, or unable to vote."""
 
     node_id: str
     name: str
@@ -51,7 +51,7 @@ class VoterView(TypedDict):
 
 
 class VotersView(TypedDict):
-    """The voters of a subtree."""
+    """The nodes that vote on claims of a subtree's run-once tasks, and the tasks that are stuck."""
 
     under: str
     voters: list[VoterView]
@@ -62,14 +62,23 @@ class VotersView(TypedDict):
 
 
 class StaleLevel(TypedDict):
-    """A field that keeps its previous voters until its level is set again."""
+    """
+    A field whose writes are still voted on by the previous set of voting nodes.
+
+    That lasts until the field's consistency level is set again.
+    """
 
     field: str
     level: LevelName
 
 
 class VotersChange(VotersView):
-    """The new voters. `stay` counts the open tasks that could not be handed over to them."""
+    """
+    The result of changing which nodes vote on claims of a subtree's run-once tasks.
+
+    `stay` is the number of open tasks that could not be transferred to the new voting nodes, and
+    `fields` lists the fields that are still voted on by the previous ones.
+    """
 
     stay: int
     fields: list[StaleLevel]
@@ -79,7 +88,11 @@ class VotersChange(VotersView):
 
 
 async def add(context: Context, args: VotersAddArgs) -> VotersChange:
-    """Add members to the voters in one change, and hand open tasks over to the new group."""
+    """
+    Add nodes to those that vote on claims of a subtree's run-once (exclusive) tasks.
+
+    Open tasks are transferred to the enlarged group.
+    """
     replica = context.node.replica
     subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
     keys, unable = set(voters_at(replica.store, subtree)), abstaining(context.node)
@@ -105,7 +118,11 @@ async def add(context: Context, args: VotersAddArgs) -> VotersChange:
 
 
 async def remove(context: Context, args: VotersRemoveArgs) -> VotersChange:
-    """Remove members from the voters in one change, and hand open tasks over to the rest."""
+    """
+    Remove nodes from those that vote on claims of a subtree's run-once (exclusive) tasks.
+
+    Open tasks are transferred to the remaining group.
+    """
     replica = context.node.replica
     subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
     keys = voters_at(replica.store, subtree)
@@ -123,7 +140,11 @@ async def remove(context: Context, args: VotersRemoveArgs) -> VotersChange:
 
 
 async def _hand_over_and_report(context: Context, subtree: WorknodeId) -> VotersChange:
-    """Hand open tasks over to the current voters, and report what could not follow."""
+    """
+    Transfer open run-once tasks to the subtree's new voting nodes, and report the outcome.
+
+    The report includes the tasks and fields that remain with the previous voting nodes.
+    """
     remaining = await hand_over(context, subtree)
     store = context.node.replica.store
     keys = nearest_voters(store, subtree)[1]
@@ -136,7 +157,7 @@ async def _hand_over_and_report(context: Context, subtree: WorknodeId) -> Voters
 
 
 def voters_write(subtree: WorknodeId, keys: Collection[NodeKey]) -> Write:
-    """Return the write that makes *keys* the voters of a subtree."""
+    """Return the write that sets which nodes vote on claims of a subtree's run-once tasks."""
     value: Value = (TAG_LIST, *sorted(keys)) if keys else None
     return SetRegister(subtree, NS_CONFIG, FIELD, value)
 
@@ -146,17 +167,20 @@ def _member(context: Context, reference: str, among: Sequence[NodeKey] = ()) -> 
     # A node that has left the mesh can still be removed by its key.
     keys |= {key for key in among if key.hex().startswith(reference.lower())}
     if not keys:
-        raise NotFound(f"no member is named {reference!r:.80}", hint="list the members: mesh peers")
+        raise NotFound(
+            f"no member of this mesh is named {reference!r:.80}",
+            hint="list the members: mesh peers",
+        )
     if len(keys) > 1:
         raise Conflict(
-            f"{reference!r:.80} is ambiguous: it matches {len(keys)} members",
+            f"the node name {reference!r:.80} is ambiguous: it matches {len(keys)} members",
             hint="use the id instead",
         )
     return keys.pop()
 
 
 async def voters(context: Context, args: VotersListArgs) -> VotersView:
-    """List the voters, whether they can decide, and the tasks that are stuck."""
+    """List a subtree's voting nodes, whether a majority is available, and any stuck tasks."""
     replica = context.node.replica
     subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
     return await _voters_view(context, subtree)
@@ -192,7 +216,11 @@ async def _voters_view(context: Context, subtree: WorknodeId) -> VotersView:
 async def why_exclusive(
     context: Context, parent: WorknodeId, *, kind: str, has_key: bool, is_requested: bool
 ) -> str | None:
-    """Return why a new task should be exclusive, or None if it should not."""
+    """
+    Return why claims of a new task should need a majority vote, or None if they should not.
+
+    Such a task is called exclusive. The user may request it, or an ancestor's setting may.
+    """
     if is_requested:
         return "as asked"
     if kind not in CLAIMABLE or has_key:
@@ -210,7 +238,12 @@ async def why_exclusive(
 
 
 async def _auto_reason(context: Context, parent: WorknodeId) -> str | None:
-    """Return a reason if agents often start the same task and a majority could prevent it."""
+    """
+    Decide from recent conflicts whether claims of a new task should need a majority vote.
+
+    Return the reason if agents often started the same task twice and a majority of the voting nodes
+    is reachable; otherwise None.
+    """
     replica = context.node.replica
     last = (await memory_index(context.node)).ended(ENDED_MAX)
     states = [replica.store.task_state(task) for task in last]
@@ -226,30 +259,42 @@ def should_use_voters(
     context: Context, keys: Collection[NodeKey], conflicts: int, total: int
 ) -> bool:
     """
-    Whether automatic mode should use voters now.
+    Whether conflicts justify majority voting, in the mode that chooses this automatically.
 
-    It should if *conflicts* are a large share of *total* and a majority is reachable.
+    They do if *conflicts* is a large share of the *total* recent tasks or writes, and a majority of
+    the voting nodes *keys* is reachable.
     """
     return is_frequent(conflicts, total) and can_decide(context, keys)
 
 
 def is_frequent(conflicts: int, total: int) -> bool:
-    """Whether conflicts are too frequent to be explained by a single dropped link."""
+    """
+    Whether *conflicts* among *total* recent tasks or writes are enough to justify voting.
+
+    The threshold is higher than what a single dropped connection would cause.
+    """
     return conflicts >= max(CONFLICTS_MIN, CONFLICTS_SHARE * total)
 
 
 def exclusive_task_writes(
     composed: Composed, keys: tuple[NodeKey, ...], why: str, *, has_key: bool
 ) -> list[Write]:
-    """Return the writes that create *composed* as an exclusive task with the voters *keys*."""
+    """
+    Adapt the writes that create a task so that each claim needs a majority vote of *keys*.
+
+    *why* is stored as the reason that the task is run-once (exclusive).
+    """
     if has_key:
         # With a key, any member could have created the same task with other voters.
-        raise UsageError("an exclusive task cannot have a --key", hint="omit --key or --exclusive")
+        raise UsageError(
+            "an exclusive (run-once) task cannot have a deduplication --key",
+            hint="omit --key or --exclusive",
+        )
     create, *fields = composed.writes
     assert isinstance(create, Create), "it comes first"
     if create.kind not in CLAIMABLE:
         raise UsageError(
-            f"a {create.kind} cannot be claimed, so it cannot be exclusive",
+            f"a {create.kind} cannot be claimed, so it cannot be exclusive (run once)",
             hint="omit --exclusive, or create a task",
         )
     if not keys:
@@ -264,7 +309,7 @@ def exclusive_task_writes(
 
 
 def voter_names(context: Context, task_id: WorknodeId) -> list[str] | None:
-    """Return the voters of an exclusive task, or None for an ordinary task."""
+    """Return the names of the nodes that vote on claims of a task; None if claims need no vote."""
     record = context.node.replica.store.worknodes.get(task_id)
     if record is None or not record.is_exclusive:
         return None
@@ -274,11 +319,13 @@ def voter_names(context: Context, task_id: WorknodeId) -> list[str] | None:
 
 async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
     """
-    Return the writes that claim a task, including the voters' permit if it is exclusive.
+    Return the writes that claim a task, first obtaining a majority vote if the task needs one.
+
+    For such a run-once (exclusive) task, the writes include the voting nodes' signed certificate.
 
     Raises:
-        Conflict: Another agent has claimed it.
-        Unavailable: No majority is reachable; the task is not claimed.
+        Conflict: Another agent has claimed the task.
+        Unavailable: No majority of the voting nodes is reachable; the task is not claimed.
     """
     replica = context.node.replica
     record = replica.store.worknodes.get(claim.node)

@@ -66,7 +66,7 @@ def test_peer_that_does_not_serve_the_branch_is_not_trusted(falsification: str) 
 def test_branch_without_an_origin_ends_the_search() -> None:
     fetch, headers = start_fetch(chain(AUTHOR, HEADERS_MAX))
     failed = fetch.answer(headers, lambda *_: False)
-    assert failed == SearchFailed("a branch that begins nowhere")
+    assert failed == SearchFailed("the branch has no valid start")
 
 
 @given(length=st.integers(1, 40), ids_max=st.integers(1, 20))

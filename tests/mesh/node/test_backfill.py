@@ -63,7 +63,7 @@ async def test_member_works_while_the_log_is_backfilled(
             await converge(alpha, beta)
             with pytest.raises(NotHereYet, match="new member"):
                 beta.replica.entry_store.touching(some_task(beta))
-            with pytest.raises(NotHereYet, match="would be incomplete"):
+            with pytest.raises(NotHereYet, match="still receiving data"):
                 back_up(beta.home, tmp_path / "copy", wall_ms())
             assert not (tmp_path / "copy").exists()
             assert beta.status()["lent_by"] == alpha.node_key.hex()

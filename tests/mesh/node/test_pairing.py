@@ -115,7 +115,7 @@ async def test_code_guessing_is_limited() -> None:
                 await connection.receive(p.ANSWER)
                 await connection.end()
     assert screen.codes == []
-    with pytest.raises(Unavailable, match="does not answer"):
+    with pytest.raises(Unavailable, match="does not respond"):
         await PairingOffer.to(address, "carl", mesh="acme", by="anna")
 
 

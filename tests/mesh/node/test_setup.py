@@ -110,7 +110,7 @@ def test_home_belongs_to_one_mesh_permanently(tmp_path: Path) -> None:
     # A home whose own mesh is empty can still join another.
     joined = setup.prepare_join(tmp_path / "a", ticket_of(tmp_path / "b").encode(), "x", NOW)
     assert joined.replaced == "acme"
-    with pytest.raises(Conflict, match="the ticket is for"):
+    with pytest.raises(Conflict, match="ticket is for"):
         setup.prepare_join(tmp_path / "a", ticket_of(tmp_path / "c").encode(), "x", NOW)
 
 

@@ -94,7 +94,7 @@ async def test_roles_are_read_and_changed_for_the_whole_mesh(tmp_path: Path) -> 
         ]
         with pytest.raises(UsageError, match="ghost needs permissions"):
             await mesh.anna.do("role", name="ghost", model="opus")
-        with pytest.raises(UsageError, match="must allow `read`"):
+        with pytest.raises(UsageError, match="must include the `read` permission"):
             await mesh.anna.do("role", name="ghost", allow="write")
         with pytest.raises(UsageError, match="unknown permission"):
             await mesh.anna.do("role", name="ghost", allow="fly")
@@ -113,7 +113,7 @@ async def test_revoked_members_and_founders_cannot_receive_grants(tmp_path: Path
         await mesh.anna.do("revoke", who="carl", yes=True)
         with pytest.raises(Precondition, match="no longer a member"):
             await mesh.anna.do("grant", who="carl", on=task)
-        with pytest.raises(Precondition, match="founded"):
+        with pytest.raises(Precondition, match="created this mesh"):
             await mesh.anna.do("grant", who="anna", on=task)
 
 

@@ -123,7 +123,7 @@ async def test_voters_must_be_configured_first(tmp_path: Path) -> None:
         with pytest.raises(NotFound):
             await anna.do("voters_add", who="nobody")
         await anna.do("voters_add", who=anna.node.node_key.hex()[:8])
-        with pytest.raises(UsageError, match="cannot have a --key"):
+        with pytest.raises(UsageError, match="cannot have a deduplication --key"):
             await anna.new("deploy", exclusive=True, key="x")
         with pytest.raises(UsageError, match="cannot be claimed"):
             await anna.new("deploy", exclusive=True, kind="document")
