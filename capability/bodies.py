@@ -17,9 +17,9 @@ from capability.form import (
     array,
     ascending,
     binary,
-    close_body,
+    decode_body,
+    encode_body,
     fixed,
-    open_body,
     record,
     text,
     unsigned,
@@ -113,7 +113,7 @@ class Genesis:
             self.limits,
         )
         _genesis(value)
-        return close_body(value, "genesis")
+        return encode_body(value, "genesis")
 
     def is_root(self, key: NodeKey) -> bool:
         """Whether *key* is one of the network's root keys or its offline recovery key."""
@@ -152,7 +152,7 @@ def _genesis(value: tuple[Value, ...]) -> Genesis:
 
 def decode_genesis(body: bytes) -> Genesis:
     """Decode the body of a network's first log entry, which names its root keys."""
-    return _genesis(open_body(body, 10, "genesis"))
+    return _genesis(decode_body(body, 10, "genesis"))
 
 
 def read_roots(value: Value, m: Value, what: str) -> tuple[NodeKey, ...]:
@@ -241,7 +241,7 @@ class Grant:
             self.label,
         )
         _grant(value)
-        return close_body(value, "grant")
+        return encode_body(value, "grant")
 
     def caveat(self, key: int) -> Value:
         """Return the value of one of this grant's conditions (caveats), or None if it is absent."""
@@ -274,7 +274,7 @@ def _grant(value: tuple[Value, ...]) -> Grant:
 
 def decode_grant(body: bytes) -> Grant:
     """Decode a grant from a log entry's body, preserving unknown conditions and permission bits."""
-    return _grant(open_body(body, 9, "grant"))
+    return _grant(decode_body(body, 9, "grant"))
 
 
 @frozen
@@ -335,7 +335,7 @@ class Pin:
         """Serialize the confirmed log positions. Raises FormError if one is unsorted or invalid."""
         value = (tuple(row.value() for row in self.rows), self.flags)
         _pin(value)
-        return close_body(value, "pin")
+        return encode_body(value, "pin")
 
 
 def _pin(value: tuple[Value, ...]) -> Pin:
@@ -344,4 +344,4 @@ def _pin(value: tuple[Value, ...]) -> Pin:
 
 def decode_pin(body: bytes) -> Pin:
     """Decode a pin: a signed confirmation of the latest entries in other authors' logs."""
-    return _pin(open_body(body, 2, "pin"))
+    return _pin(decode_body(body, 2, "pin"))

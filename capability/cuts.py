@@ -36,7 +36,7 @@ def may_cut(by: Authority, target: Authority) -> bool:
 
 @define(eq=False)
 class Cuts:
-    """The index of revocations (cuts), by the grant that each revokes."""
+    """An index of revocations, by the permission grant that each revokes."""
 
     links: Links
     #: Grants whose binding cuts changed since the last call of `take_changed`.

@@ -17,7 +17,7 @@ from attrs import evolve
 from capability import ops
 from capability.columns import Registers, registers
 from capability.errors import FormError
-from capability.form import Value, array, binary, close_body, fixed, record, text, unsigned
+from capability.form import Value, array, binary, encode_body, fixed, record, text, unsigned
 from capability.ids import (
     CLASS_OWN,
     CLASS_SHARED,
@@ -143,7 +143,7 @@ def encode_data(data: Data) -> bytes:
         data.ops,
     )
     _data(value)
-    return close_body(value, "data")
+    return encode_body(value, "data")
 
 
 def _data(value: tuple[Value, ...], columns: Registers | None = None) -> Data:

@@ -14,7 +14,7 @@ from functools import lru_cache
 from typing import Final
 
 from capability.errors import FormError
-from capability.form import Value, close_body, open_body, text, unsigned
+from capability.form import Value, decode_body, encode_body, text, unsigned
 from capability.ids import (
     DOMAIN_DECISION,
     DOMAIN_REGISTER,
@@ -53,12 +53,14 @@ class Decision:
 
     def encode(self) -> bytes:
         """Serialize the agreed field value and its signatures, for storage on the tree item."""
-        return close_body((self.ns, self.name, self.value, self.index, self.signatures), "decision")
+        return encode_body(
+            (self.ns, self.name, self.value, self.index, self.signatures), "decision"
+        )
 
     @classmethod
     def decode(cls, data: bytes) -> Decision:
         """Deserialize a field value and the voters' signatures on it. Raises FormError."""
-        ns, name, value, index, pairs = open_body(data, 5, "decision")
+        ns, name, value, index, pairs = decode_body(data, 5, "decision")
         check_value(value)
         return cls(
             unsigned(ns, "decision namespace", most=NS_MAX),

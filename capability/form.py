@@ -21,9 +21,9 @@ __all__ = [
     "array",
     "ascending",
     "binary",
-    "close_body",
+    "decode_body",
+    "encode_body",
     "fixed",
-    "open_body",
     "record",
     "text",
     "unsigned",
@@ -33,7 +33,7 @@ __all__ = [
 _Key = TypeVar("_Key", bytes, int, str, tuple[bytes, int])
 
 
-def open_body(body: bytes, count: int | None, what: str) -> tuple[Value, ...]:
+def decode_body(body: bytes, count: int | None, what: str) -> tuple[Value, ...]:
     """Decode a log entry's body into *count* unvalidated fields; any number if *count* is None."""
     try:
         value = decode(body, size_max=BODY_BYTES_MAX, depth_max=DEPTH_MAX)
@@ -44,7 +44,7 @@ def open_body(body: bytes, count: int | None, what: str) -> tuple[Value, ...]:
     return record(value, count, what)
 
 
-def close_body(value: tuple[Value, ...], what: str) -> bytes:
+def encode_body(value: tuple[Value, ...], what: str) -> bytes:
     """Serialize validated fields as a log entry's body. Raises FormError if it is too large."""
     try:
         body = encode(value)

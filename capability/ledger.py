@@ -201,7 +201,7 @@ class Ledger:
         return self._validator.validate(header, entry_id, lane)
 
     def authority(self, leaf: bytes, author: NodeKey) -> Authority | None:
-        """Return what *author* may do under the grant *leaf*; None if it is not its valid grant."""
+        """Return *author*'s permissions under the grant *leaf*; None if invalid or another's."""
         if not leaf:
             single = self.links.is_root(author) and not self.links.needs_quorum
             return self.links.root if single else None
@@ -355,7 +355,7 @@ class Ledger:
         resolved: list[AuthorityEntry],
         named: bool,
     ) -> Change:
-        """Update all cached validation results after the log *key* grew. Nothing else does."""
+        """Update the cached validation results after the log *key* grew; report what changed."""
         lane = self._lanes[key]
         is_new_fork = lane.fork_seq != before[0]
         leaves = {act.id for act in resolved if act.header.kind == KIND_GRANT}

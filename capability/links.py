@@ -232,7 +232,7 @@ class Links:
         """Return the valid log entries that revoke or close a grant, in arrival order."""
         return [act for act in self._cuts if act.counts]
 
-    def made_by(self, grant_id: bytes) -> Sequence[AuthorityEntry]:
+    def issued_under(self, grant_id: bytes) -> Sequence[AuthorityEntry]:
         """Return the stored permission changes, such as delegations, made under this grant."""
         return self._by_leaf.get(grant_id, ())
 

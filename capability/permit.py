@@ -19,9 +19,9 @@ from capability.form import (
     Value,
     array,
     ascending,
-    close_body,
+    decode_body,
+    encode_body,
     fixed,
-    open_body,
     record,
     unsigned,
 )
@@ -95,12 +95,12 @@ class Permit:
 
     def encode(self) -> bytes:
         """Serialize the quorum certificate, for storage in a field of the claimed task."""
-        return close_body((self.index, self.signatures), "permit")
+        return encode_body((self.index, self.signatures), "permit")
 
     @classmethod
     def decode(cls, data: bytes) -> Permit:
         """Deserialize a quorum certificate for a task's claim. Raises FormError."""
-        index, pairs = open_body(data, 2, "permit")
+        index, pairs = decode_body(data, 2, "permit")
         return cls(unsigned(index, "permit index", least=1), read_signatures(pairs))
 
 

@@ -29,9 +29,9 @@ from capability.form import (
     array,
     ascending,
     binary,
-    close_body,
+    decode_body,
+    encode_body,
     fixed,
-    open_body,
     record,
     text,
     unsigned,
@@ -85,7 +85,7 @@ class Cut:
         rows = tuple(row.value() for row in self.rows)
         value = (self.target, self.base_pins, rows, self.reason, self.text)
         _cut(value)
-        return close_body(value, "cut")
+        return encode_body(value, "cut")
 
 
 def _cut(value: tuple[Value, ...]) -> Cut:
@@ -105,7 +105,7 @@ def _cut(value: tuple[Value, ...]) -> Cut:
 
 def decode_cut(body: bytes) -> Cut:
     """Decode a log entry that revokes or closes a grant; both types have the same format."""
-    return _cut(open_body(body, 5, "cut"))
+    return _cut(decode_body(body, 5, "cut"))
 
 
 @frozen
@@ -127,7 +127,7 @@ class Adopt:
     def encode(self) -> bytes:
         value = tuple((row.author, row.first_seq, row.last_seq, row.tip) for row in self.ranges)
         _adopt(value)
-        return close_body(value, "adopt")
+        return encode_body(value, "adopt")
 
 
 def _adopt(value: Value) -> Adopt:
@@ -149,7 +149,7 @@ def _adopt(value: Value) -> Adopt:
 
 def decode_adopt(body: bytes) -> Adopt:
     """Decode a record that makes other authors' invalid log entries valid again (an adoption)."""
-    return _adopt(open_body(body, None, "adopt"))
+    return _adopt(decode_body(body, None, "adopt"))
 
 
 @frozen
@@ -169,7 +169,7 @@ class Rotate:
         rows = tuple(row.value() for row in self.rows)
         value = (self.roots, self.m, self.next_roots, rows)
         _rotate(value)
-        return close_body(value, "rotate")
+        return encode_body(value, "rotate")
 
 
 def _rotate(value: tuple[Value, ...]) -> Rotate:
@@ -183,7 +183,7 @@ def _rotate(value: tuple[Value, ...]) -> Rotate:
 
 def decode_rotate(body: bytes) -> Rotate:
     """Decode a key rotation: the log entry that replaces the network's root keys."""
-    return _rotate(open_body(body, 4, "rotate"))
+    return _rotate(decode_body(body, 4, "rotate"))
 
 
 @frozen
@@ -193,12 +193,12 @@ class Rules:
     version: int
 
     def encode(self) -> bytes:
-        return close_body((unsigned(self.version, "rules version"),), "rules")
+        return encode_body((unsigned(self.version, "rules version"),), "rules")
 
 
 def decode_rules(body: bytes) -> Rules:
     """Decode a log entry that announces a version of the validation rules (a reserved type)."""
-    return Rules(unsigned(open_body(body, 1, "rules")[0], "rules version"))
+    return Rules(unsigned(decode_body(body, 1, "rules")[0], "rules version"))
 
 
 @frozen
@@ -216,7 +216,7 @@ class Quorum:
     def encode(self) -> bytes:
         value = (self.inner_kind, self.inner_body, self.signatures)
         _quorum(value)
-        return close_body(value, "quorum")
+        return encode_body(value, "quorum")
 
 
 def _quorum(value: tuple[Value, ...]) -> Quorum:
@@ -241,7 +241,7 @@ def _quorum(value: tuple[Value, ...]) -> Quorum:
 
 def decode_quorum(body: bytes) -> Quorum:
     """Decode a log entry signed by several root keys, leaving the record inside it undecoded."""
-    return _quorum(open_body(body, 3, "quorum"))
+    return _quorum(decode_body(body, 3, "quorum"))
 
 
 @frozen
@@ -259,7 +259,7 @@ class Checkpoint:
     def encode(self) -> bytes:
         value = (tuple(row.value() for row in self.rows), self.state_hash, self.fold)
         _checkpoint(value)
-        return close_body(value, "checkpoint")
+        return encode_body(value, "checkpoint")
 
 
 def _checkpoint(value: tuple[Value, ...]) -> Checkpoint:
@@ -272,7 +272,7 @@ def _checkpoint(value: tuple[Value, ...]) -> Checkpoint:
 
 def decode_checkpoint(body: bytes) -> Checkpoint:
     """Decode a checkpoint, a reserved type of log entry with a signed hash of the state."""
-    return _checkpoint(open_body(body, 3, "checkpoint"))
+    return _checkpoint(decode_body(body, 3, "checkpoint"))
 
 
 ReservedBody: TypeAlias = Cut | Adopt | Rotate | Rules | Quorum | Checkpoint

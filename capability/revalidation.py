@@ -96,7 +96,7 @@ class Revalidation:
         if act.counts == was_valid:
             return
         if act.passes is not None:
-            for child in self.validator.links.made_by(act.id):
+            for child in self.validator.links.issued_under(act.id):
                 self._push(child.rank, child.id)
             for lane in (LANE_AUTHORITY, LANE_DATA):
                 self._touch_if_forked((act.passes.audience, lane), act.rank)
@@ -111,7 +111,7 @@ class Revalidation:
             return
         self.rotated = tuple(sorted(validator.links.roots))
         self.leaves.add(b"")
-        for child in validator.links.made_by(b""):
+        for child in validator.links.issued_under(b""):
             if child.under is not None:
                 self._push(child.rank, child.id)
         for root in self.rotated:
@@ -135,12 +135,12 @@ class Revalidation:
             self._schedule_under(act)
             if act.passes is not None:
                 self._touch_if_forked((act.passes.audience, LANE_DATA), act.rank)
-            queue += [b for b in self.validator.links.made_by(act.id) if b.passes is not None]
+            queue += [b for b in self.validator.links.issued_under(act.id) if b.passes is not None]
 
     def _schedule_under(self, grant: AuthorityEntry) -> None:
         """Schedule revalidation of every log entry that was written under this grant."""
         self.leaves.add(grant.id)
-        for child in self.validator.links.made_by(grant.id):
+        for child in self.validator.links.issued_under(grant.id):
             self._push(child.rank, child.id)
 
     def _touch_if_forked(self, key: LaneKey, rank: int) -> None:

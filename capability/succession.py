@@ -15,7 +15,7 @@ from functools import lru_cache
 from typing import Final
 
 from capability.errors import FormError
-from capability.form import Value, array, ascending, close_body, fixed, open_body, unsigned
+from capability.form import Value, array, ascending, decode_body, encode_body, fixed, unsigned
 from capability.ids import DOMAIN_SUCCESSION, WORKNODE_BYTES, NodeKey, digest
 from capability.keys import PUBLIC_BYTES
 from capability.permit import VOTERS_MAX, Voters, read_signatures, verify_permit
@@ -41,12 +41,12 @@ class Succession:
 
     def encode(self) -> bytes:
         """Serialize the signed handover to new voting nodes, for storage in a field of the task."""
-        return close_body((self.index, self.keys, self.signatures), "succession")
+        return encode_body((self.index, self.keys, self.signatures), "succession")
 
     @classmethod
     def decode(cls, data: bytes) -> Succession:
         """Deserialize a signed handover of a task to new voting nodes. Raises FormError."""
-        index, keys, pairs = open_body(data, 3, "succession")
+        index, keys, pairs = decode_body(data, 3, "succession")
         return cls(
             unsigned(index, "succession index", least=1),
             read_voters(keys),

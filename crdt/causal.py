@@ -57,7 +57,7 @@ class CausalContext:
         return Dot(replica, max(ahead, default=seen) + 1)
 
     def join(self, other: "CausalContext") -> "CausalContext":
-        """Return the union of two sets of write ids. Cost: O(replicas + clouds)."""
+        """Return the union of two sets of write ids. Cost: O(replicas + out-of-order ids)."""
         vector = dict(self.vector)
         for replica, counter in other.vector.items():
             if counter > vector.get(replica, 0):
@@ -65,14 +65,14 @@ class CausalContext:
         return _compacted(vector, self.cloud | other.cloud)
 
     def leq(self, other: "CausalContext") -> bool:
-        """Whether every write id here is also in *other*. Cost: O(replicas + cloud)."""
+        """Whether *other* has all these write ids. Cost: O(replicas + out-of-order ids)."""
         # A canonical context stores 1 .. n in its vector, so the other cloud can be ignored.
         return all(
             counter <= other.vector.get(replica, 0) for replica, counter in self.vector.items()
         ) and all(dot in other for dot in self.cloud)
 
     def difference(self, other: "CausalContext") -> "list[Dot]":
-        """Return the write ids that are here but not in *other*. Cost: O(result + clouds)."""
+        """Return this set's write ids that *other* lacks. Cost: O(result + out-of-order ids)."""
         missing = [dot for dot in self.cloud if dot not in other]
         for replica, counter in self.vector.items():
             for number in range(other.vector.get(replica, 0) + 1, counter + 1):

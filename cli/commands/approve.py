@@ -78,7 +78,7 @@ def _choose(app: App, found: list[Nearby]) -> Nearby:
 async def _request_ticket(app: App, network: Network, mesh: Nearby, name: str) -> str:
     listeners = await trio.open_tcp_listeners(0, host=network.own[0])
     _, port = tcp.bound_addresses(listeners)[0]
-    await trio.to_thread.run_sync(network.ask, mesh.tag, name, port)
+    await trio.to_thread.run_sync(network.request_join, mesh.tag, name, port)
     app.note(f"Request sent to {one_line(mesh.name)}. On a member, run: mesh approve")
 
     async def confirm(mesh_name: str, by: str, code: str) -> bool:

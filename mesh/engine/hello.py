@@ -271,8 +271,10 @@ def check_heads(hello: Hello, replica: Replica, key: NodeKey) -> None:
     if violation == RESTORED:
         raise Refused(GoodbyeCode.HEAD_MISMATCH, violation)
     if violation:
-        text = "the latest entry that you report for this node's log was not signed by this node"
-        raise Refused(GoodbyeCode.PROTOCOL_VIOLATION, text)
+        raise Refused(
+            GoodbyeCode.PROTOCOL_VIOLATION,
+            "the latest entry that you report for this node's log was not signed by this node",
+        )
 
 
 def why_not_member(hello: Hello, replica: Replica, key: NodeKey, now: Now) -> str:

@@ -199,7 +199,7 @@ def _revocations(replica: Replica, members: Collection[NodeKey]) -> list[dict[st
         if target is None or grant is None:
             continue
         # A ticket's grant names the join key; report the members that joined with it.
-        issued = (below.grant for below in links.made_by(target.id) if below.grant is not None)
+        issued = (below.grant for below in links.issued_under(target.id) if below.grant is not None)
         subject = next(issued, grant).audience if grant.akind == JOIN else grant.audience
         session = session_of(grant)
         # A member with several grants has one revocation for each, or still has some.

@@ -64,7 +64,7 @@ class Network:
                 meshes[tag] = Nearby(tag, known.name, known.members + 1)
         return sorted(meshes.values(), key=lambda mesh: (mesh.name, mesh.tag))[:MESHES_MAX]
 
-    def ask(self, tag: str, who: str, port: int) -> None:
+    def request_join(self, tag: str, who: str, port: int) -> None:
         """Announce by mDNS that *who*, listening on *port*, wants to join the network *tag*."""
         from zeroconf import ServiceInfo  # noqa: PLC0415 - 85 ms
 

@@ -12,9 +12,9 @@ from capability.form import (
     array,
     ascending,
     binary,
-    close_body,
+    decode_body,
+    encode_body,
     fixed,
-    open_body,
     record,
     text,
     unsigned,
@@ -91,10 +91,10 @@ def test_rows_must_ascend_strictly() -> None:
 
 
 def test_body_decodes_as_a_fixed_number_of_fields_or_as_items() -> None:
-    assert open_body(encode((1, 2)), 2, "what") == (1, 2)
-    assert open_body(encode((1, 2, 3)), None, "what") == (1, 2, 3)
-    assert open_body(encode(()), None, "what") == ()
-    assert open_body(encode(nested(DEPTH_MAX)), None, "what") == nested(DEPTH_MAX)
+    assert decode_body(encode((1, 2)), 2, "what") == (1, 2)
+    assert decode_body(encode((1, 2, 3)), None, "what") == (1, 2, 3)
+    assert decode_body(encode(()), None, "what") == ()
+    assert decode_body(encode(nested(DEPTH_MAX)), None, "what") == nested(DEPTH_MAX)
     for bad, count in (
         (encode((1, 2)), 3),
         (encode(5), None),
@@ -102,17 +102,17 @@ def test_body_decodes_as_a_fixed_number_of_fields_or_as_items() -> None:
         (encode(nested(DEPTH_MAX), depth_max=99)[:-1] + b"\x91\x90", None),
     ):
         with pytest.raises(FormError, match=r"^malformed what: |^cannot decode .* what record: "):
-            open_body(bad, count, "what")
+            decode_body(bad, count, "what")
 
 
 def test_body_encodes_up_to_its_maximum_size() -> None:
     fill = BODY_BYTES_MAX - len(encode((bytes(70_000),))) + 70_000
-    body = close_body((bytes(fill),), "what")
+    body = encode_body((bytes(fill),), "what")
     assert len(body) == BODY_BYTES_MAX
-    assert open_body(body, 1, "what") == (bytes(fill),)
+    assert decode_body(body, 1, "what") == (bytes(fill),)
     with pytest.raises(FormError, match=r"^the what record is too large"):
-        close_body((bytes(fill + 1),), "what")
+        encode_body((bytes(fill + 1),), "what")
     with pytest.raises(FormError, match=r"^cannot decode .* what record: "):
-        open_body(encode((bytes(fill + 1),)), 1, "what")
+        decode_body(encode((bytes(fill + 1),)), 1, "what")
     with pytest.raises(FormError, match=r"^cannot encode .* what record: "):
-        close_body((1.5,), "what")  # type: ignore[arg-type]
+        encode_body((1.5,), "what")  # type: ignore[arg-type]

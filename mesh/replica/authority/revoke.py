@@ -122,7 +122,7 @@ def delegated_grants(entry_store: EntryStore, grant: bytes) -> Iterator[Authorit
         issued = entry_store.ledger.links.acts.get(grant_id)
         if issued is not None and issued.counts and issued.passes is not None:
             yield issued
-            queue += [child.id for child in entry_store.ledger.links.made_by(grant_id)]
+            queue += [child.id for child in entry_store.ledger.links.issued_under(grant_id)]
 
 
 def tip_of(entry_store: EntryStore, author: NodeKey, lane: int, before: int | None) -> Tip | None:
@@ -167,7 +167,7 @@ def revocable(writer: Writer, grant: bytes, member: NodeKey | None, now: Now) ->
     """
     if may_revoke(writer, grant, now):
         return [grant]
-    children = writer.entry_store.ledger.links.made_by(grant)
+    children = writer.entry_store.ledger.links.issued_under(grant)
     member_grants = [
         issued.id
         for issued in children

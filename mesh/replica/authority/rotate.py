@@ -64,7 +64,7 @@ def plan_takeover(
     ledger = entry_store.ledger
     if ledger.rotation is not None:
         recovery_grants = (
-            issued for issued in ledger.links.made_by(b"") if issued.header.author == key
+            issued for issued in ledger.links.issued_under(b"") if issued.header.author == key
         )
         leaders = [a for a in recovery_grants if a.grant and a.counts and not ledger.cuts_of(a.id)]
         others = tuple(

@@ -113,7 +113,7 @@ def test_successor_leads_and_can_be_succeeded() -> None:
     assert {bob.signer.public, cec.signer.public} <= set(ledger.members())
     assert check.situation(bob) == check.situation(cec) and shows(cec, by_dan)
     grants = membership_of(cec.engine.replica.entry_store, bob.signer.public)
-    made = cec.engine.replica.entry_store.ledger.links.made_by(grants[0])
+    made = cec.engine.replica.entry_store.ledger.links.issued_under(grants[0])
     assert cec.ask(Revoke(cec.next_request(), (made[0].id,))).error is None
 
 
@@ -132,7 +132,9 @@ def test_concurrent_successors_do_not_lead(apart_ms: int) -> None:
     for host in (bob, cec):
         ledger = host.engine.replica.entry_store.ledger
         assert (RECOVERY_KEY.public, 0) in host.engine.replica.forked()
-        assert not any(act.counts for act in ledger.links.made_by(b"") if act.grant and _by(act))
+        assert not any(
+            act.counts for act in ledger.links.issued_under(b"") if act.grant and _by(act)
+        )
         # Within one millisecond both write the same rotation, so it stays valid.
         assert ledger.leads(ann.signer.public) is bool(apart_ms)
 
