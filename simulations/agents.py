@@ -120,7 +120,7 @@ class Agents(Watcher):
         author, lease_ms = store.order(dot_entry(state.holder.at))[0], state.holder.value
         assert isinstance(lease_ms, int), "the value of a claim must be its lease in ms"
         beats = engine.machines.beats
-        return beats.silent(author, lease_ms=lease_ms, lapses=state.lapses)
+        return beats.is_lease_expired(author, lease_ms=lease_ms, takeovers=state.takeovers)
 
     def answered(self, host: Host, reply: Reply) -> None:
         agent, task = self._requests.pop((host.number, reply.request), (None, WorknodeId(b"")))

@@ -290,6 +290,6 @@ def expires_live_leases() -> Iterator[None]:
     """Seeded bug: treat every node as unresponsive, so that its task leases appear expired."""
     with (
         patched("mesh.swarm.offers", "missing", lambda _: lambda beats, *_: set(beats.heard)),
-        patched("mesh.swarm.heartbeats:Beats", "silent", always_return(value=True)),
+        patched("mesh.swarm.heartbeats:Beats", "is_lease_expired", always_return(value=True)),
     ):
         yield

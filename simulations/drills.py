@@ -430,7 +430,7 @@ DRILLS: Final[dict[str, Drill]] = {
     ),
     "left with the lost": Drill(
         "leases never expire (`mesh.swarm.heartbeats`)",
-        plant("mesh.swarm.heartbeats:Beats", "silent", always_return(value=False)),
+        plant("mesh.swarm.heartbeats:Beats", "is_lease_expired", always_return(value=False)),
         evolve(
             _HELPING,
             nodes=6,

@@ -222,7 +222,7 @@ class WorkSharingLoad(Watcher):
         store = host.running.replica.store
         if store.task_state(task).holder is not None:
             return is_holder_unresponsive(host.running.machines.beats, store, task)
-        return self.backlog(host).waits(task, host.now.wall_ms) is None
+        return self.backlog(host).obstacle(task, host.now.wall_ms) is None
 
     def answered(self, host: Host, reply: Reply) -> None:
         if (agent := self._requests.pop((host.number, reply.request), None)) is None:

@@ -134,7 +134,7 @@ def is_within(store: Store, worknode_id: WorknodeId, root: WorknodeId) -> bool:
 
 def parent_before_trash(store: Store, worknode_id: WorknodeId) -> WorknodeId | None:
     """Return the parent that an archived item had before it was archived."""
-    record, origin = store.worknodes.get(worknode_id), store.births.get(worknode_id)
+    record, origin = store.worknodes.get(worknode_id), store.origins.get(worknode_id)
     moves = [move for move in record.moves.values() if move.parent != TRASH] if record else []
     if moves:
         return max(moves, key=lambda move: move.key).parent

@@ -112,12 +112,12 @@ class Permissions:
 
     def on(self, member: NodeKey, node: WorknodeId, perms: int) -> list[Authority]:
         """Return the member's valid grants that include all of *perms* on the tree item *node*."""
-        births = self.store.authorization_origins()
+        origins = self.store.authorization_origins()
         return [
             authority
             for authority in self.of(member)
             if not perms & ~authority.perms
-            and births.missing_ancestor(node, frozenset(authority.scopes))[0]
+            and origins.missing_ancestor(node, frozenset(authority.scopes))[0]
         ]
 
     def own_grant(self, member: NodeKey) -> Authority | None:
@@ -269,11 +269,11 @@ class Delegation:
         return self._any_within(swarm, self.backlog.ready(now.wall_ms, (swarm_region,)))
 
     def _is_working(self, helper: NodeKey, swarm: WorknodeId) -> bool:
-        return self._any_within(swarm, self.backlog.held.tasks((helper,)))
+        return self._any_within(swarm, self.backlog.claims.tasks((helper,)))
 
     def _any_within(self, swarm: WorknodeId, tasks: Iterator[WorknodeId]) -> bool:
-        births, scope = self.backlog.store.authorization_origins(), frozenset((swarm,))
-        return any(births.missing_ancestor(task, scope)[0] for task in tasks)
+        origins, scope = self.backlog.store.authorization_origins(), frozenset((swarm,))
+        return any(origins.missing_ancestor(task, scope)[0] for task in tasks)
 
     def _withdrawals(
         self, permissions: Permissions, own: NodeKey, helper: NodeKey

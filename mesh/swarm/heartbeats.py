@@ -110,7 +110,7 @@ class Beats:
 
     # -- reading --------------------------------------------------------------------------------
 
-    def silent(self, author: NodeKey, *, lease_ms: int, lapses: int = 0) -> bool:
+    def is_lease_expired(self, author: NodeKey, *, lease_ms: int, takeovers: int = 0) -> bool:
         """
         Whether node *author* has been unresponsive so long that its claim's lease has expired.
 
@@ -119,7 +119,7 @@ class Beats:
         Args:
             author: The node that claimed the task.
             lease_ms: The claim's lease; 0 never expires.
-            lapses: How often the task has been taken over. Each takeover doubles the lease.
+            takeovers: How often the task has been taken over. Each takeover doubles the lease.
         """
         if lease_ms == 0 or author == self.signer.public:
             return False
@@ -127,8 +127,8 @@ class Beats:
         beat_ms = max(self.beat_ms, known.beat.beat_ms if known.beat is not None else 0)
         missed_ms = 0 if author in self.heard_this_period else self.counted_ms - known.counted_ms
         return missed_ms >= _doubled(
-            max(lease_ms, MISSED_MIN * beat_ms), lapses
-        ) or self.isolated_ms >= _doubled(max(lease_ms, ISOLATED_PERIODS_MIN * beat_ms), lapses)
+            max(lease_ms, MISSED_MIN * beat_ms), takeovers
+        ) or self.isolated_ms >= _doubled(max(lease_ms, ISOLATED_PERIODS_MIN * beat_ms), takeovers)
 
     def last_heard_s(self, author: NodeKey, now: Now) -> float | None:
         """Return the seconds since a node was last known to be alive; None if never since start."""

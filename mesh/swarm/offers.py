@@ -41,7 +41,7 @@ def is_holder_unresponsive(beats: Beats, store: Store, task: WorknodeId) -> bool
     if claim is None or not isinstance(claim.value, int):
         return False
     author = store.order(dot_entry(claim.at))[0]
-    return beats.silent(author, lease_ms=claim.value, lapses=state.lapses)
+    return beats.is_lease_expired(author, lease_ms=claim.value, takeovers=state.takeovers)
 
 
 @define
@@ -92,7 +92,11 @@ class Offers:
         beats, backlog = self.beats, self.backlog
         # Reading a claim is costly, and after a start all nodes are missing. So skip the nodes on
         # which not even the shortest lease has expired, and read claims only as they are needed.
-        gone = [key for key in missing(beats, backlog, self.now) if beats.silent(key, lease_ms=1)]
+        gone = [
+            key
+            for key in missing(beats, backlog, self.now)
+            if beats.is_lease_expired(key, lease_ms=1)
+        ]
         abandoned = (
             task
             for task in (backlog.claimed(gone) if gone else ())
@@ -113,7 +117,7 @@ class Offers:
 
     # -- one ------------------------------------------------------------------------------------
 
-    def best(self, *, waited_ms: int, waits: bool, is_bound: bool = False) -> Choice:
+    def best(self, *, waited_ms: int, waits: bool, ignore_regions: bool = False) -> Choice:
         """
         Choose the caller's next task, and the seconds to wait before claiming it.
 
@@ -122,9 +126,9 @@ class Offers:
         Args:
             waited_ms: How long the caller has been idle.
             waits: Whether the caller will ask again if it gets no task.
-            is_bound: Whether the caller asks only for one subtree; regions are then ignored.
+            ignore_regions: Whether the caller asks only for one subtree; regions are then ignored.
         """
-        if not self.beats.region or is_bound:
+        if not self.beats.region or ignore_regions:
             return self._choose(self.everywhere()), 0.0
         task = self._choose(self.local_tasks())
         if task is not None:

@@ -74,7 +74,7 @@ def _region(beats: Beats, ages: Mapping[NodeKey, float], backlog: Backlog) -> Re
     heard_s, nodes, running = min(ages.values()), 0, 0
     idle = beats.idle if beats.signer.public in ages else 0
     for author, age_s in ages.items():
-        beat, claimed = beats.last_beat(author), backlog.held.sessions(author)
+        beat, claimed = beats.last_beat(author), backlog.claims.sessions(author)
         beat_ms = beats.beat_ms if beat is None else beat.beat_ms
         if age_s - heard_s > MISSED_MIN * beat_ms / 1000:
             continue

@@ -139,6 +139,6 @@ def _recent_claim_count(beats: Beats, backlog: Backlog, now: Now) -> int:
 
 def _recent_claimants(beats: Beats, backlog: Backlog, since_ms: int) -> list[NodeKey]:
     """Return the author of each recent task claim that another node made after *since_ms*."""
-    recent = (claim for claim in backlog.held.recent_claims if milliseconds(claim.hlc) > since_ms)
+    recent = (claim for claim in backlog.claims.recent_claims if milliseconds(claim.hlc) > since_ms)
     authors = (backlog.store.order(dot_entry(claim.at))[0] for claim in recent)
     return [author for author in authors if author != beats.signer.public]

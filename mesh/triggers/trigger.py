@@ -77,8 +77,8 @@ def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -
     A paused or archived trigger also gives None, unless *is_any* is true.
     """
     store = replica.store
-    creation, birth = store.creation(node), store.births.get(node)
-    if creation is None or birth is None or creation[1].kind != KIND:
+    creation, origin = store.creation(node), store.origins.get(node)
+    if creation is None or origin is None or creation[1].kind != KIND:
         return None
     reader, values = read_fields(replica, node), settings_of(replica, node)
     is_paused = values["status"] == "disabled"
@@ -90,7 +90,7 @@ def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -
     stamps = [reader.stamp(ns, name) for ns, name in _defining_fields(replica, node)]
     return Trigger(
         node=node,
-        place=birth.parent,
+        place=origin.parent,
         title=text["title"],
         type=text["type"],
         schedule=text["schedule"],
@@ -99,7 +99,7 @@ def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -
         zone=text["zone"] or "UTC",
         since_ms=milliseconds(max(creation[1].hlc, *stamps)),
         action=action if isinstance(action, dict) else {},
-        owner=NodeKey(birth.key[:32]) if birth.key_class == CLASS_OWN else None,
+        owner=NodeKey(origin.key[:32]) if origin.key_class == CLASS_OWN else None,
         program=program if isinstance(program, dict) else {},
         is_paused=is_paused,
     )

@@ -69,7 +69,7 @@ class GateEnforcement(Protocol):
 
 
 @define
-class Holders:
+class ClaimIndex:
     """An index of the currently claimed tasks, by the mesh node that claimed them."""
 
     order: EntryOrder
@@ -143,7 +143,7 @@ class Backlog:
     #: Tasks whose claim is being written, once for each session that is claiming.
     claiming: list[WorknodeId] = field(factory=list)
     #: The valid claims, as of the last `refresh`.
-    held: Holders = field(init=False, repr=False)
+    claims: ClaimIndex = field(init=False, repr=False)
     _changed: set[WorknodeId] = field(init=False, repr=False)
     #: Reverse edges: from a task to those that name it in `depends_on`, and in `blocks`.
     _waiting: defaultdict[WorknodeId, set[WorknodeId]] = field(
@@ -172,7 +172,7 @@ class Backlog:
     _placed: dict[WorknodeId, tuple[str, int]] = field(factory=dict, repr=False)
 
     def __attrs_post_init__(self) -> None:
-        self.held = Holders(self.store.order)
+        self.claims = ClaimIndex(self.store.order)
         self._changed = self.store.follow()
         self._evicted = self.store.follow_evictions()
         self._changed.update(self.store.unfinished())
@@ -213,7 +213,7 @@ class Backlog:
                 is_blocked = blocked[row.parent] = self._blocks_children(node, full, now_ms)
             # An ancestor may wait for this very task, which then does not wait with its siblings.
             if is_blocked and (row.blocks or self._waiting.get(node)):
-                is_blocked = self.waits(node, now_ms) is not None
+                is_blocked = self.obstacle(node, now_ms) is not None
             if not is_blocked:
                 yield node
 
@@ -282,12 +282,12 @@ class Backlog:
     def claimed(self, authors: Collection[NodeKey] | None = None) -> list[WorknodeId]:
         """Return the unarchived tasks claimed by these mesh nodes (or any), most urgent first."""
         self.refresh()
-        return sorted(filter(self._is_in_tree, self.held.tasks(authors)), key=self._rank)
+        return sorted(filter(self._is_in_tree, self.claims.tasks(authors)), key=self._rank)
 
     def holders(self) -> set[NodeKey]:
         """Return the keys of the mesh nodes that currently have a claim on any task."""
         self.refresh()
-        return self.held.authors()
+        return self.claims.authors()
 
     def open(self) -> list[WorknodeId]:
         """Return all unfinished, unarchived tasks, the most urgent first."""
@@ -340,7 +340,7 @@ class Backlog:
             return row.parked
         if row.holder is not None or row.status in STARTED:
             return Stage.RUNNING
-        return stage_by_obstacle(self.waits(node, now_ms))
+        return stage_by_obstacle(self.obstacle(node, now_ms))
 
     def parked(self, *stages: Stage) -> list[WorknodeId]:
         """
@@ -352,7 +352,7 @@ class Backlog:
         found = (node for node in self._parked if self._rows[node].parked in stages)
         return sorted(filter(self._is_in_tree, found), key=self._rank)
 
-    def waits(self, node: WorknodeId, now_ms: int) -> Obstacle | None:
+    def obstacle(self, node: WorknodeId, now_ms: int) -> Obstacle | None:
         """Return why the task *node* is not offered to any agent now; None if it is ready."""
         self.refresh()
         row = self.row(node)
@@ -419,7 +419,7 @@ class Backlog:
     def needed_by(self, node: WorknodeId) -> list[WorknodeId]:
         """Return the items that directly depend on the item *node*."""
         self.refresh()
-        row, evicted = self.row(node), self.store.worknodes.finished.naming(node, DEPENDS_ON)
+        row, evicted = self.row(node), self.store.worknodes.finished.linking_to(node, DEPENDS_ON)
         return sorted({*self._waiting.get(node, ()), *evicted, *(row.blocks if row else ())})
 
     def dependency_path(self, node: WorknodeId, end: WorknodeId) -> tuple[WorknodeId, ...]:
@@ -574,7 +574,7 @@ class Backlog:
             self._rows.pop(node, None)
             self._limited.discard(node)
             self._expiring.discard(node)
-            self.held.change(node, old.holder if old else None, None)
+            self.claims.change(node, old.holder if old else None, None)
             return
         self._rows[node] = new
         self._schedule_rises(node, old, new)
@@ -588,7 +588,7 @@ class Backlog:
             self._tasks_below[new.parent].add(node)
         if new.parent is not None and new.holder is not None:
             self._held_below[new.parent].add(node)
-        self.held.change(node, old.holder if old else None, new.holder)
+        self.claims.change(node, old.holder if old else None, new.holder)
 
     def _schedule_rises(self, node: WorknodeId, old: Row | None, new: Row) -> None:
         if new.is_task and new.is_open:
@@ -677,7 +677,7 @@ class Backlog:
     def needs(self, node: WorknodeId) -> frozenset[WorknodeId]:
         """Return all direct dependencies of an item, including finished and waived ones."""
         self.refresh()
-        row, evicted = self.row(node), self.store.worknodes.finished.naming(node, BLOCKS)
+        row, evicted = self.row(node), self.store.worknodes.finished.linking_to(node, BLOCKS)
         return frozenset((*(row.needs if row else ()), *self._blockers.get(node, ()), *evicted))
 
     def _open_below(self, node: WorknodeId) -> tuple[WorknodeId, ...]:

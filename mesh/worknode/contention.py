@@ -71,13 +71,15 @@ def _decayed(tally: Tally) -> Tally:
     return tally
 
 
-def tally_write(store: Store, node: WorknodeId, name: str, *, has_met: bool = False) -> SetMulti:
+def tally_write(
+    store: Store, node: WorknodeId, name: str, *, is_contended: bool = False
+) -> SetMulti:
     """
     Return the write that adds one change to a field's statistics of concurrent writes.
 
-    *has_met* records the change as concurrent with another, as found by a consensus vote.
+    *is_contended* records the change as concurrent with another, as found by a consensus vote.
     """
-    tally = _decayed(tally_of(store, node, name).plus(Tally(1, int(has_met))))
+    tally = _decayed(tally_of(store, node, name).plus(Tally(1, int(is_contended))))
     return SetMulti(node, NS_PLAIN, TALLY_PREFIX + name, tally.to_value())
 
 

@@ -85,7 +85,7 @@ def file_record(store: Store, node: WorknodeId) -> FileRecord | None:
     parent = store.parent(node)
     return FileRecord(
         id=node,
-        owner=store.births[node].parent if parent is None or parent == TRASH else parent,
+        owner=store.origins[node].parent if parent is None or parent == TRASH else parent,
         name=_text(reader.register(NS_PLAIN, "title")),
         digest=digest,
         size=size,

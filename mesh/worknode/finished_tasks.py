@@ -134,7 +134,7 @@ class FinishedTasks:
             key = by_field + target
             self._links[key] = self._links.get(key, b"") + self._row(task)
 
-    def naming(self, target: WorknodeId, by_field: bytes) -> list[WorknodeId]:
+    def linking_to(self, target: WorknodeId, by_field: bytes) -> list[WorknodeId]:
         """
         Return the tasks evicted to disk whose `depends_on` or `blocks` field lists *target*.
 

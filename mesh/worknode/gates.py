@@ -133,7 +133,7 @@ def _parent_at(store: Store, worknode_id: WorknodeId, hlc: int | None) -> Workno
     ]
     if moves:
         return max(moves, key=lambda move: move.key).parent
-    origin = store.births.get(worknode_id)
+    origin = store.origins.get(worknode_id)
     return None if origin is None else origin.parent
 
 
@@ -144,6 +144,6 @@ def checked_task(store: Store, worknode_id: WorknodeId) -> WorknodeId | None:
     The item's immutable creation key decides this. If a field decided it, anyone could set that
     field to exempt a task from its required checks.
     """
-    origin = store.births.get(worknode_id)
+    origin = store.origins.get(worknode_id)
     is_check = origin and origin.key_class == CLASS_SHARED and origin.key.startswith(CHECK_KEY)
     return origin.parent if origin and is_check else None

@@ -48,11 +48,11 @@ class IdIndex:
 
     def catch_up(self, store: Store) -> None:
         """Add the item ids that the store has learned since the last call; O(1) if none."""
-        born = len(store.births)
+        born = len(store.origins)
         if self.forgotten != store.forgotten or not self.ids:
             self.ids, self.seen, self.forgotten = [store.root], 0, store.forgotten
         if born > self.seen:
-            new = store.births.newest(born - self.seen)
+            new = store.origins.newest(born - self.seen)
             if len(new) > _INSERTED_MAX:
                 self.ids = sorted(self.ids + new)
             else:

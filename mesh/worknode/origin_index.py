@@ -44,8 +44,8 @@ class OriginPage:
     data: bytes | int
 
     @classmethod
-    def of(cls, nodes: Sequence[WorknodeId], births: Iterable[Origin]) -> OriginPage:
-        parents, classes, keys = zip(*births, strict=True)
+    def of(cls, nodes: Sequence[WorknodeId], origins: Iterable[Origin]) -> OriginPage:
+        parents, classes, keys = zip(*origins, strict=True)
         runs = ((parent, len(list(run))) for parent, run in groupby(parents))
         return cls(nodes, interned(runs, {}), compress(encode_trusted((classes, keys))))
 
@@ -124,13 +124,13 @@ class OriginIndex(MutableMapping[WorknodeId, Origin]):
         found = self._known.get(node, default)
         if type(found) is not OriginPage:
             return found
-        birth = self._recent.get(node)
-        if birth is None:
+        origin = self._recent.get(node)
+        if origin is None:
             if len(self._recent) >= _RECENT_MAX:
                 self._recent.clear()
             row = found.nodes.index(node)
-            birth = self._recent[node] = Origin(*(column[row] for column in self._columns(found)))
-        return birth
+            origin = self._recent[node] = Origin(*(column[row] for column in self._columns(found)))
+        return origin
 
     def _columns(self, page: OriginPage) -> Columns:
         columns = self._decoded.get(page)
@@ -150,8 +150,8 @@ class OriginIndex(MutableMapping[WorknodeId, Origin]):
             raise KeyError(node)
         return found
 
-    def __setitem__(self, node: WorknodeId, birth: Origin) -> None:
-        self._known[node] = birth
+    def __setitem__(self, node: WorknodeId, origin: Origin) -> None:
+        self._known[node] = origin
 
     def __delitem__(self, node: WorknodeId) -> None:
         del self._known[node]

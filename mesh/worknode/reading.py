@@ -198,7 +198,7 @@ def read_fields(replica: Readable, node: WorknodeId) -> FieldReader:
     if record is None:
         return FieldReader(_NO_CELLS, rows)
     task_state = record.task_state(replica.store.order)
-    status = status_of(record, task_state) if task_state.top else None
+    status = status_of(record, task_state) if task_state.highest_attempt else None
     if task_state.holder is not None and replica.store.reported:
         author = replica.table.authors[dot_entry(task_state.holder.at)]
         if node in (reported := replica.store.reported.get(author, {})):

@@ -99,7 +99,7 @@ class Worknode:
             and not self._state_inputs
             and self._task_state.follows(step)
         ):
-            self._task_state.take(step)
+            self._task_state.apply(step)
         else:
             self._task_state = None
 
@@ -202,7 +202,9 @@ def is_finished(record: Worknode, order: EntryOrder) -> bool:
     if any(item.kind not in CLAIMABLE for item in record.creates.values()):
         return False
     state, status = record.task_state(order), record.cells.get(_STATUS)
-    found = state.status if state.top or status is None else getattr(status, "value", None)
+    found = (
+        state.status if state.highest_attempt or status is None else getattr(status, "value", None)
+    )
     return found in CLOSED
 
 
@@ -280,7 +282,7 @@ def is_created(mark: int) -> bool:
     return bool(mark & _CREATED)
 
 
-def is_over(mark: int) -> bool:
+def has_finished_flag(mark: int) -> bool:
     """
     Return whether a serialized item's flag byte (*mark*) shows a finished task.
 

@@ -73,7 +73,7 @@ class RecordCache(Generic[Record]):
 
     def get(self, node: WorknodeId) -> Record | None:
         """Return an item's record for reading, or None. Changes to the object may be lost."""
-        record = self.seen(node)
+        record = self.unpacked(node)
         if record is None:
             packed = self.packed(node)
             if packed is None:
@@ -84,7 +84,7 @@ class RecordCache(Generic[Record]):
             self._recent[node] = record
         return record
 
-    def seen(self, node: WorknodeId) -> Record | None:
+    def unpacked(self, node: WorknodeId) -> Record | None:
         """Return an item's record for reading if it is already deserialized; otherwise None."""
         return self._hot.get(node) or self._recent.get(node)
 

@@ -99,7 +99,7 @@ class StateHash:
             )
             self._total += sum(map(int.from_bytes, leaves))
 
-    def find(self, nodes: Sequence[WorknodeId], leaves: bytes) -> None:
+    def load(self, nodes: Sequence[WorknodeId], leaves: bytes) -> None:
         """Load the concatenated hashes of the items *nodes* from a snapshot."""
         self._found.append((nodes, leaves))
 

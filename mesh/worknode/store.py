@@ -42,8 +42,8 @@ from mesh.worknode.page_store import PageStore
 from mesh.worknode.record import (
     Creation,
     Worknode,
+    has_finished_flag,
     is_created,
-    is_over,
     pack_record,
     unpack_creates,
     unpack_record,
@@ -95,7 +95,7 @@ class Store:
     root: WorknodeId
     order: EntryOrder
     dot_id: Callable[[Dot], bytes]
-    births: OriginIndex = field(init=False)
+    origins: OriginIndex = field(init=False)
     worknodes: RecordCache[Worknode] = field(init=False)
     _tree: MovableTree[WorknodeId] = field(factory=MovableTree)
     dirty: set[WorknodeId] = field(factory=set)
@@ -120,7 +120,7 @@ class Store:
 
     def __attrs_post_init__(self) -> None:
         self.worknodes = RecordCache(partial(pack_record, order=self.order), unpack_record)
-        self.births = OriginIndex(self.pages)
+        self.origins = OriginIndex(self.pages)
 
     @property
     def pages(self) -> PageStore:
@@ -136,9 +136,9 @@ class Store:
         Moves are therefore queued until the tree is read, so that one redo serves them all.
         """
         if self._queued_origins or self._queued_moves:
-            births, self._queued_origins = self._queued_origins, []
+            origins, self._queued_origins = self._queued_origins, []
             moves, self._queued_moves = self._queued_moves, []
-            self._moved((*self._tree.births(births), *self._tree.apply(moves)))
+            self._moved((*self._tree.births(origins), *self._tree.apply(moves)))
         return self._tree
 
     def _moved(self, nodes: Iterable[WorknodeId]) -> None:
@@ -153,19 +153,19 @@ class Store:
 
     # -- origins --------------------------------------------------------------------------------
 
-    def birth(self, node: WorknodeId, birth: Origin) -> bool:
+    def add_origin(self, node: WorknodeId, origin: Origin) -> bool:
         """
         Record the parent and key with which an item was created; return whether it was new.
 
         The caller must have verified that the item's id is derived from them.
         """
-        if node in self.births:
+        if node in self.origins:
             return False
         # Share one copy of a parent's id among its children.
         if len(self._parents) >= _KEYS_MAX:
             self._parents.clear()
-        parent = self._parents.setdefault(birth.parent, birth.parent)
-        self.births[node] = Origin(parent, birth.key_class, birth.key)
+        parent = self._parents.setdefault(origin.parent, origin.parent)
+        self.origins[node] = Origin(parent, origin.key_class, origin.key)
         self._queued_origins.append((node, parent))
         self._limit_tree_queue()
         return True
@@ -180,7 +180,7 @@ class Store:
         """
         below = self.tree.born_below(gone)
         for node in gone:
-            del self.births[node]
+            del self.origins[node]
         self.forgotten += 1
         self._moved(self._tree.forget(gone))
         return below | {move.child for move in self._tree.moves() if move.parent in below}
@@ -191,7 +191,7 @@ class Store:
 
         *ahead* adds items that are about to be created.
         """
-        return Origins(self.root, self.births, ahead or {})
+        return Origins(self.root, self.origins, ahead or {})
 
     # -- joins ----------------------------------------------------------------------------------
 
@@ -419,7 +419,7 @@ class Store:
         return min(creates.items(), key=lambda item: self.dot_id(item[0]))
 
     def _creates(self, node: WorknodeId) -> Mapping[Dot, Creation]:
-        record = self.worknodes.seen(node)
+        record = self.worknodes.unpacked(node)
         if record is not None:
             return record.creates
         return self.worknodes.peek(node, unpack_creates) or {}
@@ -483,18 +483,18 @@ class Store:
 
     def unfinished(self) -> list[WorknodeId]:
         """Return the ids of all items except tasks flagged as finished, without decoding any."""
-        packed = self.worknodes.packed_matching(lambda mark: not is_over(mark))
+        packed = self.worknodes.packed_matching(lambda mark: not has_finished_flag(mark))
         return list(dict.fromkeys((*packed, *self.worknodes.hot(), *sorted(self.maybe_unapproved))))
 
     def is_flagged_finished(self, node: WorknodeId) -> bool:
         """Return whether an item is stored serialized and flagged as a finished task."""
-        return is_over(self.worknodes.mark(node) or 0)
+        return has_finished_flag(self.worknodes.mark(node) or 0)
 
     def flag_if_finished(self, node: WorknodeId) -> None:
         """Set the finished flag on a just-read item's serialized record, if it now applies."""
         if self.is_flagged_finished(node):
             return
-        packed, record = self.worknodes.packed(node), self.worknodes.seen(node)
+        packed, record = self.worknodes.packed(node), self.worknodes.unpacked(node)
         if packed is not None and record is not None:
             known = with_finished_flag(packed, record, self.order)
             if known is not packed:

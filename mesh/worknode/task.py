@@ -97,7 +97,7 @@ class Row:
     #: Its own region; if empty, that of the nearest ancestor with one applies.
     region: str
     holder: Step | None
-    lapses: int
+    takeovers: int
     #: It is not offered before the first time or after the second; 0 and None mean no limit.
     retry_ms: int
     expires_ms: int | None
@@ -172,7 +172,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         skills=_texts(cells, "skills"),
         region=_region(cells),
         holder=task_state.holder,
-        lapses=task_state.lapses,
+        takeovers=task_state.takeovers,
         retry_ms=max(retry_ms(task_state), _in_transit_ms(status, task_state), not_before_ms),
         expires_ms=None if life_ms is None else created_ms + 1000 * life_ms,
         ended_ms=ended_ms,
@@ -194,7 +194,11 @@ def _state(record: Worknode, task_state: TaskState) -> tuple[str, Stage | None]:
     status = status_of(record, task_state)
     if status == "blocked" and _register(record.cells, QUESTION) is not None:
         return status, Stage.NEEDS_ANSWER
-    delivery = delivery_of(record, task_state) if task_state.top and status not in ENDED else None
+    delivery = (
+        delivery_of(record, task_state)
+        if task_state.highest_attempt and status not in ENDED
+        else None
+    )
     if delivery is None:
         return status, None
     if delivery.is_current:
@@ -231,7 +235,9 @@ def _in_transit_ms(status: Cell | None, task_state: TaskState) -> int:
 
     Returns 0 if the status field agrees with the claims and results that have been replicated here.
     """
-    is_free = task_state.top > 0 and task_state.holder is None and task_state.status in FREE
+    is_free = (
+        task_state.highest_attempt > 0 and task_state.holder is None and task_state.status in FREE
+    )
     if not is_free or not isinstance(status, RegisterCell) or not isinstance(status.value, str):
         return 0
     return 0 if status.value in FREE else milliseconds(status.hlc) + IN_TRANSIT_MS
@@ -239,7 +245,7 @@ def _in_transit_ms(status: Cell | None, task_state: TaskState) -> int:
 
 def status_of(record: Worknode, task_state: TaskState) -> str:
     """Return a task's status, which is `failed` once it is out of retries; empty if unset."""
-    if not task_state.top:
+    if not task_state.highest_attempt:
         status = record.cells.get((*STATUS, REGISTER))
         value = status.value if isinstance(status, RegisterCell) else None
         return value if isinstance(value, str) else ""

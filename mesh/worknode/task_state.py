@@ -1,7 +1,7 @@
 """
 Task state: who holds a task and what its result is, derived by replaying its operations.
 
-Claims, releases, results and manual status changes are *steps*. `TaskState.take` applies them in
+Claims, releases, results and manual status changes are *steps*. `TaskState.apply` applies them in
 the total order (hlc, author, seq, entry id, index), so every replica reaches the same state
 whatever the order of arrival. This is where concurrent claims are decided. No clock or other field
 has any effect.
@@ -79,14 +79,14 @@ class TaskState:
     result: Step | None = None
     alternates: list[Step] = field(factory=list)
     #: The highest attempt number claimed.
-    top: int = 0
+    highest_attempt: int = 0
     #: The position of the status change that last reopened the task. Work claimed before it cannot
     #: complete the task. An attempt number would not do, since a late claim can raise it.
     reopened: tuple[object, ...] = ()
     failures: int = 0
     failed_hlc: int = 0
     #: Takeovers since the task was last requeued by hand. Each doubles the next lease.
-    lapses: int = 0
+    takeovers: int = 0
     claims: dict[tuple[NodeKey, int], Step] = field(factory=dict)
     outcomes: dict[Dot, str] = field(factory=dict)
     #: Claims that arrived after the task had ended, and so never held it.
@@ -102,7 +102,7 @@ class TaskState:
         if len(steps) > 1:
             steps.sort(key=lambda step: sort_key(step, order))
         for step in steps:
-            state.take(step)
+            state.apply(step)
         return state
 
     @property
@@ -113,7 +113,7 @@ class TaskState:
         """Return whether a task operation sorts after all applied ones, so needs no replay."""
         return sort_key(step, self.order) > self.last
 
-    def take(self, step: Step) -> None:
+    def apply(self, step: Step) -> None:
         """Apply the next claim, release, result or status change, in timestamp order."""
         self.last = sort_key(step, self.order)
         self.outcomes[step.at] = COUNTS
@@ -141,17 +141,20 @@ class TaskState:
             self.status = "pending"
 
     def _claim(self, step: Step) -> str:
-        if step.attempt > self.top + self.skipped_max:
+        if step.attempt > self.highest_attempt + self.skipped_max:
             return REFUSED
         self.claims[self._author(step), step.attempt] = step
-        is_next, self.top = step.attempt > self.top, max(step.attempt, self.top)
+        is_next, self.highest_attempt = (
+            step.attempt > self.highest_attempt,
+            max(step.attempt, self.highest_attempt),
+        )
         if self.is_ended:
             self.late.append(step.at)
             return self.status
         if not is_next:
             return LOST
         if self.holder is not None:
-            self.lapses += 1
+            self.takeovers += 1
             self._end_claim(TAKEN_OVER)
         self.holder, self.status = step, "claimed"
         return HOLDS
@@ -192,7 +195,7 @@ class TaskState:
                 self.outcomes[step.at] = CLAIMED_MEANWHILE
                 return
             self._end_claim(FREED)
-            self.failures = self.lapses = 0
+            self.failures = self.takeovers = 0
         elif status in ENDED:
             self._end_claim(status)
         self.status = status or "pending"

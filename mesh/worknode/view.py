@@ -150,7 +150,7 @@ class Views:
             "status": status_of(reader, self.kinds.get(name)),
         }
 
-    def place(self, node: WorknodeId, name: str) -> PathInfo:
+    def path_of(self, node: WorknodeId, name: str) -> PathInfo:
         """Return the tree path of the item *node*, called *name*. Ancestors' paths are cached."""
         parent = self.replica.store.parent(node)
         if parent is None:
@@ -226,13 +226,17 @@ class Views:
                     if member != author or first == value:
                         continue
                     seen[key] = author, value
-                record = {"at": iso(milliseconds(hlc)), "author": self.who(author), **record}
+                record = {
+                    "at": iso(milliseconds(hlc)),
+                    "author": self.author_name(author),
+                    **record,
+                }
             records.append(record)
         return records
 
     # -- who and when ---------------------------------------------------------------------------
 
-    def who(self, author: NodeKey) -> str:
+    def author_name(self, author: NodeKey) -> str:
         """Format a member for display as `name (key prefix)`, or the prefix alone if unnamed."""
         known = self._author_names.get(author)
         if known is None:
@@ -244,7 +248,7 @@ class Views:
     def _stamp(self, hlc: int, author: NodeKey) -> Authorship:
         if not author:
             return {"at": None, "by": None}
-        return {"at": iso(milliseconds(hlc)), "by": self.who(author)}
+        return {"at": iso(milliseconds(hlc)), "by": self.author_name(author)}
 
     def created(self, node: WorknodeId) -> Authorship:
         table = self.replica.table
@@ -303,7 +307,7 @@ class LazyView(Mapping[str, Json]):
         """The item's path in the tree, and whether it is archived."""
         if self._place is None:
             name = name_of(self.views.replica, self.node, self.reader)
-            self._place = self.views.place(self.node, name)
+            self._place = self.views.path_of(self.node, name)
         return self._place
 
 

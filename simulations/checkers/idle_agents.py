@@ -68,6 +68,6 @@ class NoIdleAgents(Checker):
                 yield task, False
                 continue
             # The wait is longer for an isolated host, and for all hosts after a takeover.
-            is_due = state.lapses == 0 and len(reachable) > 1
+            is_due = state.takeovers == 0 and len(reachable) > 1
             if is_due and store.order(dot_entry(state.holder.at))[0] not in reachable:
                 yield task, True

@@ -251,11 +251,11 @@ class Claimable(_TaskChecker):
         if state.is_ended:
             return
         # Attribute it to the first entry; the author does not matter.
-        claim = Step(_LAST_HLC, dot(1, 0), OP_CLAIM, b"", state.top + 1, 0, ())
+        claim = Step(_LAST_HLC, dot(1, 0), OP_CLAIM, b"", state.highest_attempt + 1, 0, ())
         trial: TaskState = evolve(
             state, claims=dict(state.claims), outcomes=dict(state.outcomes), alternates=[]
         )
-        trial.take(claim)
+        trial.apply(claim)
         self.require(
             host,
             f"a new claim cannot acquire the unfinished task {node.hex()[:8]}",

@@ -50,21 +50,21 @@ class Tree(Checker):
         for host in self.world.honest:
             store = host.running.replica.store
             done: dict[WorknodeId, None] = {}
-            for node in store.births:
+            for node in store.origins:
                 self._follow(host, node, done)
                 self.checks += 1
                 parent = store.tree.parent(node)
                 assert parent is not None, "an existing tree item has no parent"
                 if node not in store.tree.family(parent):
                     self.fail(host, f"item {node.hex()[:8]} is not listed under its parent")
-            parents = {store.tree.parent(node) for node in store.births}
+            parents = {store.tree.parent(node) for node in store.origins}
             children = sum(
                 len(store.tree.family(parent_id)) for parent_id in parents if parent_id is not None
             )
             self.checks += 1
-            if children != len(store.births):
+            if children != len(store.origins):
                 self.fail(
-                    host, f"the tree has {len(store.births)} items, but lists {children} children"
+                    host, f"the tree has {len(store.origins)} items, but lists {children} children"
                 )
             for parent_id in parents:
                 # The store caches the order from the last read, such as by `ReadYourWrites`.

@@ -142,7 +142,7 @@ def test_lane_no_longer_required_is_decoded_entry_by_entry() -> None:
     scenario.node.receive([twin.grant(bytes([1]) * 32)])
     assert len(decoded) > 50
     assert held_max <= 3
-    assert node.node not in scenario.node.replica.store.births
+    assert node.node not in scenario.node.replica.store.origins
 
 
 def test_creating_parents_of_existing_children_walks_a_chain_once_per_batch() -> None:
@@ -208,13 +208,13 @@ def test_repeatedly_invalidated_creations_add_no_cost_to_others(others: int) -> 
     store = Store(parent, lambda at: (b"", at, b""), lambda at: at.to_bytes(8, "big"))
     known = Origin(parent, 0, b"")
     for number in range(1, others):
-        store.birth(number.to_bytes(16, "big"), known)
+        store.add_origin(number.to_bytes(16, "big"), known)
     own_item, below = b"m" * 16, b"n" * 16
-    store.birth(below, Origin(own_item, 0, b""))
+    store.add_origin(below, Origin(own_item, 0, b""))
     store.move([(Move((1,), (1).to_bytes(16, "big"), own_item, b""), 0, 1)])
     with counted() as profile:
         for _ in range(200):
-            store.birth(own_item, known)
+            store.add_origin(own_item, known)
             assert store.tree.parent(own_item) == parent
             assert store.forget_origins({own_item}) == {own_item, below, (1).to_bytes(16, "big")}
             assert store.tree.parent(own_item) is None

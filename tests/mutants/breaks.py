@@ -171,8 +171,8 @@ BREAKS: Final = (
         "mesh/worknode/store.py",
         "            self._queued_moves.append(item)\n",
         "            self._queued_moves.append(item)\n"
-        "            old = self.births[item.child]\n"
-        "            self.births[item.child] = Origin(item.parent, old.key_class, old.key)\n",
+        "            old = self.origins[item.child]\n"
+        "            self.origins[item.child] = Origin(item.parent, old.key_class, old.key)\n",
         ("tests/mesh/replica/test_hostile.py",),
     ),
     Break(

@@ -17,9 +17,9 @@ def world_with_heartbeats(hosts: int) -> World:
     return world
 
 
-def is_expired_for(host: Host, other: Host, lapses: int = 0) -> bool:
+def is_expired_for(host: Host, other: Host, takeovers: int = 0) -> bool:
     beats = host.running.machines.beats
-    return beats.silent(other.signer.public, lease_ms=LEASE_MS, lapses=lapses)
+    return beats.is_lease_expired(other.signer.public, lease_ms=LEASE_MS, takeovers=takeovers)
 
 
 def detected_after_s(world: World, dead: Host, *, within_s: float) -> float:

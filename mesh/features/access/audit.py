@@ -182,7 +182,7 @@ def _row(context: Context, n: int) -> AuditEntry:
     return {
         "entry": entry.id.hex(),
         "at": iso(milliseconds(header.hlc)),
-        "by": views.who(header.author),
+        "by": views.author_name(header.author),
         "node_id": header.author.hex(),
         "session": session.hex() or None,
         "session_name": session_label(replica, header.author, session),

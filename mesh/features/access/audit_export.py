@@ -145,7 +145,7 @@ def _origins(replica: Replica, requested: Sequence[int]) -> list[list[str | int]
 
     The items' ancestors are included, so that a verifier can check that a grant covers each item.
     """
-    births = replica.store.births
+    births = replica.store.origins
     origins: dict[WorknodeId, list[str | int]] = {}
 
     def path(worknode_id: WorknodeId) -> Iterator[WorknodeId]:

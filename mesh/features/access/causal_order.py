@@ -86,5 +86,5 @@ def _entry_ref(replica: Replica, views: Views, n: int) -> EntryRef:
     return {
         "entry": table.ids[n].hex(),
         "at": iso(milliseconds(table.hlcs[n])),
-        "by": views.who(table.authors[n]),
+        "by": views.author_name(table.authors[n]),
     }

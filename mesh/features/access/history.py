@@ -130,7 +130,7 @@ def _rows_of(
         rows.append(
             {
                 "at": iso(milliseconds(max(entry.header.hlc - op.age, 0))),
-                "by": views.who(entry.header.author),
+                "by": views.author_name(entry.header.author),
                 "session": data.session.hex() or None,
                 "session_name": session,
                 "entry": entry.id.hex(),
@@ -151,7 +151,7 @@ def invalid_reason(replica: Replica, views: Views, entry: Entry) -> str:
     cut = next(iter(ledger.cuts_of(leaf)), None)
     if reason is not Reason.REVOKED or cut is None or cut.cut is None:
         return str(ledger.judge(entry.header, entry.id)[1])
-    revocation = f"revoked by {views.who(cut.header.author)}"
+    revocation = f"revoked by {views.author_name(cut.header.author)}"
     return f"{revocation}: {cut.cut.text}" if cut.cut.text else revocation
 
 
@@ -209,7 +209,7 @@ def _pending_rows(replica: Replica, views: Views, worknode_id: WorknodeId) -> li
         rows.append(
             {
                 "at": iso(milliseconds(row.hlc)),
-                "by": views.who(replica.author),
+                "by": views.author_name(replica.author),
                 # The id that the session will have in the entry.
                 "session": session_id(row.session).hex() or None,
                 "session_name": sessions.label(row.session) or None,

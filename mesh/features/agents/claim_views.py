@@ -106,7 +106,7 @@ def actor_name(context: Context, author: NodeKey, session: bytes) -> str:
     """Return the display name of the agent with this node key and session id, or of its node."""
     replica = context.node.replica
     name = agent_name(replica, agent_of(replica, author, session))
-    return name or Views(replica, label=context.labels()).who(author)
+    return name or Views(replica, label=context.labels()).author_name(author)
 
 
 def current_delivery(replica: Replica, task_id: WorknodeId) -> Delivery | None:
@@ -171,7 +171,7 @@ def is_unresponsive(context: Context, author: NodeKey) -> bool:
     This does not imply that its claims have expired: those made by people never do.
     """
     beats = context.node.beats
-    return beats.silent(author, lease_ms=LEASE_BEATS * beats.beat_ms)
+    return beats.is_lease_expired(author, lease_ms=LEASE_BEATS * beats.beat_ms)
 
 
 def claim_outcome(state: TaskState, claim: Step) -> str | None:

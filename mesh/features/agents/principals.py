@@ -164,7 +164,7 @@ def agents_of(context: Context, reference: str) -> list[Target]:
         is_id = len(reference) >= _PREFIX_CHARACTERS_MIN and id_text(agent).startswith(
             reference.lower()
         )
-        origin = replica.store.births.get(agent)
+        origin = replica.store.origins.get(agent)
         is_named = searchable(reference) in {
             searchable(name) for name in (title, session_label) if name
         }

@@ -229,7 +229,7 @@ class _Replay:
 
     def apply(self, step: Step) -> None:
         holder, key = self.state.holder, self._key(step)
-        self.state.take(step)
+        self.state.apply(step)
         if step.code == OP_CLAIM and key in self.state.claims:
             if self.under_review is None or step.attempt in self.delivered or key in self.reports:
                 self.runs[key] = Run(step, self.reports.get(key) or Reported())

@@ -81,7 +81,7 @@ class _GrantEnds:
             self._store, self._changed, self._authority = replica.store, replica.store.follow(), b""
         if (authority := replica.port.roots()[0]) != self._authority:
             self._authority, self._ends_ms = authority, {}
-            self._changed.update(backlog.held.tasks(None))
+            self._changed.update(backlog.claims.tasks(None))
         for task_id in self._changed:
             self._ends_ms.pop(task_id, None)
             row = backlog.row(task_id)

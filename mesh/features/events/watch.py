@@ -156,7 +156,7 @@ def _positions(store: Store, event: Event) -> Iterator[WorknodeId]:
     """Yield the event's item, if still in the tree, and its parents before and after the event."""
     if event.node == store.root or store.parent(event.node) is not None:
         yield event.node
-    origin, record = store.births.get(event.node), store.worknodes.get(event.node)
+    origin, record = store.origins.get(event.node), store.worknodes.get(event.node)
     moves = record.moves.values() if record is not None else ()
     # Avoid sorting: an item may be moved thousands of times, and each move is an event.
     before = max((move for move in moves if move.key[0] < event.hlc), key=_key, default=None)
@@ -174,7 +174,7 @@ def _event_view(replica: Replica, views: Views, event: Event) -> EventView:
         "cursor": event.cursor,
         "at": iso(milliseconds(event.hlc)),
         "hlc": event.hlc,
-        "by": views.who(event.actor) if event.actor else None,
+        "by": views.author_name(event.actor) if event.actor else None,
         "session": session_label(replica, event.actor, event.session) if event.actor else None,
         "node": id_text(event.node),
         "short": short_id(replica, event.node) if is_worknode else None,

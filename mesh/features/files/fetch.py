@@ -99,7 +99,9 @@ def _still_live(context: Context, record: FileRecord) -> FileRecord:
 
 def _unreachable(context: Context, record: FileRecord, cause: str, hint: str) -> Unavailable:
     node = context.node
-    names = [context.views().who(key) for key in holders(node, record) if key != node.node_key]
+    names = [
+        context.views().author_name(key) for key in holders(node, record) if key != node.node_key
+    ]
     where = f"it is stored on {', '.join(names)}" if names else "no other member has a copy"
     return Unavailable(
         f"cannot fetch {record.name!r:.200}: {cause}; {where}",

@@ -168,7 +168,7 @@ async def _read_remote(
     context: Context, run: tuple[NodeKey, int], subject: bytes, offset: int, length: int
 ) -> bytes:
     node, (author, attempt) = context.node, run
-    peer = context.views().who(author)
+    peer = context.views().author_name(author)
     hello = node.hellos().get(author)
     if hello is not None and not hello.features & FEATURE_FILES:
         raise Unavailable(

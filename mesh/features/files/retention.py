@@ -40,7 +40,7 @@ def keep_s(node: Node, worknode_id: WorknodeId) -> int:
             return max(value, KEEP_S_MIN)
         # An archived item keeps the setting of the place where it was created.
         parent = store.parent(ancestor)
-        ancestor = store.births[ancestor].parent if parent == TRASH else parent
+        ancestor = store.origins[ancestor].parent if parent == TRASH else parent
     return KEEP_S_DEFAULT
 
 

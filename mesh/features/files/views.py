@@ -58,9 +58,9 @@ def file_view(context: Context, record: FileRecord) -> FileView:
         "state": "available" if live else "deleted" if record.is_deleted else "expired",
         "pinned": record.is_pinned,
         "expires_at": None if expires is None or record.is_deleted else iso(expires),
-        "copies": sorted(map(views.who, holders(node, record))) if live else [],
+        "copies": sorted(map(views.author_name, holders(node, record))) if live else [],
         "local": live and FileStorage.of(node).blobs.has(record.digest),
-        "by": views.who(record.author),
+        "by": views.author_name(record.author),
         "at": iso(record.created_ms),
     }
 

@@ -77,7 +77,7 @@ def is_keyed_by_title(issue: Issue) -> bool:
 def imported_into(replica: Readable, folder: WorknodeId) -> list[WorknodeId]:
     """Return the items that imports created in *folder*, even if moved since. Cost: O(items)."""
     store = replica.store
-    created = (item for item, origin in store.births.items() if origin.parent == folder)
+    created = (item for item, origin in store.origins.items() if origin.parent == folder)
     return list(filter(store.exists, created))
 
 

@@ -130,7 +130,9 @@ async def record(context: Context, args: ChangeRecordArgs) -> Change:
     task_state = replica.store.task_state(task_id)
     claim = Caller.of(context).last_claim(replica, task_state)
     # A spooled record may arrive after the claim has ended, but not after another has begun.
-    if claim is None or (claim is not task_state.holder and claim.attempt < task_state.top):
+    if claim is None or (
+        claim is not task_state.holder and claim.attempt < task_state.highest_attempt
+    ):
         short = short_id(replica, task_id)
         raise Conflict(
             f"cannot record the commit: the latest claim on task {short} is not yours",

@@ -208,7 +208,7 @@ async def assume(context: Context, args: LanderAssumeArgs) -> RoleView:
     writes = folder_writes(node.replica.store, FOLDER)
     if args["commit"] is not None:
         commit, epoch, key = require_commit(args["commit"]), role.epoch + 1, node.node_key.hex()
-        holder = {"epoch": epoch, "node": key, "name": context.views().who(node.node_key)}
+        holder = {"epoch": epoch, "node": key, "name": context.views().author_name(node.node_key)}
         value = {**holder, "branch": role.branch, "handover": commit}
         writes.append(SetRegister(role.folder, NS_PLAIN, role.name, from_json(value)))
         writes.append(

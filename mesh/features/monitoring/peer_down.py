@@ -97,7 +97,7 @@ def reporter_of(replica: Replica, about: NodeKey, since_ms: int) -> NodeKey | No
     Cost: O(all alerts).
     """
     for alert in _alerts(replica, about.hex()):
-        creation, origin = replica.store.creation(alert), replica.store.births.get(alert)
+        creation, origin = replica.store.creation(alert), replica.store.origins.get(alert)
         if creation and origin and milliseconds(creation[1].hlc) >= since_ms:
             return NodeKey(origin.key[:32])
     return None
@@ -134,7 +134,7 @@ def stale_alert_writes(node: Node) -> list[Write]:
     members = {key.hex(): key for key in replica.entry_store.ledger.members()}
     resolutions: list[Write] = []
     for alert in replica.store.tree.family(folder_named(replica.store, ALERTS)):
-        origin, reader = replica.store.births.get(alert), read_fields(replica, alert)
+        origin, reader = replica.store.origins.get(alert), read_fields(replica, alert)
         is_own = origin is not None and origin.key[:32] == node.node_key
         about = reader.register(NS_SELF, "about")
         member = members.get(about) if is_own and isinstance(about, str) else None

@@ -181,7 +181,7 @@ async def _agents(context: Context, index: Index) -> list[AgentStats]:
         by_actor[index.actor(key)] = work
         await slices.next()
     await node.settled()
-    for task_id in list(node.tasks.held.tasks(None)):
+    for task_id in list(node.tasks.claims.tasks(None)):
         if (row := node.tasks.row(task_id)) and (claim := row.holder):
             work = by_actor[Actor(node.replica.author_of(claim.at), claim.session)]
             work.busy_ms += max(0, now_ms - max(since_ms, milliseconds(claim.hlc)))

@@ -103,7 +103,7 @@ def process_records(node: Node) -> Iterator[ProcessRecord]:
     """Yield the process records of all nodes. Cost: O(all processes ever recorded)."""
     replica = node.replica
     for record_id in replica.store.tree.family(folder(replica)):
-        origin = replica.store.births.get(record_id)
+        origin = replica.store.origins.get(record_id)
         if origin is None or is_archived(replica.store, record_id):
             continue
         reader = read_fields(replica, record_id)

@@ -196,7 +196,7 @@ def _columns(
         elif row.status in FREE and not backlog.has_expired(task_id, now_ms):
             columns["waiting"].append((backlog.urgency(task_id), task_id))
         else:
-            obstacle = backlog.waits(task_id, now_ms)
+            obstacle = backlog.obstacle(task_id, now_ms)
             name = "stuck" if column_of(obstacle) == "stuck" else "waiting"
             # A task marked as started by hand is being worked on, and needs no attention.
             name = "claimed" if obstacle is not None and obstacle.is_marked else name
@@ -214,7 +214,7 @@ def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
         claim = claim_for_result(replica, task_id, result)
     reader = read_fields(replica, task_id)
     obstacle = (
-        None if holder or not row.is_open else backlog.waits(task_id, context.node.now().wall_ms)
+        None if holder or not row.is_open else backlog.obstacle(task_id, context.node.now().wall_ms)
     )
     return {
         "id": id_text(task_id),

@@ -443,5 +443,5 @@ def short_line(views: Views, worknode_id: WorknodeId) -> WorknodeLine:
         "status": line.status,
         "priority": line.priority,
         "stage": views.stage_of(worknode_id) if views.stage_of else None,
-        "path": views.place(worknode_id, safe_name(line.title) or short).path,
+        "path": views.path_of(worknode_id, safe_name(line.title) or short).path,
     }

@@ -108,7 +108,7 @@ async def archive_ended_agents(node: Node) -> None:
     replica, before_ms = node.replica, node.now().wall_ms - 1_000 * ENDED_S
     moves: list[Write] = []
     for agent in replica.store.siblings(folder(replica)):
-        origin, creation = replica.store.births.get(agent), replica.store.creation(agent)
+        origin, creation = replica.store.origins.get(agent), replica.store.creation(agent)
         is_own = origin is not None and origin.key[:32] == node.node_key
         if not is_own or creation is None or milliseconds(creation[1].hlc) > before_ms:
             continue

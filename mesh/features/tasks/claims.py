@@ -163,7 +163,9 @@ def _select(
     if is_stealing:
         return available.elsewhere()
     waited_ms = node.waiting.waited_ms(context.session, node.now().mono_ms)
-    return available.best(waited_ms=waited_ms, waits=will_retry, is_bound=bool(task_filter.under))
+    return available.best(
+        waited_ms=waited_ms, waits=will_retry, ignore_regions=bool(task_filter.under)
+    )
 
 
 def _is_in_other_region(context: Context, task_id: WorknodeId) -> bool:
@@ -259,7 +261,7 @@ def prepare_claim(context: Context, task_id: WorknodeId, offline: str | None) ->
         return ClaimTask(task_id, lease)
     if holder is not None and not is_lease_expired(context, task_id):
         raise already_claimed_error(context, task_id, suggest_force=context.is_person)
-    obstacle = backlog.waits(task_id, context.node.now().wall_ms)
+    obstacle = backlog.obstacle(task_id, context.node.now().wall_ms)
     # A takeover ignores dependencies, since the work has begun, but not a delivery.
     if (
         obstacle
@@ -309,7 +311,7 @@ def _reject_manually_started(context: Context, task_id: WorknodeId) -> None:
     Such a task has no claim, so its assignees show who is working on it.
     """
     replica = context.node.replica
-    obstacle = context.node.tasks.waits(task_id, context.node.now().wall_ms)
+    obstacle = context.node.tasks.obstacle(task_id, context.node.now().wall_ms)
     names = assignees(replica, task_id)
     if (
         obstacle is None
@@ -428,7 +430,7 @@ async def release(context: Context, args: ReleaseArgs) -> WorkView:
     task_id = resolve(context.node.replica, args["node"])
     replica = context.node.replica
     holder = replica.store.task_state(task_id).holder
-    obstacle = context.node.tasks.waits(task_id, context.node.now().wall_ms)
+    obstacle = context.node.tasks.obstacle(task_id, context.node.now().wall_ms)
     is_marked = obstacle is not None and obstacle.is_marked
     if holder is None and not is_marked:
         raise Precondition(

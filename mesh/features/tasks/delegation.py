@@ -54,7 +54,7 @@ class OptIn(TypedDict):
     allowed: bool
 
 
-def rights_of(node: Node) -> Permissions:
+def permissions_of(node: Node) -> Permissions:
     """Return an object for querying the grants that the mesh's members have right now."""
     return Permissions(node.replica.store, node.replica.entry_store.ledger, node.now().wall_ms)
 
@@ -81,7 +81,7 @@ async def set_opt_in(context: Context, reference: str, *, allowed: bool) -> OptI
             "this API token may not change who can work in a swarm (a group of tasks)",
             hint="create one that may: mesh token create --may all",
         )
-    if not rights_of(node).on(node.node_key, swarm, DELEGATE):
+    if not permissions_of(node).on(node.node_key, swarm, DELEGATE):
         raise Denied(
             f"changing who can work in {short} needs the permission DELEGATE, which this node "
             "does not have there",
@@ -98,16 +98,19 @@ def grant_lasts(node: Node) -> Callable[[WorknodeId], bool]:
     It matters only for temporary work-stealing grants. It is false if the task's group no longer
     accepts outside help, or if the grant may expire before the result is written.
     """
-    rights = rights_of(node)
-    if not any(map(is_helper_grant, rights.of(node.node_key))):
+    permissions = permissions_of(node)
+    if not any(map(is_helper_grant, permissions.of(node.node_key))):
         return lambda _: True
 
     def lasts(task: WorknodeId) -> bool:
         limit_s = read_fields(node.replica, task).register(NS_PLAIN, "max_duration")
-        end_ms = rights.wall_ms + _MARGIN_MS + (1000 * limit_s if isinstance(limit_s, int) else 0)
+        end_ms = (
+            permissions.wall_ms + _MARGIN_MS + (1000 * limit_s if isinstance(limit_s, int) else 0)
+        )
         return any(
-            not is_helper_grant(grant) or (grant.exp_ms > end_ms and rights.opt_in(grant.scopes[0]))
-            for grant in rights.on(node.node_key, task, CLAIM)
+            not is_helper_grant(grant)
+            or (grant.exp_ms > end_ms and permissions.opt_in(grant.scopes[0]))
+            for grant in permissions.on(node.node_key, task, CLAIM)
         )
 
     return lasts

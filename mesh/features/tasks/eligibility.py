@@ -110,7 +110,7 @@ class Eligibility:
     def obstacle(self, task_id: WorknodeId) -> Obstacle | None:
         """Return why the caller is not offered the task; None if it is."""
         node = self.context.node
-        obstacle = node.tasks.waits(task_id, node.now().wall_ms)
+        obstacle = node.tasks.obstacle(task_id, node.now().wall_ms)
         if obstacle and not (
             obstacle.reason is WaitReason.CLAIMED and is_lease_expired(self.context, task_id)
         ):

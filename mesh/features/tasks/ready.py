@@ -120,6 +120,6 @@ def count(context: Context, task_filter: TaskFilter | None = None) -> BacklogCou
         if task_id in free or (is_held and is_lease_expired(context, task_id)):
             column = "ready" if task_filter is None or eligibility.accepts(task_id) else "waiting"
         else:
-            column = "claimed" if is_held else column_of(backlog.waits(task_id, now_ms))
+            column = "claimed" if is_held else column_of(backlog.obstacle(task_id, now_ms))
         counts[column] += 1
     return counts

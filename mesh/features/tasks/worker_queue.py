@@ -205,7 +205,7 @@ def _held_by(context: Context) -> WorknodeId | None:
     """
     node, caller = context.node, Caller.of(context)
     node.tasks.refresh()
-    if caller.session not in node.tasks.held.sessions(caller.author):
+    if caller.session not in node.tasks.claims.sessions(caller.author):
         return None
     for task in node.tasks.claimed([caller.author]):
         holder = node.replica.store.task_state(task).holder

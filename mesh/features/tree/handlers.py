@@ -160,7 +160,7 @@ async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetail
         details: WorknodeDetails = {**view, **levels, **costs}
         return details
     history = await history_of(context, worknode_id)
-    obstacle = context.node.tasks.waits(worknode_id, context.node.now().wall_ms)
+    obstacle = context.node.tasks.obstacle(worknode_id, context.node.now().wall_ms)
     took = took_s(replica, worknode_id)
     task: TaskDetails = {
         **work_view(context, worknode_id),

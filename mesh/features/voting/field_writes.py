@@ -143,7 +143,7 @@ async def _decide(
     store = context.node.replica.store
     records = publish_writes(store, write.node, level, outcome.decision)
     if is_auto:
-        records.append(tally_write(store, write.node, write.name, has_met=bool(outcome.by)))
+        records.append(tally_write(store, write.node, write.name, is_contended=bool(outcome.by)))
     decision = Decision.decode(outcome.decision)
     has_same_value = decision.value == write.value and not expect
     if not outcome.by or has_same_value:

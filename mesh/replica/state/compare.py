@@ -40,7 +40,7 @@ def difference(one: EntryStore, other: EntryStore) -> str:
             return what.format(column)
     if _rows(one) != _rows(other):
         return "the lengths of the logs"
-    if one.store.births != other.store.births:
+    if one.store.origins != other.store.origins:
         return "the origins"
     if list(one.store.tree.moves()) != list(other.store.tree.moves()):
         return "the moves"
@@ -94,7 +94,7 @@ def _state_difference(one: EntryStore, other: EntryStore) -> str:
 def _has_all_links(store: Store) -> bool:
     """Return whether the index of finished tasks on disk lists all their dependency links."""
     finished = store.worknodes.finished
-    indexed = cache(lambda target, by_field: set(finished.naming(target, by_field)))
+    indexed = cache(lambda target, by_field: set(finished.linking_to(target, by_field)))
     return all(
         node in indexed(target, by_field)
         for node in finished

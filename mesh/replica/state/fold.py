@@ -161,7 +161,7 @@ class Fold:
     def learn_origin(self, node: WorknodeId, payload: Create) -> None:
         """Record a new item's parent and key (origin), and retry operations that waited for it."""
         birth = Origin(payload.parent, payload.key_class, payload.key)
-        if self.store.birth(node, birth):
+        if self.store.add_origin(node, birth):
             self._wake(node)
 
     def _wake(self, node: WorknodeId) -> None:

@@ -59,7 +59,7 @@ class OwnClaims:
         mark = self.store.worknodes.mark(node)
         if mark is not None:
             return is_claimed(mark)
-        record = self.store.worknodes.seen(node)
+        record = self.store.worknodes.unpacked(node)
         return record is not None and any(step.code == OP_CLAIM for step in record.steps)
 
     def of(self, node: WorknodeId) -> list[Step]:

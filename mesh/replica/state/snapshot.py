@@ -57,7 +57,9 @@ def dump(entry_store: EntryStore, *, rules: int) -> PutSnapshot:
     store = entry_store.store
     deque(prepare_snapshot(entry_store), maxlen=0)
     entry_store.hash.update(store)
-    births = tuple((b"".join(page.nodes), page.parents, page.data) for page in store.births.pages())
+    births = tuple(
+        (b"".join(page.nodes), page.parents, page.data) for page in store.origins.pages()
+    )
     worknodes = tuple(
         (b"".join(page.nodes), page.leaves, page.marks, page.data)
         for page in store.worknodes.pages(entry_store.hash.leaves)
@@ -176,7 +178,7 @@ def _restore_origins(store: Store, rows: Any) -> None:
         OriginPage(split_joined(nodes, WORKNODE_BYTES), interned(runs, known), data)
         for nodes, runs, data in rows
     ]
-    store.births.restore(pages)
+    store.origins.restore(pages)
     families = [family for page in pages for family in page.families()]
     store.tree.restore(families)
     # A snapshot from a peer could contain a cycle of parents.
@@ -189,7 +191,7 @@ def _restore_origins(store: Store, rows: Any) -> None:
 def _restore_worknodes(entry_store: EntryStore, rows: Any) -> None:
     pages = [Page.checked(*row) for row in rows]
     for page in pages:
-        entry_store.hash.find(page.nodes, page.leaves)
+        entry_store.hash.load(page.nodes, page.leaves)
     entry_store.store.worknodes.restore(pages)
     resident = len(entry_store.store.worknodes) - len(entry_store.store.worknodes.finished)
     if resident != sum(len(page.nodes) for page in pages):

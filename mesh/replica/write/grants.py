@@ -61,7 +61,7 @@ def scopes_under(
         steps: list[tuple[int, bytes]] = []
         ancestor = node
         while ancestor not in authority.scopes:
-            origin = store.births.get(ancestor)
+            origin = store.origins.get(ancestor)
             if origin is None:
                 return None
             steps.append((origin.key_class, origin.key))

@@ -156,7 +156,7 @@ class Planner:
 
     def origin_of(self, node: WorknodeId) -> Origin | None:
         """Return the parent and key with which an item was created, perhaps by this request."""
-        return self.fresh.get(node) or self.store.births.get(node)
+        return self.fresh.get(node) or self.store.origins.get(node)
 
     def _check_create(self, write: Create) -> None:
         self._exists(write.parent)

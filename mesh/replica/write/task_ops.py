@@ -79,7 +79,7 @@ class TaskOpPlanner:
                         "another agent has claimed the task",
                         hint="list the available tasks: mesh ready",
                     )
-                self.claimed[node] = write.attempt or task_state.top + 1
+                self.claimed[node] = write.attempt or task_state.highest_attempt + 1
             case ReleaseTask(by_right=by_right):
                 holder = task_state.holder
                 if holder is None or not (by_right or self.is_own(holder)):
@@ -138,7 +138,7 @@ class TaskOpPlanner:
                     0,
                     node,
                     (),
-                    ops.Claim(write.attempt or task_state.top + 1, lease_ms),
+                    ops.Claim(write.attempt or task_state.highest_attempt + 1, lease_ms),
                 )
             case ReleaseTask():
                 if holder is None:  # A LOCAL status write that was just sealed has ended the claim.
@@ -168,7 +168,7 @@ class TaskOpPlanner:
         """
         task_state, value = self.store.task_state(write.node), write.value
         target = task_state.result or task_state.holder
-        self.is_on_claimed |= task_state.top > 0
+        self.is_on_claimed |= task_state.highest_attempt > 0
         if target is None:
             return Op(ops.OP_REGISTER, age, write.node, (), ops.Register(*STATUS, value))
         if value == COMPLETED and target is task_state.holder and self.is_own(target):

@@ -228,10 +228,10 @@ async def test_nodes_exchange_heartbeats_and_detect_a_departed_peer(tmp_path: Pa
                     await trio.sleep(0.01)
             assert beat is not None
             assert (beat.region, beat.beat_ms) == ("eu", 100)
-            assert not alpha.beats.silent(key, lease_ms=300)
+            assert not alpha.beats.is_lease_expired(key, lease_ms=300)
             assert alpha.status()["outdated"] == []
         with trio.fail_after(60):
-            while not alpha.beats.silent(key, lease_ms=300):  # noqa: ASYNC110
+            while not alpha.beats.is_lease_expired(key, lease_ms=300):  # noqa: ASYNC110
                 await trio.sleep(0.01)
         assert (alpha.beats.last_heard_s(key, alpha.now()) or 0) > 2
 

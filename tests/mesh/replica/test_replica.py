@@ -376,7 +376,7 @@ def test_origins_stated_only_by_an_unauthorized_own_entry_are_forgotten() -> Non
     entry_store.cover(n)
     assert entry_store.table.required[n] == 0
     assert creation.node == worknode_id(scenario.top, 1, b"stray")
-    assert creation.node not in entry_store.store.births
+    assert creation.node not in entry_store.store.origins
     first = entry_store.table.number[scenario.first.id]
     assert entry_store.cover(first) == set()
     assert entry_store.table.required[first] == 1

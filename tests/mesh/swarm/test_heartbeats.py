@@ -192,8 +192,8 @@ def pass_periods(beats: Beats, count: int, *heard: SeedSigner) -> None:
         beats.tick(at(now_ms + BEAT_MS))
 
 
-def is_silent(beats: Beats, lease_ms: int = LEASE_MS, lapses: int = 0) -> bool:
-    return beats.silent(BOB.public, lease_ms=lease_ms, lapses=lapses)
+def is_silent(beats: Beats, lease_ms: int = LEASE_MS, takeovers: int = 0) -> bool:
+    return beats.is_lease_expired(BOB.public, lease_ms=lease_ms, takeovers=takeovers)
 
 
 def test_three_missed_heartbeats_mean_unresponsive_if_others_were_heard() -> None:
@@ -204,7 +204,7 @@ def test_three_missed_heartbeats_mean_unresponsive_if_others_were_heard() -> Non
     assert not is_silent(beats)
     pass_periods(beats, 1, CEC)
     assert is_silent(beats)
-    assert not is_silent(beats, lapses=1)
+    assert not is_silent(beats, takeovers=1)
     assert not is_silent(beats, lease_ms=LEASE_MS + 1), "a claim may ask for more"
     assert not is_silent(beats, lease_ms=0), "or for no timeout"
     assert is_silent(beats, lease_ms=1), "but not for less than three beats"
@@ -220,7 +220,7 @@ def test_isolated_node_waits_longer_until_it_hears_a_peer() -> None:
     assert not is_silent(beats)
     pass_periods(beats, 1)
     assert is_silent(beats)
-    assert not is_silent(beats, lapses=1)
+    assert not is_silent(beats, takeovers=1)
     beats.handle(1, signed(CEC, TODAY_MS + 26 * BEAT_MS), at(25 * BEAT_MS + 9))
     assert not is_silent(beats)
 
@@ -229,9 +229,9 @@ def test_takeovers_double_the_timeout_up_to_two_hours_except_an_explicit_one() -
     beats = linked()
     beats.tick(at(0))
     pass_periods(beats, SILENCE_MS_MAX // BEAT_MS - 1, CEC)
-    assert not is_silent(beats, lapses=10**9)
+    assert not is_silent(beats, takeovers=10**9)
     pass_periods(beats, 1, CEC)
-    assert is_silent(beats, lapses=10**9)
+    assert is_silent(beats, takeovers=10**9)
     assert not is_silent(beats, lease_ms=SILENCE_MS_MAX + BEAT_MS)
 
 
@@ -252,7 +252,7 @@ PERIODS = st.lists(
 
 @given(PERIODS, st.integers(0, 3))
 def test_timeout_follows_from_the_periods(
-    periods: list[tuple[bool, set[SeedSigner]]], lapses: int
+    periods: list[tuple[bool, set[SeedSigner]]], takeovers: int
 ) -> None:
     """Compare the result with a direct count over the whole history."""
     beats, now_ms = linked(), 0
@@ -268,5 +268,5 @@ def test_timeout_follows_from_the_periods(
     word = max((n for n, (_, heard) in enumerate(periods) if heard), default=-1)
     alone = sum(1 for ran, _ in periods[word + 1 :] if ran)
     # The last period with any heartbeat may itself count as missed or as isolated.
-    expected = missed >= 3 << lapses or alone >= 24 << lapses
-    assert is_silent(beats, lapses=lapses) == expected
+    expected = missed >= 3 << takeovers or alone >= 24 << takeovers
+    assert is_silent(beats, takeovers=takeovers) == expected

@@ -11,7 +11,7 @@ from capability.values import TAG_NODE
 from crdt.cells import dot
 from mesh.core.writes import AddToSet, ClaimTask, Create, FinishTask, Move, SetRegister
 from mesh.replica.write.writer import Submitted
-from mesh.worknode.backlog import Backlog, Holders
+from mesh.worknode.backlog import Backlog, ClaimIndex
 from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.task_state import Step
 from tests.mesh.replica.checks import observer
@@ -57,7 +57,7 @@ def query_results(backlog: Backlog) -> tuple[object, ...]:
         sorted(backlog.open()),
         backlog.claimed(),
         backlog.regions(),
-        [(backlog.waits(node, NOW_MS), backlog.region(node)) for node in nodes],
+        [(backlog.obstacle(node, NOW_MS), backlog.region(node)) for node in nodes],
         [backlog.urgency(node) for node in sorted(backlog.open())],
         [(backlog.needed_by(node), backlog.needs(node)) for node in nodes],
     )
@@ -109,18 +109,18 @@ def test_subtrees_that_swap_positions_can_be_read_one_by_one() -> None:
 def test_wait_reason_follows_status(status, reason):
     harness = MemberHarness()
     harness.node.write(SetRegister(harness.task, 1, "status", status))
-    assert Backlog(harness.node.replica.store).waits(harness.task, NOW_MS).reason is reason
+    assert Backlog(harness.node.replica.store).obstacle(harness.task, NOW_MS).reason is reason
 
 
 def test_wait_reason_distinguishes_subtasks_dependencies_and_cycles():
     harness = MemberHarness()
     backlog = Backlog(harness.node.replica.store)
     (child,) = harness.node.write(Create(harness.task, "task", shared_key=b"child")).created
-    assert backlog.waits(harness.task, NOW_MS).reason is WaitReason.SUBTASKS
+    assert backlog.obstacle(harness.task, NOW_MS).reason is WaitReason.SUBTASKS
     harness.node.write(AddToSet(harness.task, 0, "depends_on", (TAG_NODE, child)))
-    assert backlog.waits(harness.task, NOW_MS).reason is WaitReason.DEPENDENCIES
+    assert backlog.obstacle(harness.task, NOW_MS).reason is WaitReason.DEPENDENCIES
     harness.node.write(AddToSet(child, 0, "depends_on", (TAG_NODE, harness.task)))
-    assert backlog.waits(harness.task, NOW_MS).reason is WaitReason.CYCLE
+    assert backlog.obstacle(harness.task, NOW_MS).reason is WaitReason.CYCLE
 
 
 def order(n: int) -> tuple[bytes, int, bytes]:
@@ -133,7 +133,7 @@ def claim(n: int, session: bytes) -> Step:
 
 
 def test_session_is_working_since_its_last_valid_claim() -> None:
-    holders = Holders(order)
+    holders = ClaimIndex(order)
     first, second = claim(2, b"one"), claim(4, b"one")
     holders.change(b"a", None, first)
     assert holders.sessions(ANNA) == {b"one": 2}
@@ -147,7 +147,7 @@ def test_session_is_working_since_its_last_valid_claim() -> None:
 
 
 def test_a_takeover_changes_who_holds_a_task() -> None:
-    holders = Holders(order)
+    holders = ClaimIndex(order)
     first_claim, second_claim = claim(2, b"one"), claim(3, b"two")
     holders.change(b"a", None, first_claim)
     holders.change(b"a", first_claim, second_claim)

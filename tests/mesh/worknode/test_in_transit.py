@@ -12,9 +12,9 @@ from mesh.worknode.task_state import TaskState
 AT_MS = 1_000_000
 
 
-def until_ms(stored: str | None, *, status: str = "pending", top: int = 2) -> int:
+def until_ms(stored: str | None, *, status: str = "pending", attempt: int = 2) -> int:
     """Return the deferral of a task that is free here, but whose status register is *stored*."""
-    state = TaskState(lambda _: (b"", 0, b""), status=status, top=top)
+    state = TaskState(lambda _: (b"", 0, b""), status=status, highest_attempt=attempt)
     cell = RegisterCell(hlc=AT_MS << COUNTER_BITS, dot=1, value=stored)
     return _in_transit_ms(cell, state)
 
@@ -30,5 +30,5 @@ def test_released_task_is_available_immediately() -> None:
 
 
 def test_unclaimed_and_finished_tasks_are_not_deferred() -> None:
-    assert until_ms("completed", top=0) == 0
+    assert until_ms("completed", attempt=0) == 0
     assert until_ms("completed", status="completed") == 0

@@ -32,7 +32,7 @@ class Mesh:
         self.store = Store(ROOT, order=lambda n: (b"", n, b""), dot_id=lambda at: at.to_bytes(8))
         self.n = 0
         for node, parent, kind in ((TEAM, ROOT, "folder"), (SHOP, TEAM, "project")):
-            self.store.birth(node, Origin(parent, 0, b""))
+            self.store.add_origin(node, Origin(parent, 0, b""))
             self.store.create(node, self.next(), Creation(kind, 1, 0, b"", self.n))
 
     def next(self) -> int:

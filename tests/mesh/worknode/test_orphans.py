@@ -22,7 +22,7 @@ class Mesh:
 
     def create(self, node: bytes, parent: bytes, *, hlc: int) -> None:
         self._entries += 1
-        self.store.birth(node, Origin(parent, 0, b""))
+        self.store.add_origin(node, Origin(parent, 0, b""))
         self.store.create(node, self._entries << 16, Creation("task", 1, 0, b"", hlc))
 
     def move(self, node: bytes, to: bytes, *, hlc: int, by: bytes = ANNA) -> None:

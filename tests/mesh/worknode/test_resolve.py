@@ -102,7 +102,7 @@ def test_origin_without_a_create_is_not_a_candidate() -> None:
     node = a_node()
     task = create_item(node, "x")
     ghost = task[:15] + bytes((task[15] ^ 1,))
-    node.replica.store.birth(ghost, Origin(node.replica.store.root, 1, b"?"))
+    node.replica.store.add_origin(ghost, Origin(node.replica.store.root, 1, b"?"))
     assert resolve(node.replica, id_text(task)[:8]) == task
     assert len(short_id(node.replica, task)) > 8
     with pytest.raises(NotFound):
@@ -132,7 +132,7 @@ def test_prefixes_agree_with_a_scan(ids: list[bytes], data: st.DataObject) -> No
     store = node.replica.store
     index_of(store)
     for created in ids:
-        store.birth(created, Origin(store.root, 1, b""))
+        store.add_origin(created, Origin(store.root, 1, b""))
     text = id_text(data.draw(st.sampled_from(ids)))[: data.draw(st.integers(1, 26))]
     known = [*ids, store.root]
     assert prefixed(store, text) == sorted(n for n in known if id_text(n).startswith(text))

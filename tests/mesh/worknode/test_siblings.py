@@ -27,9 +27,9 @@ actions = st.one_of(
 
 def apply_action(store: Store, at: int, action: tuple[str, bytes, object]) -> None:
     kind, node, argument = action
-    if kind == "born" and node not in store.births:
+    if kind == "born" and node not in store.origins:
         assert isinstance(argument, bytes)
-        store.birth(node, Origin(argument, 0, b""))
+        store.add_origin(node, Origin(argument, 0, b""))
     elif kind == "created":
         assert isinstance(argument, int)
         store.create(node, at << 16, Creation("task", 1, 0, bytes((argument,)), at % 5))
@@ -52,7 +52,7 @@ def test_cached_order_equals_the_sorted_order(
         patch.setattr(siblings, "KEPT_MIN", cached_min)
         patch.setattr(siblings, "PARENTS_MAX", 2)
         for parent in PARENTS[1:]:
-            store.birth(parent, Origin(ROOT, 0, b""))
+            store.add_origin(parent, Origin(ROOT, 0, b""))
         for at, action in enumerate(history, 1):
             apply_action(store, at, action)
         for parent in PARENTS:

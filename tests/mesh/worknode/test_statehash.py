@@ -29,7 +29,7 @@ def dot_id(at: int) -> bytes:
 def small_store() -> Store:
     store = Store(ROOT, lambda n: (IDS[n], n, IDS[n]), dot_id)
     for node, key in ((A, b"a"), (B, b"b")):
-        store.birth(node, Origin(ROOT, CLASS_SHARED, key))
+        store.add_origin(node, Origin(ROOT, CLASS_SHARED, key))
         store.create(node, dot(1, len(key)), Creation("task", 1, 0, b"\x80", 100))
     store.put(A, (0, "title", REGISTER), 101, dot(1, 2), "first")
     store.put(A, (0, "title", REGISTER), 103, dot(2, 0), "second")

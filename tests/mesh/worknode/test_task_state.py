@@ -103,7 +103,7 @@ def summary(history: Sequence[Action], order: Sequence[int] | None = None) -> di
         "holder": at(state.holder),
         "result": at(state.result),
         "alternates": [at(step) for step in state.alternates],
-        "counts": (state.failures, state.lapses, state.top),
+        "counts": (state.failures, state.takeovers, state.highest_attempt),
         "told": [state.outcomes[step.at] for step in steps_of(history)],
     }
 
@@ -193,9 +193,9 @@ def test_rule(rule: str) -> None:
 
 def test_failures_and_takeovers_are_counted_until_a_forced_release() -> None:
     history = [ANN, fail("ann", 1), claim("bob", 2), claim("cec", 3)]
-    assert state_of(history).failures == state_of(history).lapses == 1
+    assert state_of(history).failures == state_of(history).takeovers == 1
     assert state_of([*history, set_status("pending", 3)]).failures == 0
-    assert state_of([*history, set_status("pending", 3)]).lapses == 0
+    assert state_of([*history, set_status("pending", 3)]).takeovers == 0
 
 
 def test_the_holders_token_is_the_greatest() -> None:

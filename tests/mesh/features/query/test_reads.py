@@ -74,7 +74,7 @@ def test_move_that_would_create_a_cycle_is_distinguished() -> None:
     root, first, other = b"r" * 16, b"1" * 16, b"2" * 16
     store = Store(root, order=lambda n: (b"", n, b""), dot_id=lambda at: at.to_bytes(8, "big"))
     for node in (first, other):
-        store.birth(node, Origin(root, 0, b""))
+        store.add_origin(node, Origin(root, 0, b""))
     for hlc, node, to in ((1, first, other), (2, other, first)):
         entry = bytes((hlc,)) * 32
         store.move([(Move((hlc, b"", hlc, entry, 0), node, to, b""), hlc, hlc << 16)])

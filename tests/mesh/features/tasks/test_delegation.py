@@ -30,11 +30,11 @@ class Regions:
     swarm: str
 
     def rights(self) -> Permissions:
-        return delegation.rights_of(self.mesh.anna.node)
+        return delegation.permissions_of(self.mesh.anna.node)
 
     def can_claim(self) -> bool:
         node = self.helper.node
-        return bool(delegation.rights_of(node).on(node.node_key, id_bytes(self.swarm), CLAIM))
+        return bool(delegation.permissions_of(node).on(node.node_key, id_bytes(self.swarm), CLAIM))
 
     def is_offered(self, member: Member, rights: Permissions | None = None) -> bool:
         keys = self.mesh.anna.node.node_key, member.node.node_key

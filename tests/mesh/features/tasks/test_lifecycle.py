@@ -258,4 +258,4 @@ async def test_incremental_state_equals_a_fresh_computation(tmp_path: Path, seed
                 for task in tasks:
                     node = id_bytes(task)
                     assert node is not None
-                    assert followed.waits(node, now_ms) == fresh.waits(node, now_ms)
+                    assert followed.obstacle(node, now_ms) == fresh.obstacle(node, now_ms)

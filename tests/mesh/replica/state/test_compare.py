@@ -76,7 +76,7 @@ def _restart_both_ways(number: int) -> None:
     [
         (lambda state: state.table.hlcs.fresh.append(1), "the hlcs of entries"),
         (lambda state: state.table.parked.add(1), "the parked entries"),
-        (lambda state: state.store.births.clear(), "the origins"),
+        (lambda state: state.store.origins.clear(), "the origins"),
         (lambda state: state.claims.open.add(b"n"), "the open claims"),
     ],
 )

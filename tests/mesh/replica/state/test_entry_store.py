@@ -88,7 +88,7 @@ def test_pin_of_several_logs_applies_to_each() -> None:
     rows = sorted((PinRow(tip.header.author, None, (1, tip.id)) for tip in tips), key=_author)
     scenario.node.receive([scenario.root.write(KIND_PIN, Pin(tuple(rows), 0).encode())])
     assert [table.required[table.number[tip.id]] for tip in tips] == [1, 1, 1]
-    assert all(op.node in store.births for op in creates)
+    assert all(op.node in store.origins for op in creates)
 
 
 def _author(row: PinRow) -> bytes:

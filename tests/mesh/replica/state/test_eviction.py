@@ -49,7 +49,7 @@ def _small_pages(monkeypatch):
 
 
 def create(harness, parent=None):
-    key = b"%d" % len(harness.node.replica.store.births)
+    key = b"%d" % len(harness.node.replica.store.origins)
     (task,) = harness.node.write(Create(parent or harness.top, "task", shared_key=key)).created
     return task
 

@@ -194,7 +194,7 @@ def test_materialized_state_round_trips(page: int, monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(born_pages, "PAGE_ORIGINS", page)
     scenario = full_scenario()
     entry_store, restored_store = scenario.node.replica.entry_store, empty(scenario)
-    table, origins = entry_store.table, entry_store.store.births
+    table, origins = entry_store.table, entry_store.store.origins
     saved = snapshot.dump(entry_store, rules=RULES)
     scenario.node.store.commit([saved])
     data = saved.data
@@ -204,7 +204,7 @@ def test_materialized_state_round_trips(page: int, monkeypatch: pytest.MonkeyPat
     assert len(parts[4]) == -(-len(origins) // page)
     assert basis == Basis(bytes(table.verdicts), bytes(table.required), frozenset(table.parked))
     assert 0 in basis.required[1:] and len(basis.parked) == 1
-    assert len(origins) == 2 and restored_store.store.births == origins
+    assert len(origins) == 2 and restored_store.store.origins == origins
     assert dict(restored_store.store.worknodes) == dict(entry_store.store.worknodes)
     assert [restored_store.store.parent(node) for node in origins] == [scenario.top] * 2
     assert list(map(len, entry_store.fold.waiting.values())) == [2]
@@ -231,7 +231,7 @@ def test_snapshot_of_another_version_or_length_is_ignored() -> None:
     ):
         assert restored(restored_store, data, n) is None
     assert (
-        restored_store.store.births,
+        restored_store.store.origins,
         dict(restored_store.store.worknodes),
         restored_store.fold.waiting,
     ) == ({}, {}, {})
