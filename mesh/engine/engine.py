@@ -243,7 +243,7 @@ class Engine:
         effects = self.membership.handle(item, now)
         for closed in [effect.link for effect in effects if isinstance(effect, Disconnect)]:
             self._forget(closed)
-        if not self.membership.holds(item.link):
+        if not self.membership.is_in_use(item.link):
             return effects
         caller = hellos.RemotePeer(item.peer, item.handshake_hash)
         config = self.config.with_listen(item.listen)

@@ -59,7 +59,7 @@ class Bisection:
     requested: tuple[int, ...] = ()
     steps: int = 0
 
-    def ask(self, request: int) -> tuple[int, ...]:
+    def next_request(self, request: int) -> tuple[int, ...]:
         """
         Choose the log positions whose entry headers to request from the peer next.
 
@@ -72,7 +72,7 @@ class Bisection:
         self.steps += 1
         return self.requested
 
-    def answer(
+    def on_headers(
         self,
         headers: Sequence[SignedHeader | None],
         local_header: Callable[[int], SignedHeader | None],

@@ -45,20 +45,20 @@ class BranchFetch:
     #: How many positions the walk has covered, including the tip.
     depth: int = 0
     #: Whether the walk has reached a stored entry.
-    is_whole: bool = False
+    is_walk_complete: bool = False
     _next: bytes = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self._next = self.tip
 
-    def ask(self, request: int) -> tuple[int, ...]:
+    def next_request(self, request: int) -> tuple[int, ...]:
         """Choose the log positions of the next headers to request, moving back from the tip."""
         top = self.seq - self.depth
         self.requested = tuple(range(max(top - HEADERS_MAX + 1, 1), top + 1))
         self.request = request
         return self.requested
 
-    def answer(
+    def on_headers(
         self,
         headers: Sequence[SignedHeader | None],
         is_stored: Callable[[int, bytes], bool],
@@ -78,7 +78,7 @@ class BranchFetch:
             self.depth += 1
             self._next = signed.header.prev
             if is_stored(seq - 1, self._next):
-                self.is_whole = True
+                self.is_walk_complete = True
                 return None
         return SearchFailed("the branch has no valid start") if self.requested[0] == 1 else None
 

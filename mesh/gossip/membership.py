@@ -8,8 +8,8 @@ after the engine has reported its link as `accepted`.
 The engine drives it as follows:
 
 - `handle` takes `LinkOpened`, `LinkClosed`, `DialFailed`, `Found`, `Forget` and `Tick`. A link for
-  which it returns `Disconnect` is removed immediately (see `holds`), and the later `LinkClosed` has
-  no effect.
+  which it returns `Disconnect` is removed immediately (see `is_in_use`), and the later `LinkClosed`
+  has no effect.
 - `accepted` when the peer's hello is accepted, `refused` when one side rejects the other, and
   `learned` for addresses announced by other peers.
 - `forget` when a peer should not be dialled again.
@@ -221,7 +221,7 @@ class Membership:
             self._due_ms, self._is_deadline_stale = min(due, default=None), False
         return self._due_ms
 
-    def holds(self, link: int) -> bool:
+    def is_in_use(self, link: int) -> bool:
         """Whether peer connection *link* is in use: not closed or rejected as a duplicate."""
         return link in self._links
 
@@ -381,7 +381,7 @@ class Membership:
         if source != MDNS:
             target.configured.add(address)
         target.asked = target.asked or source == USER
-        target.hinted(address, now.mono_ms)
+        target.on_address_reported(address, now.mono_ms)
 
     # Dials
 
@@ -433,7 +433,7 @@ class Membership:
         others = (target for target in self.targets.values() if target is not dialled)
         owners = [target for target in others if address in target.addresses]
         if not any(target.link is not None or target.refused for target in owners):
-            self._target(address).hinted(address, now.mono_ms)
+            self._target(address).on_address_reported(address, now.mono_ms)
 
     def _expire(self, now: Now) -> None:
         for address, (_, since) in list(self._dials.items()):

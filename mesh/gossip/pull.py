@@ -164,7 +164,7 @@ class Pull:
 
     def _request_headers(self, session: Session, search: Bisection | BranchFetch) -> Effect:
         lane, author = search.key
-        seqs = search.ask(session.next_number())
+        seqs = search.next_request(session.next_number())
         return self._send(session, GetHeaders(search.request, author, lane, seqs))
 
     def on_headers(
@@ -185,7 +185,7 @@ class Pull:
             return [], None
         session.progress_ms = now.mono_ms
         lane, author = search.key
-        result = search.answer(
+        result = search.on_headers(
             message.headers, lambda seq: self._replica.header_at(author, lane, seq)
         )
         match result:
@@ -205,7 +205,7 @@ class Pull:
         self, session: Session, branch: BranchFetch, message: Headers, now: Now
     ) -> list[Effect]:
         lane, author = branch.key
-        failed = branch.answer(
+        failed = branch.on_headers(
             message.headers, lambda seq, entry_id: self._replica.holds(author, lane, seq, entry_id)
         )
         if failed is not None:
@@ -213,13 +213,13 @@ class Pull:
             session.branch = None
             session.failed(now.mono_ms)
             return [_warn(session, "repair.no_branch", ("reason", failed.reason), now)]
-        if not branch.is_whole and now.mono_ms >= branch.until_ms:
+        if not branch.is_walk_complete and now.mono_ms >= branch.until_ms:
             # An author can sign more headers than any node could walk.
             session.branch = None
             session.branch_timed_out(branch.key)
             session.failed(now.mono_ms)
             return [_warn(session, "repair.no_branch", ("reason", "the branch is too long"), now)]
-        if not branch.is_whole:
+        if not branch.is_walk_complete:
             return [self._request_headers(session, branch)]
         session.branch_timeouts.pop(branch.key, None)
         return self._fetch_branch(session, branch, now)

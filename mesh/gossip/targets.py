@@ -149,7 +149,7 @@ class Target:
         doubled = REDIAL_MS_MIN << min(max(self.failures - 1, 0), 16)
         self.next_ms = now_ms + int(min(doubled, REDIAL_MS_MAX) * (0.75 + random.random() / 2))
 
-    def hinted(self, address: Address, now_ms: int) -> None:
+    def on_address_reported(self, address: Address, now_ms: int) -> None:
         """
         Handle a report that this peer is reachable at *address*, by dialling it soon.
 

@@ -193,7 +193,7 @@ class Driver(Generic[E]):
         """Schedule a rebuild of the node's state from its log, as a reader found it corrupt."""
         if self.failure is None:
             self._rebuild_reason = error
-            self.readers.hold()
+            self.readers.close_barrier()
             self.inbox.put_back(())
 
     def _wait_until_s(self) -> float:
@@ -231,7 +231,7 @@ class Driver(Generic[E]):
         )
 
     def _begin(self) -> list[Effect]:
-        self.readers.hold()
+        self.readers.close_barrier()
         now = self._clock()
         if self._recorder is not None:
             self._recorder.record_input(now, None)
@@ -244,12 +244,12 @@ class Driver(Generic[E]):
         The inputs are also appended to *taken*. A batch is limited by count and by time.
         """
         effects: list[Effect] = []
-        self.readers.hold()
+        self.readers.close_barrier()
         reach("before_engine")
         now = self._clock()
         started_ms, worked_ms = now.mono_ms, 0
         while len(taken) < BATCH_INPUTS_MAX and (item := self.inbox.pop()) is not None:
-            if self._is_stale(item) or not self.requests.taken(item):
+            if self._is_stale(item) or not self.requests.mark_accepted(item):
                 continue
             if isinstance(item, OutboxDrained | LinkClosed):
                 self._full.discard(item.link)
@@ -306,7 +306,7 @@ class Driver(Generic[E]):
         self._links.flush()
         reach("before_commit")
         if is_armed:
-            records = _Watched(records)
+            records = _CrashPointRecords(records)
         if records:
             try:
                 # Shielded, so that stopping the node does not leave the transaction's outcome
@@ -335,7 +335,7 @@ class Driver(Generic[E]):
         for effect in effects:
             try:
                 self._execute(effect)
-            except Exception as error:  # noqa: BLE001 - the others of the batch are promised too
+            except Exception as error:  # noqa: BLE001 - the other effects must still run
                 self._note("driver.effect_failed", error, effect=type(effect).__name__)
         self._links.flush()
 
@@ -448,7 +448,7 @@ class Driver(Generic[E]):
         self._log(Log("error", event, (*described, *fields.items())))
 
 
-class _Watched(list[Record]):
+class _CrashPointRecords(list[Record]):
     """
     A list of database records that lets a crash test kill the process just before COMMIT.
 

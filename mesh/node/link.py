@@ -198,7 +198,7 @@ class Link:
             self._end(str(error))
         except (trio.BrokenResourceError, trio.ClosedResourceError, OSError) as error:
             self._end(f"connection lost: {error.__cause__ or error}")
-        except Exception as error:  # noqa: BLE001 - one link's trouble, even our own, stays in it
+        except Exception as error:  # noqa: BLE001 - even a bug closes only this link
             self._end(f"internal error: {type(error).__name__}: {error}")
 
     def _end(self, reason: str) -> None:

@@ -64,7 +64,9 @@ class Links:
     put: Put
     log: Callable[[Log], None]
     gate: HandshakeGate = field(factory=HandshakeGate)
-    pace: HandshakeRateLimiter = field(factory=lambda: HandshakeRateLimiter(trio.current_time))
+    rate_limiter: HandshakeRateLimiter = field(
+        factory=lambda: HandshakeRateLimiter(trio.current_time)
+    )
     is_paused: bool = False
     is_offline: bool = False
     #: Given a connection's local host, returns this node's current addresses, which can change
@@ -162,7 +164,7 @@ class Links:
 
     async def serve_stream(self, stream: trio.abc.Stream, address: Address) -> None:
         """Authenticate an incoming peer connection, and then serve it until it ends."""
-        if not self.pace.admits(address[0]):
+        if not self.rate_limiter.admits(address[0]):
             self._warn("link.refused", address, "too many connection attempts in a short time")
             await trio.aclose_forcefully(stream)
             return

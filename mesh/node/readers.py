@@ -29,7 +29,7 @@ class Readers:
     _refusal: MeshError | None = None
     _waiters: trio.lowlevel.ParkingLot = field(factory=trio.lowlevel.ParkingLot)
 
-    def hold(self) -> None:
+    def close_barrier(self) -> None:
         """Make readers of the node's state wait, as it is about to get uncommitted changes."""
         self._is_closed = True
 

@@ -23,7 +23,7 @@ from crdt.classes import frozen
 from crdt.codec import encode
 from mesh.core.errors import Conflict, Precondition, StorageError, UsageError
 from mesh.core.records import PutMeta, Record
-from mesh.node.repair import read_files, refuse_unusable, remains_of, write_database
+from mesh.node.repair import read_files, refuse_unusable, verified_salvage, write_database
 from mesh.node.setup import META_TICKET_PEERS, read_ticket, refuse_expired
 from mesh.node.swap import (
     install_replacement,
@@ -101,7 +101,7 @@ def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> RekeyResu
     mesh_id = _checked_mesh_id(home, salvaged, ticket)
     old = SeedSigner(home.seed())
     retired = RetiredKeyData.of(
-        remains_of(salvaged, mesh_id, is_damaged=True),
+        verified_salvage(salvaged, mesh_id, is_damaged=True),
         old=old,
         wall_ms=wall_ms,
         is_signed=lambda entry: Salvage.is_signed(entry, mesh_id),

@@ -233,7 +233,7 @@ def _build(
         )
     author = SeedSigner(home.seed()).public
     rebuilt = rebuild(
-        remains_of(salvaged, mesh_id, is_damaged=is_damaged),
+        verified_salvage(salvaged, mesh_id, is_damaged=is_damaged),
         author=author,
         mode=mode,
         is_signed=lambda entry: Salvage.is_signed(entry, mesh_id),
@@ -244,7 +244,7 @@ def _build(
     return rebuilt.entries, rebuilt.kept, rebuilt.unreadable, rebuilt.waits
 
 
-def remains_of(salvaged: Salvage, mesh_id: bytes, *, is_damaged: bool) -> SalvagedHome:
+def verified_salvage(salvaged: Salvage, mesh_id: bytes, *, is_damaged: bool) -> SalvagedHome:
     """Filter the data salvaged from a database down to what is validly signed and decodable."""
     # Do this before counting unreadable records, since bad signatures add to that count.
     entries = salvaged.signed(mesh_id)

@@ -94,7 +94,7 @@ class Requests:
             hint="nothing happened; try again later",
         )
 
-    def taken(self, item: Input) -> bool:
+    def mark_accepted(self, item: Input) -> bool:
         """
         Record that the node's state machine is about to process the input *item*.
 

@@ -31,11 +31,11 @@ def test_idle_unauthenticated_peers_do_not_block_inbound_members() -> None:
     honest = LinkOpened(1_000, SeedSigner(seed("honest")).public, False, None, b"h" * 32)
     effects = members.handle(honest, now)
     assert [e.link for e in effects if isinstance(e, Disconnect)] == [2]
-    assert members.holds(1_000)
-    assert members.holds(1)
-    assert not members.holds(2)
+    assert members.is_in_use(1_000)
+    assert members.is_in_use(1)
+    assert not members.is_in_use(2)
     members.handle(LinkClosed(2, "turned out"), now)
-    assert members.holds(1_000)
+    assert members.is_in_use(1_000)
 
 
 def test_idle_unauthenticated_peers_do_not_block_outbound_dials() -> None:
@@ -54,7 +54,7 @@ def test_idle_unauthenticated_peers_do_not_block_outbound_dials() -> None:
     assert again == [Connect(("10.0.0.1", 7001), target.node)]
     link_opened = LinkOpened(1_000, target.node, True, ("10.0.0.1", 7001), b"h" * 32)
     assert Disconnect(1, "too many links") in members.handle(link_opened, later)
-    assert members.holds(1_000)
+    assert members.is_in_use(1_000)
 
 
 def test_peer_that_never_sends_hello_is_disconnected() -> None:
@@ -80,7 +80,7 @@ def test_members_are_never_evicted() -> None:
     late = LinkOpened(1_000, SeedSigner(seed("late")).public, False, None, b"h" * 32)
     effects = members.handle(late, now)
     assert [e.link for e in effects if isinstance(e, Disconnect)] == [1_000]
-    assert all(members.holds(link) for link in range(1, LINKS_MAX + 1))
+    assert all(members.is_in_use(link) for link in range(1, LINKS_MAX + 1))
 
 
 def test_deferred_entries_are_not_scanned_for_each_deadline() -> None:

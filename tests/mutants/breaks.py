@@ -327,8 +327,8 @@ BREAKS: Final = (
         "one link",
         "an internal error escapes its link",
         "mesh/node/link.py",
-        "        except Exception as error:  # noqa: BLE001 - one link's trouble, even our own",
-        "        except ZeroDivisionError as error:  # one link's trouble, even our own",
+        "        except Exception as error:  # noqa: BLE001 - even a bug closes only this link",
+        "        except ZeroDivisionError as error:  # even a bug closes only this link",
         (_ISOLATION,),
     ),
     Break(
@@ -343,8 +343,8 @@ BREAKS: Final = (
         "one link",
         "an effect that fails takes the others with it",
         "mesh/node/driver.py",
-        "            except Exception as error:  # noqa: BLE001 - the others of the batch",
-        "            except ZeroDivisionError as error:  # the others of the batch",
+        "            except Exception as error:  # noqa: BLE001 - the other effects must",
+        "            except ZeroDivisionError as error:  # the other effects must",
         (_ISOLATION,),
     ),
     Break(

@@ -9,7 +9,7 @@ from capability.ids import NodeKey, WorknodeId, session_id
 from capability.ops import OP_RESULT
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
-from mesh.features.agents.registry import agent_name, agent_of, agent_text, session_name
+from mesh.features.agents.registry import agent_name, agent_of, agent_record_id, session_name
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.swarm import offers
@@ -145,7 +145,7 @@ def claim_view(context: Context, task_id: WorknodeId, caller: Caller) -> ClaimVi
     agent = agent_of(replica, author, claim.session)
     is_over = claim is not state.holder
     return {
-        "agent": agent_text(replica, agent),
+        "agent": agent_record_id(replica, agent),
         "name": holder_name(context, claim),
         "session": session_name(replica, agent) or None,
         "node_id": author.hex(),

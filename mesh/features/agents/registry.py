@@ -141,7 +141,7 @@ def agent_name(replica: Readable, agent: WorknodeId) -> str:
     return name if isinstance(name, str) else ""
 
 
-def agent_text(replica: Readable, agent: WorknodeId) -> str | None:
+def agent_record_id(replica: Readable, agent: WorknodeId) -> str | None:
     """
     Return the id of an agent's record as text, or None if the record does not exist.
 

@@ -31,19 +31,19 @@ def holds_nothing(seq: int, entry_id: bytes) -> bool:
 def start_fetch(entries: Sequence[Entry]) -> tuple[BranchFetch, list[SignedHeader | None]]:
     """Start fetching the whole chain; return the fetch and an honest peer's first response."""
     fetch = BranchFetch((LANE_DATA, AUTHOR), len(entries), entries[-1].id, until_ms=0)
-    return fetch, [entries[seq - 1].signed_header for seq in fetch.ask(1)]
+    return fetch, [entries[seq - 1].signed_header for seq in fetch.next_request(1)]
 
 
 @pytest.mark.parametrize("longer", [0, 1])
 def test_branch_of_one_request_and_of_one_header_more(longer: int) -> None:
     entries = chain(AUTHOR, HEADERS_MAX + longer)
     fetch, headers = start_fetch(entries)
-    assert fetch.answer(headers, holds_nothing) is None
-    assert fetch.is_whole is not bool(longer)
+    assert fetch.on_headers(headers, holds_nothing) is None
+    assert fetch.is_walk_complete is not bool(longer)
     if longer:
-        assert fetch.ask(2) == (1,)
-        assert fetch.answer([entries[0].signed_header], holds_nothing) is None
-        assert fetch.is_whole
+        assert fetch.next_request(2) == (1,)
+        assert fetch.on_headers([entries[0].signed_header], holds_nothing) is None
+        assert fetch.is_walk_complete
     assert fetch.missing(holds_nothing) == tuple(entry.id for entry in entries)
 
 
@@ -59,13 +59,13 @@ def test_peer_that_does_not_serve_the_branch_is_not_trusted(falsification: str) 
         "of another branch": [other[0].signed_header, *headers[1:]],
         "shifted": [*headers[1:], headers[0]],
     }
-    assert isinstance(fetch.answer(responses[falsification], holds_nothing), SearchFailed)
-    assert not fetch.is_whole
+    assert isinstance(fetch.on_headers(responses[falsification], holds_nothing), SearchFailed)
+    assert not fetch.is_walk_complete
 
 
 def test_branch_without_an_origin_ends_the_search() -> None:
     fetch, headers = start_fetch(chain(AUTHOR, HEADERS_MAX))
-    failed = fetch.answer(headers, lambda *_: False)
+    failed = fetch.on_headers(headers, lambda *_: False)
     assert failed == SearchFailed("the branch has no valid start")
 
 
@@ -80,10 +80,10 @@ def test_long_branch_is_fetched_completely_with_bounded_ids(length: int, ids_max
     with mock.patch("mesh.gossip.branch.BRANCH_IDS_MAX", ids_max):
         for _ in range(-(-length // ids_max)):
             fetch, headers = start_fetch(entries)
-            while not fetch.is_whole:
-                assert fetch.answer(headers, holds) is None
+            while not fetch.is_walk_complete:
+                assert fetch.on_headers(headers, holds) is None
                 assert len(fetch.ids) <= ids_max
-                headers = [entries[seq - 1].signed_header for seq in fetch.ask(2)]
+                headers = [entries[seq - 1].signed_header for seq in fetch.next_request(2)]
             ids = fetch.missing(holds)
             low = len(stored)
             assert ids == tuple(entry.id for entry in entries[low - 1 : low - 1 + ids_max])

@@ -214,7 +214,7 @@ def test_simultaneous_open_keeps_the_lower_initiators_link(peer: bytes, mine_sta
         machine.handle(Tick(), at(0))
         assert machine.handle(first, at(1)) == []
         assert machine.handle(second, at(2)) == [Disconnect(loser, "duplicate link")]
-        assert (machine.holds(1), machine.holds(2)) == (mine_stays, not mine_stays)
+        assert (machine.is_in_use(1), machine.is_in_use(2)) == (mine_stays, not mine_stays)
         assert machine.link_of(peer) == 3 - loser
         # Closing the duplicate is not a failure and changes nothing.
         assert machine.handle(LinkClosed(loser, "duplicate link"), at(3)) == []

@@ -151,13 +151,13 @@ async def test_rate_limited_caller_is_dropped_and_admitted_on_redial() -> None:
     """The caller sees a failed dial, and retries with backoff."""
     async with two_endpoints() as (a, b, address):
         now_s = 0.0
-        b.links.pace = HandshakeRateLimiter(lambda: now_s)
-        while b.links.pace.admits("127.0.0.1"):
+        b.links.rate_limiter = HandshakeRateLimiter(lambda: now_s)
+        while b.links.rate_limiter.admits("127.0.0.1"):
             pass
-        refused = b.links.pace.refused
+        refused = b.links.rate_limiter.refused
         a.links.connect(address, signer(2).public)
         failed = await a.first(DialFailed)
-        assert (failed.address, b.links.pace.refused) == (address, refused + 1)
+        assert (failed.address, b.links.rate_limiter.refused) == (address, refused + 1)
         # Or a connection reset, if its first message crossed with the close.
         assert "closed during" in failed.reason or "reset" in failed.reason.lower()
         assert [line.event for line in b.lines] == ["link.refused"]
@@ -170,8 +170,8 @@ async def test_rate_limited_caller_is_dropped_and_admitted_on_redial() -> None:
 
 async def test_a_refused_flood_computes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     end = Endpoint.of(2)
-    end.links.pace = HandshakeRateLimiter(lambda: 0.0)
-    while end.links.pace.admits("10.0.0.1"):
+    end.links.rate_limiter = HandshakeRateLimiter(lambda: 0.0)
+    while end.links.rate_limiter.admits("10.0.0.1"):
         pass
     monkeypatch.setattr(links_module, "run_handshake", None)
     for _ in range(100):
