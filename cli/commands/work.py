@@ -114,15 +114,11 @@ def work(
     connection = connect(app)
     model = None if role is None else _model_of(connection.call("roles", {}), role)
     is_validator = checks or ("gate", "check") in pairwise(words)
-    driver: Driver = (
-        agents.driver(app, words, model)
-        if agents.agent
-        else PlainDriver(
-            options.with_absolute_script(words),
-            {"checks": True} if is_validator else {},
-            agents.stall_s,
-        )
-    )
+    if agents.agent:
+        driver: Driver = agents.driver(app, words, model)
+    else:
+        argv = options.with_absolute_script(words)
+        driver = PlainDriver(argv, {"checks": True} if is_validator else {}, agents.stall_s)
     shell = click.get_current_context().with_resource(closing(options.shell(connection.stopping)))
     workspace = options.workspace(Path.cwd(), shell, under)
     task_filter = {"under": under, "skills": skills, **driver.task_filter, **workspace.task_filter}
