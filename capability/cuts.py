@@ -66,7 +66,7 @@ class Cuts:
 
     def _update_binding(self, target: bytes, cut: AuthorityEntry) -> bool:
         grant = self.links.acts.get(target)
-        conferred = grant.passes if grant is not None else None
+        conferred = grant.confers if grant is not None else None
         by = cut.under if cut.counts else None
         binds = by is not None and conferred is not None and may_cut(by, conferred)
         known = self._binding.get(target, {})

@@ -206,9 +206,9 @@ class Ledger:
             single = self.links.is_root(author) and not self.links.needs_quorum
             return self.links.root if single else None
         act = self.links.acts.get(leaf)
-        if act is None or act.passes is None or not act.counts:
+        if act is None or act.confers is None or not act.counts:
             return None
-        return act.passes if act.passes.audience == author else None
+        return act.confers if act.confers.audience == author else None
 
     def adopter(self, header: Header, entry_id: bytes) -> Authority | None:
         """
@@ -244,16 +244,16 @@ class Ledger:
 
     def members(self) -> tuple[NodeKey, ...]:
         """Return the sorted root keys and public keys of unrevoked members. Cost: O(grants)."""
-        roots = filter(self.leads, self.links.roots)
+        roots = filter(self.is_current_root, self.links.roots)
         return tuple(sorted({*roots, *self._validator.cuts.members()}))
 
-    def leads(self, author: NodeKey) -> bool:
+    def is_current_root(self, author: NodeKey) -> bool:
         """Whether *author* is a root key of the network that no key rotation has replaced."""
-        return self.authority(b"", author) is not None and not self.retires(author)
+        return self.authority(b"", author) is not None and not self.is_retired_root(author)
 
-    def retires(self, author: NodeKey) -> bool:
+    def is_retired_root(self, author: NodeKey) -> bool:
         """Whether *author* is a root key retired by key rotation; its later writes are invalid."""
-        return self._validator.rotation.retires(author)
+        return self._validator.rotation.is_retired_root(author)
 
     @property
     def rotation(self) -> AuthorityEntry | None:
@@ -263,7 +263,7 @@ class Ledger:
     def cuts_of(self, leaf: bytes) -> tuple[AuthorityEntry, ...]:
         """Return the revocations in force on this grant or its ancestors. Cost: O(1)."""
         act = self.links.acts.get(leaf)
-        return () if act is None or act.passes is None else self._validator.cuts.of(act.passes)
+        return () if act is None or act.confers is None else self._validator.cuts.of(act.confers)
 
     # The required part of each lane.
 
@@ -403,8 +403,8 @@ class Ledger:
         """Return the forked logs whose valid branch may change because of the entry *act*."""
         if not act.counts:
             return []
-        if act.passes is not None:
-            lanes = [(act.passes.audience, number) for number in (LANE_AUTHORITY, LANE_DATA)]
+        if act.confers is not None:
+            lanes = [(act.confers.audience, number) for number in (LANE_AUTHORITY, LANE_DATA)]
             return [key for key in lanes if key in self._forked]
         named = [key for key, _, _ in lanes_named(act.pin) if key in self._forked]
         return [key for key in named if any_binds((act,), self.links, key[0])]

@@ -66,7 +66,7 @@ class AuthorityEntry:
     A stored log entry that changes permissions, such as a grant, revocation or key rotation.
 
     `under` is the permissions with which it was written; None if it has none or a parent grant is
-    missing. `passes` is the permissions that a grant confers, ignoring revocations and forks, and
+    missing. `confers` is the permissions that a grant confers, ignoring revocations and forks, and
     `flaw` is why the entry can never be valid. `Ledger` sets the validation result, `verdict`.
     """
 
@@ -78,7 +78,7 @@ class AuthorityEntry:
     adopt: Adopt | None = None
     rotate: Rotate | None = None
     under: Authority | None = None
-    passes: Authority | None = None
+    confers: Authority | None = None
     flaw: Reason | None = None
     #: The rows of a cut or rotation, by author.
     rows: Mapping[NodeKey, PinRow] = _NO_ROWS
@@ -214,7 +214,9 @@ class Links:
     def held_by(self, author: NodeKey) -> list[tuple[AuthorityEntry, Authority]]:
         """Return the grants to *author*, valid or not, with the permissions that each confers."""
         return [
-            (act, act.passes) for act in self._by_audience.get(author, ()) if act.passes is not None
+            (act, act.confers)
+            for act in self._by_audience.get(author, ())
+            if act.confers is not None
         ]
 
     def above(self, author: NodeKey) -> Mapping[bytes, int]:
@@ -261,7 +263,7 @@ class Links:
             return Reason.NOT_THE_AUDIENCE
         if link.flaw is not None:
             return Reason.GRANT_VOID
-        return link.passes or Reason.LINK_MISSING
+        return link.confers or Reason.LINK_MISSING
 
     @property
     def needs_quorum(self) -> bool:
@@ -283,7 +285,7 @@ class Links:
             if isinstance(result, Reason):
                 act.flaw = result
             else:
-                act.passes = result
+                act.confers = result
                 self._ranks.setdefault(result.audience, set()).add(result.rank)
                 note_above(self._above.setdefault(result.audience, {}), result)
                 if result.akind == JOIN:

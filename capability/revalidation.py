@@ -80,7 +80,7 @@ class Revalidation:
         self.validator.forget_beyond(key, above)
         # How far a cut extends past a fork depends on the selected branch.
         for act in self.validator.revoked_grants(key[0]):
-            if act.passes is not None and act.passes.rank > above:
+            if act.confers is not None and act.confers.rank > above:
                 self._schedule_under(act)
         if key[1] == LANE_AUTHORITY and key in self.forked:
             for rank in self.validator.links.ranks_of(key[0]):
@@ -95,11 +95,11 @@ class Revalidation:
         self._apply_revocations()
         if act.counts == was_valid:
             return
-        if act.passes is not None:
+        if act.confers is not None:
             for child in self.validator.links.issued_under(act.id):
                 self._push(child.rank, child.id)
             for lane in (LANE_AUTHORITY, LANE_DATA):
-                self._touch_if_forked((act.passes.audience, lane), act.rank)
+                self._touch_if_forked((act.confers.audience, lane), act.rank)
         for key, _, _ in lanes_named(act.pin):
             if key in self.forked and binds(act, self.validator.links, key[0]):
                 self._touch(key, above=act.rank)
@@ -133,9 +133,9 @@ class Revalidation:
         queue = [acts[target] for target in sorted(self.validator.cuts.take_changed())]
         for act in queue:
             self._schedule_under(act)
-            if act.passes is not None:
-                self._touch_if_forked((act.passes.audience, LANE_DATA), act.rank)
-            queue += [b for b in self.validator.links.issued_under(act.id) if b.passes is not None]
+            if act.confers is not None:
+                self._touch_if_forked((act.confers.audience, LANE_DATA), act.rank)
+            queue += [b for b in self.validator.links.issued_under(act.id) if b.confers is not None]
 
     def _schedule_under(self, grant: AuthorityEntry) -> None:
         """Schedule revalidation of every log entry that was written under this grant."""
@@ -161,7 +161,7 @@ class Revalidation:
         known = validator.last_choices.setdefault(key, {})
         old_seq, old = known.get(rank, (0, None))
         known[rank] = fork_seq, new
-        if old is None or old_seq != fork_seq or validator.rotation.retires(key[0]):
+        if old is None or old_seq != fork_seq or validator.rotation.is_retired_root(key[0]):
             ids: Iterable[bytes] = (entry_id for _, entry_id in lane.stored_from(fork_seq))
         else:
             ids = self._between(key, lane, old, new, rank)
@@ -203,9 +203,9 @@ def find_ends(
     """
     by_author: dict[NodeKey, dict[bytes, bool | None]] = {}
     for act in map(validator.links.acts.__getitem__, leaves):
-        if act.passes is not None:
+        if act.confers is not None:
             is_valid = None if validator.cuts and act.counts else act.counts
-            by_author.setdefault(act.passes.audience, {})[act.id] = is_valid
+            by_author.setdefault(act.confers.audience, {})[act.id] = is_valid
     moved = {}
     for author in sorted(by_author):
         lane = validator.lanes.get((author, LANE_DATA))

@@ -56,7 +56,7 @@ class Rotation:
         has_changed, self.has_changed = self.has_changed, False
         return has_changed
 
-    def retires(self, author: NodeKey) -> bool:
+    def is_retired_root(self, author: NodeKey) -> bool:
         """Whether *author* is one of the network's root keys and was replaced by a key rotation."""
         return self.act is not None and author in self.links.roots
 
@@ -70,7 +70,7 @@ class Rotation:
 
     def is_beyond(self, key: LaneKey, seq: int) -> bool:
         """Whether entry *seq* of a replaced root key's log is after the last valid one."""
-        if not self.retires(key[0]):
+        if not self.is_retired_root(key[0]):
             return False
         tip = self.tip(key)
         return tip is None or seq > tip[0]

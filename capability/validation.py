@@ -203,7 +203,7 @@ class Validator:
         """
         memo = self.choices.setdefault(key, {})
         selected = memo.get(rank)
-        if selected is None and self.rotation.retires(key[0]):
+        if selected is None and self.rotation.is_retired_root(key[0]):
             fork_seq = self.fork(key, lane)
             assert fork_seq is not None
             covers = partial(self._covers, key, lane)
@@ -341,7 +341,7 @@ class Validator:
         lane = self.lanes.get(key)
         if lane is None or self.fork(key, lane) is None or lane.holds(seq, tip):
             return False
-        if self.rotation.retires(key[0]):
+        if self.rotation.is_retired_root(key[0]):
             return self.rotation.tip(key) == (seq, tip)
         at = (key, seq, tip)
         pins = [p for p in self.pins.naming(tip) if p.counts and at in lanes_named(p.pin)]
@@ -392,8 +392,8 @@ class Validator:
         else:
             lane = self.lanes[act.header.author, LANE_AUTHORITY]
             act.verdict, act.reason = self.validate(act.header, act.id, lane)
-        if act.counts != was_valid and act.passes is not None:
-            self._count(act.passes.audience, 1 if act.counts else -1)
+        if act.counts != was_valid and act.confers is not None:
+            self._count(act.confers.audience, 1 if act.counts else -1)
         if act.counts != was_valid:
             self.adoptions.on_change(act)
             self.rotation.on_change(act)

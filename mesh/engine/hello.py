@@ -256,7 +256,7 @@ def is_member(replica: Replica, key: NodeKey, now: Now) -> bool:
     An invitation ticket's own key is not a member: it can only admit one.
     """
     ledger = replica.entry_store.ledger
-    return ledger.leads(key) or ledger.member_until(key) > now.wall_ms
+    return ledger.is_current_root(key) or ledger.member_until(key) > now.wall_ms
 
 
 def check_heads(hello: Hello, replica: Replica, key: NodeKey) -> None:
@@ -282,7 +282,7 @@ def why_not_member(hello: Hello, replica: Replica, key: NodeKey, now: Now) -> st
     if is_member(replica, key, now):
         return ""
     ledger = replica.entry_store.ledger
-    if ledger.retires(key) and ledger.rotation is not None:
+    if ledger.is_retired_root(key) and ledger.rotation is not None:
         return revoked_by(ledger, ledger.rotation)
     cuts = (cut for act in ledger.grants_held(key) for cut in ledger.cuts_of(act.id))
     if (cut := next(cuts, None)) is not None:

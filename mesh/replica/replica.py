@@ -373,7 +373,7 @@ class Replica:
         entries are stored.
         """
         ledger = self.entry_store.ledger
-        if ledger.leads(self.author):
+        if ledger.is_current_root(self.author):
             return self.port.chain_of(b"")
         grant_id = self.writer.session_grants.membership()
         return self.port.chain_of(grant_id) + self.port.pin_of(grant_id) if grant_id else ()

@@ -12,7 +12,7 @@ def would_be_valid(replica: Replica, author: NodeKey, op: Op) -> bool:
     """Whether a grant of the member *author* permits operation *op* without a named session."""
     origins, ledger = replica.store.authorization_origins(), replica.entry_store.ledger
     # The founder has no grant.
-    root = ledger.authority(b"", author) if ledger.leads(author) else None
+    root = ledger.authority(b"", author) if ledger.is_current_root(author) else None
     authorities = [root, *(granted for _, granted in ledger.grants_to(author))]
     return any(
         authorize_op(op, authority=authority, author=author, session=b"", seq=1, births=origins)

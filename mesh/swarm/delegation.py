@@ -97,7 +97,7 @@ class Permissions:
     def of(self, member: NodeKey) -> Iterator[Authority]:
         """Yield a member's currently valid permission grants, except those with caveats."""
         ledger = self.ledger
-        if ledger.leads(member) and (root := ledger.authority(b"", member)) is not None:
+        if ledger.is_current_root(member) and (root := ledger.authority(b"", member)) is not None:
             yield root
         for leaf, authority in ledger.grants_to(member):
             is_plain = (

@@ -129,8 +129,8 @@ BREAKS: Final = (
         "P3",
         "another member's grant is accepted",
         "capability/ledger.py",
-        "return act.passes if act.passes.audience == author else None",
-        "return act.passes",
+        "return act.confers if act.confers.audience == author else None",
+        "return act.confers",
         ("tests/capability", "tests/mesh/replica/test_hostile.py"),
     ),
     Break(

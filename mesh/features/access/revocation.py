@@ -142,7 +142,7 @@ async def adopt(context: Context, args: AdoptArgs) -> AdoptResult:
             "valid",
             hint="`mesh history` shows which writes are invalid, and why",
         )
-    if replica.entry_store.ledger.retires(author):
+    if replica.entry_store.ledger.is_retired_root(author):
         raise Denied(
             f"cannot restore the revoked writes of {member.name}: that node created the mesh, so "
             "no other member has authority over it",
@@ -178,7 +178,7 @@ def _outdated(context: Context) -> list[MemberRef]:
 def _scoped_to(replica: Replica, target: Target, worknode_id: WorknodeId) -> Target:
     """Narrow what is to be revoked to the grants whose scope is exactly the given tree item."""
     links = replica.entry_store.ledger.links
-    authorities = ((leaf, links.acts[leaf].passes) for leaf in target.grants)
+    authorities = ((leaf, links.acts[leaf].confers) for leaf in target.grants)
     scoped = tuple(
         leaf for leaf, authority in authorities if authority and authority.scopes == (worknode_id,)
     )

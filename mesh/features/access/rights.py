@@ -31,7 +31,9 @@ def grant_end_ms(replica: Replica, entry: int) -> int:
     ledger = replica.entry_store.ledger
     author, leaf = replica.table.authors[entry], replica.table.leaves[entry]
     used = ledger.authority(leaf, author)
-    return 0 if used is None or ledger.retires(author) or ledger.cuts_of(leaf) else used.exp_ms
+    return (
+        0 if used is None or ledger.is_retired_root(author) or ledger.cuts_of(leaf) else used.exp_ms
+    )
 
 
 def has_lost_permission(
@@ -48,14 +50,14 @@ def has_lost_permission(
     author, leaf = replica.table.authors[entry], replica.table.leaves[entry]
     if at_ms < grant_end_ms(replica, entry):
         return False
-    if ledger.retires(author):
+    if ledger.is_retired_root(author):
         return True
     used = ledger.authority(leaf, author)
     is_revoked = any(act.cut is not None and act.cut.target == leaf for act in ledger.cuts_of(leaf))
     if used is not None and used.akind == SESSION and is_revoked:
         return True
     births = replica.store.authorization_origins()
-    return not ledger.leads(author) and not any(
+    return not ledger.is_current_root(author) and not any(
         grant.perms & perms and births.missing_ancestor(worknode_id, frozenset(grant.scopes))[0]
         for grant in _grants(ledger, author, at_ms)
     )

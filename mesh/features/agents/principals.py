@@ -59,8 +59,9 @@ def target_of(context: Context, reference: str) -> Target:
         )
     (target,) = matches
     if not target.grants:
-        is_leader = target.node is not None and context.node.replica.entry_store.ledger.leads(
-            target.node
+        is_leader = (
+            target.node is not None
+            and context.node.replica.entry_store.ledger.is_current_root(target.node)
         )
         raise Precondition(
             _why_nothing_to_revoke(context, target),
@@ -81,7 +82,7 @@ def _why_nothing_to_revoke(context: Context, target: Target) -> str:
             "it there, or revoke the node"
         )
     assert target.node is not None
-    if ledger.rotation is not None and ledger.retires(target.node):
+    if ledger.rotation is not None and ledger.is_retired_root(target.node):
         return revoked_by(ledger, ledger.rotation)
     if target.node in ledger.links.roots:
         return f"{target.name} created this mesh, so no member can revoke its key"

@@ -49,7 +49,7 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
             f"cannot recover the mesh from a node that may not write: {replica.writer.blocked}",
             hint="run mesh doctor",
         )
-    if replica.entry_store.ledger.retires(replica.author):
+    if replica.entry_store.ledger.is_retired_root(replica.author):
         raise Precondition(
             "this node's key was revoked by an earlier `mesh recover`",
             hint="run `mesh recover` on another member",

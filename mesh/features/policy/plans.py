@@ -344,7 +344,7 @@ async def check_commits(context: Context, task: WorknodeId, folder: str | None) 
 def may_plan(context: Context) -> bool:
     """Whether this node may set project rules (the PLAN permission) on at least one subtree."""
     entries, own_key_ = context.node.replica.entry_store, context.node.node_key
-    if entries.ledger.leads(own_key_):
+    if entries.ledger.is_current_root(own_key_):
         return True
     grants = (entries.ledger.grant(leaf) for leaf in membership_of(entries, own_key_))
     return any(grant is not None and grant.perms & PLAN for grant in grants)

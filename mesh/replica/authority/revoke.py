@@ -120,7 +120,7 @@ def delegated_grants(entry_store: EntryStore, grant: bytes) -> Iterator[Authorit
     queue = [grant]
     for grant_id in queue:
         issued = entry_store.ledger.links.acts.get(grant_id)
-        if issued is not None and issued.counts and issued.passes is not None:
+        if issued is not None and issued.counts and issued.confers is not None:
             yield issued
             queue += [child.id for child in entry_store.ledger.links.issued_under(grant_id)]
 
@@ -149,11 +149,15 @@ def tip_of(entry_store: EntryStore, author: NodeKey, lane: int, before: int | No
 def may_revoke(writer: Writer, grant: bytes, now: Now) -> Authority | None:
     """Return a grant of this node that entitles it to revoke *grant*, or None."""
     issued = writer.entry_store.ledger.links.acts.get(grant)
-    if issued is None or issued.passes is None:
+    if issued is None or issued.confers is None:
         return None
     candidates = writer.session_grants.candidates(b"", now)
     return next(
-        (by for by in candidates if not by.bars_authority_entries() and may_cut(by, issued.passes)),
+        (
+            by
+            for by in candidates
+            if not by.bars_authority_entries() and may_cut(by, issued.confers)
+        ),
         None,
     )
 

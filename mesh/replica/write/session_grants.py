@@ -49,16 +49,16 @@ def _is_confined(issued: AuthorityEntry) -> bool:
     """Whether an agent session's grant covers less of the tree than its node's grant."""
     return (
         issued.under is not None
-        and issued.passes is not None
-        and set(issued.passes.scopes) != set(issued.under.scopes)
+        and issued.confers is not None
+        and set(issued.confers.scopes) != set(issued.under.scopes)
     )
 
 
 def _has_role(issued: AuthorityEntry) -> bool:
     """Whether an agent session's grant has fewer permissions than its node's, delegation aside."""
-    if issued.under is None or issued.passes is None:
+    if issued.under is None or issued.confers is None:
         return False
-    return bool(issued.under.perms & ~issued.passes.perms & ~DELEGATE)
+    return bool(issued.under.perms & ~issued.confers.perms & ~DELEGATE)
 
 
 @define
@@ -107,7 +107,7 @@ class SessionGrants:
 
     def _unexpired(self, session: bytes, now: Now) -> Iterator[Authority]:
         ledger = self.entry_store.ledger
-        root = ledger.authority(b"", self.author) if ledger.leads(self.author) else None
+        root = ledger.authority(b"", self.author) if ledger.is_current_root(self.author) else None
         stamp_ms = self.stamp_ms(now)
         issued_grants = self._of_session(session) if session else ()
         if any(self._is_revoked(issued) for issued in issued_grants):
@@ -152,7 +152,7 @@ class SessionGrants:
         """Yield the effective permissions of those grants that are valid and unrevoked."""
         cuts_of = self.entry_store.ledger.cuts_of
         return (
-            a.passes for a in granted if a.counts and a.passes is not None and not cuts_of(a.id)
+            a.confers for a in granted if a.counts and a.confers is not None and not cuts_of(a.id)
         )
 
     def _is_revoked(self, issued: AuthorityEntry) -> bool:
@@ -235,12 +235,12 @@ class SessionGrants:
     def revocation(self, session: bytes = b"") -> AuthorityEntry | None:
         """Return the first revocation that stops this node or session from writing, if any."""
         ledger = self.entry_store.ledger
-        if ledger.retires(self.author):
+        if ledger.is_retired_root(self.author):
             return ledger.rotation
         issued_grants: Iterable[AuthorityEntry] = [
             issued for issued in self._of_session(session) if self._is_revoked(issued)
         ]
-        is_member = ledger.leads(self.author) or any(self._of_node())
+        is_member = ledger.is_current_root(self.author) or any(self._of_node())
         if not is_member:
             issued_grants = ledger.grants_held(self.author)
         cuts = (

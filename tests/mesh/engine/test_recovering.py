@@ -136,7 +136,7 @@ def test_concurrent_successors_do_not_lead(apart_ms: int) -> None:
             act.counts for act in ledger.links.issued_under(b"") if act.grant and _by(act)
         )
         # Within one millisecond both write the same rotation, so it stays valid.
-        assert ledger.leads(ann.signer.public) is bool(apart_ms)
+        assert ledger.is_current_root(ann.signer.public) is bool(apart_ms)
 
 
 def _by(act: AuthorityEntry) -> bool:
