@@ -15,7 +15,7 @@ from mesh.features.automation.ownership import why_suspended
 from mesh.features.monitoring.monitor import notify_people
 from mesh.features.policy.quotas import check_quota
 from mesh.features.processes.service import supervisor_of
-from mesh.features.processes.spec import Plan, State
+from mesh.features.processes.spec import ProcessSpec, State
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.triggers.control import Action, Controller, Program, View
@@ -126,5 +126,5 @@ def _start(node: Node, program: Program) -> None:
     supervisor = supervisor_of(node)
     if program.name not in supervisor.processes:
         time_s = float(program.time_s) if program.time_s else None
-        plan = Plan(program.name, "agent", program.command, restart="never", time_s=time_s)
-        supervisor.begin(plan, State())
+        spec = ProcessSpec(program.name, "agent", program.command, restart="never", time_s=time_s)
+        supervisor.begin(spec, State())

@@ -14,7 +14,7 @@ from mesh.core.sessions import Process, read_process
 from mesh.features.processes import launch
 from mesh.features.processes.record import milliseconds_of, process_records, values, worknode_of
 from mesh.features.processes.service import supervisor_of
-from mesh.features.processes.spec import ACTIVE, Health, Plan, State
+from mesh.features.processes.spec import ACTIVE, Health, ProcessSpec, State
 from mesh.features.processes.supervisor import ProcessSupervisor, SupervisedProcess
 from mesh.observe.processes import Usage, inspect_process, is_running
 from mesh.operations.args import PsArgs, RegisterArgs, RestartArgs, SpawnArgs, StopArgs
@@ -58,7 +58,7 @@ async def spawn(context: Context, args: SpawnArgs) -> ProcessView:
         raise UsageError(
             "the program path must be absolute", hint="give the full path, starting with /"
         )
-    plan = Plan(
+    spec = ProcessSpec(
         name=_name(args["name"], Path(command[0]).name, supervisor.processes),
         type=args["type"],
         command=command,
@@ -71,7 +71,7 @@ async def spawn(context: Context, args: SpawnArgs) -> ProcessView:
         is_sandboxed=args["sandbox"],
         health=_health(args["health"], args["every"]),
     )
-    return await _wait_until_started(context, supervisor.begin(plan, State()))
+    return await _wait_until_started(context, supervisor.begin(spec, State()))
 
 
 async def register(context: Context, args: RegisterArgs) -> ProcessView:
@@ -82,10 +82,10 @@ async def register(context: Context, args: RegisterArgs) -> ProcessView:
             f"no process {args['pid']} on this machine", hint="find its process id with `ps -e`"
         )
     name = _name(args["name"], info.program or "process", supervisor.processes)
-    plan = Plan(name, args["type"], info.command, restart="never", is_ours=False)
+    spec = ProcessSpec(name, args["type"], info.command, restart="never", is_ours=False)
     now_ms = context.node.now().wall_ms
     state = State("running", process=info.process, started_ms=now_ms)
-    return await _wait_until_started(context, supervisor.begin(plan, state))
+    return await _wait_until_started(context, supervisor.begin(spec, state))
 
 
 async def _wait_until_started(context: Context, supervised: SupervisedProcess) -> ProcessView:
@@ -93,7 +93,7 @@ async def _wait_until_started(context: Context, supervised: SupervisedProcess) -
     await supervisor_of(context.node).publish()
     if supervised.state.status == "failed" and not supervised.state.ended_ms:
         raise Precondition(
-            f"the process {supervised.plan.name} failed: {supervised.state.reason}",
+            f"the process {supervised.spec.name} failed: {supervised.state.reason}",
             hint="check the command and its arguments",
         )
     return _local_view(context, supervised)
@@ -175,9 +175,9 @@ def _is_responsive(context: Context, author: NodeKey) -> bool:
 
 
 def _local_view(context: Context, supervised: SupervisedProcess) -> ProcessView:
-    node, plan = context.node, supervised.plan
-    fields = values(plan, supervised.state)
-    view = _view(context, node.node_key, plan.name, fields, supervised.usage)
+    node, spec = context.node, supervised.spec
+    fields = values(spec, supervised.state)
+    view = _view(context, node.node_key, spec.name, fields, supervised.usage)
     return {**view, "healthy": supervised.is_healthy}
 
 
@@ -254,13 +254,13 @@ async def stop(context: Context, args: StopArgs) -> ProcessView:
 
 async def restart(context: Context, args: RestartArgs) -> ProcessView:
     supervisor, supervised = supervisor_of(context.node), _find(context, args["name"])
-    if not supervised.plan.is_ours:
+    if not supervised.spec.is_ours:
         raise Precondition(
-            f"the process {supervised.plan.name} was not started by this node",
+            f"the process {supervised.spec.name} was not started by this node",
             hint="restart it the way it was started",
         )
     await supervisor.stop(supervised)
-    return await _wait_until_started(context, supervisor.begin(supervised.plan, State()))
+    return await _wait_until_started(context, supervisor.begin(supervised.spec, State()))
 
 
 def is_process(context: Context, name: str) -> bool:
@@ -273,9 +273,9 @@ def is_process(context: Context, name: str) -> bool:
 def output_of(context: Context, name: str) -> tuple[Path, bool]:
     """Return the log file of a process on this node, and whether the process has ended."""
     supervised = _find(context, name)
-    if not supervised.plan.is_ours:
+    if not supervised.spec.is_ours:
         raise Precondition(
-            f"the process {supervised.plan.name} was not started by this node",
+            f"the process {supervised.spec.name} was not started by this node",
             hint="look for its output where the program that started it sends it",
         )
-    return launch.log_of(context.node, supervised.plan.name), supervised.finished.is_set()
+    return launch.log_of(context.node, supervised.spec.name), supervised.finished.is_set()

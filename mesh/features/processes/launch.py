@@ -21,7 +21,7 @@ import trio
 
 from mesh.core.errors import Precondition
 from mesh.core.sessions import Process
-from mesh.features.processes.spec import FOLDER, Plan
+from mesh.features.processes.spec import FOLDER, ProcessSpec
 from mesh.node.node import Node
 from mesh.observe.logs import LOG_BYTES_MAX
 from mesh.observe.process_tree import GRACE_S, ProcessTree
@@ -41,27 +41,27 @@ def log_of(node: Node, name: str) -> Path:
     return node.home.path / FOLDER / f"{name}.log"
 
 
-async def start(node: Node, plan: Plan, user: str = "") -> trio.Process:
+async def start(node: Node, spec: ProcessSpec, user: str = "") -> trio.Process:
     """
-    Start the OS process that *plan* specifies, as the Unix user *user* if one is named.
+    Start the OS process that *spec* describes, as the Unix user *user* if one is named.
 
     Raises:
         OSError: The program is missing, or the system refused to start it.
         Precondition: A sandbox was requested but is not available, or *user* does not exist or
             cannot be switched to.
     """
-    name, _, value = marker_of(node, plan.name).partition("=")
-    environment = {"MESH_HOME": str(node.home.path), **plan.environment, name: value}
+    name, _, value = marker_of(node, spec.name).partition("=")
+    environment = {"MESH_HOME": str(node.home.path), **spec.environment, name: value}
     credentials = _credentials(user, environment) if user else {}
-    command = (*_wrapper_command(node, plan), *plan.command)
-    output = os.open(log_of(node, plan.name), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
+    command = (*_wrapper_command(node, spec), *spec.command)
+    output = os.open(log_of(node, spec.name), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
     try:
         return await trio.lowlevel.open_process(
             command,
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=subprocess.STDOUT,
-            cwd=plan.folder,
+            cwd=spec.folder,
             env=environment,
             start_new_session=True,
             **credentials,
@@ -91,11 +91,11 @@ def _credentials(user: str, environment: dict[str, str]) -> dict[str, Any]:
     return {"user": account.pw_uid, "group": account.pw_gid, "extra_groups": groups}
 
 
-def _wrapper_command(node: Node, plan: Plan) -> tuple[str, ...]:
+def _wrapper_command(node: Node, spec: ProcessSpec) -> tuple[str, ...]:
     """Return the `setpriv` and sandbox (`bwrap`) arguments to put before a process's command."""
     setpriv = shutil.which("setpriv")
     unprivileged = (setpriv, "--no-new-privs", "--") if setpriv else ()
-    if not plan.is_sandboxed:
+    if not spec.is_sandboxed:
         return unprivileged
     bwrap = shutil.which("bwrap")
     if bwrap is None:
@@ -104,7 +104,7 @@ def _wrapper_command(node: Node, plan: Plan) -> tuple[str, ...]:
             hint="install bubblewrap, or leave out --sandbox",
         )
     home, socket = node.home, node.home.find_socket()
-    if plan.folder == "/":
+    if spec.folder == "/":
         raise Precondition(
             "a sandbox cannot run in /: the whole file system would be writable",
             hint="change to another directory first",
@@ -118,7 +118,7 @@ def _wrapper_command(node: Node, plan: Plan) -> tuple[str, ...]:
         *unprivileged,
         *(bwrap, "--ro-bind", "/", "/", "--dev", "/dev", "--tmpfs", "/tmp"),  # noqa: S108
         *(argument for folder in hidden for argument in ("--ro-bind", folder, folder)),
-        *("--bind", plan.folder, plan.folder),
+        *("--bind", spec.folder, spec.folder),
         *("--ro-bind", str(home.path), str(home.path)),
         *socket_mounts,
         *("--tmpfs", str(home.path / FOLDER)),
@@ -134,10 +134,10 @@ def truncate_log(path: Path) -> None:
             os.truncate(path, 0)
 
 
-async def terminate(node: Node, plan: Plan, process: Process) -> None:
+async def terminate(node: Node, spec: ProcessSpec, process: Process) -> None:
     """Stop an OS process with SIGTERM, then SIGKILL; also its children if this node started it."""
-    if plan.is_ours:
-        tree = ProcessTree(marker_of(node, plan.name), process)
+    if spec.is_ours:
+        tree = ProcessTree(marker_of(node, spec.name), process)
         await trio.to_thread.run_sync(tree.terminate, GRACE_S)
         return
     for number in (signal.SIGTERM, signal.SIGKILL):
@@ -149,12 +149,12 @@ async def terminate(node: Node, plan: Plan, process: Process) -> None:
                 await trio.sleep(_POLL_S)
 
 
-def find_orphan(node: Node, plan: Plan) -> Process | None:
+def find_orphan(node: Node, spec: ProcessSpec) -> Process | None:
     """
     Find a running OS process that this node started just before the node itself crashed.
 
     Its process id was never saved, so it is recognized by an environment variable.
     """
-    members = ProcessTree(marker_of(node, plan.name)).members()
+    members = ProcessTree(marker_of(node, spec.name)).members()
     infos = filter(None, map(inspect_process, members))
     return next((info.process for info in infos if info.parent not in members), None)

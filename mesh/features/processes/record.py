@@ -16,7 +16,7 @@ from capability.values import TAG_INSTANT, Value
 from crdt.classes import frozen
 from mesh.core.sessions import Process, read_process
 from mesh.core.writes import Create, SetRegister, Write
-from mesh.features.processes.spec import ACTIVE, Plan, State
+from mesh.features.processes.spec import ACTIVE, ProcessSpec, State
 from mesh.node.node import Node
 from mesh.observe.redaction import redacted
 from mesh.replica.replica import Replica
@@ -65,15 +65,15 @@ def worknode_of(replica: Replica, name: str, author: NodeKey) -> WorknodeId:
     return worknode_id(folder(replica), CLASS_OWN, key)
 
 
-def values(plan: Plan, state: State) -> dict[str, Value]:
+def values(spec: ProcessSpec, state: State) -> dict[str, Value]:
     """Return the fields of a supervised process's replicated record; unused ones are None."""
     return {
-        "type": plan.type,
+        "type": spec.type,
         "status": state.status,
-        "command": redacted(plan.command),
-        "environment": " ".join(sorted(plan.environment)) or None,
+        "command": redacted(spec.command),
+        "environment": " ".join(sorted(spec.environment)) or None,
         "process": None if state.process is None else state.process.text(),
-        "restart": plan.restart if plan.is_ours else None,
+        "restart": spec.restart if spec.is_ours else None,
         "started_at": instant_value(state.started_ms) if state.started_ms else None,
         "ended_at": instant_value(state.ended_ms) if state.ended_ms else None,
         "exit_code": state.code,
@@ -82,19 +82,19 @@ def values(plan: Plan, state: State) -> dict[str, Value]:
     }
 
 
-def writes(replica: Replica, plan: Plan, state: State) -> list[Write]:
+def writes(replica: Replica, spec: ProcessSpec, state: State) -> list[Write]:
     """Return the writes, if any, that update a supervised process's replicated record."""
-    node, parent = worknode_of(replica, plan.name, replica.author), folder(replica)
+    node, parent = worknode_of(replica, spec.name, replica.author), folder(replica)
     creation = folder_writes(replica.store, PROCESSES)
     if not replica.store.exists(node):
         creation += [
-            Create(parent, KIND, nonce=session_id(plan.name)),
-            SetRegister(node, NS_PLAIN, "title", plan.name),
+            Create(parent, KIND, nonce=session_id(spec.name)),
+            SetRegister(node, NS_PLAIN, "title", spec.name),
         ]
     reader = read_fields(replica, node)
     return creation + [
         SetRegister(node, NS_SELF, name, value)
-        for name, value in values(plan, state).items()
+        for name, value in values(spec, state).items()
         if reader.register(NS_SELF, name) != value
     ]
 

@@ -9,7 +9,7 @@ import trio
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError, Precondition
 from mesh.features.processes import launch
-from mesh.features.processes.spec import ACTIVE, FOLDER, Plan, State, read_all
+from mesh.features.processes.spec import ACTIVE, FOLDER, ProcessSpec, State, read_all
 from mesh.features.processes.supervisor import POLL_S, ProcessSupervisor
 from mesh.node.node import Node
 from mesh.observe.processes import is_running
@@ -34,8 +34,8 @@ async def supervise(
     try:
         async with trio.open_nursery() as nursery:
             supervisor = ProcessSupervisor(node, nursery, allowed, user)
-            for plan, state in read_all(node):
-                _resume(supervisor, plan, state)
+            for spec, state in read_all(node):
+                _resume(supervisor, spec, state)
             node.services.add(supervisor)
             while True:
                 await supervisor.publish()
@@ -47,28 +47,28 @@ async def supervise(
                 await supervisor.publish()
 
 
-def _resume(supervisor: ProcessSupervisor, plan: Plan, state: State) -> None:
+def _resume(supervisor: ProcessSupervisor, spec: ProcessSpec, state: State) -> None:
     """Resume supervising a process from the state that the node's previous run saved."""
     node, previous = supervisor.node, state.process
     if previous is None or not is_running(previous):
         # The node may have been killed between starting a process and recording it.
-        state.process = launch.find_orphan(node, plan) if plan.is_ours else None
+        state.process = launch.find_orphan(node, spec) if spec.is_ours else None
     if state.process is None and (
-        not state.is_wanted or not plan.is_ours or plan.restart == "never"
+        not state.is_wanted or not spec.is_ours or spec.restart == "never"
     ):
         if state.status in ACTIVE:
             state.status, state.reason = "stopped", "it ended while the node was not running"
         state.is_wanted = False
-        supervisor.remember(plan, state)
+        supervisor.remember(spec, state)
         return
     if previous is not None and state.process is not None:
-        node.log(Log("info", "process.found", (("name", plan.name), ("pid", previous.pid))))
+        node.log(Log("info", "process.found", (("name", spec.name), ("pid", previous.pid))))
     state.status = "starting"
     try:
-        supervised = supervisor.begin(plan, state)
+        supervised = supervisor.begin(spec, state)
     except MeshError as error:
         state.status, state.reason, state.is_wanted = "failed", error.message, False
-        supervisor.remember(plan, state)
+        supervisor.remember(spec, state)
         return
     if not state.is_wanted:
         # The node was killed while it was stopping this process.

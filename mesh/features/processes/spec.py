@@ -39,7 +39,7 @@ class Health:
 
 
 @frozen
-class Plan:
+class ProcessSpec:
     """
     How to run a supervised process: command, environment, restart policy and limits.
 
@@ -76,7 +76,7 @@ class State:
     restarts: int = 0
 
 
-def write(folder: Path, plan: Plan, state: State) -> None:
+def write(folder: Path, spec: ProcessSpec, state: State) -> None:
     """
     Atomically save a supervised process's specification and state as JSON in *folder*.
 
@@ -84,16 +84,16 @@ def write(folder: Path, plan: Plan, state: State) -> None:
         OSError: The file cannot be written.
     """
     process = None if state.process is None else state.process.text()
-    document = {"plan": asdict(plan), "state": {**asdict(state, recurse=False), "process": process}}
-    new = folder / f"{plan.name}.new"
+    document = {"plan": asdict(spec), "state": {**asdict(state, recurse=False), "process": process}}
+    new = folder / f"{spec.name}.new"
     with os.fdopen(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
         json.dump(document, file)
         file.flush()
         full_fsync(file.fileno())
-    new.replace(folder / f"{plan.name}.json")
+    new.replace(folder / f"{spec.name}.json")
 
 
-def read_all(node: Node) -> list[tuple[Plan, State]]:
+def read_all(node: Node) -> list[tuple[ProcessSpec, State]]:
     """Load the supervised processes saved before the node restarted; log and skip bad files."""
     saved = []
     for path in sorted((node.home.path / FOLDER).glob("*.json")):
@@ -105,14 +105,14 @@ def read_all(node: Node) -> list[tuple[Plan, State]]:
     return saved
 
 
-def _read(document: dict[str, Any]) -> tuple[Plan, State]:
-    plan, state = document["plan"], document["state"]
-    health = plan["health"]
-    plan |= {
-        "command": tuple(plan["command"]),
+def _read(document: dict[str, Any]) -> tuple[ProcessSpec, State]:
+    spec, state = document["plan"], document["state"]
+    health = spec["health"]
+    spec |= {
+        "command": tuple(spec["command"]),
         "health": None if health is None else Health(**health),
     }
-    return Plan(**plan), State(**state | {"process": read_process(state["process"] or "")})
+    return ProcessSpec(**spec), State(**state | {"process": read_process(state["process"] or "")})
 
 
 def remove(folder: Path, name: str) -> None:

@@ -18,7 +18,7 @@ from mesh.core.errors import BackPressure, Conflict, MeshError, NotFound, Precon
 from mesh.features.processes import launch
 from mesh.features.processes.probe import is_healthy
 from mesh.features.processes.record import writes
-from mesh.features.processes.spec import ACTIVE, FOLDER, Plan, State, remove, write
+from mesh.features.processes.spec import ACTIVE, FOLDER, ProcessSpec, State, remove, write
 from mesh.node.node import Node
 from mesh.observe.processes import Usage, identity, is_running, usage
 
@@ -54,7 +54,7 @@ class _Exit:
 class SupervisedProcess:
     """One supervised process."""
 
-    plan: Plan
+    spec: ProcessSpec
     state: State
     usage: Usage | None = None
     #: The result of the last health probe; None if it has no probe.
@@ -85,7 +85,7 @@ class ProcessSupervisor:
 
     # -- requests -------------------------------------------------------------------------------
 
-    def begin(self, plan: Plan, state: State) -> SupervisedProcess:
+    def begin(self, spec: ProcessSpec, state: State) -> SupervisedProcess:
         """
         Supervise a process, and start it unless *state* has a running one.
 
@@ -94,17 +94,17 @@ class ProcessSupervisor:
             BackPressure: There are too many processes.
             Precondition: The program is not allowed on this node.
         """
-        existing = self.processes.get(plan.name)
+        existing = self.processes.get(spec.name)
         if existing is not None and not existing.finished.is_set():
             raise Conflict(
-                f"a process named {plan.name} is already running",
+                f"a process named {spec.name} is already running",
                 hint="stop it with `mesh stop`, or choose another name",
             )
         if state.process is None:
-            self.require_allowed(plan.command[0] if plan.command else "")
+            self.require_allowed(spec.command[0] if spec.command else "")
         if existing is None and len(self.processes) >= PROCESSES_MAX:
             self._forget_oldest()
-        supervised = self.processes[plan.name] = SupervisedProcess(plan, state)
+        supervised = self.processes[spec.name] = SupervisedProcess(spec, state)
         self.nursery.start_soon(self._supervise, supervised)
         return supervised
 
@@ -124,13 +124,13 @@ class ProcessSupervisor:
             raise BackPressure(
                 f"{PROCESSES_MAX} processes are already running", hint="stop one with `mesh stop`"
             )
-        name = min(finished, key=lambda supervised: supervised.state.ended_ms).plan.name
+        name = min(finished, key=lambda supervised: supervised.state.ended_ms).spec.name
         del self.processes[name]
         remove(self.node.home.path / FOLDER, name)
 
-    def remember(self, plan: Plan, state: State) -> None:
+    def remember(self, spec: ProcessSpec, state: State) -> None:
         """Add a stopped process to the supervisor's list, so that a user can restart it later."""
-        supervised = self.processes[plan.name] = SupervisedProcess(plan, state)
+        supervised = self.processes[spec.name] = SupervisedProcess(spec, state)
         supervised.started.set()
         supervised.finished.set()
         self._record_change(supervised)
@@ -168,8 +168,8 @@ class ProcessSupervisor:
 
     async def _close(self, supervised: SupervisedProcess) -> None:
         """Clean up after a process has exited or was stopped, or when the node shuts down."""
-        plan, state = supervised.plan, supervised.state
-        if state.status in ACTIVE and (plan.is_ours or not state.is_wanted):
+        spec, state = supervised.spec, supervised.state
+        if state.status in ACTIVE and (spec.is_ours or not state.is_wanted):
             state.status = "stopping"
             self._record_change(supervised)
             state.code = await self._end(supervised)
@@ -181,18 +181,18 @@ class ProcessSupervisor:
 
     async def _run(self, supervised: SupervisedProcess) -> None:
         """Run the process under its restart policy; return when it is not to be restarted."""
-        plan, state, failures = supervised.plan, supervised.state, 0
+        spec, state, failures = supervised.spec, supervised.state, 0
         while True:
             started_s = trio.current_time()
             exit_ = await self._run_once(supervised)
             state.code, state.reason = exit_.code, exit_.reason
             if trio.current_time() - started_s >= STABLE_S:
                 failures = 0
-            is_over = exit_.is_final or not plan.is_ours or failures >= RESTARTS_MAX
+            is_over = exit_.is_final or not spec.is_ours or failures >= RESTARTS_MAX
             if (
                 is_over
-                or plan.restart == "never"
-                or (exit_.is_success and plan.restart != "always")
+                or spec.restart == "never"
+                or (exit_.is_success and spec.restart != "always")
             ):
                 break
             state.status = "starting"
@@ -202,9 +202,9 @@ class ProcessSupervisor:
             failures += 1
             state.restarts += 1
         state.is_wanted = False
-        state.status = "stopped" if exit_.is_success or not plan.is_ours else "failed"
+        state.status = "stopped" if exit_.is_success or not spec.is_ours else "failed"
         if state.status == "failed":
-            fields = (("name", plan.name), ("code", state.code), ("reason", state.reason))
+            fields = (("name", spec.name), ("code", state.code), ("reason", state.reason))
             self.node.log(Log("error", "process.failed", fields))
 
     async def _run_once(self, supervised: SupervisedProcess) -> _Exit:
@@ -215,7 +215,7 @@ class ProcessSupervisor:
             # Save first, so that after a crash an unrecorded process can be found by its marker.
             self._save(supervised)
             try:
-                supervised.child = await launch.start(self.node, supervised.plan, self.user())
+                supervised.child = await launch.start(self.node, supervised.spec, self.user())
             except (OSError, MeshError) as error:
                 # On a restart, the program may be missing only briefly, during an upgrade.
                 is_final = not state.restarts
@@ -230,7 +230,7 @@ class ProcessSupervisor:
 
     async def _watch(self, supervised: SupervisedProcess) -> _Exit:
         """Return when the process has exited or must be stopped."""
-        plan, process, failed_probes = supervised.plan, supervised.state.process, 0
+        spec, process, failed_probes = supervised.spec, supervised.state.process, 0
         assert process is not None, "it was started"
         probed_s = trio.current_time()
         while True:
@@ -242,11 +242,11 @@ class ProcessSupervisor:
             if supervised.child is None and not is_running(process):
                 return _Exit(reason="it has ended with an unknown exit code")
             supervised.usage = await trio.to_thread.run_sync(usage, process.pid)
-            log = launch.log_of(self.node, plan.name)
+            log = launch.log_of(self.node, spec.name)
             await trio.to_thread.run_sync(launch.truncate_log, log)
             if (exceeded := self._exceeded_limit(supervised)) is not None:
                 return exceeded
-            health = plan.health
+            health = spec.health
             if health is not None and trio.current_time() - probed_s >= health.every_s:
                 probed_s = trio.current_time()
                 supervised.is_healthy = await is_healthy(health)
@@ -256,23 +256,23 @@ class ProcessSupervisor:
 
     def _exceeded_limit(self, supervised: SupervisedProcess) -> _Exit | None:
         """Return the reason to stop a process that is over its time, CPU or memory limit."""
-        plan, used = supervised.plan, supervised.usage
+        spec, used = supervised.spec, supervised.usage
         ran_s = (self.node.now().wall_ms - supervised.state.started_ms) / 1000
-        if plan.time_s is not None and ran_s > plan.time_s:
-            return _Exit(reason=f"it ran longer than {plan.time_s:g} s", is_final=True)
+        if spec.time_s is not None and ran_s > spec.time_s:
+            return _Exit(reason=f"it ran longer than {spec.time_s:g} s", is_final=True)
         if used is None:
             return None
-        if plan.cpu_s is not None and used.cpu_s > plan.cpu_s:
-            return _Exit(reason=f"it used more than {plan.cpu_s:g} s of CPU time", is_final=True)
-        if plan.memory_bytes is not None and used.memory_bytes > plan.memory_bytes:
-            return _Exit(reason=f"it used more than {plan.memory_bytes >> 20} MiB of memory")
+        if spec.cpu_s is not None and used.cpu_s > spec.cpu_s:
+            return _Exit(reason=f"it used more than {spec.cpu_s:g} s of CPU time", is_final=True)
+        if spec.memory_bytes is not None and used.memory_bytes > spec.memory_bytes:
+            return _Exit(reason=f"it used more than {spec.memory_bytes >> 20} MiB of memory")
         return None
 
     async def _end(self, supervised: SupervisedProcess) -> int | None:
         """Stop an OS process and its children; return its exit code if we are its parent."""
         state, code = supervised.state, None
         if state.process is not None:
-            await launch.terminate(self.node, supervised.plan, state.process)
+            await launch.terminate(self.node, supervised.spec, state.process)
         if supervised.child is not None:
             code = await supervised.child.wait()
         supervised.child, supervised.usage, supervised.is_healthy = None, None, None
@@ -283,15 +283,15 @@ class ProcessSupervisor:
 
     def _save(self, supervised: SupervisedProcess) -> None:
         try:
-            write(self.node.home.path / FOLDER, supervised.plan, supervised.state)
+            write(self.node.home.path / FOLDER, supervised.spec, supervised.state)
         except OSError as error:
             # The process keeps running; only the node's next start will have stale information.
-            fields = (("name", supervised.plan.name), ("error", str(error)))
+            fields = (("name", supervised.spec.name), ("error", str(error)))
             self.node.log(Log("error", "process.not_saved", fields))
 
     def _record_change(self, supervised: SupervisedProcess) -> None:
         self._save(supervised)
-        self._unpublished.add(supervised.plan.name)
+        self._unpublished.add(supervised.spec.name)
 
     async def publish(self) -> None:
         """Write changed process states to the replicated data. Failed writes are retried later."""
@@ -303,7 +303,7 @@ class ProcessSupervisor:
                     continue
                 try:
                     await self.node.settled()
-                    if updates := writes(self.node.replica, supervised.plan, supervised.state):
+                    if updates := writes(self.node.replica, supervised.spec, supervised.state):
                         await self.node.submit(updates)
                 except MeshError as error:
                     self._unpublished.add(name)

@@ -11,7 +11,7 @@ import trio
 
 from mesh.features.processes import launch, supervisor
 from mesh.features.processes.service import supervise, supervisor_of
-from mesh.features.processes.spec import FOLDER, Plan, State, write
+from mesh.features.processes.spec import FOLDER, ProcessSpec, State, write
 from mesh.node.node import Node
 from mesh.observe.processes import identity
 from tests.mesh.features.members import Member, mesh_of, until
@@ -20,17 +20,17 @@ SLEEP = ("/bin/sleep", "600")
 
 
 @asynccontextmanager
-async def started(folder: Path, plan: Plan, state: State) -> AsyncIterator[Member]:
+async def started(folder: Path, spec: ProcessSpec, state: State) -> AsyncIterator[Member]:
     """Start a member's supervisor with a process that its previous run has saved."""
     async with mesh_of(folder) as members, trio.open_nursery() as nursery:
         node = members.anna.node
         (node.home.path / FOLDER).mkdir(exist_ok=True)
-        write(node.home.path / FOLDER, plan, state)
+        write(node.home.path / FOLDER, spec, state)
         is_started = trio.Event()
 
         async def run() -> None:
             is_started.set()
-            await supervise(node, lambda: plan.command[:1])
+            await supervise(node, lambda: spec.command[:1])
 
         nursery.start_soon(run)
         await is_started.wait()
@@ -43,12 +43,12 @@ async def test_first_listing_shows_restarted_processes_with_their_pid(
 ) -> None:
     start = launch.start
 
-    async def slowly(node: Node, plan: Plan, user: str) -> trio.Process:
+    async def slowly(node: Node, spec: ProcessSpec, user: str) -> trio.Process:
         await trio.sleep(0.3)
-        return await start(node, plan, user)
+        return await start(node, spec, user)
 
     monkeypatch.setattr(launch, "start", slowly)
-    async with started(tmp_path, Plan("one", "agent", SLEEP), State("stopped")) as anna:
+    async with started(tmp_path, ProcessSpec("one", "agent", SLEEP), State("stopped")) as anna:
         (process,) = await anna.do("ps")
         assert process["status"] == "running" and process["pid"] is not None
 
@@ -57,8 +57,8 @@ async def test_listing_does_not_wait_for_retry_backoff(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(supervisor, "RESTART_S", 3_600)
-    plan = Plan("one", "agent", SLEEP, folder=str(tmp_path / "missing"))
-    async with started(tmp_path, plan, State(restarts=1)) as anna:
+    spec = ProcessSpec("one", "agent", SLEEP, folder=str(tmp_path / "missing"))
+    async with started(tmp_path, spec, State(restarts=1)) as anna:
         await until(supervisor_of(anna.node).find("one").started.is_set)
         (process,) = await anna.do("ps")
         assert process["status"] == "starting" and "could not be started" in process["reason"]
@@ -72,7 +72,7 @@ async def test_hung_start_does_not_block_listing_forever(
 
     monkeypatch.setattr(supervisor, "START_WAIT_S_MAX", 0.05)
     monkeypatch.setattr(launch, "start", never)
-    async with started(tmp_path, Plan("one", "agent", SLEEP), State()) as anna:
+    async with started(tmp_path, ProcessSpec("one", "agent", SLEEP), State()) as anna:
         (process,) = await anna.do("ps")
         assert (process["status"], process["pid"]) == ("starting", None)
 
@@ -81,7 +81,7 @@ async def test_interrupted_stop_is_finished(tmp_path: Path) -> None:
     child = await trio.lowlevel.open_process(SLEEP, start_new_session=True)
     state = State("stopping", identity(child.pid), is_wanted=False)
     try:
-        async with started(tmp_path, Plan("one", "agent", SLEEP), state) as anna:
+        async with started(tmp_path, ProcessSpec("one", "agent", SLEEP), state) as anna:
             await until(supervisor_of(anna.node).find("one").finished.is_set)
             assert child.poll() is not None and await anna.do("ps") == []
     finally:
@@ -93,6 +93,8 @@ async def test_interrupted_stop_is_finished(tmp_path: Path) -> None:
 async def test_entry_without_a_current_or_future_process_is_not_listed(
     tmp_path: Path, state: State
 ) -> None:
-    async with started(tmp_path, Plan("one", "agent", SLEEP, restart="never"), state) as anna:
+    async with started(
+        tmp_path, ProcessSpec("one", "agent", SLEEP, restart="never"), state
+    ) as anna:
         assert await anna.do("ps") == []
         assert [process["status"] for process in await anna.do("ps", all=True)] == ["stopped"]
