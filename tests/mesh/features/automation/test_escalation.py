@@ -114,7 +114,7 @@ async def test_explicit_options_override_the_template(tmp_path: Path) -> None:
     async with single_node(tmp_path) as mesh:
         (created,) = await mesh.do("trigger_add", template="review", when="0 7 * * *", zone="UTC")
         assert created["when"] == "0 7 * * *"
-        with pytest.raises(UsageError, match="makes 3 triggers"):
+        with pytest.raises(UsageError, match="adds 3 triggers"):
             await mesh.do("trigger_add", template="stuck", when="2h")
         with pytest.raises(UsageError, match="no trigger template"):
             await mesh.do("trigger_add", template="reviews")
