@@ -43,13 +43,22 @@ def _write_while_partitioned(hosts: list[Host], node: str) -> None:
         thread.join()
 
 
-def _entries_bytes(host: Host) -> int:
-    """Return the size of all entries on disk, read while the node runs."""
+def _query(host: Host, query: str) -> list[tuple]:
+    """Read the node's database while it runs."""
     uri = f"file:{Home(host.path).database_path}?mode=ro"
     with closing(sqlite3.connect(uri, uri=True)) as connection:
-        query = "SELECT sum(length(header) + length(sig) + length(body)) FROM log"
-        (found,) = connection.execute(query).fetchone()
-    return int(found)
+        return connection.execute(query).fetchall()
+
+
+def _entries_bytes(host: Host) -> int:
+    """Return the size of all entries on disk."""
+    ((size,),) = _query(host, "SELECT sum(length(header) + length(sig) + length(body)) FROM log")
+    return int(size)
+
+
+def _signatures(host: Host) -> set[bytes]:
+    """Return the signatures of all entries on disk, which identify them."""
+    return {signature for (signature,) in _query(host, "SELECT sig FROM log")}
 
 
 def _link_bytes(host: Host) -> int:
@@ -84,7 +93,9 @@ def test_nodes_converge_after_a_long_partition(network: Networks, cuts: int) -> 
     _write_while_partitioned(hosts, node)
     missing = sum(_entries_bytes(host) - before for host in hosts)
     memory = {host: _memory_bytes(host) for host in hosts}
-    total = _entries(a) + WRITES
+    # Not a fixed number: each node also logs an alert if the other is absent for a minute.
+    at_a, at_b = map(_signatures, hosts)
+    assert len(at_a - at_b) >= WRITES and len(at_b - at_a) >= WRITES
     link_bytes, stored = _link_bytes(a), _entries(a)
     a.plug_in()
     for _ in range(cuts):
@@ -96,7 +107,8 @@ def test_nodes_converge_after_a_long_partition(network: Networks, cuts: int) -> 
         a.plug_in()
     took_s = wait_equal(hosts, within_s=CONVERGE_S_MAX)
     used = _link_bytes(a) - link_bytes
-    assert _entries(a) == _entries(b) == total, describe(hosts)
+    for host in hosts:
+        assert not (at_a | at_b) - _signatures(host), describe(hosts)
     print(
         f"{WRITES} writes each, {cuts} cuts: {used:,} bytes on the link for {missing:,} that "
         f"were missing (×{used / missing:.3f}); equal {took_s:.2f} s after the last cut; memory "
