@@ -124,7 +124,7 @@ async def _copy(context: Context, path: Path) -> int:
     """Copy all items of the tree into a new database, and return their number."""
     root = context.node.replica.store.root
     below = await descendants(context.node, root)
-    worknodes = chain([(0, root)], ((depth + 1, item) for depth, item in below))
+    worknodes = chain([(0, root)], below)
     with closing(sqlite3.connect(path, isolation_level=None, check_same_thread=False)) as database:
         database.executescript(
             f"PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; {_TABLES} BEGIN"

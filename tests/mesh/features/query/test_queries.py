@@ -85,6 +85,13 @@ async def test_a_report_agrees_with_sql(tmp_path: Path) -> None:
         assert dict((await mesh.do("sql", query=query))["rows"]) == result["by_status"]
 
 
+async def test_sql_counts_depth_from_the_root(tmp_path: Path) -> None:
+    async with single_node(tmp_path) as mesh:
+        await mesh.new("child", under=await mesh.new("parent"))
+        result = await mesh.do("sql", query="SELECT depth FROM worknodes ORDER BY depth")
+        assert [depth for (depth,) in result["rows"]] == [0, 1, 2]
+
+
 async def test_sql_is_read_only_and_terminates(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
