@@ -26,8 +26,8 @@ from simulations.overlay import DRAWN, OVERLAYS
 from simulations.report.writing import MatplotlibMissing, Measured, measure, write
 from simulations.run import Plan, Result, attempt, strikes_of
 from simulations.scenarios import SCENARIOS, plan_of
+from simulations.shrink import PROGRAM, command_of, fails, invariant_of, shrink
 from simulations.shrink import RUNS_MAX as SHRINKING_MAX
-from simulations.shrink import command_of, fails, invariant_of, shrink
 from simulations.sweep import ClusterMissing, cores, sweep
 from simulations.watch import Progress
 
@@ -336,13 +336,14 @@ def explain(
     result: Result,
     echo: Callable[[str], None],
     progress: Callable[[str], None] = _quiet,
+    program: str = PROGRAM,
 ) -> Plan:
     """
     Print the command that reproduces a failed run, and one that fails with fewer faults.
 
     Returns the parameters of the minimized run.
     """
-    echo(f"  to reproduce: {command_of(plan)}")
+    echo(f"  to reproduce: {command_of(plan, program)}")
     invariants = {invariant_of(violation) for violation in result.violations}
     tried = count(1)
 
@@ -351,7 +352,7 @@ def explain(
         return fails(smaller, invariants=invariants)
 
     small = shrink(plan, is_failing=is_failing)
-    echo(f"  with the fewest faults: {command_of(small)}")
+    echo(f"  with the fewest faults: {command_of(small, program)}")
     strikes = strikes_of(small)
     for at in small.only or ():
         echo(f"    {at:3} {strikes[at]}")

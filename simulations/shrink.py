@@ -18,6 +18,8 @@ from simulations.scenarios import SCENARIOS, plan_of
 
 #: The maximum number of runs per minimization, which takes a few minutes.
 RUNS_MAX: Final = 60
+#: How to start the simulator from a source checkout. An installed package has `mesh sim`.
+PROGRAM: Final = "python -m simulations"
 
 
 def invariant_of(violation: str) -> str:
@@ -62,10 +64,10 @@ def shrink(plan: Plan, *, is_failing: Callable[[Plan], bool] = fails) -> Plan:
     return evolve(plan, only=tuple(indexes))
 
 
-def command_of(plan: Plan) -> str:
+def command_of(plan: Plan, program: str = PROGRAM) -> str:
     """Return the shell command that reproduces a simulation run, omitting default options."""
     minutes = str(plan.minutes).removesuffix(".0")
-    arguments = [f"python -m simulations {plan.scenario} --seed {plan.seed}"]
+    arguments = [f"{program} {plan.scenario} --seed {plan.seed}"]
     arguments.append(f"--nodes {plan.nodes} --minutes {minutes}")
     defaults = plan_of(plan.scenario, nodes=plan.nodes) if plan.scenario in SCENARIOS else Plan()
     if plan.strikes is None and plan.faults != defaults.faults:

@@ -108,7 +108,7 @@ def large_world(nodes: int, regions: int, *, is_full: bool = False, seed: int = 
 
     Each starts with two known peers and selects its connections, or connects to all if *is_full*.
     """
-    world = World(seed, latency=MODELS["wan"], beat_ms=BEAT_MS)
+    world = World(seed, latency=MODELS["lan"], beat_ms=BEAT_MS)
     names = tuple(f"r{number}" for number in range(regions))
     edges = (full if is_full else chosen)(nodes, Random(seed))
     world.spawn(nodes, regions=names, edges=edges, is_open=not is_full)

@@ -41,7 +41,9 @@ def sim(context: click.Context, /, app: App, **options: object) -> None:
                 app.line(None, simulation.format_result(result))
             if result.violations:
                 plan = by_seed[result.seed]
-                smallest[plan.seed] = simulation.explain(plan, result, app.note, app.progress)
+                smallest[plan.seed] = simulation.explain(
+                    plan, result, app.note, app.progress, "mesh sim"
+                )
     results.sort(key=lambda result: result.seed)
     if request.report:
         path = simulation.write_report(request, plans, results, measured)

@@ -74,7 +74,7 @@ def test_violation_exits_1_and_prints_the_reproduction_command(
     output = capsys.readouterr()
     assert ended.value.code == 1
     assert "VIOLATION failing: n0: it is too quiet (at " in output.out
-    assert "python -m simulations split_brain --seed 0 --nodes 2 --minutes 0.2" in output.err
+    assert "mesh sim split_brain --seed 0 --nodes 2 --minutes 0.2" in output.err
     assert "--only none" in output.err
 
 
@@ -109,7 +109,7 @@ def test_a_crash_is_a_violation_with_a_reproduction_command(
     out, err = capsys.readouterr()
     assert ended.value.code == 1
     assert out.count("VIOLATION crash: AssertionError at test_command.py:") == 2
-    assert "to reproduce: python -m simulations calm --seed 1 --nodes 2" in err
+    assert "to reproduce: mesh sim calm --seed 1 --nodes 2" in err
 
 
 @pytest.mark.parametrize(
