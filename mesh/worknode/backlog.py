@@ -284,6 +284,21 @@ class Backlog:
         self.refresh()
         return sorted(filter(self._is_in_tree, self.claims.tasks(authors)), key=self._rank)
 
+    def claims_of(self, author: NodeKey) -> dict[WorknodeId, Step]:
+        """
+        Return a mesh node's current claims on unarchived tasks, the most urgent task first.
+
+        This reads only the index. Reading each task's state from the store would deserialize it.
+        """
+        tasks = self.claimed([author])
+        return {task: claim for task in tasks if (claim := self._rows[task].holder) is not None}
+
+    def current_claim(self, task: WorknodeId) -> Step | None:
+        """Return the valid claim on a task, from the index; None if the task is unclaimed."""
+        self.refresh()
+        row = self.row(task)
+        return None if row is None else row.holder
+
     def holders(self) -> set[NodeKey]:
         """Return the keys of the mesh nodes that currently have a claim on any task."""
         self.refresh()

@@ -101,6 +101,8 @@ class Row:
     #: It is not offered before the first time or after the second; 0 and None mean no limit.
     retry_ms: int
     expires_ms: int | None
+    #: Whether it sets `max_duration`, the time limit of each attempt.
+    has_time_limit: bool
     ended_ms: int
     #: For a swarm: how many tasks below it may be claimed at once.
     claims_max: int | None
@@ -175,6 +177,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         takeovers=task_state.takeovers,
         retry_ms=max(retry_ms(task_state), _in_transit_ms(status, task_state), not_before_ms),
         expires_ms=None if life_ms is None else created_ms + 1000 * life_ms,
+        has_time_limit=_number(cells, "max_duration") is not None,
         ended_ms=ended_ms,
         claims_max=held_max,
         capacity=_number(cells, "capacity") if kind == "swarm" else None,

@@ -25,9 +25,8 @@ def with_live_fields(context: Context, agent: WorknodeId, view: WorknodeView) ->
     author = NodeKey(origin.key[:32])
     claimed = [
         task
-        for task in node.tasks.claimed([author])
-        if (claim := replica.store.task_state(task).holder)
-        and agent_of(replica, author, claim.session) == agent
+        for task, claim in node.tasks.claims_of(author).items()
+        if agent_of(replica, author, claim.session) == agent
     ]
     process = process_of(replica, agent) if author == node.node_key else None
     is_gone = is_unresponsive(context, author) or (process is not None and not is_running(process))

@@ -115,7 +115,7 @@ async def clean_up(node: Node) -> None:
 def _why_orphaned(node: Node, task_id: WorknodeId, valid: list[Token], ended: list[Token]) -> str:
     """Explain why the agent that claimed a task no longer has access to it; "" if it still does."""
     replica = node.replica
-    claim = replica.store.task_state(task_id).holder
+    claim = node.tasks.current_claim(task_id)
     if claim is None:
         return ""
     is_own = replica.author_of(claim.at) == node.node_key

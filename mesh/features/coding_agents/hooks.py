@@ -183,14 +183,8 @@ def _session_state(node: Node, session: str) -> _SessionState:
 
 def _claims_of(context: Context, caller: Caller) -> dict[WorknodeId, Step]:
     """Return the tasks that *caller* has claimed."""
-    replica = context.node.replica
-    claimed = context.node.tasks.claimed([caller.author])
-    holders = ((task, replica.store.task_state(task).holder) for task in claimed)
-    return {
-        task: claim
-        for task, claim in holders
-        if claim is not None and caller.has_made(replica, claim)
-    }
+    claims = context.node.tasks.claims_of(caller.author)
+    return {task: claim for task, claim in claims.items() if claim.session == caller.session}
 
 
 def _session(context: Context, names: tuple[str, ...]) -> str:

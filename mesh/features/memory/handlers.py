@@ -153,13 +153,11 @@ async def _store_record(
 
 def tasks_claimed_by(context: Context, caller: Caller) -> list[WorknodeId]:
     """Return the tasks that *caller* has claimed, most urgent first."""
-    replica = context.node.replica
-    tasks = []
-    for task in context.node.tasks.claimed([caller.author]):
-        holder = replica.store.task_state(task).holder
-        if holder is not None and caller.has_made(replica, holder) and context.can_see(task):
-            tasks.append(task)
-    return tasks
+    return [
+        task
+        for task, claim in context.node.tasks.claims_of(caller.author).items()
+        if claim.session == caller.session and context.can_see(task)
+    ]
 
 
 def caller_name(context: Context) -> str:

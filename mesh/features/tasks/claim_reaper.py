@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -133,30 +134,38 @@ async def release_dead_claims(node: Node) -> None:
     """
     End this node's task claims that exceed `max_duration` or whose OS process has died.
 
-    Cost: O(this node's claims).
+    Cost: O(this node's claims). It runs every second, so it loads no task that has no time limit.
     """
-    held = [
-        (task, claim)
-        for task in node.tasks.claimed([node.node_key])
-        if (claim := node.replica.store.task_state(task).holder) is not None
-    ]
+    claims = node.tasks.claims_of(node.node_key)
     # Deaths are noted before the spool is read: a live worker could still add its result.
-    orphaned = {task for task, claim in held if _has_died(node, claim)}
+    dead = await _dead_sessions(node, {claim.session for claim in claims.values()})
     await _deliver_spool(node)
-    for task, claim in held:
+    for task, claim in claims.items():
         # One task that cannot be written must not hold up the others.
         try:
-            if task in orphaned:
+            if claim.session in dead:
                 await _end_orphaned(node, task, claim)
-            elif current_delivery(node.replica, task) is None:
+            elif _has_time_limit(node, task) and current_delivery(node.replica, task) is None:
                 await _end_overdue(node, task, claim)
         except Denied as error:
             _log_not_released(node, error)
 
 
-def _has_died(node: Node, claim: Step) -> bool:
-    process = process_of(node.replica, agent_of(node.replica, node.node_key, claim.session))
-    return process is not None and not is_running(process)
+async def _dead_sessions(node: Node, sessions: set[bytes]) -> set[bytes]:
+    """Return those of this node's agent sessions whose OS process has exited."""
+    slices, dead = TimeSlices(node), set()
+    is_alive = cache(is_running)  # One process may run thousands of agents.
+    for session in sessions:
+        process = process_of(node.replica, agent_of(node.replica, node.node_key, session))
+        if process is not None and not is_alive(process):
+            dead.add(session)
+        await slices.next()
+    return dead
+
+
+def _has_time_limit(node: Node, task: WorknodeId) -> bool:
+    row = node.tasks.row(task)
+    return row is not None and row.has_time_limit
 
 
 def _holds(node: Node, task: WorknodeId, claim: Step) -> bool:

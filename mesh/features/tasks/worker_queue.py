@@ -207,11 +207,8 @@ def _held_by(context: Context) -> WorknodeId | None:
     node.tasks.refresh()
     if caller.session not in node.tasks.claims.sessions(caller.author):
         return None
-    for task in node.tasks.claimed([caller.author]):
-        holder = node.replica.store.task_state(task).holder
-        if holder is not None and holder.session == caller.session:
-            return task
-    return None
+    claims = node.tasks.claims_of(caller.author)
+    return next((task for task, claim in claims.items() if claim.session == caller.session), None)
 
 
 async def claim(context: Context, args: WorkerClaimArgs) -> WorkerClaim:

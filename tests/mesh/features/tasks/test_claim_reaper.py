@@ -11,11 +11,14 @@ import trio
 
 from mesh.core.sessions import Process
 from mesh.core.workers import FREE_RELEASES_MAX, job_session
+from mesh.features.automation import expiry
 from mesh.features.tasks import claim_reaper
 from mesh.observe.process_tree import WORKER_MARKER
 from mesh.observe.processes import identity, inspect_process
 from mesh.storage import spool
 from mesh.storage.worker_registry import Registration, registrations
+from mesh.worknode.record_cache import RecordCache
+from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import mesh_of, until
 from tests.mesh.features.tasks.test_lifecycle import single_node
 
@@ -112,3 +115,25 @@ async def test_running_reaper_tidies_files_and_keeps_releasing(tmp_path: Path) -
         await until(lambda: not registrations(home))
         await anna.do("claim", JOB, node=await anna.new("task"), process=DEAD.text())
         await until(lambda: not anna.node.tasks.claimed())
+
+
+async def test_periodic_checks_do_not_load_tasks_whose_claims_are_in_order(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with single_node(tmp_path) as mesh:
+        node, loaded = mesh.context.node, set()
+        tasks = {id_bytes(await mesh.new(f"task {number}")) for number in range(3)}
+        for _ in tasks:
+            await mesh.do("ready", "ada", claim=True)
+        assert node.tasks.claims_of(node.node_key).keys() == tasks
+        get = RecordCache.get
+
+        def counting_get(cache, item, *default):
+            loaded.add(item)
+            return get(cache, item, *default)
+
+        monkeypatch.setattr(RecordCache, "get", counting_get)
+        await claim_reaper.release_dead_claims(node)
+        await expiry.clean_up(node)
+        assert loaded, "the agent's record is read"
+        assert not loaded & tasks
