@@ -190,7 +190,7 @@ class Ledger:
         """The network's founding record, which names its root keys; None until it is stored."""
         return self.links.genesis
 
-    def judge(self, header: Header, entry_id: bytes) -> tuple[Verdict, Reason]:
+    def validate(self, header: Header, entry_id: bytes) -> tuple[Verdict, Reason]:
         """Return whether a stored log entry is valid, and why. Cost: O(1) unless its log forked."""
         lane = self._lanes.get((header.author, header.lane))
         if lane is None or not lane.holds(header.seq, entry_id):

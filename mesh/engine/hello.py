@@ -303,7 +303,7 @@ def _invalid_grant_reason(entries: tuple[Entry, ...], replica: Replica) -> str:
     """Return why one of the grants a peer presented is invalid or revoked; empty if none is."""
     for entry in entries:
         if replica.entry_store.ledger.grant(entry.id) is not None:
-            verdict, reason = replica.entry_store.ledger.judge(entry.header, entry.id)
+            verdict, reason = replica.entry_store.ledger.validate(entry.header, entry.id)
             if verdict is Verdict.VOID:
                 return f"your grant is invalid: {reason}"
             if cuts := replica.entry_store.ledger.cuts_of(entry.id):

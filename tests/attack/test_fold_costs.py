@@ -245,14 +245,14 @@ def test_moving_a_lane_end_revalidates_only_the_affected_range(
     node = observer(mesh)
     node.receive(entries)
     validations = 0
-    real = Ledger.judge
+    real = Ledger.validate
 
     def judge(self: Ledger, header: Header, entry_id: bytes) -> object:
         nonlocal validations
         validations += 1
         return real(self, header, entry_id)
 
-    monkeypatch.setattr(Ledger, "judge", judge)
+    monkeypatch.setattr(Ledger, "validate", judge)
     rivals = [twin.grant(bytes([1]) * 32) for twin in reversed(twins)]
     node.receive(rivals)
     ledger = node.replica.entry_store.ledger

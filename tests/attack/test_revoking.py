@@ -102,11 +102,11 @@ def test_withheld_revocation(mesh: Mesh) -> None:
     later = [carl.data("after"), ben.data("other"), carl.data("after that")]
     early, late = mesh.ledger(), Ledger(mesh.id)
     deliver(late, [entry for entry in mesh.entries if entry is not cut])
-    assert late.judge(later[0].header, later[0].id) == COUNTS
+    assert late.validate(later[0].header, later[0].id) == COUNTS
     deliver(late, [cut])
     for entry in mesh.entries:
-        assert early.judge(entry.header, entry.id) == late.judge(entry.header, entry.id)
-    assert late.judge(later[0].header, later[0].id) == void(Reason.REVOKED)
+        assert early.validate(entry.header, entry.id) == late.validate(entry.header, entry.id)
+    assert late.validate(later[0].header, later[0].id) == void(Reason.REVOKED)
 
 
 def test_a_revoked_key_that_revokes_others(mesh: Mesh) -> None:

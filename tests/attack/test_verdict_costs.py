@@ -152,7 +152,7 @@ def test_pins_on_a_forked_subkey_revalidate_only_affected_entries(
     validations.clear()
     for _ in range(PINS):
         deliver(ledger, [entry := sub.pin(mesh.genesis), mal.pin(entry)])
-        assert ledger.judge(entry.header, entry.id)[0] is Verdict.COUNTS
+        assert ledger.validate(entry.header, entry.id)[0] is Verdict.COUNTS
     # Each entry and pin is validated on arrival, and the affected entry and pin once more.
     assert len(validations) <= 4 * PINS + 4
 
@@ -194,7 +194,7 @@ def test_entries_of_a_forked_lane_do_not_scan_all_grants_to_the_author(
     deliver(ledger, later)
     for entry in later:
         assert ledger.requires(entry.header, entry.id) is False
-        assert ledger.judge(entry.header, entry.id)[0] is Verdict.VOID
+        assert ledger.validate(entry.header, entry.id)[0] is Verdict.VOID
     assert len(grant_checks) <= GRANTS
 
 
@@ -215,7 +215,7 @@ def test_pins_under_many_grants_are_not_checked_against_every_grant(
     deliver(ledger, pins)
     assert len(grant_checks) <= 4 * GRANTS
     # Each pin has as much effect as a pin under the one grant from which its own was derived.
-    reached = [ledger.judge(entry.header, entry.id)[0] is Verdict.COUNTS for entry in entries]
+    reached = [ledger.validate(entry.header, entry.id)[0] is Verdict.COUNTS for entry in entries]
     assert reached == [perms == ALL or number == 0 for number in range(GRANTS)]
 
 
@@ -249,7 +249,7 @@ def test_pins_on_own_fork_do_not_each_trigger_branch_selection(
     ledger = mesh.ledger()
     selections.clear()
     deliver(ledger, [winning_pin := ann.pin(last)])
-    assert ledger.judge(last.header, last.id)[0] is Verdict.COUNTS
+    assert ledger.validate(last.header, last.id)[0] is Verdict.COUNTS
     assert len(selections) <= 4
     # The same when the other branch wins: of equal pins, the one with the lesser id counts.
     winner = ledger.pinned(mal.author, 0)
@@ -325,7 +325,7 @@ def test_grants_voided_one_by_one_do_not_scan_the_whole_log(
     deliver(ledger, rivals)
     # The grants after each fork are revalidated, and so is the entry that cites the previous one.
     assert len(grant_lookups) <= GRANTS * (GRANTS + 4)
-    assert {ledger.judge(entry.header, entry.id)[0] for entry in cited} == {Verdict.VOID}
+    assert {ledger.validate(entry.header, entry.id)[0] for entry in cited} == {Verdict.VOID}
     assert ledger.end(sub.author, LANE_DATA) is None
 
 

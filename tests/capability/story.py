@@ -233,4 +233,4 @@ def void(reason: Reason) -> tuple[Verdict, Reason]:
 
 def judged(mesh: Mesh, entry: Entry) -> tuple[Verdict, Reason]:
     """Return the result of validating *entry* in a ledger that has the whole mesh."""
-    return mesh.ledger().judge(entry.header, entry.id)
+    return mesh.ledger().validate(entry.header, entry.id)

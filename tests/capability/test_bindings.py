@@ -25,8 +25,8 @@ def test_revoker_does_not_bind_grants_of_equal_rank(mesh: Mesh) -> None:
     right.data("right")
     warden.pin(bound)
     ledger = mesh.ledger()
-    assert ledger.judge(bound.header, bound.id) == COUNTS
-    assert ledger.judge(beside.header, beside.id) == void(Reason.FORKED)
+    assert ledger.validate(bound.header, bound.id) == COUNTS
+    assert ledger.validate(beside.header, beside.id) == void(Reason.FORKED)
 
 
 def test_a_revoker_binds_nothing_outside_its_scope(mesh: Mesh) -> None:
@@ -41,8 +41,8 @@ def test_a_revoker_binds_nothing_outside_its_scope(mesh: Mesh) -> None:
     right.data("right")
     warden.pin(bound)
     ledger = mesh.ledger()
-    assert ledger.judge(bound.header, bound.id) == COUNTS
-    assert ledger.judge(outside.header, outside.id) == void(Reason.FORKED)
+    assert ledger.validate(bound.header, bound.id) == COUNTS
+    assert ledger.validate(outside.header, outside.id) == void(Reason.FORKED)
 
 
 def test_each_link_of_a_chain_binds_the_grants_derived_from_it(mesh: Mesh) -> None:
@@ -58,8 +58,8 @@ def test_each_link_of_a_chain_binds_the_grants_derived_from_it(mesh: Mesh) -> No
     ann.pin(first)
     ben.pin(second)
     ledger = mesh.ledger()
-    assert ledger.judge(first.header, first.id) == COUNTS
-    assert ledger.judge(second.header, second.id) == COUNTS
+    assert ledger.validate(first.header, first.id) == COUNTS
+    assert ledger.validate(second.header, second.id) == COUNTS
 
 
 def test_root_key_binds_the_grants_derived_from_it(mesh: Mesh) -> None:
@@ -71,4 +71,4 @@ def test_root_key_binds_the_grants_derived_from_it(mesh: Mesh) -> None:
     right.data("right")
     mesh.root.pin(chosen)
     ledger = mesh.ledger()
-    assert ledger.judge(chosen.header, chosen.id) == COUNTS
+    assert ledger.validate(chosen.header, chosen.id) == COUNTS

@@ -117,7 +117,7 @@ def test_a_pin_selects_a_branch_and_others_extend_it_or_are_skipped(mesh: Mesh) 
     ledger = mesh.ledger()
 
     def counting() -> list[Entry]:
-        return [e for e in lefts + rights if ledger.judge(e.header, e.id) == COUNTS]
+        return [e for e in lefts + rights if ledger.validate(e.header, e.id) == COUNTS]
 
     where = (ann.author, 1)
     assert deliver(ledger, [mid.pin(lefts[2])]) == [Change(lanes=(where,))]
@@ -170,11 +170,11 @@ def test_a_pin_waits_for_its_tip(mesh: Mesh) -> None:
     mesh.root.pin(tip)
     ledger = Ledger(mesh.id)
     deliver(ledger, [entry for entry in mesh.entries if entry is not tip])
-    assert ledger.judge(right.header, right.id) == void(Reason.FORKED)
+    assert ledger.validate(right.header, right.id) == void(Reason.FORKED)
     (change,) = deliver(ledger, [tip])
     assert change.lanes == ((ann.author, 1),)
-    assert ledger.judge(right.header, right.id) == COUNTS
-    assert ledger.judge(left.header, left.id) == void(Reason.FORKED)
+    assert ledger.validate(right.header, right.id) == COUNTS
+    assert ledger.validate(left.header, left.id) == void(Reason.FORKED)
 
 
 def test_peers_cannot_pin_each_other(mesh: Mesh) -> None:
@@ -205,8 +205,8 @@ def test_an_ancestor_may_pin_and_a_stranger_needs_revoke_over_the_scope(mesh: Me
     by_ancestor, by_warden = mesh.ledger(), mesh.ledger()
     deliver(by_ancestor, [inviter.pin(left)])
     deliver(by_warden, [warden.pin(right)])
-    assert by_ancestor.judge(left.header, left.id) == COUNTS
-    assert by_warden.judge(right.header, right.id) == COUNTS
+    assert by_ancestor.validate(left.header, left.id) == COUNTS
+    assert by_warden.validate(right.header, right.id) == COUNTS
 
 
 def test_a_void_pin_has_no_effect(mesh: Mesh) -> None:
@@ -232,10 +232,10 @@ def test_authority_fork_voids_its_grants(mesh: Mesh) -> None:
         leaves=(grant.id,), lanes=(where,), forked=(where,), dropped=(ben.author,)
     )
     assert not ledger.introduced(ben.author)
-    assert ledger.judge(entry.header, entry.id) == void(Reason.GRANT_VOID)
+    assert ledger.validate(entry.header, entry.id) == void(Reason.GRANT_VOID)
     (change,) = deliver(ledger, [mesh.root.pin(grant)])
     assert change == Change(leaves=(grant.id,), lanes=(where,), introduced=(ben.author,))
-    assert ledger.judge(entry.header, entry.id) == COUNTS
+    assert ledger.validate(entry.header, entry.id) == COUNTS
 
 
 def test_proof_forks_a_lane_without_either_entry(mesh: Mesh) -> None:
@@ -247,9 +247,9 @@ def test_proof_forks_a_lane_without_either_entry(mesh: Mesh) -> None:
     change = ledger.add_proof(right.signed_header, left.signed_header)
     assert change == Change(lanes=((ann.author, 1),), forked=((ann.author, 1),))
     assert ledger.add_proof(left.signed_header, right.signed_header) == Change()
-    assert ledger.judge(before.header, before.id) == COUNTS
+    assert ledger.validate(before.header, before.id) == COUNTS
     deliver(ledger, [left])
-    assert ledger.judge(left.header, left.id) == void(Reason.FORKED)
+    assert ledger.validate(left.header, left.id) == void(Reason.FORKED)
     lane = ledger.lane(ann.author, 1)
     assert lane is not None
     assert lane.witness(right.id) == right.signed_header
@@ -267,8 +267,8 @@ def test_entries_that_no_pin_binds_are_invalid_on_the_selected_branch(mesh: Mesh
     right.data("right")
     mid.pin(bound)
     ledger = mesh.ledger()
-    assert ledger.judge(bound.header, bound.id) == COUNTS
-    assert ledger.judge(bare.header, bare.id) == void(Reason.FORKED)
+    assert ledger.validate(bound.header, bound.id) == COUNTS
+    assert ledger.validate(bare.header, bare.id) == void(Reason.FORKED)
 
 
 def test_the_selected_branch_of_a_forked_lane_is_required(mesh: Mesh) -> None:

@@ -52,7 +52,7 @@ class Replica:
             return False
         self.held[entry.id] = entry
         change = self.ledger.add(entry)
-        self.believed[entry.id] = self.ledger.judge(entry.header, entry.id)
+        self.believed[entry.id] = self.ledger.validate(entry.header, entry.id)
         self.learn(change, (entry.header.author, entry.header.lane))
         return True
 
@@ -82,7 +82,7 @@ class Replica:
                 low, high = change.between[change.ended.index(key)]
                 forked |= low < entry.header.seq <= high
             if forked or entry.header.leaf in change.leaves or entry.id in change.leaves:
-                self.believed[entry.id] = self.ledger.judge(entry.header, entry.id)
+                self.believed[entry.id] = self.ledger.validate(entry.header, entry.id)
         moved = {
             (author, lane) for author in (*change.introduced, *change.dropped) for lane in (0, 1)
         }
@@ -92,7 +92,7 @@ class Replica:
     def agrees(self, expected: Result) -> None:
         """Assert that this replica's results equal the oracle's for the same entries."""
         assert expected.required <= self.held.keys() <= expected.held
-        judged = {e.id: self.ledger.judge(e.header, e.id) for e in self.held.values()}
+        judged = {e.id: self.ledger.validate(e.header, e.id) for e in self.held.values()}
         verdicts = {key: expected.verdicts[key] for key in judged}
         assert {key: verdict for key, (verdict, _) in judged.items()} == verdicts
         assert {k: v for k, (v, _) in self.believed.items()} == verdicts
@@ -192,7 +192,7 @@ def test_histories_cover_their_intended_cases() -> None:
     forked = selected = ended = 0
     for seed in SEEDS:
         ledger = (replica := deliver(history(seed, steps=100), Random(seed))).ledger
-        reasons.update(ledger.judge(e.header, e.id)[1] for e in replica.held.values())
+        reasons.update(ledger.validate(e.header, e.id)[1] for e in replica.held.values())
         lanes = [lane for key in ledger.lanes() if (lane := ledger.lane(*key)) is not None]
         forked += sum(lane.fork_seq is not None for lane in lanes)
         selected += sum(ledger.pinned(*key) is not None for key in ledger.lanes())
@@ -200,7 +200,7 @@ def test_histories_cover_their_intended_cases() -> None:
     for seed in range(len(SEEDS), 3 * len(SEEDS), 3):
         # Lanes end only in meshes with a low limit, which is every third of them.
         ledger = (replica := deliver(history(seed, steps=100), Random(seed))).ledger
-        reasons.update(ledger.judge(e.header, e.id)[1] for e in replica.held.values())
+        reasons.update(ledger.validate(e.header, e.id)[1] for e in replica.held.values())
         ended += sum(ledger.end(*key) is not None for key in ledger.lanes())
     assert reasons[Reason.COUNTS] > sum(reasons.values()) // 3
     assert reasons[Reason.REVOKED] > 500

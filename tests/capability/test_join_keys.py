@@ -177,18 +177,18 @@ def test_a_ticket_used_twice_is_void_until_the_inviter_pins_one_use(mesh: Mesh) 
     guest.data()
     ledger = mesh.ledger()
     assert ledger.join_keys.provisional(guest.author)
-    assert ledger.judge(use.header, use.id) == COUNTS
+    assert ledger.validate(use.header, use.id) == COUNTS
     row = PinRow(join_key.author, (1, use.id), None)
     assert ledger.join_keys.pins_wanted(ann.author) == (row,)
     assert ledger.join_keys.pins_wanted(mesh.root.author) == ()
     theft = thief_door.grant(thief, perms=MEMBER)
     deliver(ledger, [theft])
     for entry in (use, theft):
-        assert ledger.judge(entry.header, entry.id) == void(Reason.FORKED)
+        assert ledger.validate(entry.header, entry.id) == void(Reason.FORKED)
     assert ledger.join_keys.provisional(guest.author)
     deliver(ledger, [ann.pin(use)])
-    assert ledger.judge(use.header, use.id) == COUNTS
-    assert ledger.judge(theft.header, theft.id) == void(Reason.FORKED)
+    assert ledger.validate(use.header, use.id) == COUNTS
+    assert ledger.validate(theft.header, theft.id) == void(Reason.FORKED)
     assert not ledger.join_keys.provisional(guest.author)
     assert ledger.join_keys.provisional(thief.author)
     assert ledger.join_keys.pins_wanted(ann.author) == ()

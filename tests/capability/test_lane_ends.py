@@ -56,7 +56,7 @@ def test_lane_continues_one_dead_entry_below_the_limit() -> None:
     last = ann.data()
     ledger = mesh.ledger()
     assert ledger.end(ann.author, 1) is None
-    assert ledger.judge(last.header, last.id) == COUNTS
+    assert ledger.validate(last.header, last.id) == COUNTS
     assert covered(ledger, ann) == DEAD_MAX
 
 
@@ -94,7 +94,7 @@ def test_zero_limit_ends_a_lane_before_its_first_dead_entry() -> None:
     ledger = mesh.ledger()
     assert ledger.end(ann.author, 1) == 0
     assert ledger.covered(ann.author, 1) is None
-    assert ledger.judge(entry.header, entry.id) == void(Reason.LANE_ENDED)
+    assert ledger.validate(entry.header, entry.id) == void(Reason.LANE_ENDED)
 
 
 def test_invalid_entries_never_end_an_authority_lane() -> None:
@@ -125,20 +125,20 @@ def test_a_late_end_voids_the_entries_beyond_it_and_a_pin_restores_them() -> Non
     ben, written, rival, pin = _unmade(mesh)
     ledger = Ledger(mesh.id)
     deliver(ledger, [e for e in mesh.entries if e not in (rival, pin)])
-    assert {ledger.judge(e.header, e.id) for e in written} == {COUNTS}
+    assert {ledger.validate(e.header, e.id) for e in written} == {COUNTS}
     (change,) = deliver(ledger, [rival])
     assert change.ended == ((ben.author, 1),)
     assert change.between == ((DEAD_MAX, len(written)),)
     assert covered(ledger, ben) == DEAD_MAX
     last = written[-1]
     # Its own grant is valid, but only some replicas store it, so it must be invalid on all.
-    assert ledger.judge(last.header, last.id) == void(Reason.LANE_ENDED)
+    assert ledger.validate(last.header, last.id) == void(Reason.LANE_ENDED)
     assert not ledger.requires(last.header, last.id)
     (change,) = deliver(ledger, [pin])
     assert change.ended == ((ben.author, 1),)
     assert change.between == ((DEAD_MAX, len(written)),)
     assert covered(ledger, ben) == len(written)
-    assert {ledger.judge(e.header, e.id) for e in written} == {COUNTS}
+    assert {ledger.validate(e.header, e.id) for e in written} == {COUNTS}
 
 
 def test_which_side_an_entry_is_on_does_not_depend_on_the_order() -> None:
@@ -152,7 +152,7 @@ def test_which_side_an_entry_is_on_does_not_depend_on_the_order() -> None:
             ledger = Ledger(mesh.id)
             for _ in range(len(parts)):
                 deliver(ledger, [entry for part in order for entry in part])
-            counted = [ledger.judge(e.header, e.id)[0] is Verdict.COUNTS for e in written]
+            counted = [ledger.validate(e.header, e.id)[0] is Verdict.COUNTS for e in written]
             found.add((ledger.covered(ben.author, 1), tuple(counted)))
         assert len(found) == 1
 
@@ -189,7 +189,7 @@ def test_at_the_end_itself_a_lane_can_fork() -> None:
     assert ledger.end(ann.author, 1) == DEAD_MAX
     deliver(ledger, [rival])
     assert ledger.end(ann.author, 1) is None
-    assert ledger.judge(rival.header, rival.id) == void(Reason.FORKED)
+    assert ledger.validate(rival.header, rival.id) == void(Reason.FORKED)
     found = ledger.covered(ann.author, 1)
     assert found is not None and (found[0], found[2]) == (
         DEAD_MAX - 1,
@@ -234,7 +234,7 @@ def test_a_pinned_tip_beyond_the_limit_is_ignored(is_main: bool) -> None:
     deliver(ledger, [mesh.root.pin(within[-1])])
     path = ledger.pinned(ann.author, 1)
     assert path is not None and path.id == within[-1].id
-    assert ledger.judge(first.header, first.id)[0] is Verdict.UNDECIDED
+    assert ledger.validate(first.header, first.id)[0] is Verdict.UNDECIDED
 
 
 def test_nothing_changes_without_dead_entries() -> None:

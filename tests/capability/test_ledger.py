@@ -76,10 +76,10 @@ def test_broken_chain_leaves_the_entry_undecided_until_completed(mesh: Mesh) -> 
     entry = ben.data()
     ledger = Ledger(mesh.id)
     deliver(ledger, [e for e in mesh.entries if e is not missing])
-    assert ledger.judge(entry.header, entry.id) == (Verdict.UNDECIDED, Reason.LINK_MISSING)
+    assert ledger.validate(entry.header, entry.id) == (Verdict.UNDECIDED, Reason.LINK_MISSING)
     (change,) = deliver(ledger, [missing])
     assert change.leaves == tuple(sorted((missing.id, link.id)))
-    assert ledger.judge(entry.header, entry.id) == COUNTS
+    assert ledger.validate(entry.header, entry.id) == COUNTS
 
 
 def test_a_grant_to_another_key_is_useless(mesh: Mesh) -> None:
@@ -99,9 +99,9 @@ def test_audience_is_checked_even_if_the_chain_has_a_gap(mesh: Mesh) -> None:
     mesh.root.grant(ben.author)
     late = Ledger(mesh.id)
     deliver(late, [entry for entry in mesh.entries if entry is not gap])
-    assert late.judge(wrong.header, wrong.id) == (Verdict.UNDECIDED, Reason.NO_SUCH_GRANT)
+    assert late.validate(wrong.header, wrong.id) == (Verdict.UNDECIDED, Reason.NO_SUCH_GRANT)
     deliver(late, [gap])
-    assert late.judge(wrong.header, wrong.id) == void(Reason.NOT_THE_AUDIENCE)
+    assert late.validate(wrong.header, wrong.id) == void(Reason.NOT_THE_AUDIENCE)
     assert judged(mesh, wrong) == void(Reason.NOT_THE_AUDIENCE)
 
 
@@ -120,8 +120,8 @@ def test_reserved_kinds_are_validated_and_change_nothing(mesh: Mesh) -> None:
     ledger = mesh.ledger()
     rotate = mesh.root.write(KIND_RULES, grant.id)
     assert deliver(ledger, [rotate]) == [Change()]
-    assert ledger.judge(rotate.header, rotate.id) == COUNTS
-    assert ledger.judge(before.header, before.id) == COUNTS
+    assert ledger.validate(rotate.header, rotate.id) == COUNTS
+    assert ledger.validate(before.header, before.id) == COUNTS
 
 
 def test_without_a_leaf_only_a_root_has_authority(mesh: Mesh) -> None:

@@ -85,7 +85,7 @@ def test_a_pin_that_moves_a_branch_back_and_forth_is_followed() -> None:
             found = acts(ledger)
             validate_all(ledger)
             assert acts(ledger) == found
-            above, below = (ledger.judge(e.header, e.id)[0] for e in (here[3], leaf))
+            above, below = (ledger.validate(e.header, e.id)[0] for e in (here[3], leaf))
             assert (above is Verdict.COUNTS) == (below is Verdict.COUNTS)
 
 
@@ -114,11 +114,11 @@ def test_earlier_fork_voids_entries_that_preceded_the_later_one() -> None:
     late = Log(mesh, ann.author, ann.leaf, {0: grants[1], 1: None}).pin(mesh.genesis)
     ledger = Ledger(mesh.id)
     deliver(ledger, [*mesh.entries[:-1], late])
-    verdicts = [ledger.judge(entry.header, entry.id) for entry in grants]
+    verdicts = [ledger.validate(entry.header, entry.id) for entry in grants]
     assert verdicts == [COUNTS, COUNTS, void(Reason.FORKED)]
     (change,) = deliver(ledger, [early.pin(mesh.genesis)])
     assert change.leaves == tuple(sorted(entry.id for entry in grants[:2]))
-    assert {ledger.judge(e.header, e.id) for e in grants} == {void(Reason.FORKED)}
+    assert {ledger.validate(e.header, e.id) for e in grants} == {void(Reason.FORKED)}
 
 
 @pytest.mark.parametrize("first", [0, 1])
@@ -170,9 +170,9 @@ def test_each_grant_of_an_author_reaches_as_far_as_its_own_pins(by: int) -> None
     ]
     twin.pin(mesh.genesis, leaf=leaves[0])
     ledger = mesh.ledger()
-    assert {ledger.judge(e.header, e.id) for e in made} == {void(Reason.FORKED)}
+    assert {ledger.validate(e.header, e.id) for e in made} == {void(Reason.FORKED)}
     deliver(ledger, [mids[by].pin(made[3])])
-    found = [e for e in made if ledger.judge(e.header, e.id) == COUNTS]
+    found = [e for e in made if ledger.validate(e.header, e.id) == COUNTS]
     assert found == [e for e in made if e.header.leaf == leaves[by]]
 
 
@@ -187,13 +187,13 @@ def test_an_invalidated_pin_no_longer_selects_its_branch() -> None:
     anns.pin(mesh.genesis)
     pin = mid.pin(grant)
     ledger = mesh.ledger()
-    assert ledger.judge(grant.header, grant.id) == COUNTS
+    assert ledger.validate(grant.header, grant.id) == COUNTS
     # Mid's own fork invalidates her pin, and with it the selected branch of Ann's log.
     deliver(ledger, [mids.pin(mesh.genesis)])
-    assert ledger.judge(pin.header, pin.id) == void(Reason.FORKED)
-    assert ledger.judge(grant.header, grant.id) == void(Reason.FORKED)
+    assert ledger.validate(pin.header, pin.id) == void(Reason.FORKED)
+    assert ledger.validate(grant.header, grant.id) == void(Reason.FORKED)
     deliver(ledger, [mesh.root.pin(pin)])
-    assert ledger.judge(grant.header, grant.id) == COUNTS
+    assert ledger.validate(grant.header, grant.id) == COUNTS
 
 
 def test_a_pin_that_only_validates_more_of_a_branch_is_reported() -> None:
@@ -209,7 +209,7 @@ def test_a_pin_that_only_validates_more_of_a_branch_is_reported() -> None:
     where = (ann.author, 1)
 
     def counting() -> list[Entry]:
-        return [e for e in (one, two, tip) if ledger.judge(e.header, e.id) == COUNTS]
+        return [e for e in (one, two, tip) if ledger.validate(e.header, e.id) == COUNTS]
 
     assert deliver(ledger, [mids[0].pin(tip)]) == [Change(lanes=(where,))]
     assert counting() == [one, tip]
@@ -228,7 +228,7 @@ def test_an_ineffective_pin_changes_nothing() -> None:
     assert deliver(ledger, [mesh.root.pin(tip)]) == [Change(lanes=((ann.author, 1),))]
     # It is authorized, but names another branch and ranks after the winning pin.
     assert deliver(ledger, [mid.pin(rival)]) == [Change()]
-    assert ledger.judge(tip.header, tip.id) == COUNTS
+    assert ledger.validate(tip.header, tip.id) == COUNTS
 
 
 def test_a_grant_of_a_greater_rank_may_bring_a_branch_of_data_within_its_limit() -> None:
@@ -249,8 +249,8 @@ def test_a_grant_of_a_greater_rank_may_bring_a_branch_of_data_within_its_limit()
     ledger = mesh.ledger()
     # Two entries before the tip are dead, so the pin is ignored.
     assert ledger.pinned(mal.author, 1) is None
-    assert ledger.judge(first.header, first.id) == void(Reason.FORKED)
+    assert ledger.validate(first.header, first.id) == void(Reason.FORKED)
     deliver(ledger, [mesh.root.pin(low)])
-    assert ledger.judge(first.header, first.id) == COUNTS
+    assert ledger.validate(first.header, first.id) == COUNTS
     path = ledger.pinned(mal.author, 1)
     assert path is not None and path.id == tip.id

@@ -32,7 +32,9 @@ def agrees(seed: int) -> tuple[int, int]:
         random.shuffle(deliveries)
         ledger = Ledger(story.mesh.id)
         deliver(ledger, [story.mesh.genesis, *deliveries])
-        found = {e.id for e in story.entries if ledger.judge(e.header, e.id)[0] is Verdict.COUNTS}
+        found = {
+            e.id for e in story.entries if ledger.validate(e.header, e.id)[0] is Verdict.COUNTS
+        }
         assert found == expected, f"history {seed}, order {order}"
     return len(expected), len(story.entries)
 

@@ -145,12 +145,12 @@ def _rows_of(
 def invalid_reason(replica: Replica, views: Views, entry: Entry) -> str:
     """Explain why a log entry is invalid; if its grant was revoked, say by whom and why."""
     ledger = replica.entry_store.ledger
-    reason, leaf = ledger.judge(entry.header, entry.id)[1], entry.header.leaf
+    reason, leaf = ledger.validate(entry.header, entry.id)[1], entry.header.leaf
     while reason is Reason.GRANT_VOID and (act := ledger.links.acts.get(leaf)) is not None:
         reason, leaf = act.reason, act.header.leaf
     cut = next(iter(ledger.cuts_of(leaf)), None)
     if reason is not Reason.REVOKED or cut is None or cut.cut is None:
-        return str(ledger.judge(entry.header, entry.id)[1])
+        return str(ledger.validate(entry.header, entry.id)[1])
     revocation = f"revoked by {views.author_name(cut.header.author)}"
     return f"{revocation}: {cut.cut.text}" if cut.cut.text else revocation
 

@@ -223,7 +223,7 @@ class EntryStore:
             self.fold.learn_origins(data)
         else:
             self.table.required[n] = 0
-        verdict, reason = self.ledger.judge(header, entry.id)
+        verdict, reason = self.ledger.validate(header, entry.id)
         self.table.judged(n, verdict, reason)
         if verdict is not Verdict.COUNTS:
             self.fold.refuse(str(reason))
@@ -336,7 +336,7 @@ class EntryStore:
         nodes: set[WorknodeId] = set()
         for n in sorted(suspects):
             # Use the table's header: most verdicts are unchanged, and need no read of the log.
-            found = self.ledger.judge(self.table.header(n), self.table.ids[n])
+            found = self.ledger.validate(self.table.header(n), self.table.ids[n])
             verdict, before = found[0], self.table.verdicts[n]
             # Under an adopter's authority, a different set of its operations may be valid.
             is_other = verdict != before or n in self.table.adopted

@@ -197,7 +197,7 @@ def _set_verdicts(
     for n in chain(again, with_progress("checking permissions (2/3)", new, len(new))):
         # Reading the log again would double the start-up time.
         header = table.header(n)
-        table.judged(n, *entry_store.ledger.judge(header, table.ids[n]))
+        table.judged(n, *entry_store.ledger.validate(header, table.ids[n]))
         table.required[n] = entry_store.ledger.requires(header, table.ids[n])
         if n > after:
             entry_store.observe(n, header, wall_ms=wall_ms)

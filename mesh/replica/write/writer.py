@@ -244,7 +244,7 @@ class Writer:
         if group.sealed_slots:
             records += self.pending.sealed(entry.id, group.sealed_slots)
         effects: list[Effect] = [Persist(tuple(records))]
-        verdict, reason = self.entry_store.ledger.judge(entry.header, entry.id)
+        verdict, reason = self.entry_store.ledger.validate(entry.header, entry.id)
         if verdict is Verdict.COUNTS:
             self.entry_store.fold.drafts.extend(group.events.drafts())
         else:

@@ -37,9 +37,9 @@ def test_a_grant_of_another_member_to_a_join_key_does_not_void_its_inviters_pin(
     harness.node.receive([joined])
     (pin,) = [entry for entry in harness.node.log() if entry.header.kind == KIND_PIN]
     ledger = harness.node.replica.entry_store.ledger
-    assert ledger.judge(pin.header, pin.id)[0] is Verdict.COUNTS
+    assert ledger.validate(pin.header, pin.id)[0] is Verdict.COUNTS
     harness.node.receive([twin.grant(raw_writer(harness.mesh, "thief"))])
-    assert ledger.judge(joined.header, joined.id)[0] is Verdict.COUNTS
+    assert ledger.validate(joined.header, joined.id)[0] is Verdict.COUNTS
 
 
 def test_oversized_pin_is_split_into_several() -> None:

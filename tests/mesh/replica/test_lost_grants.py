@@ -121,7 +121,7 @@ def test_a_roots_sessions_need_no_grant_of_its_node() -> None:
         harness, harness.root.signer, harness.root.data(put(harness.task, "f", 1), leaf=LOST)
     )
     assert appended.header.leaf == b""
-    verdict, _ = harness.node.replica.entry_store.ledger.judge(appended.header, appended.id)
+    verdict, _ = harness.node.replica.entry_store.ledger.validate(appended.header, appended.id)
     assert verdict is Verdict.COUNTS
 
 

@@ -176,7 +176,7 @@ def test_a_fork_proof_outlasts_a_restart_while_its_author_is_not_introduced() ->
     ledger = harness.node.replica.entry_store.ledger
     assert ledger.introduced(cec.author)
     assert (cec.author, LANE_DATA) in harness.node.replica.forked()
-    assert ledger.judge(first.header, first.id) == (Verdict.VOID, Reason.FORKED)
+    assert ledger.validate(first.header, first.id) == (Verdict.VOID, Reason.FORKED)
     before = harness.node.replica.frontier_hash()
     harness.node.reload()
     assert harness.node.replica.frontier_hash() == before

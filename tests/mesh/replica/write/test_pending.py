@@ -312,7 +312,7 @@ def test_a_local_write_is_sealed_before_its_grant_ends(left_ms: int) -> None:
     node.tick(left_ms)
     node.run(node.replica.seal_pending(node.now) + node.replica.seal())
     last = node.log()[-1]
-    verdict, _ = node.replica.entry_store.ledger.judge(last.header, last.id)
+    verdict, _ = node.replica.entry_store.ledger.validate(last.header, last.id)
     assert (verdict is Verdict.COUNTS) == (left_ms == 2 * FLUSH_INTERVAL_MS)
 
 

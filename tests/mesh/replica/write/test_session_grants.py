@@ -301,7 +301,7 @@ def test_writes_do_not_depend_on_another_issuers_grant(harness: MemberHarness) -
     last = node.log()[-1]
     assert last.header.leaf == cec.leaf
     node.receive([twin.grant(raw_writer(harness.mesh, "guest"))])
-    assert node.replica.entry_store.ledger.judge(last.header, last.id)[0] is Verdict.COUNTS
+    assert node.replica.entry_store.ledger.validate(last.header, last.id)[0] is Verdict.COUNTS
 
 
 def test_a_later_grant_by_somebody_else_does_not_rename_a_member(harness: MemberHarness) -> None:
