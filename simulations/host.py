@@ -202,7 +202,7 @@ class Host:
             rng=self.rng,
             config=config,
             now=now,
-            notary=self.world.decoder.verifier,
+            verifier=self.world.decoder.verifier,
         )
         self.engine.decode = self.world.decoder.message
 

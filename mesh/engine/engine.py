@@ -97,7 +97,7 @@ class Engine:
         rng: random.Random,
         config: EngineConfig,
         now: Now,
-        notary: Verifier = ED25519,
+        verifier: Verifier = ED25519,
     ) -> Engine:
         """
         Build a node's replica and protocol state machines from its database.
@@ -105,7 +105,7 @@ class Engine:
         Raises:
             StorageError: The database belongs to no network yet, or its log is damaged.
         """
-        replica = Replica.load(reader, signer=signer, now=now, notary=notary)
+        replica = Replica.load(reader, signer=signer, now=now, verifier=verifier)
         membership = Membership(signer.public, reader.peers(), rng)
         return cls(
             replica=replica,
@@ -359,10 +359,10 @@ class Engine:
         outcome, effects = self._ingest(entries, now, link, hops)
         if link not in self.links:
             return effects
-        positions = [(e.header.author, e.header.lane, e.header.seq) for e in outcome.held]
+        positions = [(e.header.author, e.header.lane, e.header.seq) for e in outcome.stored]
         effects += self.reconcile.entries_done(link, message, positions, outcome.divergences, now)
         if isinstance(message, Push):
-            effects += self.broadcast.pushed(link, message.hops, positions, outcome.shown)
+            effects += self.broadcast.pushed(link, message.hops, positions, outcome.known_positions)
             for author, lane in sorted(outcome.gaps):
                 seq = self.replica.lowest_deferred(author, lane)
                 effects += self.reconcile.gap(link, author, lane, seq, now)
@@ -389,13 +389,13 @@ class Engine:
     ) -> tuple[Outcome, list[Effect]]:
         """Pass received log entries to the replica, and gossip onward those that it accepts."""
         outcome, effects, violation = self.replica.receive(batch, now)
-        if outcome.held or outcome.new_positions:
+        if outcome.stored or outcome.new_positions:
             # A restored node is getting its own entries back, so update how far its logs were sent.
             effects += self._mark_sent() if outcome.own_branch else []
             effects += self.broadcast.new_entries(
-                outcome.held, link, now, hops, outcome.new_positions
+                outcome.stored, link, now, hops, outcome.new_positions
             )
-            self.machines.beats.on_entries(outcome.held, now)
+            self.machines.beats.on_entries(outcome.stored, now)
         for author, lane in sorted(outcome.settled):
             effects += self.reconcile.proof_stored(author, lane)
         if violation and link is not None:

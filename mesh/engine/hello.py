@@ -320,11 +320,11 @@ def read_chain(chain: tuple[bytes, ...], replica: Replica, peer: NodeKey) -> Evi
     Raises:
         Refused: The chain does not lead from this network's root key to *peer*.
     """
-    notary = replica.admission.notary
+    verifier = replica.admission.verifier
     try:
-        entries = tuple(notary.read(data) for data in chain)
+        entries = tuple(verifier.read(data) for data in chain)
         for entry in entries:
-            notary.check(entry, replica.mesh_id)
+            verifier.check(entry, replica.mesh_id)
         return _verify_links(entries, replica.mesh_id, peer)
     except CapabilityError as error:
         raise Refused(GoodbyeCode.NOT_A_MEMBER, f"your grant chain is malformed: {error}") from None
@@ -393,7 +393,7 @@ def _check_ticket_use(
             mesh_id=replica.mesh_id,
             handshake_hash=caller.handshake_hash,
             node_key=caller.key,
-            by=replica.admission.notary.verify,
+            by=replica.admission.verifier.verify,
         )
     except CapabilityError as error:
         raise Refused(GoodbyeCode.BAD_PROOF, str(error)) from None

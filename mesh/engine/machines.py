@@ -65,7 +65,7 @@ class Machines:
         beats = Beats(
             mesh_id=replica.mesh_id,
             signer=replica.signer,
-            verify=replica.admission.notary.verify,
+            verify=replica.admission.verifier.verify,
             is_member=partial(is_member, replica),
             encode=encode_message,
             beat_ms=config.beat_ms,

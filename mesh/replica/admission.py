@@ -57,7 +57,7 @@ class Refusal:
 class Outcome:
     """The result of processing a batch of a peer's log entries: what was stored or rejected."""
 
-    held: list[Entry] = field(factory=list)
+    stored: list[Entry] = field(factory=list)
     records: list[Record] = field(factory=list)
     #: Lanes with deferred entries, to be requested from the local head.
     gaps: set[LaneKey] = field(factory=set)
@@ -73,7 +73,7 @@ class Outcome:
     ended: set[LaneKey] = field(factory=set)
     refused: list[Refusal] = field(factory=list)
     #: (author, lane, seq) of each well-formed entry that was already stored or buffered.
-    shown: list[tuple[NodeKey, int, int]] = field(factory=list)
+    known_positions: list[tuple[NodeKey, int, int]] = field(factory=list)
     #: (author, lane, seq) of each entry that is newly stored or buffered.
     new_positions: list[tuple[NodeKey, int, int]] = field(factory=list)
     #: A peer has entries of this node's own log that this node did not write.
@@ -100,7 +100,7 @@ class Admission:
     mesh_id: bytes
     #: This node's key. A second branch of its own log is never accepted from a peer.
     own: NodeKey
-    notary: Verifier = ED25519
+    verifier: Verifier = ED25519
     deferred: EntryBuffer = field(
         factory=lambda: EntryBuffer(DEFERRED_ENTRIES_MAX, DEFERRED_BYTES_MAX)
     )
@@ -121,14 +121,14 @@ class Admission:
         outcome = self.admit_new_authors(wall_ms=wall_ms)
         for data in batch:
             try:
-                entry = self.notary.read(data)
+                entry = self.verifier.read(data)
                 at = (entry.header.author, entry.header.lane, entry.header.seq)
                 if self._known(entry):
-                    outcome.shown.append(at)
+                    outcome.known_positions.append(at)
                     if entry.id in self.waiting.entries:
                         outcome.unknown.add(entry.header.author)
                     continue
-                self.notary.check(entry, self.mesh_id)
+                self.verifier.check(entry, self.mesh_id)
                 self._admit([entry], outcome, wall_ms)
                 if self._known(entry):
                     outcome.new_positions.append(at)
@@ -145,8 +145,8 @@ class Admission:
         """
         outcome = Outcome()
         try:
-            self.notary.check(first, self.mesh_id)
-            self.notary.check(second, self.mesh_id)
+            self.verifier.check(first, self.mesh_id)
+            self.verifier.check(second, self.mesh_id)
             change = self.entry_store.ledger.add_proof(first, second)
         except CapabilityError as error:
             raise BadEntry(str(error), outcome) from error
@@ -223,9 +223,9 @@ class Admission:
             return False
         match placement:
             case Placement.NEXT | Placement.BRANCH:
-                n, touched, change = self.entry_store.hold(entry, wall_ms=wall_ms)
+                n, touched, change = self.entry_store.add(entry, wall_ms=wall_ms)
                 outcome.records.append(PutEntry(n, entry, touched, own=False))
-                outcome.held.append(entry)
+                outcome.stored.append(entry)
                 outcome.note(change)
                 return True
             case Placement.HELD:

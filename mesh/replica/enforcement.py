@@ -104,7 +104,7 @@ class Enforcement:
         for n in entry_store.touching(task_id):
             data = (
                 entry_store.data_at(n)
-                if entry_store.table.hlcs[n] > hlc and entry_store.table.counts(n)
+                if entry_store.table.hlcs[n] > hlc and entry_store.table.should_apply(n)
                 else None
             )
             for index in range(len(data.ops)) if data else ():

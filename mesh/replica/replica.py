@@ -81,7 +81,7 @@ class Replica:
     writer: Writer
     port: Serving
     recovery: Recovery
-    found: StartupRows
+    startup_rows: StartupRows
     reissue: Reissue
     next_cursor: int
     snapshot_n: int = 0
@@ -90,7 +90,7 @@ class Replica:
 
     @classmethod
     def load(
-        cls, reader: LogReader, *, signer: Signer, now: Now, notary: Verifier = ED25519
+        cls, reader: LogReader, *, signer: Signer, now: Now, verifier: Verifier = ED25519
     ) -> Replica:
         """
         Load the replica from the node's stored log and latest snapshot.
@@ -110,12 +110,12 @@ class Replica:
             author=signer.public,
             wall_ms=now.wall_ms,
             rules=RULES_VERSION,
-            notary=notary,
+            verifier=verifier,
         )
         pending = load_rows(reader)
         for row in pending.rows.values():
             entry_store.clock.observe(row.hlc)
-        serving = Serving(entry_store, mesh_id, notary)
+        serving = Serving(entry_store, mesh_id, verifier)
         entry_store.moved.update(entry_store.ledger.lanes())
         serving.refresh()
         writer = Writer(entry_store, signer, mesh_id, pending)
@@ -127,11 +127,11 @@ class Replica:
             mesh_id=mesh_id,
             signer=signer,
             entry_store=entry_store,
-            admission=Admission(entry_store, mesh_id, signer.public, notary),
+            admission=Admission(entry_store, mesh_id, signer.public, verifier),
             writer=writer,
             port=serving,
             recovery=recovery,
-            found=StartupRows.load(reader, entry_store, signer.public, pending, now),
+            startup_rows=StartupRows.load(reader, entry_store, signer.public, pending, now),
             reissue=Reissue.load(reader, entry_store, writer),
             next_cursor=reader.last_cursor() + 1,
             snapshot_n=entry_store.saved_n,
@@ -264,7 +264,7 @@ class Replica:
         for author, lane in sorted(set(outcome.forked)):
             log_fields = (("author", author.hex()), ("lane", lane))
             effects.append(Log("error", "log.forked", log_fields))
-        if any(entry.header.lane == LANE_AUTHORITY for entry in outcome.held):
+        if any(entry.header.lane == LANE_AUTHORITY for entry in outcome.stored):
             effects += self._pin_joins(now)
         return effects + self.finish()
 
@@ -289,7 +289,7 @@ class Replica:
         """Sign a grant of permissions and append it to the log. Return the effects and its id."""
         effects, grant_id = self.writer.issue_grant(request, now)
         outcome = self.admission.admit_new_authors(wall_ms=now.wall_ms)
-        self.writer.fresh += outcome.held
+        self.writer.fresh += outcome.stored
         return effects + self._after_admission(outcome, now), grant_id
 
     def seal(self) -> list[Effect]:
@@ -404,10 +404,10 @@ class Replica:
     def _recover(self) -> list[Effect]:
         """Advance the recovery of a restored node; allow writes once it has its own log back."""
         recovery = self.recovery
-        if not (recovery.is_active or recovery.unsaved or self.found.unsaved):
+        if not (recovery.is_active or recovery.unsaved or self.startup_rows.unsaved):
             return []
-        records, recovery.unsaved = recovery.unsaved + self.found.unsaved, []
-        self.found.unsaved = []
+        records, recovery.unsaved = recovery.unsaved + self.startup_rows.unsaved, []
+        self.startup_rows.unsaved = []
         effects: list[Effect] = [Persist(tuple(records))] if records else []
         if not recovery.is_active or self.writer.blocked == DIVERGED_STORED:
             return effects
@@ -415,14 +415,14 @@ class Replica:
             absent = recovery.absent()
             self.writer.blocked = recovery.explain([member_name(a, self.label(a)) for a in absent])
             return effects
-        self.found.note_log_recovered()
+        self.startup_rows.note_log_recovered()
         finish_effects, fresh = recovery.finish(
-            self.signer, self.mesh_id, self.found.without_sealed
+            self.signer, self.mesh_id, self.startup_rows.without_sealed
         )
         self.writer.blocked = ""
         self.writer.fresh += fresh
         self.port.refresh()
-        dropped = self.found.recovered()
+        dropped = self.startup_rows.recovered()
         self.pending.due_ms = 0 if self.pending.rows else None
         return effects + finish_effects + ([Persist(tuple(dropped))] if dropped else [])
 
@@ -433,8 +433,8 @@ class Replica:
         That work is appending writes buffered before start-up, and rewriting a replaced key's
         entries. *equal* returns the peers that are in sync.
         """
-        if self.found.is_waiting and not self.writer.blocked and any(equal()):
-            self.found.release()
+        if self.startup_rows.is_waiting and not self.writer.blocked and any(equal()):
+            self.startup_rows.release()
         if not self.reissue.is_active or not self.reissue.is_due(equal(), now):
             return release_dead_claims(self.writer, now)
         return self.seal() + self.reissue.run(now) + self.finish()
@@ -456,7 +456,7 @@ class Replica:
             if header.author != self.author or header.lane != lane:
                 return "not my header"
             try:
-                self.admission.notary.check(head, self.mesh_id)
+                self.admission.verifier.check(head, self.mesh_id)
             except CapabilityError:
                 return "not my header"
             own_log = self.entry_store.ledger.lane(self.author, lane)
@@ -468,7 +468,7 @@ class Replica:
             self._stop_writing(DIVERGED_STORED)
             return RESTORED
         if not self.recovery.is_active and not self.writer.blocked:
-            self.found.note_peer_heads(heads)
+            self.startup_rows.note_peer_heads(heads)
         # A peer that has less would fetch the conflicting entries, and so spread the fork.
         return RESTORED if self.writer.blocked == RESTORED else ""
 
@@ -482,13 +482,13 @@ def release_dead_claims(writer: Writer, now: Now) -> list[Effect]:
     entries, because a node started from a copied data directory must not write unprompted.
     """
     entry_store = writer.entry_store
-    entry_store.claims.look()
-    if not entry_store.claims.over or entry_store.table.last == entry_store.startup_n:
+    entry_store.claims.refresh()
+    if not entry_store.claims.lost or entry_store.table.last == entry_store.startup_n:
         return []
     if writer.write_barrier() or writer.session_grants.has_forked(LANE_DATA):
         return []
     effects = writer.seal()
-    for node, claim in entry_store.claims.take_over():
+    for node, claim in entry_store.claims.take_lost():
         effects += _release(writer, node, claim, now)
     return effects
 
@@ -498,7 +498,7 @@ def _release(writer: Writer, node: WorknodeId, claim: Step, now: Now) -> list[Ef
     draft = Op(OP_RELEASE, 0, node, (), Release(((0, 0),)))
     try:
         authority = writer.session_grants.covering(
-            [draft], session, now, births=store.authorization_origins(), ahead=1
+            [draft], session, now, origins=store.authorization_origins(), ahead=1
         )
     except Denied as error:
         fields = (("worknode", node.hex()), ("reason", error.message))

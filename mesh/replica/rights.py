@@ -15,7 +15,7 @@ def would_be_valid(replica: Replica, author: NodeKey, op: Op) -> bool:
     root = ledger.authority(b"", author) if ledger.is_current_root(author) else None
     authorities = [root, *(granted for _, granted in ledger.grants_to(author))]
     return any(
-        authorize_op(op, authority=authority, author=author, session=b"", seq=1, births=origins)
+        authorize_op(op, authority=authority, author=author, session=b"", seq=1, origins=origins)
         == VALID
         for authority in authorities
         if authority is not None

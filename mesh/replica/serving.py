@@ -32,7 +32,7 @@ class Serving:
 
     entry_store: EntryStore
     mesh_id: bytes
-    notary: Verifier = ED25519
+    verifier: Verifier = ED25519
     frontier: Frontier = field(factory=Frontier)
 
     @property
@@ -113,7 +113,7 @@ class Serving:
             return None
         if n <= self.entry_store.unverified_n:
             try:
-                self.notary.check(entry, self.mesh_id)
+                self.verifier.check(entry, self.mesh_id)
             except CapabilityError:
                 return None
         return entry

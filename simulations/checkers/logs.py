@@ -258,7 +258,7 @@ class Timestamps(Checker):
 
 def _is_applied(table: EntryTable, n: int) -> bool:
     """Whether log entry number *n* is a batch of writes that is valid and not future-dated."""
-    return table.lanes[n] == LANE_DATA and table.counts(n)
+    return table.lanes[n] == LANE_DATA and table.should_apply(n)
 
 
 def _name(entry: Entry) -> str:

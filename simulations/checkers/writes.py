@@ -217,7 +217,7 @@ class ExactlyOnce(Checker):
             self.checks += len(ids)
             if len(host.disk.store.entries_by_id(ids)) != len(ids):
                 self.fail(host, "an acknowledged log entry is missing after convergence")
-            number, counts = replica.table.number, replica.table.counts
+            number, counts = replica.table.number, replica.table.should_apply
             if not all(counts(number[entry_id]) for entry_id in ids):
                 self.fail(host, "an acknowledged log entry is invalid or not applied")
             for node in () if writer in self._acks.restored else acknowledged.created:

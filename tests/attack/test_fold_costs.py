@@ -113,8 +113,8 @@ def test_pending_operations_under_many_grants_leave_no_stale_stops() -> None:
         )
         behind = [deep]
     fold = scenario.node.replica.entry_store.fold
-    assert max(map(len, fold.births._ends)) <= 64
-    assert len(fold.births._ends) <= grants + 1
+    assert max(map(len, fold.origins._ends)) <= 64
+    assert len(fold.origins._ends) <= grants + 1
     assert fold._stops is not None and len(fold._stops.nodes) > 64 * (grants - 1)
 
 

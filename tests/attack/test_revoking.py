@@ -271,7 +271,7 @@ def test_each_entry_costs_one_signature_check_regardless_of_chain_length(depth: 
         checked.append(public)
         return ED25519.verify(public, data, signature)
 
-    scenario.node.replica.admission.notary = Verifier(verify=verify)
+    scenario.node.replica.admission.verifier = Verifier(verify=verify)
     links, last = [], scenario.root
     for at in range(depth):
         member = raw_writer(scenario.mesh, f"member {at}")
@@ -282,4 +282,6 @@ def test_each_entry_costs_one_signature_check_regardless_of_chain_length(depth: 
     written = [last.data(put(scenario.task, "f", number)) for number in range(40)]
     scenario.node.receive(written)
     assert len(checked) == depth + len(written)
-    assert scenario.node.replica.table.counts(scenario.node.replica.table.number[written[-1].id])
+    assert scenario.node.replica.table.should_apply(
+        scenario.node.replica.table.number[written[-1].id]
+    )

@@ -140,7 +140,7 @@ class Disk:
         """Apply and commit a peer's entries, one anti-entropy batch at a time."""
         for window in windows(entries):
             outcome, effects, offence = self.replica.receive(window, self.now)
-            assert not offence and len(outcome.held) == len(window), (offence, outcome)
+            assert not offence and len(outcome.stored) == len(window), (offence, outcome)
             self.run(effects)
 
     def load(self) -> Replica:

@@ -133,7 +133,7 @@ def test_writes_acknowledged_before_turning_byzantine_are_kept() -> None:
     assert before
     for host in world.honest:
         table = host.running.replica.table
-        assert all(table.counts(table.number[entry.id]) for entry in before)
+        assert all(table.should_apply(table.number[entry.id]) for entry in before)
 
 
 def test_same_seed_gives_the_same_byzantine_behaviour() -> None:

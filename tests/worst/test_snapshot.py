@@ -74,7 +74,7 @@ async def test_node_repairs_lost_entry_table_pages_automatically(
         before = beta.replica.state_hash()
     with SqliteStore(Home(b).database_path) as store:
         replica = Replica.load(store, signer=signer_of(b), now=Now(0, wall_ms()))
-        replica.entry_store.claims.look()
+        replica.entry_store.claims.refresh()
         replica.entry_store.claims.open.clear()  # Otherwise start-up itself would detect it.
         store.commit([evolve(dump(replica.entry_store, rules=1), pages=())])
     async with up(b) as beta, trio.open_nursery() as nursery:

@@ -242,7 +242,7 @@ def _operations(replica: Replica, entry: Entry, n: int) -> list[AuditOperation]:
     """Describe each operation in a log entry that changes data, with the reason if invalid."""
     data, ledger = data_of(entry), replica.entry_store.ledger
     assert data is not None
-    is_valid, origins = replica.table.counts(n), replica.store.authorization_origins()
+    is_valid, origins = replica.table.should_apply(n), replica.store.authorization_origins()
     authority = (
         ledger.adopter(entry.header, entry.id)
         if n in replica.table.adopted
@@ -271,7 +271,7 @@ def _operations(replica: Replica, entry: Entry, n: int) -> list[AuditOperation]:
                 author=entry.header.author,
                 session=data.session,
                 seq=entry.header.seq,
-                births=origins,
+                origins=origins,
             )
             reason = None if validation.verdict is Verdict.COUNTS else validation.reason
         exists = replica.store.exists(op.node)

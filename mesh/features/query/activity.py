@@ -68,7 +68,7 @@ async def log(context: Context, args: LogArgs) -> list[Activity]:
 def _rows(context: Context, n: int, root: WorknodeId | None) -> Iterator[Activity]:
     replica = context.node.replica
     store, table = replica.store, replica.table
-    data = replica.entry_store.data_at(n) if table.counts(n) else None
+    data = replica.entry_store.data_at(n) if table.should_apply(n) else None
     by_item: defaultdict[WorknodeId, list[object]] = defaultdict(list)
     for index in range(len(data.ops)) if data else ():
         if op := data and parse_op(data, index):

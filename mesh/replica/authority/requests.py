@@ -52,5 +52,5 @@ def _store_signed(replica: Replica, request: TakeIn, now: Now) -> list[Effect]:
         )
     outcome, effects, offence = replica.receive(request.entries, now)
     assert not offence, "locally signed entries have valid signatures"
-    replica.writer.fresh += outcome.held
+    replica.writer.fresh += outcome.stored
     return effects

@@ -105,7 +105,7 @@ def plan_revocation(entry_store: EntryStore, grant: bytes, since_ms: int | None)
         for n in table.citing(issued.id):
             tip = (rows[table.authors[n]].auth, rows[table.authors[n]].data)[table.lanes[n]]
             is_lost = issued.id in void or tip is None or table.seqs[n] > tip[0]
-            if is_lost and table.counts(n):
+            if is_lost and table.should_apply(n):
                 lost.append(n)
                 void.add(table.ids[n])
     cutoffs = tuple(

@@ -82,14 +82,14 @@ def plan_takeover(
         rows.append(PinRow(root, *tips))
     late_grants = list(_grants_after(entry_store, rows))
     table = entry_store.table
-    lost = {n for issued in late_grants for n in table.citing(issued.id) if table.counts(n)}
+    lost = {n for issued in late_grants for n in table.citing(issued.id) if table.should_apply(n)}
     for row in rows:
         for lane, tip in ((LANE_AUTHORITY, row.auth), (LANE_DATA, row.data)):
             log, last = ledger.lane(row.author, lane), tip[0] if tip is not None else 0
             numbers = (
                 table.number[entry_id] for _, entry_id in (log.stored_from(last + 1) if log else ())
             )
-            lost.update(n for n in numbers if table.counts(n))
+            lost.update(n for n in numbers if table.should_apply(n))
     admitted = (issued.grant.audience for issued in late_grants if issued.grant is not None)
     return Takeover(
         tuple(rows), (), tuple(dict.fromkeys([*founders, *admitted])), tuple(sorted(lost))

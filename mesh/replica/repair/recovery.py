@@ -214,7 +214,7 @@ class Recovery:
         for original in sorted(self.set_aside, key=lambda e: (e.header.lane, e.header.seq)):
             entry = resigner.place(original)
             if entry is not None:
-                n, touched, _ = self.entry_store.hold(entry, wall_ms=0)
+                n, touched, _ = self.entry_store.add(entry, wall_ms=0)
                 records.append(PutEntry(n, entry, touched, own=True))
                 fresh.append(entry)
         records += [PutMeta(key, b"") for key in _RECOVERY_META_KEYS]
@@ -305,7 +305,7 @@ class _Resigner:
         session = data.session if data is not None else b""
         try:
             # Choose a covering grant: others may have issued narrow grants to this key.
-            return session_grants.covering(draft, session, now, births=origins).leaf
+            return session_grants.covering(draft, session, now, origins=origins).leaf
         except Denied:
             known = session_grants.candidates(session, now)
             return known[0].leaf if known else leaf

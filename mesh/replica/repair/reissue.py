@@ -83,7 +83,7 @@ class Reissue:
     runs: list[tuple[int, int, int]] = field(factory=list)
     lost: int = 0
     #: Whether it was in progress at start-up, and no peer has confirmed that the home is current.
-    is_found: bool = False
+    awaits_peer: bool = False
     #: Whether a repair has intervened, so that progress must be derived from the log.
     is_in_doubt: bool = False
     row_filter: SealedRowFilter = field(init=False)
@@ -108,7 +108,7 @@ class Reissue:
         )
         reissue.row_filter = SealedRowFilter.load(entry_store, reader.meta(META_STRANDED_ROWS))
         saved = reader.meta(META_REISSUED)
-        reissue.is_found, reissue.is_in_doubt = saved is not None, saved == IN_DOUBT
+        reissue.awaits_peer, reissue.is_in_doubt = saved is not None, saved == IN_DOUBT
         try:
             reissue.done, reissue.lost, reissue.runs = decode_progress(saved)
         except (CodecError, TypeError, ValueError) as error:
@@ -142,8 +142,8 @@ class Reissue:
             return False
         if self.done:
             # The peers' entries arrived before the first step.
-            self.is_found = self.is_found and not list(equal)
-            return not self.is_found
+            self.awaits_peer = self.awaits_peer and not list(equal)
+            return not self.awaits_peer
         self.synced.update(equal)
         return bool(self.synced) and (self.mode == WAIT_FOR_ONE or not self.absent())
 
@@ -161,7 +161,7 @@ class Reissue:
         for at in range(self.done, stop):
             entry = self.entries[at]
             n = self.entry_store.table.number.get(entry.id)
-            if n is not None and self.entry_store.table.counts(n):
+            if n is not None and self.entry_store.table.should_apply(n):
                 continue
             seq, write_effects = rewriter.write(entry, now)
             effects += write_effects
@@ -257,7 +257,9 @@ class _Rewriter:
     def remember(self, entry: Entry, n: int) -> None:
         """Record that old *entry* was rewritten as entry number *n*, to translate references."""
         data = self.entry_store.data_of(entry)
-        for new_index, (index, _) in enumerate(self.row_filter.left(entry, data) if data else ()):
+        for new_index, (index, _) in enumerate(
+            self.row_filter.remaining(entry, data) if data else ()
+        ):
             self._new_dots[entry.id, index] = dot(n, new_index)
 
     def write(self, entry: Entry, now: Now) -> tuple[int, list[Effect]]:
@@ -271,7 +273,7 @@ class _Rewriter:
             self.lost += 1
             return 0, []
         self.lost += len(data.ops) - len(parsed_operations(data))
-        remaining = self.row_filter.left(entry, data)
+        remaining = self.row_filter.remaining(entry, data)
         if not remaining:
             return 0, []
         effects = self._open([op for _, op in remaining], data, len(entry.body), now)
@@ -306,7 +308,7 @@ class _Rewriter:
         origins = self.entry_store.store.authorization_origins(fresh)
         effects: list[Effect] = []
         try:
-            authority = session_grants.covering(draft, session, now, births=origins)
+            authority = session_grants.covering(draft, session, now, origins=origins)
             name = self._names.get(session, "")
             if name:
                 authority, effects = self.writer.open_session(authority, name, now)
@@ -378,8 +380,8 @@ def already_reissued(
     for at, entry in enumerate(entries if own else ()):
         n = entry_store.table.number.get(entry.id)
         data = entry_store.data_of(entry)
-        if data is not None and (n is None or not entry_store.table.counts(n)):
-            ops = [op for _, op in row_filter.left(entry, data)]
+        if data is not None and (n is None or not entry_store.table.should_apply(n)):
+            ops = [op for _, op in row_filter.remaining(entry, data)]
             waiting[_fingerprint(data, ops)].append((at, _stamps(entry, ops)))
     matches: list[tuple[int, int]] = []
     for seq, entry_id in enumerate(own if waiting else (), start=1):

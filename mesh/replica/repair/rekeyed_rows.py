@@ -65,7 +65,7 @@ class SealedRowFilter:
         ids, until, oldest = _decode_marker(marker)
         return cls(entry_store, frozenset(ids), until, oldest)
 
-    def left(self, entry: Entry, data: Data) -> list[tuple[int, Op]]:
+    def remaining(self, entry: Entry, data: Data) -> list[tuple[int, Op]]:
         """
         Return the operations of an old key's *entry* that need rewriting, with their indexes.
 
@@ -91,9 +91,9 @@ class SealedRowFilter:
             lane = self.entry_store.ledger.lane(author, LANE_DATA)
             for _, entry_id in lane.stored_from(1) if lane is not None else ():
                 n = self.entry_store.table.number[entry_id]
-                if self.entry_store.table.hlcs[n] >= self.oldest and self.entry_store.table.counts(
+                if self.entry_store.table.hlcs[
                     n
-                ):
+                ] >= self.oldest and self.entry_store.table.should_apply(n):
                     entry = self.entry_store.read(n)
                     for _, key, stamp, value in local_writes(
                         entry, self.entry_store.data_of(entry)

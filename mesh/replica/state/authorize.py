@@ -86,8 +86,8 @@ def _rejected(reason: str) -> Authorization:
     return Authorization(Verdict.VOID, reason)
 
 
-def _within(births: Origins, authority: Authority, node: WorknodeId) -> Authorization:
-    reached, missing = births.missing_ancestor(node, frozenset(authority.scopes))
+def _within(origins: Origins, authority: Authority, node: WorknodeId) -> Authorization:
+    reached, missing = origins.missing_ancestor(node, frozenset(authority.scopes))
     if reached:
         return VALID
     if missing is None:
@@ -96,7 +96,7 @@ def _within(births: Origins, authority: Authority, node: WorknodeId) -> Authoriz
 
 
 def _field(
-    births: Origins, authority: Authority, op: Op, ns: int, author: NodeKey
+    origins: Origins, authority: Authority, op: Op, ns: int, author: NodeKey
 ) -> Authorization:
     needed = NAMESPACE_PERMS.get(ns)
     if needed is None:
@@ -105,15 +105,15 @@ def _field(
     if ns == NS_SELF or not authority.perms & needed:
         if not owner:
             return _rejected(f"permission to {_permission_names(needed)} is not granted")
-        if not births.knows(op.node):
+        if not origins.knows(op.node):
             return Authorization(Verdict.UNDECIDED, _ORIGIN_UNKNOWN, op.node)
-        if not births.owned_by(op.node, author):
+        if not origins.owned_by(op.node, author):
             return _rejected("the Worknode's birth key does not name the author")
-    return _within(births, authority, op.node)
+    return _within(origins, authority, op.node)
 
 
 def _create(
-    births: Origins, authority: Authority, payload: Create, author: NodeKey
+    origins: Origins, authority: Authority, payload: Create, author: NodeKey
 ) -> Authorization:
     own = names_author(payload.key_class, payload.key, author)
     needed = CREATE if own else WRITE
@@ -123,28 +123,28 @@ def _create(
             if own
             else "a key that is not the author's own needs WRITE on the parent"
         )
-    return _within(births, authority, payload.parent)
+    return _within(origins, authority, payload.parent)
 
 
-def _move(births: Origins, authority: Authority, op: Op, payload: Move) -> Authorization:
-    if op.node == births.root:
+def _move(origins: Origins, authority: Authority, op: Op, payload: Move) -> Authorization:
+    if op.node == origins.root:
         # The trash is not below the root, so the cycle check alone would allow this move.
         return _rejected("the root Worknode does not move")
     if payload.parent == TRASH:
         if not authority.perms & ARCHIVE:
             return _rejected("permission to archive is not granted")
-        return _within(births, authority, op.node)
+        return _within(origins, authority, op.node)
     if not authority.perms & WRITE:
         return _rejected("permission to move is not granted")
     for node in (op.node, payload.parent):
-        found = _within(births, authority, node)
+        found = _within(origins, authority, node)
         if found is not VALID:
             return found
     return VALID
 
 
 def authorize_op(
-    op: Op, *, authority: Authority, author: NodeKey, session: bytes, seq: int, births: Origins
+    op: Op, *, authority: Authority, author: NodeKey, session: bytes, seq: int, origins: Origins
 ) -> Authorization:
     """
     Check one operation of a valid log entry against the permissions and scope of its grant.
@@ -164,14 +164,14 @@ def authorize_op(
         return _rejected(str(denied))
     match op.payload:
         case Create() as payload:
-            return _create(births, authority, payload, author)
+            return _create(origins, authority, payload, author)
         case Move() as payload:
-            return _move(births, authority, op, payload)
+            return _move(origins, authority, op, payload)
         case Claim() | Release() | Result():
             if not authority.perms & CLAIM:
                 return _rejected("permission to claim is not granted")
-            return _within(births, authority, op.node)
+            return _within(origins, authority, op.node)
         case Reserved() | EmitEvent():
             return _rejected("inert in this version")
         case payload:
-            return _field(births, authority, op, payload.ns, author)
+            return _field(origins, authority, op, payload.ns, author)

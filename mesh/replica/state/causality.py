@@ -40,7 +40,7 @@ def heads_of(entry_store: EntryStore, author: NodeKey, *, before: int) -> tuple[
             continue
         if table.authors[n] == author or len(found) == HEADS_MAX:
             break
-        if table.counts(n):
+        if table.should_apply(n):
             found.setdefault(table.authors[n], table.ids[n])
     return tuple(found.values())
 
@@ -58,7 +58,7 @@ def _backwards(entry_store: EntryStore, author: NodeKey, before: int) -> Iterato
         if number == LANE_DATA and (lane := entry_store.ledger.lane(by, number)) is not None:
             last += map(table.number.__getitem__, lane.branches)
             main = (table.number[lane.at(seq)] for seq in range(len(lane), 0, -1))
-            last += islice((n for n in main if by == author or table.counts(n)), 1)
+            last += islice((n for n in main if by == author or table.should_apply(n)), 1)
     yield from sorted((n for n in last if n <= far), reverse=True)
 
 

@@ -71,7 +71,7 @@ def _directory_difference(one: EntryStore, other: EntryStore) -> str:
 def _state_difference(one: EntryStore, other: EntryStore) -> str:
     for entry_store in (one, other):
         entry_store.hash.update(entry_store.store)
-        entry_store.claims.look()
+        entry_store.claims.refresh()
     if one.hash.value(0) != other.hash.value(0) or _leaves(one) != _leaves(other):
         return "the state"
     if len(set(one.store.worknodes)) != len(one.store.worknodes) or not _has_all_links(one.store):
@@ -135,5 +135,5 @@ def same_waiting_ops(one: EntryStore, other: EntryStore) -> bool:
 
 
 def _waiting(entry_store: EntryStore) -> set[tuple[WorknodeId, int, int]]:
-    counts, waiting = entry_store.table.counts, entry_store.fold.waiting.items()
-    return {(node, n, index) for node, ops in waiting for n, index in ops if counts(n)}
+    should_apply, waiting = entry_store.table.should_apply, entry_store.fold.waiting.items()
+    return {(node, n, index) for node, ops in waiting for n, index in ops if should_apply(n)}

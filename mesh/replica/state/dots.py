@@ -32,7 +32,7 @@ class Dots:
     table: EntryTable
     ledger: Ledger
 
-    def named(
+    def resolve(
         self, dots: Iterable[WireDot], facts: EntryInfo, refs: Sequence[bytes]
     ) -> list[tuple[Dot | None, bytes]]:
         """
@@ -97,5 +97,5 @@ class Dots:
             case payload:
                 assert isinstance(payload, Register), "any other step is a status write"
                 session, value = b"", payload.value
-        cites = tuple(name if at is None else at for at, name in self.named(dots, facts, refs))
+        cites = tuple(name if at is None else at for at, name in self.resolve(dots, facts, refs))
         return Step(facts.hlc - op.age, at, op.code, session, attempt, value, cites)

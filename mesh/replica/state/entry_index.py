@@ -275,7 +275,7 @@ class EntryTable:
             if n and entry_id.startswith(prefix) and entry_id.hex().startswith(digits):
                 yield n
 
-    def judged(self, n: int, verdict: Verdict, reason: Reason) -> None:
+    def set_verdict(self, n: int, verdict: Verdict, reason: Reason) -> None:
         """Record whether log entry *n* is valid, and whether only because a member restored it."""
         self.verdicts[n] = verdict
         if reason is Reason.ADOPTED:
@@ -283,13 +283,13 @@ class EntryTable:
         else:
             self.adopted.discard(n)
 
-    def name(self, n: int, entry: Entry) -> None:
+    def set_id(self, n: int, entry: Entry) -> None:
         """Set the id of locally written log entry *n*, which is known only once it is signed."""
         assert not self.ids[n], f"entry {n} already has an id"
         self.ids.fresh[n - self.past.count] = entry.id
         self.number[entry.id] = n
 
-    def counts(self, n: int) -> bool:
+    def should_apply(self, n: int) -> bool:
         """Whether log entry *n* should be applied now: it is valid and not dated in the future."""
         return self.verdicts[n] == Verdict.COUNTS and n not in self.parked
 

@@ -182,7 +182,7 @@ class EntryStore:
 
     # -- holding --------------------------------------------------------------------------------
 
-    def hold(self, entry: Entry, *, wall_ms: int) -> tuple[int, tuple[WorknodeId, ...], Change]:
+    def add(self, entry: Entry, *, wall_ms: int) -> tuple[int, tuple[WorknodeId, ...], Change]:
         """
         Store a verified log entry, and apply it if it is valid.
 
@@ -224,14 +224,14 @@ class EntryStore:
         else:
             self.table.required[n] = 0
         verdict, reason = self.ledger.validate(header, entry.id)
-        self.table.judged(n, verdict, reason)
+        self.table.set_verdict(n, verdict, reason)
         if verdict is not Verdict.COUNTS:
             self.fold.refuse(str(reason))
         elif data is None and header.lane == LANE_DATA:
             self.fold.refuse("malformed body" if header.kind == KIND_DATA else "unknown kind")
         if not self.observe(n, header, wall_ms=wall_ms):
             return
-        if data is not None and self.table.counts(n):
+        if data is not None and self.table.should_apply(n):
             self.fold.fold(entry_info(n, entry), data)
 
     def observe(self, n: int, header: Header, *, wall_ms: int) -> bool:
@@ -265,7 +265,7 @@ class EntryStore:
             self.clock.observe(table.hlcs[n])
             entry = self.read(n)
             data = self.data_of(entry)
-            if data is not None and table.counts(n):
+            if data is not None and table.should_apply(n):
                 self.fold.fold(entry_info(n, entry), data)
         return len(due)
 
@@ -340,7 +340,7 @@ class EntryStore:
             verdict, before = found[0], self.table.verdicts[n]
             # Under an adopter's authority, a different set of its operations may be valid.
             is_other = verdict != before or n in self.table.adopted
-            self.table.judged(n, *found)
+            self.table.set_verdict(n, *found)
             if not is_other and n not in self.table.adopted:
                 continue
             if Verdict.COUNTS in (verdict, before) and n not in self.table.parked:
@@ -374,7 +374,7 @@ class EntryStore:
                 (gained if is_required else lost).append(n)
         return gained, lost
 
-    def cover(self, n: int) -> set[WorknodeId]:
+    def drop_if_not_required(self, n: int) -> set[WorknodeId]:
         """
         If peers need not store local log entry *n* after all, forget the items that it created.
 

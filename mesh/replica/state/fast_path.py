@@ -39,7 +39,7 @@ class Coverage:
     _covered: dict[bytes, set[WorknodeId]] = field(factory=dict)
     _count: int = 0
 
-    def covers(self, authority: Authority, nodes: tuple[WorknodeId, ...], births: Origins) -> bool:
+    def covers(self, authority: Authority, nodes: tuple[WorknodeId, ...], origins: Origins) -> bool:
         """
         Whether all these tree items are within a grant's scope.
 
@@ -50,7 +50,7 @@ class Coverage:
             return True
         stop = frozenset(authority.scopes)
         found = [node for node in nodes if node not in known]
-        if not all(births.missing_ancestor(node, stop)[0] for node in found):
+        if not all(origins.missing_ancestor(node, stop)[0] for node in found):
             return False
         if self._count + len(found) > _COVERED_MAX:
             self._covered.clear()
@@ -82,7 +82,7 @@ class PlainFold:
     coverage: Coverage = field(factory=Coverage)
 
     def fold(
-        self, facts: EntryInfo, data: Data, authority: Authority, births: Origins
+        self, facts: EntryInfo, data: Data, authority: Authority, origins: Origins
     ) -> Iterator[tuple[WorknodeId, str]] | None:
         """
         Authorize and apply a valid log entry's last-writer-wins field writes in bulk.
@@ -101,7 +101,7 @@ class PlainFold:
         }
         if not may_write_fields(authority, fields, session=data.session, seq=facts.seq):
             return None
-        if not self.coverage.covers(authority, data.nodes, births):
+        if not self.coverage.covers(authority, data.nodes, origins):
             return None
         self.store.put_all(facts.n, facts.hlc, data.nodes, data.names, columns)
         nodes = map(data.nodes.__getitem__, columns.nodes)

@@ -111,7 +111,7 @@ class Fold:
     drafts: list[Draft] = field(factory=list)
     #: Suppresses events while old entries are reapplied.
     is_quiet: bool = False
-    births: Origins = field(init=False)
+    origins: Origins = field(init=False)
     dots: Dots = field(init=False)
     #: The root and the scopes of operations that have waited; computed on first use.
     _stops: Stops | None = field(default=None, repr=False)
@@ -127,7 +127,7 @@ class Fold:
     _allowed: dict[tuple[bytes, NodeKey], set[tuple[WorknodeId, int]]] = field(factory=dict)
 
     def __attrs_post_init__(self) -> None:
-        self.births = self.store.authorization_origins()
+        self.origins = self.store.authorization_origins()
         self.dots = Dots(self.table, self.ledger)
         self._plain = PlainFold(self.store)
 
@@ -135,8 +135,8 @@ class Fold:
     def undecided(self) -> int:
         """The number of operations that cannot be authorized until an item's creation arrives."""
         # After origins are forgotten, an operation may wait for two missing ancestors.
-        counts = self.table.counts
-        return len({op for ops in self.waiting.values() for op in ops if counts(op[0])})
+        should_apply = self.table.should_apply
+        return len({op for ops in self.waiting.values() for op in ops if should_apply(op[0])})
 
     def learn_origins(self, data: Data | None) -> None:
         """Record the parent and key (origin) of each item that a log entry tries to create."""
@@ -153,7 +153,7 @@ class Fold:
         touched = self.store.forget_origins(gone)
         if self._stops is not None:
             self._stops.ends.clear()
-        self.births = self.store.authorization_origins()
+        self.origins = self.store.authorization_origins()
         self._plain = PlainFold(self.store)
         self._allowed.clear()
         return touched
@@ -172,7 +172,7 @@ class Fold:
         for n, index in waiting:
             by_entry.setdefault(n, []).append(index)
         for n, indexes in by_entry.items():
-            if self.table.counts(n):
+            if self.table.should_apply(n):
                 data = self._body(n)
                 if data is not None:
                     self.fold(self._facts(n), data, indexes=indexes)
@@ -186,13 +186,13 @@ class Fold:
         bottom of a long ancestor chain, and have them rechecked for each ancestor that it reveals.
         """
         if self._stops is None:
-            stops = {self.births.root}
+            stops = {self.origins.root}
             for n in {n for ops in (waiting, *self.waiting.values()) for n, _ in ops}:
                 grant = self.ledger.grant(self.table.header_facts(n)[4])
                 stops.update(scope.id for scope in (grant.scopes if grant else ()))
             self._stops = Stops(stops)
         # Use the cached walks: many operations may wait below an arbitrarily long chain.
-        _, missing = self._stops.missing_ancestor(node, self.births)
+        _, missing = self._stops.missing_ancestor(node, self.origins)
         if missing is None:
             return False
         node = missing
@@ -235,7 +235,7 @@ class Fold:
         left: Iterable[int] = range(len(data.ops)) if indexes is None else indexes
         # In a rebuild most entries touch a single Worknode, so usually the whole entry applies.
         if indexes is None and (only is None or all(node in only for node in data.nodes)):
-            written = self._plain.fold(facts, data, authority, self.births)
+            written = self._plain.fold(facts, data, authority, self.origins)
             if written is not None:
                 if not self.is_quiet:
                     events.note_fields(written)
@@ -306,7 +306,7 @@ class Fold:
             author=facts.author,
             session=context.session,
             seq=facts.seq,
-            births=self.births,
+            origins=self.origins,
         )
         if found.verdict is Verdict.COUNTS:
             if plain:
@@ -316,7 +316,7 @@ class Fold:
             assert found.missing is not None
             self.waiting.setdefault(found.missing, {})[(facts.n, index)] = None
             if self._stops is not None:
-                self._stops.add(authority.scopes, self.births)
+                self._stops.add(authority.scopes, self.origins)
         else:
             self.refuse(found.reason)
         return False
@@ -345,22 +345,22 @@ class Fold:
     def _join_cell(self, op: Op, hlc: int, at: Dot, context: Context) -> None:
         store, node, payload = self.store, op.node, op.payload
 
-        def named(kills: Iterable[WireDot]) -> list[tuple[Dot | None, bytes]]:
-            return self.dots.named(kills, context.facts, context.refs)
+        def resolve(kills: Iterable[WireDot]) -> list[tuple[Dot | None, bytes]]:
+            return self.dots.resolve(kills, context.facts, context.refs)
 
         match payload:
             case Create(kind=kind, schema=schema, mode=mode, pos=pos):
                 store.create(node, at, Creation(kind, schema, mode, pos, hlc))
             case MultiValue(ns, name, value, kills):
                 key = (ns, name, MULTI)
-                store.kill(node, key, hlc, at, named(kills))
+                store.kill(node, key, hlc, at, resolve(kills))
                 store.add(node, key, hlc, at, value)
             case SetAdd(ns, name, value, kills):
                 key = (ns, name, SET)
-                store.kill(node, key, hlc, at, named(kills))
+                store.kill(node, key, hlc, at, resolve(kills))
                 store.add(node, key, hlc, at, value)
             case SetRemove(ns, name, kills):
-                store.kill(node, (ns, name, SET), hlc, at, named(kills))
+                store.kill(node, (ns, name, SET), hlc, at, resolve(kills))
             case Increment(ns, name, amount):
                 store.increment(node, (ns, name, COUNTER), hlc, at, amount)
             case Append(ns, name, value):
@@ -397,7 +397,7 @@ class Fold:
         self.store.clear_all(sorted(again))
         was_quiet, refused = self.is_quiet, dict(self.refused)
         for n in sorted({n for node in again for n in self.touching(node)}):
-            if self.table.counts(n):
+            if self.table.should_apply(n):
                 self.is_quiet = was_quiet or n not in self.unreported
                 data = self.data_at(n)
                 if data is not None:

@@ -41,7 +41,7 @@ def load_entry_store(
     author: NodeKey,
     wall_ms: int,
     rules: int,
-    notary: Verifier = ED25519,
+    verifier: Verifier = ED25519,
 ) -> EntryStore:
     """
     Load the stored log entries, their validity and the tree state, using a snapshot if possible.
@@ -55,16 +55,16 @@ def load_entry_store(
     if saved is None or not 0 < saved[0] <= reader.last_n():
         saved = None
     try:
-        return _load(_empty(reader, mesh_id, author, notary), saved, wall_ms=wall_ms, rules=rules)
+        return _load(_empty(reader, mesh_id, author, verifier), saved, wall_ms=wall_ms, rules=rules)
     except (snapshot.Unreadable, DamagedRecord):
         # The snapshot may have been partly restored, so start again from an empty state.
-        return _load(_empty(reader, mesh_id, author, notary), None, wall_ms=wall_ms, rules=rules)
+        return _load(_empty(reader, mesh_id, author, verifier), None, wall_ms=wall_ms, rules=rules)
 
 
-def _empty(reader: LogReader, mesh_id: bytes, author: NodeKey, notary: Verifier) -> EntryStore:
+def _empty(reader: LogReader, mesh_id: bytes, author: NodeKey, verifier: Verifier) -> EntryStore:
     table = EntryTable()
     store = Store(root_worknode(mesh_id), table.order, table.dot_id)
-    return EntryStore(Ledger(mesh_id), table, store, Clock(), reader, author, notary.data)
+    return EntryStore(Ledger(mesh_id), table, store, Clock(), reader, author, verifier.data)
 
 
 def _load(
@@ -197,7 +197,7 @@ def _set_verdicts(
     for n in chain(again, with_progress("checking permissions (2/3)", new, len(new))):
         # Reading the log again would double the start-up time.
         header = table.header(n)
-        table.judged(n, *entry_store.ledger.validate(header, table.ids[n]))
+        table.set_verdict(n, *entry_store.ledger.validate(header, table.ids[n]))
         table.required[n] = entry_store.ledger.requires(header, table.ids[n])
         if n > after:
             entry_store.observe(n, header, wall_ms=wall_ms)
@@ -220,5 +220,5 @@ def _fold_one(entry_store: EntryStore, n: int) -> None:
     data = entry_store.data_of(entry)
     if entry_store.table.required[n]:
         entry_store.fold.learn_origins(data)
-    if data is not None and entry_store.table.counts(n):
+    if data is not None and entry_store.table.should_apply(n):
         entry_store.fold.fold(entry_info(n, entry), data)

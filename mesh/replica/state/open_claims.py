@@ -32,26 +32,26 @@ class OwnClaims:
     author: NodeKey
     #: Worknodes with open claims, and the subset on which a claim is lost.
     open: set[WorknodeId] = field(factory=set)
-    over: set[WorknodeId] = field(factory=set)
+    lost: set[WorknodeId] = field(factory=set)
     _changed: set[WorknodeId] = field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
         self._changed = self.store.follow()
 
-    def found(self, nodes: Iterable[WorknodeId]) -> None:
+    def restore(self, nodes: Iterable[WorknodeId]) -> None:
         """Mark the tasks that had open claims in the snapshot, so the next update checks them."""
         self._changed.update(nodes)
 
-    def look(self) -> None:
+    def refresh(self) -> None:
         """Update the sets of open and lost claims for the tasks changed since the last call."""
         for node in self._changed:
             self.open.discard(node)
-            self.over.discard(node)
+            self.lost.discard(node)
             if self._is_claimed(node) and (claims := self.of(node)):
                 self.open.add(node)
                 holder = self.store.task_state(node).holder
                 if any(claim is not holder for claim in claims):
-                    self.over.add(node)
+                    self.lost.add(node)
         self._changed.clear()
 
     def _is_claimed(self, node: WorknodeId) -> bool:
@@ -78,9 +78,9 @@ class OwnClaims:
             if step.code == OP_CLAIM and step.attempt not in finished and step.at not in released
         ]
 
-    def take_over(self) -> list[tuple[WorknodeId, Step]]:
+    def take_lost(self) -> list[tuple[WorknodeId, Step]]:
         """Return (task id, claim) for this node's lost claims to release, once per loss."""
-        nodes, self.over = sorted(self.over), set()
+        nodes, self.lost = sorted(self.lost), set()
         return [
             (node, claim)
             for node in nodes

@@ -71,7 +71,7 @@ def dump(entry_store: EntryStore, *, rules: int) -> PutSnapshot:
     parked = tuple(sorted(entry_store.table.parked))
     version = FOLD_VERSION if store.pages else FOLD_VERSION_UNPAGED
     labels = (version, rules, (bytes(verdicts), bytes(entry_store.table.required)), parked)
-    entry_store.claims.look()
+    entry_store.claims.refresh()
     rows = (births, worknodes, waiting, tuple(sorted(entry_store.claims.open)))
     table, pages = snapshot_index.dump(entry_store)
     moves = tuple((move.key, move.child, move.parent, move.meta) for move in store.tree.moves())
@@ -160,7 +160,7 @@ def restore(entry_store: EntryStore, parts: tuple[Any, ...]) -> Basis:
         entry_store.store.tree.apply(starmap(Move, moves))
         for node, ops in waiting:
             entry_store.fold.waiting[node] = dict.fromkeys(ops)
-        entry_store.claims.found(claimed)
+        entry_store.claims.restore(claimed)
         return Basis(bytes(verdicts), bytes(required), frozenset(parked))
     except DECODE_ERRORS as error:
         raise Unreadable.because(error) from error
@@ -211,7 +211,7 @@ def settle(entry_store: EntryStore, basis: Basis) -> None:
         was = basis.verdicts[n] == Verdict.COUNTS and n not in basis.parked
         # Under an adopter's authority, a different set of its operations may be valid.
         is_adopted = basis.verdicts[n] == _ADOPTED or n in entry_store.table.adopted
-        if was != entry_store.table.counts(n) or is_adopted:
+        if was != entry_store.table.should_apply(n) or is_adopted:
             nodes.update(touched_by(entry_store.data_at(n)))
         if basis.required[n] != entry_store.table.required[n]:
             (gained if entry_store.table.required[n] else lost).append(n)

@@ -201,7 +201,7 @@ class SessionGrants:
         return [candidate.leaf for candidate in first]
 
     def covering(
-        self, draft: Sequence[Op], session: bytes, now: Now, *, births: Origins, ahead: int = 0
+        self, draft: Sequence[Op], session: bytes, now: Now, *, origins: Origins, ahead: int = 0
     ) -> Authority:
         """
         Return a grant of this node or agent session that permits all operations in *draft*.
@@ -213,7 +213,7 @@ class SessionGrants:
         """
         reason = "this node has no valid grant"
         for authority in self._unexpired(session, now):
-            refusal_reason = self._first_refusal(draft, authority, session, births, ahead)
+            refusal_reason = self._first_refusal(draft, authority, session, origins, ahead)
             if not refusal_reason:
                 return authority
             reason = refusal_reason
@@ -265,7 +265,7 @@ class SessionGrants:
                 author=self.author,
                 session=session,
                 seq=seq,
-                births=origins,
+                origins=origins,
             )
             if result.verdict is not Verdict.COUNTS:
                 return result.reason

@@ -119,7 +119,7 @@ class Writer:
             )
         origins = self.entry_store.store.authorization_origins(planner.fresh)
         authority = self.session_grants.covering(
-            draft, session, now, births=origins, ahead=self._entries_ahead(request)
+            draft, session, now, origins=origins, ahead=self._entries_ahead(request)
         )
         planner.allow(authority.perms)
         # All checks are above this line. From here on, state changes.
@@ -234,7 +234,7 @@ class Writer:
         change = self.entry_store.ledger.add(entry)
         self.entry_store.moved.add((self.author, LANE_DATA))
         assert not change, "a local entry extends its log and invalidates nothing"
-        self.entry_store.table.name(facts.n, entry)
+        self.entry_store.table.set_id(facts.n, entry)
         self._rename_moves(group, entry)
         self.entry_store.note_uncommitted(facts.n, entry, touched)
         # It may have been hashed, or used in a tie-break, before it had an id.
@@ -251,7 +251,9 @@ class Writer:
             # It has been applied here, but peers will not apply it, nor will this node after a
             # restart.
             self.entry_store.table.verdicts[facts.n] = verdict
-            self.entry_store.fold.fold_again({*touched, *self.entry_store.cover(facts.n)})
+            self.entry_store.fold.fold_again(
+                {*touched, *self.entry_store.drop_if_not_required(facts.n)}
+            )
             fields = (("entry", entry.id.hex()), ("reason", str(reason)))
             effects.append(Log("warning", "entry.will_not_count", fields))
         effects += [
@@ -341,7 +343,7 @@ class Writer:
             session = session_id(row.session)
             try:
                 authority = self.session_grants.covering(
-                    [row.operation(0)], session, now, births=origins
+                    [row.operation(0)], session, now, origins=origins
                 )
             except Denied as error:
                 # The write was acknowledged, so it must still reach the log and the history.
@@ -401,7 +403,7 @@ class Writer:
             leaf=leaf,
             body=body,
         )
-        n, touched, _ = self.entry_store.hold(entry, wall_ms=now.wall_ms)
+        n, touched, _ = self.entry_store.add(entry, wall_ms=now.wall_ms)
         self.entry_store.fold.fold_due(self.entry_store.clock.last)
         self.fresh.append(entry)
         effects.append(Persist((PutEntry(n, entry, touched, own=True),)))

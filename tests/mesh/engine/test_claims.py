@@ -163,7 +163,7 @@ def test_home_writes_nothing_until_its_log_is_writable() -> None:
     ann.die()
     ann.start()
     held = ann.engine.replica.entry_store
-    held.claims.over.add(node)
+    held.claims.lost.add(node)
     before = held.table.last
     ann.batch([])
     assert held.table.last == before

@@ -42,13 +42,13 @@ def test_entry_that_extends_its_log_is_stored_and_recorded(scenario: Scenario) -
     entries = [data(scenario), data(scenario)]
     last = scenario.node.replica.table.last
     outcome = receive(scenario, *entries)
-    assert outcome.held == entries
+    assert outcome.stored == entries
     assert outcome.records == [
         PutEntry(last + at, entry, (scenario.task,), own=False)
         for at, entry in enumerate(entries, start=1)
     ]
     positions = [position(entry) for entry in entries]
-    assert outcome == Outcome(held=entries, records=outcome.records, new_positions=positions)
+    assert outcome == Outcome(stored=entries, records=outcome.records, new_positions=positions)
 
 
 def test_known_entry_is_only_noted_as_seen(scenario: Scenario) -> None:
@@ -59,7 +59,8 @@ def test_known_entry_is_only_noted_as_seen(scenario: Scenario) -> None:
     receive(scenario, early, behind)
     outcome = receive(scenario, scenario.first, behind, early)
     assert outcome == Outcome(
-        shown=[position(scenario.first), position(behind), position(early)], unknown={carol.author}
+        known_positions=[position(scenario.first), position(behind), position(early)],
+        unknown={carol.author},
     )
 
 
@@ -72,7 +73,7 @@ def test_entry_after_a_gap_waits_until_it_is_filled(scenario: Scenario) -> None:
     assert list(admission_of(scenario).deferred.entries) == [third.id, second.id]
     outcome = receive(scenario, first)
     # The sender of the first entry is not credited with the others, which it did not send.
-    assert (outcome.held, outcome.new_positions) == ([first, second, third], [position(first)])
+    assert (outcome.stored, outcome.new_positions) == ([first, second, third], [position(first)])
     assert len(admission_of(scenario).deferred) == 0
 
 
@@ -85,7 +86,7 @@ def test_entry_of_an_unknown_author_waits_for_admission(scenario: Scenario) -> N
     positions = [position(second), position(first), position(pin)]
     assert outcome == Outcome(unknown={carol.author}, new_positions=positions)
     outcome = receive(scenario, grant)
-    assert outcome.held == [grant, pin, first, second]
+    assert outcome.stored == [grant, pin, first, second]
     assert outcome.introduced == [carol.author]
     assert len(admission_of(scenario).waiting) == 0
     assert scenario.node.replica.entry_store.new_authors == []
@@ -145,7 +146,7 @@ def test_expected_entry_is_accepted_even_if_its_log_is_full(
     outcome = receive(scenario, *branch[:2])
     assert [refusal.reason for refusal in outcome.refused] == ["lane is full"]
     scenario.node.replica.entry_store.expect([branch[2].id])
-    assert receive(scenario, branch[2]).held == [branch[2]]
+    assert receive(scenario, branch[2]).stored == [branch[2]]
 
 
 def test_entries_before_a_bad_one_are_stored_and_later_ones_are_not(scenario: Scenario) -> None:
@@ -153,7 +154,7 @@ def test_entries_before_a_bad_one_are_stored_and_later_ones_are_not(scenario: Sc
     forged = evolve(after, signature=bytes(64))
     with pytest.raises(BadEntry) as caught:
         receive(scenario, good, forged, after)
-    assert caught.value.outcome.held == [good]
+    assert caught.value.outcome.stored == [good]
     assert caught.value.code == "bad_entry"
     assert after.id not in scenario.node.replica.table.number
 
@@ -173,11 +174,11 @@ def test_others_cannot_write_to_the_own_log() -> None:
         assert outcome.own_branch
         reason = "another branch of this node's own log"
         assert outcome.refused == [Refusal(*position(entry), reason)]
-        assert outcome.held == [] and outcome.mismatches == {}
+        assert outcome.stored == [] and outcome.mismatches == {}
     own_writer.tips[LANE_DATA] = (own.header.seq, own.id, own.header.hlc)
     further = own_writer.data(put(harness.task, "f", 3))
     outcome = replica.admission.receive([further.encode()], wall_ms=harness.node.now.wall_ms)
-    assert outcome.own_branch and outcome.held == [further]
+    assert outcome.own_branch and outcome.stored == [further]
     outcome = replica.admission.receive([own.encode()], wall_ms=harness.node.now.wall_ms)
     assert not outcome.own_branch
     twin = RawWriter(harness.root.signer, harness.mesh, b"").data(put(harness.task, "f", 4))

@@ -265,11 +265,11 @@ def test_all_entry_reads_use_the_verifier_given_at_startup(*, is_damaged: bool) 
         seen.append(entry)
         return data_of(entry)
 
-    notary = Verifier(data=data)
-    replica = Replica.load(node.store, signer=node.signer, now=node.now, notary=notary)
+    verifier = Verifier(data=data)
+    replica = Replica.load(node.store, signer=node.signer, now=node.now, verifier=verifier)
     assert seen
     assert replica.entry_store.data_of is data
-    assert replica.admission.notary is notary
+    assert replica.admission.verifier is verifier
 
 
 # A home that recovers.

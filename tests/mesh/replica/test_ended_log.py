@@ -123,7 +123,7 @@ def test_rows_are_kept_over_a_restart() -> None:
     assert ended.node.replica.counts()["pending"] == 1
     # Start-up rows enter the log once a peer has reported, and only if the log has not ended.
     ended.node.replica.check_heads([None, None])
-    ended.node.replica.found.release()
+    ended.node.replica.startup_rows.release()
     ended.seal()
     assert ended.node.replica.counts()["pending"] == 1
 

@@ -195,15 +195,15 @@ def test_startup_rows_are_released_when_a_peer_is_in_sync_and_the_writer_runs() 
     harness = MemberHarness()
     with_row(harness)
     replica, now = harness.node.replica, harness.node.now
-    assert replica.found.is_waiting
+    assert replica.startup_rows.is_waiting
     assert replica.resume_reissue(list, now) == []
-    assert replica.found.is_waiting
+    assert replica.startup_rows.is_waiting
     replica.writer.blocked = "because"
     replica.resume_reissue(lambda: [b"p" * 32], now)
-    assert replica.found.is_waiting
+    assert replica.startup_rows.is_waiting
     replica.writer.blocked = ""
     assert replica.resume_reissue(lambda: [b"p" * 32], now) == []
-    assert not replica.found.is_waiting
+    assert not replica.startup_rows.is_waiting
     assert replica.pending.due_ms == 0
     harness.node.run(replica.seal_pending(now))
     assert replica.counts()["pending"] == 0
@@ -373,12 +373,12 @@ def test_origins_stated_only_by_an_unauthorized_own_entry_are_forgotten() -> Non
     n = entry_store.table.number[stray.id]
     entry_store.table.required[n] = 1
     entry_store.fold.learn_origin(creation.node, creation.payload)  # type: ignore[arg-type]
-    entry_store.cover(n)
+    entry_store.drop_if_not_required(n)
     assert entry_store.table.required[n] == 0
     assert creation.node == worknode_id(scenario.top, 1, b"stray")
     assert creation.node not in entry_store.store.origins
     first = entry_store.table.number[scenario.first.id]
-    assert entry_store.cover(first) == set()
+    assert entry_store.drop_if_not_required(first) == set()
     assert entry_store.table.required[first] == 1
 
 

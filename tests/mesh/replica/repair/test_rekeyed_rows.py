@@ -46,7 +46,7 @@ def remaining(row_filter: SealedRowFilter, entry: Entry) -> list[int]:
     """Return the indexes of the operations that still have to be reissued."""
     data = row_filter.entry_store.data_of(entry)
     assert isinstance(data, Data)
-    return [at for at, _ in row_filter.left(entry, data)]
+    return [at for at, _ in row_filter.remaining(entry, data)]
 
 
 def filter_for(

@@ -182,13 +182,13 @@ def test_head_is_ignored_while_stopped_or_recovering() -> None:
     replica, head = harness.node.replica, harness.node.log()[-1].signed_header
     replica.writer.blocked = "because"
     assert replica.check_heads([None, head]) == ""
-    assert replica.found.is_waiting
+    assert replica.startup_rows.is_waiting
     replica.writer.blocked, replica.recovery.mode = "", b"all"
     assert replica.check_heads([None, head]) == ""
-    assert replica.found.is_waiting
+    assert replica.startup_rows.is_waiting
     replica.recovery.mode = b""
     assert replica.check_heads([None, head]) == ""
-    assert not replica.found.is_waiting
+    assert not replica.startup_rows.is_waiting
 
 
 def test_any_peer_releases_rows_when_the_data_log_is_empty() -> None:

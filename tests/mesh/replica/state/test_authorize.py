@@ -56,7 +56,7 @@ def authorize(
     scenario: Scenario, op: Op, authority: Authority, *, author: bytes = ME, session: bytes = b""
 ) -> Authorization:
     return authorize_op(
-        op, authority=authority, author=author, session=session, seq=1, births=origins_of(scenario)
+        op, authority=authority, author=author, session=session, seq=1, origins=origins_of(scenario)
     )
 
 

@@ -127,7 +127,7 @@ def test_reapplied_entries_are_read_through_the_verifier() -> None:
 
     node = scenario.node
     entry_store = Replica.load(
-        node.store, signer=node.signer, now=node.now, notary=Verifier(data=data)
+        node.store, signer=node.signer, now=node.now, verifier=Verifier(data=data)
     ).entry_store
     seen.clear()
     entry_store.fold.fold_again([scenario.task])

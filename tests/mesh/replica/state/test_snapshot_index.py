@@ -142,7 +142,7 @@ def test_revocation_reaches_paged_entries(scenario: Scenario) -> None:
     assert last.lane == LANE_DATA and last.leaf
     node.receive([scenario.root.cut(last.leaf, ())])
     table, other = node.replica.table, observer(scenario.mesh)
-    assert sum(not table.counts(n) for n in table.citing(last.leaf)) >= 30
+    assert sum(not table.should_apply(n) for n in table.citing(last.leaf)) >= 30
     other.receive(node.log()[1:])
     assert other.replica.state_hash() == node.replica.state_hash()
     running = observable_state(node)

@@ -89,12 +89,12 @@ def test_table_reflects_the_appended_entry(table: EntryTable) -> None:
 
 
 def test_valid_unparked_entry_is_applied(table: EntryTable) -> None:
-    assert not table.counts(1)
+    assert not table.should_apply(1)
     assert table.required[1] == 1
     table.verdicts[1] = Verdict.COUNTS
-    assert table.counts(1)
+    assert table.should_apply(1)
     table.parked.add(1)
-    assert not table.counts(1)
+    assert not table.should_apply(1)
 
 
 def test_open_entry_gets_its_id_once() -> None:
@@ -102,7 +102,7 @@ def test_open_entry_gets_its_id_once() -> None:
     table = EntryTable()
     n = table.append(b"", entry.header)
     assert table.number == {}
-    table.name(n, entry)
+    table.set_id(n, entry)
     assert (table.ids[n], table.number) == (entry.id, {entry.id: n})
     with pytest.raises(AssertionError, match="already has an id"):
-        table.name(n, entry)
+        table.set_id(n, entry)

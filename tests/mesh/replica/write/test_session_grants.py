@@ -105,7 +105,7 @@ def test_first_grant_that_covers_the_draft_is_chosen(harness: MemberHarness) -> 
     plain, config = put(harness.task, "f", 1), put(harness.task, "x", 1, ns=6)
 
     def covering(*draft: Op) -> bytes:
-        return grants_of(harness).covering(draft, b"", harness.node.now, births=origins).leaf
+        return grants_of(harness).covering(draft, b"", harness.node.now, origins=origins).leaf
 
     assert covering(config) == covering(plain, config) == admin.id
     assert covering(plain) == leaves(grants_of(harness).candidates(b"", harness.node.now))[0]
@@ -127,13 +127,13 @@ def test_draft_is_authorized_at_its_future_seq(harness: MemberHarness) -> None:
     origins = harness.node.replica.store.authorization_origins()
     draft = [put(harness.task, "x", 1, ns=6)]
     with pytest.raises(Denied):
-        grants_of(harness).covering(draft, b"", harness.node.now, births=origins)
+        grants_of(harness).covering(draft, b"", harness.node.now, origins=origins)
     harness.node.receive([within])
-    chosen = grants_of(harness).covering(draft, b"", harness.node.now, births=origins)
+    chosen = grants_of(harness).covering(draft, b"", harness.node.now, origins=origins)
     assert chosen.leaf == within.id
     # Not if another entry will be appended before it.
     with pytest.raises(Denied):
-        grants_of(harness).covering(draft, b"", harness.node.now, births=origins, ahead=1)
+        grants_of(harness).covering(draft, b"", harness.node.now, origins=origins, ahead=1)
 
 
 def test_a_session_is_granted_what_it_lacks_and_may_have(harness: MemberHarness) -> None:
