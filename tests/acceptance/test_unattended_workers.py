@@ -16,6 +16,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from datetime import datetime
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -194,6 +195,16 @@ def small_disk(host: Host) -> Iterator[None]:
         netns.run("umount", "--lazy", str(host.path))
 
 
+def was_superseded(end: Line, task: dict[str, Any]) -> bool:
+    """
+    Whether another attempt had completed the task before this one ended.
+
+    The worker then stops the command, and discards its result even if it ends before the signal.
+    """
+    result = task["result"]
+    return result is not None and datetime.fromisoformat(result["at"]).timestamp() < float(end.at)
+
+
 def check_ledger(soak: Soak, shown: dict[str, Any]) -> int:
     """Return the number of results that were lost because their worker was ended at that moment."""
     ends, starts = soak.ledger("end"), Counter(line.task for line in soak.ledger("start"))
@@ -204,7 +215,11 @@ def check_ledger(soak: Soak, shown: dict[str, Any]) -> int:
     }
     assert results <= {line.result for line in ends}, "a false completion"
     terminated = {line.result for line in soak.ledger("term")}
-    missing = [line for line in ends if line.result not in results | terminated]
+    missing = [
+        line
+        for line in ends
+        if line.result not in results | terminated and not was_superseded(line, shown[line.task])
+    ]
     for line in missing:
         kills = (at_s for host, at_s in soak.kills if host == line.host)
         assert any(abs(at_s - float(line.at)) < UNSTORED_S for at_s in kills), f"lost: {line}"
