@@ -16,7 +16,9 @@ from capability.values import TAG_PAIRS, Value
 from crdt.cells import LOG, REGISTER, SET, DotCell, RegisterCell
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
+from mesh.core import sessions
 from mesh.features.agents.claim_views import claim_for_result
+from mesh.features.agents.registry import agent_of, session_name
 from mesh.features.agents.usage import Run, Used, is_counted, runs_of, took_s
 from mesh.operations.token_scope import parent_before_trash
 from mesh.replica.enforcement import Enforcement
@@ -32,7 +34,7 @@ from mesh.worknode.schema import Kind
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS
 from mesh.worknode.task import Row, row_of
-from mesh.worknode.task_state import COMPLETED, ENDED, is_ok
+from mesh.worknode.task_state import COMPLETED, ENDED, Step, is_ok
 from mesh.worknode.text import Json
 from mesh.worknode.unfinished import sibling_key
 from mesh.worknode.view import Views, kind_of, status_of
@@ -240,12 +242,11 @@ class ItemReader:
             item.result = item.actor(author, claim.session), milliseconds(claim.hlc), at_ms
             claim = claim_for_result(replica, task, result)
             actor = item.actor(replica.author_of(claim.at), claim.session)
-            # Only people's claims have no lease, so a lease identifies an agent.
             item.completion = Completion(
                 actor,
                 at_ms,
                 is_claimed=True,
-                is_agent=claim.value != 0,
+                is_agent=_is_by_agent(replica, task, claim),
                 took_s=took_s(replica, task),
             )
         elif item.state is State.DONE:
@@ -268,6 +269,15 @@ class ItemReader:
             program=program and self._hide(program),
             used=run.used,
         )
+
+
+def _is_by_agent(replica: Replica, task: WorknodeId, claim: Step) -> bool:
+    """Whether a claim on *task* was made by an automated agent rather than by a person."""
+    if not replica.store.worknodes[task].is_exclusive:
+        return claim.value != 0  # Only people's claims have no lease.
+    # No claim on an exclusive task has a lease, so go by the session's name.
+    agent = agent_of(replica, replica.author_of(claim.at), claim.session)
+    return not sessions.is_person(session_name(replica, agent))
 
 
 def storable(text: str) -> str:

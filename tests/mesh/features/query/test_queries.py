@@ -11,6 +11,7 @@ import pytest
 from cli.output import queries, worknodes
 from mesh.core.errors import Conflict, Unavailable, UsageError
 from mesh.features.query.reports import parse_period_start
+from tests.mesh.features.members import mesh_of
 from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 
 NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)"
@@ -83,6 +84,22 @@ async def test_a_report_agrees_with_sql(tmp_path: Path) -> None:
         ]
         query = "SELECT status, count(*) FROM tasks GROUP BY status"
         assert dict((await mesh.do("sql", query=query))["rows"]) == result["by_status"]
+
+
+async def test_a_report_tells_agents_from_people_on_exclusive_tasks(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        await anna.do("voters_add", who="anna")
+        for session, is_person in (("ada", False), ("@bob", True)):
+            for is_exclusive in (False, True):
+                task = await anna.new("task", exclusive=is_exclusive)
+                await anna.do("claim", session, node=task, person=is_person)
+                await anna.do("done", session, node=task, person=is_person)
+        groups = (await anna.do("report"))["by"]
+        assert sorted((group["who"], group["is_agent"], group["finished"]) for group in groups) == [
+            ("ada at anna", True, 2),
+            ("bob at anna", False, 2),
+        ]
 
 
 async def test_sql_counts_depth_from_the_root(tmp_path: Path) -> None:
