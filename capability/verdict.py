@@ -36,7 +36,11 @@ class Verdict(IntEnum):
 
 
 class Reason(StrEnum):
-    """Why a log entry is valid or invalid. Shown to users and auditors; it decides nothing."""
+    """
+    Why a log entry is valid or invalid; informational only.
+
+    The values are keys of `refused` in `mesh status --json`, so they must not be reworded.
+    """
 
     COUNTS = "counts"
     ADOPTED = "adopted"

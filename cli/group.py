@@ -100,7 +100,7 @@ HANDWRITTEN: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
             "Import tasks from another tracker or a list.",
         ),
         "migrate": ("cli.commands.imports:migrate", "Move a SQLite task file into this mesh."),
-        "bridge": ("cli.commands.bridge:bridge", "Share tasks with the agents of another tool."),
+        "bridge": ("cli.commands.bridge:bridge", "Share tasks with Claude Flow's agents."),
     },
     "Web UI and HTTP": {"ui": ("cli.commands.ui:ui", OPERATIONS["ui"].help)},
     "Simulation": {

@@ -72,7 +72,7 @@ def _sections(data: dict[str, Any], backlog: dict[str, int]) -> Iterator[tuple[s
         [*ready, *([f"and {more} more: mesh ready"] if more > 0 else [])],
     )
     yield (
-        "waits for a person",
+        "stuck tasks that need a person",
         [f"{backlog['stuck']}: mesh ready --explain"] if backlog["stuck"] else [],
     )
     yield "recently finished", _rows((item, f"by {or_dash(item['by'])}") for item in data["ended"])

@@ -69,7 +69,7 @@ def _show(app: App, interval_s: float, fetch: Callable[[], tuple[Any, str]]) -> 
     if app.is_json or not sys.stdout.isatty():
         app.line(data, f"{_now()}\n{text}\n")
     else:
-        _redraw(app, f"{text}\n{_now()}, every {interval_s:g} s; Ctrl-C ends it")
+        _redraw(app, f"{text}\n{_now()}, every {interval_s:g} s; Ctrl-C to stop")
 
 
 def _now() -> str:

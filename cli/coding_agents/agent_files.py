@@ -11,6 +11,7 @@ import json
 import re
 import shlex
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -63,6 +64,11 @@ EVENTS: Final[dict[str, dict[str, str]]] = {
     "opencode": {"start": "", "use": "", "stop": ""},
 }
 _LINE: Final = (
+    "This project's tasks are shared with other agents. Run `mesh prime` to see your claimed "
+    "tasks, the ready tasks and past decisions."
+)
+#: The wording that earlier releases wrote, which must still be recognized in projects' files.
+_EARLIER_LINE: Final = (
     "The work on this project is shared in a mesh: `mesh prime` says what is going on, what is "
     "free and what was decided."
 )
@@ -91,7 +97,7 @@ def config_files(agent: str, folder: Path, command: str) -> list[ConfigFile]:
     *command* is the command line with which the agent's hooks run `mesh`.
     """
     found = _of_agent(agent, folder, command)
-    return [_text_block(folder / "AGENTS.md", _LINE), *found]
+    return [_either_wording(_text_block(folder / "AGENTS.md", _LINE)), *found]
 
 
 def mcp_config(agent: str, folder: Path, command: str) -> ConfigFile:
@@ -140,7 +146,8 @@ def _of_agent(agent: str, folder: Path, command: str) -> list[ConfigFile]:
         case "cursor":
             found.append(_hooks(folder / ".cursor" / "hooks.json", agent, calls))
             # The editor ignores the output of the session start hook.
-            found.append(_owned_file(folder / ".cursor" / "rules" / "mesh.mdc", _RULE))
+            rule = _owned_file(folder / ".cursor" / "rules" / "mesh.mdc", _RULE)
+            found.append(_either_wording(rule))
         case "opencode":
             plugin = Path(__file__).with_name("opencode.js").read_text(encoding="utf-8")
             text = plugin.replace('"mesh"', json.dumps(command))
@@ -161,6 +168,17 @@ def _hook_command(agent: str, event: str, command: str) -> str:
 
 
 # -- whole files and lines ----------------------------------------------------------------------
+
+
+def _either_wording(config: ConfigFile) -> ConfigFile:
+    """Make *config* treat the instruction line of earlier releases like the current one."""
+
+    def apply(edit: Callable[[str], str], before: str) -> str:
+        current = before.replace(_EARLIER_LINE, _LINE)
+        after = edit(current)
+        return before if after == current else after
+
+    return ConfigFile(config.path, partial(apply, config.add), partial(apply, config.drop))
 
 
 def _owned_file(path: Path, text: str) -> ConfigFile:

@@ -1,7 +1,7 @@
-// Tells OpenCode of the mesh; `mesh setup opencode` writes it, `--remove` takes it away.
+// OpenCode plugin for the mesh. Written by `mesh setup opencode`; `--remove` deletes it.
 import { execFile } from "node:child_process"
 
-// What the mesh has to say at a moment of a session. Whatever goes wrong, the agent goes on.
+// Run `mesh hook` for a session event. Any failure gives an empty reply, so the agent continues.
 function ask(moment, sessionID, directory, more = {}) {
   return new Promise((resolve) => {
     const call = `${"mesh"} hook ${moment} --for opencode`
@@ -21,7 +21,7 @@ function ask(moment, sessionID, directory, more = {}) {
 function memory(directory) {
   const texts = new Map()
   return {
-    // The same text for a whole session, so that the model's cache holds.
+    // Reuse the text for the whole session, so that the model's prompt cache stays valid.
     async push(sessionID, add) {
       if (!texts.has(sessionID)) texts.set(sessionID, (await ask("start", sessionID, directory)).text)
       if (texts.get(sessionID)) add(texts.get(sessionID))
@@ -66,7 +66,7 @@ export default {
       event: async ({ event }) => {
         if (event.type !== "session.idle") return
         const id = event.properties.sessionID
-        // A prompt would restart a finished subagent, and the claims are its parent's.
+        // A prompt would restart a finished subagent, whose claims belong to its parent.
         const session = await client.session.get?.({ path: { id } }).catch(() => undefined)
         if (session?.data?.parentID) return
         const reply = await ask("stop", id, directory)

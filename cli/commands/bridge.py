@@ -1,4 +1,4 @@
-"""`mesh bridge`: share one task list between the mesh's agents and another tool's."""
+"""`mesh bridge`: share one task list between the mesh's agents and Claude Flow's."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from cli.parsing.options import command, global_options
 from mesh.core.errors import Conflict
 
 
-@click.group("bridge", short_help="Share tasks with the agents of another tool.")
+@click.group("bridge", short_help="Share tasks with Claude Flow's agents.")
 @global_options
 def bridge() -> None:
-    """Share a task list with the agents of another tool, such as Claude Flow, while both run."""
+    """Share a task list with the agents of Claude Flow, while both systems run."""
 
 
 @command("claude-flow")
@@ -81,7 +81,7 @@ def claude_flow(app: App, path: Path, **options: Any) -> None:
     with _exclusive(app, path):
         trio.run(run)
     app.done(
-        counts, f"{counts['there']} done by the other tool's agents, {counts['here']} by the mesh's"
+        counts, f"{counts['there']} done by Claude Flow's agents, {counts['here']} by the mesh's"
     )
 
 

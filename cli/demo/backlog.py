@@ -16,7 +16,7 @@ _POLL_S: Final = 0.5
 #: A scripted agent: it sleeps for a second or two and prints a result.
 _WORK: Final = (
     "import os, random, time; time.sleep(random.uniform(0.5, 2)); "
-    "print('what came of', os.environ['MESH_TASK_TITLE'])"
+    "print('Result of', os.environ['MESH_TASK_TITLE'])"
 )
 #: The share of the backlog after which one node is killed.
 _KILL_AFTER: Final = 0.3

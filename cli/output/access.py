@@ -18,8 +18,8 @@ def roles(found: list[dict[str, Any]]) -> str:
         (spec["name"], or_dash(spec["model"]), spec["help"], ", ".join(spec["allows"]))
         for spec in found
     ]
-    if fits(rows, ("ROLE", "MODEL", "DESCRIPTION", "MAY")):
-        return table(rows, ("ROLE", "MODEL", "DESCRIPTION", "MAY"))
+    if fits(rows, ("ROLE", "MODEL", "DESCRIPTION", "PERMISSIONS")):
+        return table(rows, ("ROLE", "MODEL", "DESCRIPTION", "PERMISSIONS"))
     entries = (
         (name, "" if model == UNKNOWN else f" ({model})", *rest) for name, model, *rest in rows
     )
@@ -135,9 +135,9 @@ def audit(data: dict[str, Any]) -> str:
         for entry in data["entries"]
         for action in entry["did"] or [{"did": "unknown operation", "worknode": None}]
     ]
-    lines = [table(rows, ("AT", "BY", "DID", "ON", "GRANT", "")) or "nothing was written"]
+    lines = [table(rows, ("AT", "BY", "ACTION", "ITEM", "GRANT", "")) or "nothing was written"]
     for leaf, links in data["chains"].items():
-        lines += ["", f"{labels[leaf]} by these grants:", *map(_link, links)]
+        lines += ["", f"{labels[leaf]} authorized by this chain of grants:", *map(_link, links)]
     if data["file"]:
         lines += ["", f"✓ {data['file']}", "  to verify: python tools/verify_audit.py FILE"]
     return "\n".join(lines)
@@ -168,8 +168,11 @@ def _link(link: dict[str, Any]) -> str:
     to = link["to_name"] or link["to"][:8]
     what = f"a {link['kind']}" if link["kind"] != "member" else to
     where = ", ".join(one_line(item["title"]) or short(item) for item in link["on"])
-    until = f"until {link['expires_at']}" if link["expires_at"] else "permanently"
-    lines = [f"{link['at']}  {by} let {what} {', '.join(link['allows'])} {until}, on {where}"]
+    until = f"until {link['expires_at']}" if link["expires_at"] else "with no expiry"
+    lines = [
+        f"{link['at']}  {by} granted {what} access to {where}, {until}",
+        f"    permissions: {', '.join(link['allows'])}",
+    ]
     lines += [f"    {caveat}" for caveat in link["caveats"]]
     lines += [f"    {one_line(revocation)}" for revocation in link["revoked"]]
     lines += [] if link["counts"] else [f"    invalid: {link['reason']}"]

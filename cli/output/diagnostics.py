@@ -120,7 +120,7 @@ def _check_pending(status: dict[str, Any]) -> Iterator[Finding]:
         yield Finding(
             "parked",
             False,
-            f"{count(status['parked'], 'entry', 'entries')} stamped in the future",
+            f"{count(status['parked'], 'entry', 'entries')} with a future timestamp",
             "check the clocks of this machine and of the authors; the entries apply when due",
         )
 
@@ -274,7 +274,7 @@ def clock(status: dict[str, Any]) -> Finding | None:
     skew = (status["clock"] or {}).get("skew_ms")
     if skew is None or not peers:
         return None
-    measured = f"{skew:+d} ms against its peers"
+    measured = f"{skew:+d} ms relative to its peers"
     # `skew_ms` is the peer's clock minus ours.
     behind = [peer for peer in peers if peer["skew_ms"] > SKEW_MS_MAX]
     ahead = [peer for peer in peers if peer["skew_ms"] < -SKEW_MS_MAX]

@@ -14,7 +14,7 @@ def imported(report: dict[str, Any]) -> str:
     counts.append(f"{len(report['skipped']) + report.get('skipped_not_shown', 0)} skipped")
     if report["superseded"]:
         counts.append(f"{report['superseded']} superseded by newer lines")
-    lines = [("would be: " if report.get("dry_run") else "✓ ") + ", ".join(counts)]
+    lines = [("dry run: " if report.get("dry_run") else "✓ ") + ", ".join(counts)]
     if "counts" in report:
         found = [f"{n} {name}" for name, n in report["counts"].items() if type(n) is int]
         lines.append(f"found: {', '.join(found)}")

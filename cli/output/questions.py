@@ -8,7 +8,7 @@ from cli.output.render import done, elapsed, one_line, seconds_since, short
 
 
 def ask(data: dict[str, Any]) -> str:
-    return f"{done('parked', data)}\n  it waits for: mesh answer {short(data)} TEXT"
+    return f"{done('asked a question on', data)}\n  answer with: mesh answer {short(data)} TEXT"
 
 
 def answer(data: dict[str, Any]) -> str:

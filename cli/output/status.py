@@ -49,7 +49,7 @@ _WAITING: Final = (
     ("pending", "local writes not yet in the log"),
     ("deferred", "entries ahead of a gap in their log"),
     ("waiting", "entries from unknown authors"),
-    ("parked", "entries stamped in the future"),
+    ("parked", "entries with a future timestamp"),
     ("undecided", "operations on items not yet received"),
     ("lent", "bootstrap entries to be verified"),
     ("unsent", "own entries that no peer has yet"),

@@ -18,7 +18,7 @@ def ready(data: list[dict[str, Any]] | dict[str, Any] | None) -> str:
         return list_(data) if "more" in data else claim(data)
     if data and "why" in data[0]:
         rows = [(short(item), item["title"], item["why"] or "ready") for item in data]
-        return table(rows, ("ID", "TITLE", ""))
+        return table(rows, ("ID", "TITLE", "WHY"))
     return list_(data) if data else "nothing is ready"
 
 

@@ -18,7 +18,7 @@ def token_list(found: list[dict[str, Any]]) -> str:
         (item["name"], label(item["session"]), ", ".join(item["may"]), item["expires_at"])
         for item in found
     ]
-    return table(rows, ("TOKEN", "SESSION", "MAY", "UNTIL")) or "no tokens"
+    return table(rows, ("TOKEN", "SESSION", "ALLOWS", "UNTIL")) or "no tokens"
 
 
 def token_revoke(token: dict[str, Any]) -> str:

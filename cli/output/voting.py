@@ -23,9 +23,9 @@ def voters_list(data: dict[str, Any]) -> str:
     if not data["can_decide"]:
         last = "no majority is reachable: only exclusive tasks and consensus fields have to wait"
     elif data["term"] is None:
-        last = "can decide; no recent requests"
+        last = "a majority is reachable; no recent requests"
     else:
-        last = f"can decide; term {data['term']}"
+        last = f"a majority is reachable; Raft term {data['term']}"
     if stay := data.get("stay"):
         tasks = count(stay, "open task stays with its", "open tasks stay with their")
         last += (

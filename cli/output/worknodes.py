@@ -23,7 +23,7 @@ _REVIEW_FIELDS: Final = frozenset({"delivered", "attested", "reviewed", "overrid
 
 
 def create(data: dict[str, Any]) -> str:
-    return done("exists already:" if data["existed"] else "created", data) + _future_warning(data)
+    return done("already exists:" if data["existed"] else "created", data) + _future_warning(data)
 
 
 def update(data: dict[str, Any]) -> str:
@@ -257,7 +257,7 @@ def history(rows: list[dict[str, Any]]) -> str:
 
     On a narrow terminal, the rows are grouped by time and author.
     """
-    header = ("AT", "BY", "DID", "FIELD", "VALUE", "")
+    header = ("AT", "BY", "ACTION", "FIELD", "VALUE", "")
     shown = [
         (
             row["at"],
@@ -265,7 +265,9 @@ def history(rows: list[dict[str, Any]]) -> str:
             row["did"],
             row["field"] or "",
             truncate(_written(row["value"], row.get("text"))),
-            "" if row["counts"] and not row["reason"] else f"({row['reason'] or 'parked'})",
+            ""
+            if row["counts"] and not row["reason"]
+            else f"({row['reason'] or 'its timestamp is in the future'})",
         )
         for row in rows
         if not _is_internal(row["field"] or "")

@@ -46,6 +46,7 @@ from mesh.gossip.limits import HELLO_BYTES_MAX
 from mesh.gossip.messages import EXT_NAME, GoodbyeCode, Hello, Join
 from mesh.replica.bootstrap.sender import FEATURE_BOOTSTRAP, FEATURE_PAGED_STATES, FEATURE_STATES
 from mesh.replica.replica import RESTORED, RULES_VERSION, Replica
+from mesh.replica.state.rejections import describe_rejection
 from mesh.replica.write.grants import revoked_by
 from mesh.swarm.confirmations import FEATURE_CONFIRM
 from mesh.swarm.heartbeats import FEATURE_BEATS
@@ -305,7 +306,7 @@ def _invalid_grant_reason(entries: tuple[Entry, ...], replica: Replica) -> str:
         if replica.entry_store.ledger.grant(entry.id) is not None:
             verdict, reason = replica.entry_store.ledger.validate(entry.header, entry.id)
             if verdict is Verdict.VOID:
-                return f"your grant is invalid: {reason}"
+                return f"your grant is invalid: {describe_rejection(reason)}"
             if cuts := replica.entry_store.ledger.cuts_of(entry.id):
                 return revoked_by(replica.entry_store.ledger, cuts[0])
     return ""
@@ -354,7 +355,8 @@ def _verify_links(entries: tuple[Entry, ...], mesh_id: bytes, peer: NodeKey) -> 
         grant = decode_grant(entry.body)
         derived = derive(authority, grant, header=entry.header, grant_id=entry.id)
         if isinstance(derived, Reason):
-            raise Refused(GoodbyeCode.NOT_A_MEMBER, f"your grant is invalid: {derived}")
+            reason = describe_rejection(derived)
+            raise Refused(GoodbyeCode.NOT_A_MEMBER, f"your grant is invalid: {reason}")
         authority, author, leaf, member = derived, grant.audience, entry.id, entry
     if peer != author or (grant is not None and grant.akind != MEMBER):
         raise Refused(GoodbyeCode.NOT_A_MEMBER, "your grant chain was issued for another key")

@@ -102,7 +102,7 @@ def _state_problem(store: SqliteStore, mesh_id: bytes) -> str:
         waiting_problem = (
             ""
             if same_waiting_ops(from_snapshot, replayed)
-            else "the operations that wait for an origin"
+            else "the operations on items not yet received"
         )
         return difference(from_snapshot, replayed) or waiting_problem
     except Exception as error:  # noqa: BLE001 - a peer's snapshot can cause any error

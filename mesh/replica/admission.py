@@ -37,9 +37,9 @@ from mesh.replica.entry_buffer import EntryBuffer, LaneKey
 from mesh.replica.state.entry_store import EntryStore
 
 _REFUSED: Final = {
-    Placement.STALE: "stamp not after the one before it",
-    Placement.FULL: "lane is full",
-    Placement.FOREIGN: "genesis of another mesh",
+    Placement.STALE: "timestamp is not after the previous entry's",
+    Placement.FULL: "the author's log is full",
+    Placement.FOREIGN: "first entry of a different mesh",
 }
 
 
@@ -219,7 +219,7 @@ class Admission:
             # Only this node's key can sign it, so the home has been copied.
             outcome.own_branch = True
         if header.author == self.own and placement in (Placement.BRANCH, Placement.MISMATCH):
-            self.refuse(entry, "another branch of this node's own log", outcome)
+            self.refuse(entry, "conflicts with this node's own log", outcome)
             return False
         match placement:
             case Placement.NEXT | Placement.BRANCH:

@@ -206,7 +206,7 @@ def _notification_writes(
     text = title_of(replica, alert)
     if subject is not None:
         text += f"\nmesh show {short_id(replica, subject)}"
-    text += f"\nmesh escalation end {short_id(replica, alert)} ends this"
+    text += f"\nto end this escalation: mesh escalation end {short_id(replica, alert)}"
     return (
         Create(alert, "message", shared_key=key),
         SetRegister(message, NS_PLAIN, "title", title_of(replica, alert)),

@@ -426,10 +426,10 @@ class Backlog:
     def _blockers_of(self, node: WorknodeId) -> Obstacle | None:
         if needs := self._open_needs(node):
             if circle := self.dependency_path(node, node):
-                return Obstacle(WaitReason.CYCLE, "waits for itself:", circle)
+                return Obstacle(WaitReason.CYCLE, "is in a dependency cycle:", circle)
             return Obstacle(WaitReason.DEPENDENCIES, "waits for", needs)
         below = self._open_below(node)
-        return Obstacle(WaitReason.SUBTASKS, "has open tasks below it", below) if below else None
+        return Obstacle(WaitReason.SUBTASKS, "has open subtasks:", below) if below else None
 
     def needed_by(self, node: WorknodeId) -> list[WorknodeId]:
         """Return the items that directly depend on the item *node*."""

@@ -114,7 +114,7 @@ def own_obstacle(
             WaitReason.MARKED if status in STARTED else WaitReason.STATUS, f"is {status}"
         )
     if expires_ms is not None and expires_ms <= now_ms:
-        return Obstacle(WaitReason.EXPIRED, "is expired")
+        return Obstacle(WaitReason.EXPIRED, "has expired")
     if retry_ms > now_ms:
         return Obstacle(WaitReason.DEFERRED, f"is deferred for {_span(retry_ms - now_ms)}")
     return None
@@ -125,11 +125,11 @@ def inherited_obstacle(
 ) -> Obstacle | None:
     """Return why a cancelled, paused or deferred ancestor blocks the tasks below it, or None."""
     if status == "cancelled":
-        return Obstacle(WaitReason.ANCESTOR, "is part of cancelled work:", (ancestor,))
+        return Obstacle(WaitReason.ANCESTOR, "has a cancelled ancestor:", (ancestor,))
     if is_paused:
-        return Obstacle(WaitReason.PAUSED, "is paused with", (ancestor,))
+        return Obstacle(WaitReason.PAUSED, "has a paused ancestor:", (ancestor,))
     if not_before_ms > now_ms:
-        why = f"is deferred for {_span(not_before_ms - now_ms)} with"
+        why = f"is deferred for {_span(not_before_ms - now_ms)} by its ancestor"
         return Obstacle(WaitReason.DEFERRED, why, (ancestor,))
     return None
 
@@ -189,7 +189,9 @@ def inherited_dependencies(
             ]
     blocking = tuple(need for need in outside if need not in waiters)
     return (
-        Obstacle(WaitReason.ANCESTOR, "has a parent that waits for", blocking) if blocking else None
+        Obstacle(WaitReason.ANCESTOR, "has an ancestor that waits for", blocking)
+        if blocking
+        else None
     )
 
 

@@ -91,10 +91,10 @@ def integer(field: Field, raw: Json) -> int:
 
 def _range(field: Field) -> str:
     if field.least is not None and field.most is not None:
-        return f"give {field.least} to {field.most}"
+        return f"use a number from {field.least} to {field.most}"
     if field.least is not None:
-        return f"give {field.least} or more"
-    return "give a whole number" if field.most is None else f"give {field.most} or less"
+        return f"use {field.least} or more"
+    return "use a whole number" if field.most is None else f"use {field.most} or less"
 
 
 def _boolean(raw: Json) -> bool:

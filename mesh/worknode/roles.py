@@ -68,9 +68,9 @@ _COORDINATOR: Final = _WORKER | p.APPROVE | p.DELEGATE | p.PLAN | p.ARCHIVE
 BUILT_IN_ROLES: Final[Mapping[str, Role]] = {
     role.name: role
     for role in (
-        Role("member", p.MEMBER, "works on everything, and may invite others"),
-        Role("root", p.ALL, "does everything except revoke the founder"),
-        Role("steward", _COORDINATOR | p.REVOKE, "admits and revokes members"),
+        Role("member", p.MEMBER, "creates, edits and claims items; can invite others"),
+        Role("root", p.ALL, "has every permission, but cannot revoke the founder"),
+        Role("steward", _COORDINATOR | p.REVOKE, "a coordinator that can also revoke members"),
         Role("coordinator", _COORDINATOR, "plans, assigns work and releases others' claims"),
         Role("worker", _WORKER, "claims and finishes tasks; cannot invite"),
         Role("validator", p.READ | p.COMMENT | p.APPROVE, "reads, comments and approves"),
@@ -78,8 +78,8 @@ BUILT_IN_ROLES: Final[Mapping[str, Role]] = {
         Role(
             "implementation", _WORKER & ~p.EXECUTE, "claims and finishes the tasks of its project"
         ),
-        Role("validation", _VALIDATION, "checks and attests deliveries"),
-        Role("observer", p.READ, "reads everything and changes nothing"),
+        Role("validation", _VALIDATION, "claims validation tasks and approves others' work"),
+        Role("observer", p.READ, "has read-only access"),
     )
 }
 

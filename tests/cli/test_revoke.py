@@ -37,12 +37,12 @@ def test_one_command_revokes_a_node(two: tuple[Machine, Machine]) -> None:
     while not carl.ok("status")["revoked"] and time.monotonic() < deadline_s:
         time.sleep(0.1)
     error = carl.fails(6, "create", "After")
-    assert "took back" in error["message"] and "stolen laptop" in error["message"]
+    assert "revoked write access" in error["message"] and "stolen laptop" in error["message"]
     status = carl.run("status").stdout
     assert "stolen laptop" in status and "mesh doctor --repair --ticket" in status
     assert "revoked  carl" in anna.run("status").stdout
     assert [item["id"] for item in anna.ok("list")] == [node]
-    assert "took back" in anna.fails(5, "revoke", "carl", "--yes")["message"]
+    assert "revoked write access" in anna.fails(5, "revoke", "carl", "--yes")["message"]
 
 
 def test_invalidated_writes_stay_in_the_history(two: tuple[Machine, Machine]) -> None:
@@ -64,7 +64,10 @@ def test_only_a_named_session_can_be_revoked_individually(running: Machine) -> N
     running.ok("create", "Task")
     running.ok("ready", "--claim", "--session", "coder")
     assert running.ok("revoke", "coder", "--yes")["what"] == "agent"
-    assert "took back" in running.fails(6, "create", "More", "--session", "coder")["message"]
+    assert (
+        "revoked write access"
+        in running.fails(6, "create", "More", "--session", "coder")["message"]
+    )
     running.ok("create", "By another", "--session", "painter")
     running.ok("create", "By the node")
 

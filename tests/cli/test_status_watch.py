@@ -80,7 +80,7 @@ def test_terminal_is_redrawn_and_ctrl_c_is_not_an_error(running: Machine) -> Non
         try:
             seen = until(read, r"(?s)\x1b\[H.*\x1b\[J.*\x1b\[H.*\x1b\[J")
             frame = seen.split("\x1b[H")[1].split("\x1b[J")[0]
-            assert len(frame.split("\n")) <= 24 and "Ctrl-C ends it" in frame
+            assert len(frame.split("\n")) <= 24 and "Ctrl-C to stop" in frame
             running.ok("down")
             until(read, "the node is not running")
         finally:

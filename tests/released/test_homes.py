@@ -16,6 +16,9 @@ from mesh.worknode.store import STATUS
 from tests.released.compare import differences
 from tests.released.home import HERE, extract, views
 
+#: Sentences for people that were reworded after they were recorded.
+REWORDED = {"waits to be sealed": "saved locally, not yet in the log"}
+
 
 @pytest.fixture(params=sorted(path.name.split(".")[0] for path in HERE.glob("*.tar.xz")))
 def release(request: pytest.FixtureRequest) -> str:
@@ -29,7 +32,10 @@ def home(release: str, tmp_path: Path) -> Path:
 
 
 def test_released_home_shows_the_same_state(release: str, home: Path) -> None:
-    before: dict[str, Any] = json.loads((HERE / f"{release}.json").read_text())
+    recorded = (HERE / f"{release}.json").read_text()
+    for old, new in REWORDED.items():
+        recorded = recorded.replace(json.dumps(old), json.dumps(new))
+    before: dict[str, Any] = json.loads(recorded)
     now = views(home)
     assert now["status"]["state_hash"] == before["status"]["state_hash"]
     assert differences(before, now) == []

@@ -229,5 +229,7 @@ def _verdict(name: str, transcript: Transcript) -> Report:
 
 def _refused(name: str, transcript: Transcript) -> Report:
     reason = f"{name} had no permission to use {', '.join(transcript.refusals)}"
-    reason += f", and said: {transcript.answer.strip()}" if transcript.answer.strip() else ""
+    reason += (
+        f"; its last message: {transcript.answer.strip()}" if transcript.answer.strip() else ""
+    )
     return Report(Outcome.TASK_FAILED, reason[:_REASON_CHARACTERS_MAX])

@@ -29,7 +29,7 @@ $task$acceptance$context$prerequisites$attempts$workspace$answers$comments$finis
 
 _FINISH: Final = """\
 Do only this task, and run the checks that apply. In a git repository, commit your work on the \
-current branch and do not push. Nobody reads along, so do not wait for replies.
+current branch and do not push. No one is watching this session, so do not wait for replies.
 
 Start the last paragraph of your final message with one of these:
 

@@ -28,6 +28,7 @@ from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.replica.state.authorize import authorize_op
 from mesh.replica.state.entry_store import EntryStore
+from mesh.replica.state.rejections import describe_rejection
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, iso
@@ -273,7 +274,8 @@ def _operations(replica: Replica, entry: Entry, n: int) -> list[AuditOperation]:
                 seq=entry.header.seq,
                 origins=origins,
             )
-            reason = None if validation.verdict is Verdict.COUNTS else validation.reason
+            if validation.verdict is not Verdict.COUNTS:
+                reason = describe_rejection(validation.reason)
         exists = replica.store.exists(op.node)
         operations.append(
             {

@@ -10,20 +10,21 @@ from capability.links import AuthorityEntry
 from crdt.hlc import milliseconds
 from mesh.features.access.references import WorknodeRef
 from mesh.operations.context import Context
+from mesh.replica.state.rejections import describe_rejection
 from mesh.replica.write.grants import revoked_by
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.text import id_text, iso
 
 _KINDS: Final = {bodies.MEMBER: "member", bodies.JOIN: "ticket", bodies.SESSION: "session"}
 _CAVEATS: Final = {
-    bodies.CAVEAT_OPS: "only operations",
-    bodies.CAVEAT_FIELDS: "only fields",
-    bodies.CAVEAT_SEQ: "entries at most",
-    bodies.CAVEAT_DEPTH: "links at most",
-    bodies.CAVEAT_SESSION: "only session",
-    bodies.CAVEAT_CHILD_PERMS: "passes on at most",
-    bodies.CAVEAT_GRANTS: "uses",
-    bodies.CAVEAT_ISSUE_BEFORE: "to be used before",
+    bodies.CAVEAT_OPS: "allowed operations",
+    bodies.CAVEAT_FIELDS: "allowed fields",
+    bodies.CAVEAT_SEQ: "maximum log entries",
+    bodies.CAVEAT_DEPTH: "maximum chain length",
+    bodies.CAVEAT_SESSION: "restricted to session",
+    bodies.CAVEAT_CHILD_PERMS: "may delegate only",
+    bodies.CAVEAT_GRANTS: "maximum uses",
+    bodies.CAVEAT_ISSUE_BEFORE: "must be used before",
 }
 _CODES: Final = {code: name[3:].lower() for name, code in vars(ops).items() if name[:3] == "OP_"}
 
@@ -79,7 +80,7 @@ def _link(context: Context, act: AuthorityEntry) -> ChainLink:
         "by": act.header.author.hex(),
         "by_name": label(act.header.author),
         "counts": act.counts,
-        "reason": None if act.counts else str(act.reason),
+        "reason": None if act.counts else describe_rejection(act.reason),
     }
     if grant is None:
         return link
@@ -117,13 +118,13 @@ def _caveat(key: int, value: object) -> str:
     """
     name = _CAVEATS.get(key)
     if name is None:
-        return f"caveat {key}, which denies everything"
+        return f"unknown restriction {key}: this grant allows nothing"
     if key == bodies.CAVEAT_CHILD_PERMS and isinstance(value, int):
-        return f"{name} {', '.join(permissions.names(value)).lower()}"
+        return f"{name}: {', '.join(permissions.names(value)).lower()}"
     if key == bodies.CAVEAT_ISSUE_BEFORE and isinstance(value, int):
-        return f"{name} {iso(value)}"
+        return f"{name}: {iso(value)}"
     if key == bodies.CAVEAT_OPS and isinstance(value, tuple):
-        return f"{name} {', '.join(_CODES.get(code, str(code)) for code in value)}"
+        return f"{name}: {', '.join(_CODES.get(code, str(code)) for code in value)}"
     if isinstance(value, tuple):
-        return f"{name} {', '.join(map(str, value))}"
-    return f"{name} {value.hex() if isinstance(value, bytes) else value}"
+        return f"{name}: {', '.join(map(str, value))}"
+    return f"{name}: {value.hex() if isinstance(value, bytes) else value}"

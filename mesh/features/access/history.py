@@ -21,6 +21,7 @@ from mesh.features.agents.registry import session_label
 from mesh.operations.args import HistoryArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.replica.state.rejections import describe_rejection
 from mesh.worknode.levels import DECISIONS
 from mesh.worknode.resolve import resolve
 from mesh.worknode.schema import NAMESPACE_NAMES
@@ -150,7 +151,7 @@ def invalid_reason(replica: Replica, views: Views, entry: Entry) -> str:
         reason, leaf = act.reason, act.header.leaf
     cut = next(iter(ledger.cuts_of(leaf)), None)
     if reason is not Reason.REVOKED or cut is None or cut.cut is None:
-        return str(ledger.validate(entry.header, entry.id)[1])
+        return describe_rejection(ledger.validate(entry.header, entry.id)[1])
     revocation = f"revoked by {views.author_name(cut.header.author)}"
     return f"{revocation}: {cut.cut.text}" if cut.cut.text else revocation
 
@@ -215,7 +216,7 @@ def _pending_rows(replica: Replica, views: Views, worknode_id: WorknodeId) -> li
                 "session_name": sessions.label(row.session) or None,
                 "entry": None,
                 "counts": True,
-                "reason": "waits to be sealed",
+                "reason": "saved locally, not yet in the log",
                 "did": {"SetRegister": "set", "Increment": "increment"}.get(
                     type(write).__name__, "append"
                 ),

@@ -220,7 +220,7 @@ class _Source:
             return None
         parsed = _nanoseconds(text)
         if parsed is None:
-            self.reject(key, "an instant")
+            self.reject(key, "a timestamp")
         return parsed
 
 

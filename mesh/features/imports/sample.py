@@ -15,17 +15,17 @@ from typing import Any, Final
 from crdt.classes import define, field
 
 _START: Final = datetime(2025, 11, 3, 8, 0, tzinfo=UTC)
-_EPICS: Final = ("Join", "Storage", "Gossip", "Command line", "Simulator", "Documents")
-_VERBS: Final = ("Add", "Fix", "Measure", "Document", "Simplify", "Test", "Bound", "Review")
+_EPICS: Final = ("Join", "Storage", "Gossip", "Command line", "Simulator", "Documentation")
+_VERBS: Final = ("Add", "Fix", "Measure", "Document", "Simplify", "Test", "Optimize", "Review")
 _THINGS: Final = (
     "the handshake",
     "the write path",
     "error messages",
-    "the frontier",
-    "back-off",
+    "the search index",
+    "retries",
     "snapshots",
     "the tree view",
-    "time-outs",
+    "timeouts",
     "progress bars",
     "the log",
 )
@@ -49,7 +49,7 @@ class _Sample:
         record: dict[str, Any] = {
             "id": source_id,
             "title": title,
-            "description": f"{title}, so that nobody has to think about it again.",
+            "description": f"{title} before the next release.",
             "status": status,
             "priority": self.rng.randrange(5),
             "issue_type": type_,
@@ -81,7 +81,7 @@ class _Sample:
     def epics(self) -> list[str]:
         names = [f"wm-e{index}" for index in range(len(_EPICS))]
         for index, (name, title) in enumerate(zip(names, _EPICS, strict=True)):
-            record = self.issue(name, f"{title} works for everybody", "epic", index)
+            record = self.issue(name, f"{title} improvements", "epic", index)
             if index >= 4:
                 self.link(record, names[index - 4], "parent-child")
         return names

@@ -80,7 +80,7 @@ async def set_(context: Context, args: BudgetSetArgs) -> BudgetView:
 def _period_s(text: str) -> int | None:
     if text == _ALL_TIME:
         return None
-    hint = f"give {', '.join(_PERIODS_S)}, {_ALL_TIME}, or a duration such as 8h"
+    hint = f"use {', '.join(_PERIODS_S)}, {_ALL_TIME}, or a duration such as 8h"
     try:
         seconds = _PERIODS_S.get(text) or parse_duration(text)
     except UsageError:

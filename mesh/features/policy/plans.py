@@ -139,7 +139,7 @@ class Plan:
             is_within(path, scope.files) for scope in (current, *before)
         ):
             later = [scope.name for scope in self.phases if is_within(path, scope.files)]
-            when = f", but within {' and '.join(later)}" if later else ""
+            when = f", but is allowed in {' and '.join(later)}" if later else ""
             return (
                 f"{path} is outside of the phase {current.name} ({', '.join(current.files)}){when}"
             )

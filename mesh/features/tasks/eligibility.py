@@ -83,7 +83,11 @@ def over_budget(context: Context, task_id: WorknodeId) -> Obstacle | None:
     spent = tuple(
         spending.subtree for spending in spending_on(context.node, task_id) if spending.is_exhausted
     )
-    return Obstacle(WaitReason.BUDGET, "waits for the budget of", spent) if spent else None
+    return (
+        Obstacle(WaitReason.BUDGET, "is blocked by the exhausted budget of", spent)
+        if spent
+        else None
+    )
 
 
 @define(eq=False)
@@ -141,9 +145,12 @@ class Eligibility:
     def _for_caller(self, task_id: WorknodeId) -> Obstacle | None:
         node = self.context.node
         if not self._may_claim(task_id):
-            return Obstacle(WaitReason.NO_PERMISSION, "is outside what you may claim")
+            return Obstacle(WaitReason.NO_PERMISSION, "is outside your permission to claim")
         if not self._grant_lasts(task_id):
-            return Obstacle(WaitReason.NO_PERMISSION, "would outlast your grant to help there")
+            return Obstacle(
+                WaitReason.NO_PERMISSION,
+                "needs a helper grant; yours is withdrawn or expires too soon",
+            )
         row = node.tasks.row(task_id)
         is_takeover = row is not None and row.holder is not None
         if is_takeover and (obstacle := node.tasks.held_back(task_id, node.now().wall_ms)):
@@ -170,12 +177,12 @@ class Eligibility:
         context, only_checks = self.context, self.task_filter.checks
         checked = checked_task(context.node.replica.store, task_id)
         if checked is None:
-            return Obstacle(WaitReason.ROLE, "is not a check") if only_checks else None
+            return Obstacle(WaitReason.ROLE, "is not a validation task") if only_checks else None
         is_validator = only_checks or VALIDATE in (self._skills or ())
         if not is_validator or not permission_filter(context, APPROVE)(checked):
-            return Obstacle(WaitReason.ROLE, "is a check, for validators only")
+            return Obstacle(WaitReason.ROLE, "is a validation task, for validators only")
         if is_own_delivery(context, checked):
-            return Obstacle(WaitReason.OWN_DELIVERY, "checks your own delivery")
+            return Obstacle(WaitReason.OWN_DELIVERY, "validates work that you submitted yourself")
         return None
 
     def _repository(self, task_id: WorknodeId) -> Obstacle | None:

@@ -81,7 +81,8 @@ async def handoff(context: Context, args: HandoffArgs) -> WorkView:
             hint="see who is working on what: mesh agents",
         )
     short, note = short_id(replica, task_id), args["note"] or ""
-    text = f"{short} is yours to take: {context.view(task_id)['title']}\nmesh claim {short}\n{note}"
+    title = context.view(task_id)["title"]
+    text = f"{short} was handed over to you: {title}\nmesh claim {short}\n{note}"
     await tell(context, {"to": args["to"], "text": text.strip()})
     if holder is not None:
         await release(

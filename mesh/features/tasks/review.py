@@ -79,7 +79,7 @@ FILES_MAX: Final = 200
 FINDINGS_CHARACTERS_MAX: Final = 7_000
 _FINDING_CHARACTERS: Final = 1_000
 _CHECK_DESCRIPTION: Final = (
-    "In a clone of the repository, run `mesh gate check {check}` to measure the delivery and "
+    "In a clone of the repository, run `mesh gate check {check}` to check the submitted work and "
     "record the verdict, then `mesh done {check}`. This needs the permission APPROVE."
 )
 _AWAITS: Final[Mapping[Verdict, str]] = {ATTESTED: "validator", REVIEWED: "person"}
@@ -229,7 +229,9 @@ def _closing_checks(context: Context, task_id: WorknodeId) -> Iterator[Write]:
         is_idle = row is not None and row.status in {"", "pending"} and row.holder is None
         if is_idle and checked_task(store, child) and child not in backlog.claiming:
             yield ClaimTask(child, 0)
-            yield FinishTask(child, ok=True, account="closed: the delivery has been decided")
+            yield FinishTask(
+                child, ok=True, account="closed: the work was already accepted or rejected"
+            )
 
 
 def _claim(context: Context, task_id: WorknodeId) -> ClaimTask:

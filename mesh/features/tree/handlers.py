@@ -220,7 +220,7 @@ def _warn_of_conflicts(context: Context, worknode_id: WorknodeId) -> None:
         if has_conflict(fields.register(NS_PLAIN, name)):
             context.warn(
                 f"the {name} of {short_id(replica, worknode_id)} has conflicting edits, between "
-                "<<<<<<< and >>>>>>>: edit it and keep what is right"
+                "<<<<<<< and >>>>>>>: edit it to resolve the conflict"
             )
 
 

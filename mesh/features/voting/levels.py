@@ -187,7 +187,7 @@ def effective_level(
     """
     replica = context.node.replica
     if level.name != "auto":
-        return level.name, f"as set for everything below {short_id(replica, level.place)}"
+        return level.name, f"set for all items below {short_id(replica, level.place)}"
     tally = tally_with_siblings(replica.store, worknode_id, name)
     why = f"{tally.concurrent} of the last {tally.changes} changes were concurrent with another"
     if not is_frequent(tally.concurrent, tally.changes):

@@ -222,14 +222,14 @@ async def why_exclusive(
     Such a task is called exclusive. The user may request it, or an ancestor's setting may.
     """
     if is_requested:
-        return "as asked"
+        return "requested at creation"
     if kind not in CLAIMABLE or has_key:
         return None
     replica = context.node.replica
     for ancestor in (parent, *ancestors_of(replica.store, parent)):
         choice = read_fields(replica, ancestor).register(NS_PLAIN, "exclusive")
         if choice == "always":
-            return f"as set for all tasks below {short_id(replica, ancestor)}"
+            return f"set for all tasks below {short_id(replica, ancestor)}"
         if choice == "auto":
             return await _auto_reason(context, parent)
         if choice == "never":

@@ -85,9 +85,9 @@ def _state_difference(one: EntryStore, other: EntryStore) -> str:
                 not has_correct_flags(packed, record, here.store.order)
                 or (is_evicted and not is_evictable(packed[0]))
             ):
-                return f"the flags of the Worknode {node.hex()[:8]}"
+                return f"the flags of the item {node.hex()[:8]}"
             if _normalized(record) != _normalized(there.store.worknodes.get(node) or Worknode()):
-                return f"the Worknode {node.hex()[:8]}"
+                return f"the item {node.hex()[:8]}"
     return "" if one.claims.open == other.claims.open else "the open claims"
 
 

@@ -101,9 +101,7 @@ def revoked_by(ledger: Ledger, revocation: AuthorityEntry) -> str:
     if revocation.rotates:
         revoker = "the holder of this mesh's recovery code"
     why = revocation.cut.text.replace("\n", " ") if revocation.cut is not None else ""
-    summary = (
-        f"{revoker} took back the right to write here, {iso(milliseconds(revocation.header.hlc))}"
-    )
+    summary = f"{revoker} revoked write access at {iso(milliseconds(revocation.header.hlc))}"
     return f"{summary}: {why}" if why else summary
 
 

@@ -27,6 +27,7 @@ from mesh.core.inputs import Now
 from mesh.core.status_texts import LOG_ENDED
 from mesh.replica.state.authorize import authorize_op
 from mesh.replica.state.entry_store import EntryStore
+from mesh.replica.state.rejections import describe_rejection
 from mesh.replica.write.genesis import META_JOIN_SEED
 from mesh.replica.write.grants import may_issue, revoked_by, session_grant, session_of
 from mesh.worknode.store import Origins
@@ -220,7 +221,7 @@ class SessionGrants:
         if (cut := self.revocation(session)) is not None:
             raise Denied(revoked_by(self.entry_store.ledger, cut), hint=REVOKED_HINT)
         raise Denied(
-            f"permission denied: {reason}",
+            f"permission denied: {describe_rejection(reason)}",
             hint=(
                 "ask an administrator of the mesh for the permission: mesh grant NODE ITEM --role "
                 "worker"

@@ -172,6 +172,21 @@ def test_only_subcommands_that_start_no_programs_leave_the_sandbox(tmp_path: Pat
     assert excluded == [f"mesh {name} *" for name in UNSANDBOXED]
 
 
+def test_setup_recognizes_the_instruction_line_of_earlier_releases(tmp_path: Path):
+    line = (
+        "The work on this project is shared in a mesh: `mesh prime` says what is going on, what is "
+        "free and what was decided."
+    )
+    parts = {part.path.name: part for part in config_files("cursor", tmp_path, "mesh")}
+    for name, earlier, rest in (
+        ("AGENTS.md", f"# Rules\n\n{line}\n", "# Rules\n"),
+        ("mesh.mdc", f"---\ndescription: The mesh\nalwaysApply: true\n---\n\n{line}\n", ""),
+    ):
+        assert parts[name].add(earlier) == earlier
+        assert parts[name].drop(earlier) == rest
+        assert line not in parts[name].add(rest)
+
+
 def test_setup_upgrades_and_removes_an_earlier_codex_server(tmp_path: Path):
     earlier = 'model = "x"\n\n[mcp_servers.mesh]\ncommand = "mesh"\nargs = ["mcp"]\n'
     part = mcp_config("codex", tmp_path, "mesh")

@@ -103,7 +103,7 @@ def test_problems_have_hints_and_empty_states_are_explicit() -> None:
     assert screen.status(STATUS).endswith("problems none")
     fork = {"node_id": "ab" * 32, "name": "eve", "lane": 1, "seq": 7, "void": 3}
     text = screen.status(STATUS | {"forks": [fork], "writing": "the disk is full", "parked": 2})
-    assert "pending  2 entries stamped in the future" in text
+    assert "pending  2 entries with a future timestamp" in text
     assert "PROBLEM  writing: the disk is full\n         → free space" in text
     expected = "two machines have written as eve (abababab), from a copied home"
     assert f"{expected} or a stolen key: 3 entries are invalid" in unwrapped(text)
@@ -113,7 +113,7 @@ def test_problems_have_hints_and_empty_states_are_explicit() -> None:
 @pytest.mark.parametrize(
     "more",
     [
-        {"revoked": "anna (abababab) took back the right to write here, 2026-12-24T18:00Z: stolen"},
+        {"revoked": "anna (abababab) revoked write access at 2026-12-24T18:00Z: stolen"},
         {"forks": [{"node_id": "ab" * 32, "name": "one", "lane": 1, "seq": 7, "void": 3}]},
     ],
 )
@@ -203,7 +203,7 @@ def test_clock_skew_is_blamed_only_by_a_majority(skews_ms: tuple[int, ...], accu
 
 
 def test_agreeing_clocks_give_a_metric_and_no_clocks_give_none() -> None:
-    assert "clock    +40 ms against its peers" in screen.status(status_with_skews(40))
+    assert "clock    +40 ms relative to its peers" in screen.status(status_with_skews(40))
     assert diagnostics.clock(STATUS) is None
     assert "clock" not in screen.status(STATUS)
 

@@ -123,13 +123,13 @@ def a_link_that_the_caller_signed_itself(world: World, caller: Caller, ticket: T
     return caller.hello(join_of(caller, ticket, made))
 
 
-@case(GoodbyeCode.NOT_A_MEMBER, "wider than its parent: permissions")
+@case(GoodbyeCode.NOT_A_MEMBER, "permissions that its issuer lacks")
 def a_grant_wider_than_the_ticket(world: World, caller: Caller, ticket: Ticket) -> Hello:
     wide = permissions.MEMBER | permissions.ADMIN
     return caller.hello(join_of(caller, ticket, grant_of(world, ticket, perms=wide)))
 
 
-@case(GoodbyeCode.NOT_A_MEMBER, "caveat 10 denies")
+@case(GoodbyeCode.NOT_A_MEMBER, "used the maximum number of times")
 def a_use_too_many(world: World, caller: Caller, ticket: Ticket) -> Hello:
     hand = join_hand(world, ticket)
     hand.grant(SeedSigner(seed("first")).public, entry=stamped(world))
@@ -137,7 +137,7 @@ def a_use_too_many(world: World, caller: Caller, ticket: Ticket) -> Hello:
     return caller.hello(join_of(caller, ticket, second))
 
 
-@case(GoodbyeCode.NOT_A_MEMBER, "caveat 11 denies")
+@case(GoodbyeCode.NOT_A_MEMBER, "used after its deadline")
 def a_use_that_is_stamped_too_late(world: World, caller: Caller, ticket: Ticket) -> Hello:
     late = {"hlc": pack(ticket.exp_ms, 0)}
     made = join_hand(world, ticket).grant(NEW.public, entry=late, perms=permissions.MEMBER)

@@ -122,7 +122,7 @@ def test_known_fork_is_not_searched_for_again_above_it(scenario: Scenario) -> No
 def test_permanent_rejection_has_a_reason(scenario: Scenario) -> None:
     stale = data(scenario, hlc=scenario.first.header.hlc)
     outcome = receive(scenario, stale)
-    refusal = Refusal(*position(stale), "stamp not after the one before it")
+    refusal = Refusal(*position(stale), "timestamp is not after the previous entry's")
     assert outcome == Outcome(refused=[refusal])
     assert admission_of(scenario).refusals == [refusal]
     with pytest.raises(BadEntry, match="another mesh"):
@@ -144,7 +144,7 @@ def test_expected_entry_is_accepted_even_if_its_log_is_full(
     receive(scenario, data(scenario))
     branch = [twin.data(put(scenario.task, "g", at)) for at, twin in enumerate(twins)]
     outcome = receive(scenario, *branch[:2])
-    assert [refusal.reason for refusal in outcome.refused] == ["lane is full"]
+    assert [refusal.reason for refusal in outcome.refused] == ["the author's log is full"]
     scenario.node.replica.entry_store.expect([branch[2].id])
     assert receive(scenario, branch[2]).stored == [branch[2]]
 
@@ -172,7 +172,7 @@ def test_others_cannot_write_to_the_own_log() -> None:
     for entry in (other, beyond):
         outcome = replica.admission.receive([entry.encode()], wall_ms=harness.node.now.wall_ms)
         assert outcome.own_branch
-        reason = "another branch of this node's own log"
+        reason = "conflicts with this node's own log"
         assert outcome.refused == [Refusal(*position(entry), reason)]
         assert outcome.stored == [] and outcome.mismatches == {}
     own_writer.tips[LANE_DATA] = (own.header.seq, own.id, own.header.hlc)

@@ -62,7 +62,7 @@ def test_rejections_and_forks_are_logged() -> None:
     ]
     _, effects, _ = scenario.node.replica.receive([e.encode() for e in batch], scenario.node.now)
     at = (("author", author), ("lane", LANE_DATA))
-    reason = ("reason", "stamp not after the one before it")
+    reason = ("reason", "timestamp is not after the previous entry's")
     assert lines(effects) == [
         Log("warning", "entry.refused", (*at, ("seq", 2), reason)),
         Log("error", "log.forked", at),

@@ -252,9 +252,11 @@ def test_non_increasing_stamp_is_permanently_rejected() -> None:
         outcome = scenario.node.receive(
             [scenario.bob.twin().data(put(scenario.task, "f", "bad"), hlc=hlc)]
         )
-        assert [r.reason for r in outcome.refused] == ["stamp not after the one before it"]
+        assert [r.reason for r in outcome.refused] == [
+            "timestamp is not after the previous entry's"
+        ]
     assert [r.reason for r in scenario.node.replica.admission.refusals] == [
-        "stamp not after the one before it"
+        "timestamp is not after the previous entry's"
     ] * 2
     scenario.assert_no_effect(scenario.bob.twin().data(put(scenario.task, "f", "bad"), hlc=stamp))
 

@@ -37,7 +37,8 @@ async def test_phase_restricts_which_files_may_change(tmp_path: Path) -> None:
         assert await refusal(mesh, top, "docs/a.md") == ""
         assert await refusal(mesh, tmp_path, "notes.txt") == "", "that is in no repository"
         assert await refusal(mesh, top, "src/a.py") == (
-            "plan_violation: src/a.py is outside of the phase design (docs/**), but within build"
+            "plan_violation: src/a.py is outside of the phase design (docs/**), "
+            "but is allowed in build"
         )
         await mesh.do("plan_phase", phase="build")
         assert await refusal(mesh, top, "src/a.py") == ""

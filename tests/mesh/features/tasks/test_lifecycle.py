@@ -211,7 +211,7 @@ async def test_cycle_created_during_a_partition_is_reported(tmp_path: Path) -> N
         late = AddToSet(id_bytes(first) or b"", 0, "depends_on", node_value(id_bytes(other) or b""))
         await mesh.context.node.submit([late])
         assert await mesh.ready() == []
-        assert "waits for itself" in (await mesh.do("show", node=first))["why"]
+        assert "is in a dependency cycle" in (await mesh.do("show", node=first))["why"]
 
 
 async def test_only_tasks_are_claimed(tmp_path: Path) -> None:
