@@ -111,7 +111,7 @@ async def test_refused_operation_has_a_reason(tmp_path: Path) -> None:
         assert effects and not offence
         (row,) = (await mesh.anna.do("audit", what=entry.id.hex()))["entries"]
         assert row["counts"] and not row["did"][0]["counts"]
-        assert "not granted" in row["did"][0]["reason"] or "WRITE" in row["did"][0]["reason"]
+        assert "requires permission to write to its parent" in row["did"][0]["reason"]
 
 
 def _hex(node: str) -> str:
