@@ -329,7 +329,7 @@ def test_sealing_rows_first_does_not_push_a_write_beyond_its_grant(first: str) -
     write = SetRegister(harness.task, 0, "f", first)
     request = Submit(1, (write,), LOCAL if first == "row" else EVENTUAL, "agent")
     effects = node.replica.submit(request, node.now)
-    with pytest.raises(Denied, match="caveat 6"):
+    with pytest.raises(Denied, match="limit on log entries"):
         node.replica.submit(Submit(2, (write,)), node.now)
     node.run(effects + node.replica.seal())
     assert not node.replica.entry_store.fold.refused
