@@ -30,6 +30,7 @@ from crdt.codec import encode
 from crdt.hlc import pack
 from mesh.core.errors import Denied
 from mesh.core.records import PutEntry, PutMeta, Record
+from mesh.replica.state.rejections import describe_rejection
 
 META_MESH: Final = "mesh_id"
 META_NAME: Final = "name"
@@ -161,7 +162,7 @@ def _refuse_widening(ticket: Ticket, facts: TicketFacts, entry: Entry, grant: Gr
         derived = derive(authority, body, header=link.header, grant_id=link.id)
         if not isinstance(derived, Authority):
             raise Denied(
-                f"the invitation ticket does not admit this node: {derived.name.lower()}",
+                f"the invitation ticket does not admit this node: {describe_rejection(derived)}",
                 hint="ask the inviter for a new ticket",
             )
         authority = derived

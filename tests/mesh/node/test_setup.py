@@ -192,7 +192,7 @@ def test_an_expired_ticket_leaves_a_home_that_may_join_later(tmp_path: Path) -> 
 def test_unusable_ticket_is_refused_locally(tmp_path: Path) -> None:
     setup.init_mesh(tmp_path / "a", "acme", NOW)
     text = ticket_of(tmp_path / "a", perms=ALL & ~DELEGATE).encode()
-    with pytest.raises(Denied, match="does not admit this node: no_delegate"):
+    with pytest.raises(Denied, match="does not admit this node: the issuer has no permission"):
         setup.prepare_join(tmp_path / "b", text, "b", NOW)
 
 

@@ -158,9 +158,9 @@ def test_self_admitted_member_is_valid() -> None:
 @pytest.mark.parametrize(
     ("grant", "reason"),
     [
-        ({"caveats": ((CAVEAT_DEPTH, 1),)}, "caveat_depth"),
-        ({"perms": permissions.READ}, "no_delegate"),
-        ({"caveats": ((99, None),)}, "caveat_unknown"),
+        ({"caveats": ((CAVEAT_DEPTH, 1),)}, "length of the delegation chain"),
+        ({"perms": permissions.READ}, "no permission to delegate"),
+        ({"caveats": ((99, None),)}, "this version does not know"),
     ],
 )
 def test_unusable_chain_is_refused_immediately(grant: dict[str, object], reason: str) -> None:
