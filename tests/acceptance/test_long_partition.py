@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from mesh.storage import Home
+from mesh.storage.log import Log
 from tests.acceptance.conftest import Networks
 from tests.acceptance.machine import describe, wait_equal, wait_until
 from tests.acceptance.netns import INTERFACE, Host
@@ -43,22 +44,16 @@ def _write_while_partitioned(hosts: list[Host], node: str) -> None:
         thread.join()
 
 
-def _query(host: Host, query: str) -> list[tuple]:
-    """Read the node's database while it runs."""
-    uri = f"file:{Home(host.path).database_path}?mode=ro"
-    with closing(sqlite3.connect(uri, uri=True)) as connection:
-        return connection.execute(query).fetchall()
-
-
-def _entries_bytes(host: Host) -> int:
-    """Return the size of all entries on disk."""
-    ((size,),) = _query(host, "SELECT sum(length(header) + length(sig) + length(body)) FROM log")
-    return int(size)
-
-
-def _signatures(host: Host) -> set[bytes]:
-    """Return the signatures of all entries on disk, which identify them."""
-    return {signature for (signature,) in _query(host, "SELECT sig FROM log")}
+def _entry_sizes(host: Host) -> dict[bytes, int]:
+    """Return the uncompressed size of each entry on disk by id, read while the node runs."""
+    path = Home(host.path).database_path
+    with closing(sqlite3.connect(f"file:{path}?mode=ro", uri=True)) as connection:
+        log = Log(path, lambda query, *values: connection.execute(query, values).fetchall())
+        entries = [stored.entry for stored in log.entries(0)]
+    return {
+        entry.id: len(entry.header_bytes) + len(entry.signature) + len(entry.body)
+        for entry in entries
+    }
 
 
 def _link_bytes(host: Host) -> int:
@@ -89,17 +84,17 @@ def test_nodes_converge_after_a_long_partition(network: Networks, cuts: int) -> 
     node = a.call("create", title="both write here")["id"]
     wait_equal(hosts, within_s=20)
     a.unplug()
-    before = _entries_bytes(a)
     _write_while_partitioned(hosts, node)
-    missing = sum(_entries_bytes(host) - before for host in hosts)
     memory = {host: _memory_bytes(host) for host in hosts}
     # Not a fixed number: each node also logs an alert if the other is absent for a minute.
-    at_a, at_b = map(_signatures, hosts)
-    assert len(at_a - at_b) >= WRITES and len(at_b - at_a) >= WRITES
+    at_a, at_b = map(_entry_sizes, hosts)
+    assert len(at_a.keys() - at_b) >= WRITES and len(at_b.keys() - at_a) >= WRITES
+    sizes = at_a | at_b
+    missing = sum(sizes[entry] for entry in at_a.keys() ^ at_b)
     link_bytes, stored = _link_bytes(a), _entries(a)
     a.plug_in()
-    for _ in range(cuts):
-        step = stored + WRITES // (cuts + 1)
+    for cut in range(1, cuts + 1):
+        step = len(at_a) + cut * WRITES // (cuts + 1)
         wait_until("the sync progresses", lambda: _entries(a) >= step, within_s=60, poll_s=0.0)  # noqa: B023
         a.unplug()
         assert _entries(a) >= stored, "no progress is lost"
@@ -108,7 +103,7 @@ def test_nodes_converge_after_a_long_partition(network: Networks, cuts: int) -> 
     took_s = wait_equal(hosts, within_s=CONVERGE_S_MAX)
     used = _link_bytes(a) - link_bytes
     for host in hosts:
-        assert not (at_a | at_b) - _signatures(host), describe(hosts)
+        assert not sizes.keys() - _entry_sizes(host), describe(hosts)
     print(
         f"{WRITES} writes each, {cuts} cuts: {used:,} bytes on the link for {missing:,} that "
         f"were missing (×{used / missing:.3f}); equal {took_s:.2f} s after the last cut; memory "
