@@ -126,7 +126,8 @@ def _pairs(argument: Argument, value: object) -> tuple[tuple[str, Any], ...]:
     """
     Validate [name, value] pairs, which may also be sent as a JSON object.
 
-    In an object, a list value gives one pair per element, except for the argument `set`.
+    In an object, a list value gives one pair per element. Only the argument named `set`, which
+    assigns whole field values, keeps a list as one value.
     """
     checked = []
     if isinstance(value, dict):

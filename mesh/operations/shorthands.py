@@ -30,7 +30,7 @@ class Changes(NamedTuple):
     remove: _Pairs
 
     def initial(self) -> dict[str, Any]:
-        """Return the changes as the initial field values of a new item, apart from its title."""
+        """Return the `--set` and `--add` values as a new item's fields, without its title."""
         fields = dict(self.set)
         for name, value in self.add:
             existing = fields.get(name) or []

@@ -113,7 +113,7 @@ def _require_visible(context: Context, token: Token, reference: str) -> None:
 
 
 def outside_subtree_error(token: Token, reference: str) -> Denied:
-    """Return the error for a Worknode that is outside the subtree of *token*."""
+    """Return the error for an item outside the subtree that the API *token* is limited to."""
     return Denied(
         f"{reference!r:.80} is outside the subtree of the token {token.name!r}",
         hint="the `list` operation shows the items that the token can access",
@@ -160,7 +160,7 @@ def _affected(write: Write) -> Iterator[WorknodeId]:
         case Create(parent=parent) | Move(parent=parent):
             yield parent
         case RemoveFromSet(name=name) if name != "blocks":
-            pass  # Dropping any other link changes only the Worknode that had it.
+            pass  # Dropping any other link changes only the item that had it.
         case AddToSet() | RemoveFromSet() | SetRegister() | SetMulti():
             target = node_of(write.value)
             if target is not None and write.ns == NS_PLAIN and not write.name.startswith(HIDDEN):

@@ -41,7 +41,7 @@ class Token:
     may: tuple[str, ...]
     created_ms: int
     expires_ms: int
-    #: The id of the Worknode to whose subtree it is confined; empty if it is not confined.
+    #: The id of the item to whose subtree it is confined; empty if it is not confined.
     under: str = ""
 
     @property
@@ -87,7 +87,7 @@ class Tokens:
         return [token for token in self._all().values() if token.expires_ms > now_ms]
 
     def ended(self, now_ms: int) -> list[Token]:
-        """Return the revoked and expired tokens whose claims and triggers still need clean-up."""
+        """Return the ended API tokens whose task claims and triggers still need clean-up."""
         return [token for token in self._all().values() if token.expires_ms <= now_ms]
 
     def is_valid(self, token: Token, now_ms: int) -> bool:

@@ -92,9 +92,20 @@ _RECOVER: Final = Operation(
             help="The reason, visible to every member.",
         ),
         Argument(
-            "alone", "flag", default=False, help="Proceed even if no other member is connected."
+            "alone",
+            "flag",
+            default=False,
+            help=(
+                "Take control with the recovery code even if no other member is "
+                "connected, although one of them may already have used the code."
+            ),
         ),
-        Argument("dry_run", "flag", default=False, help="Only show what would happen."),
+        Argument(
+            "dry_run",
+            "flag",
+            default=False,
+            help=("Only show which keys would be revoked and which writes would become invalid."),
+        ),
         Argument("yes", "flag", default=False, help="Do not ask for confirmation."),
     ),
     effect="write",
@@ -123,10 +134,29 @@ _ADOPT: Final = Operation(
     "adopt",
     "mesh.features.access.revocation:adopt",
     (
-        Argument("who", required=True, place="NODE", help="The revoked node's name or id prefix."),
-        Argument("on", value="ITEM", help="Restore only the writes to this item. Default: all."),
         Argument(
-            "dry_run", "flag", default=False, help="Only show which writes would be restored."
+            "who",
+            required=True,
+            place="NODE",
+            help=(
+                "The name or id prefix of the revoked node whose rejected writes to accept again."
+            ),
+        ),
+        Argument(
+            "on",
+            value="ITEM",
+            help=(
+                "Of the revoked node's rejected writes, restore only those to this item. "
+                "Default: all."
+            ),
+        ),
+        Argument(
+            "dry_run",
+            "flag",
+            default=False,
+            help=(
+                "Only show which of the revoked node's rejected writes would become valid again."
+            ),
         ),
         Argument("yes", "flag", default=False, help="Do not ask for confirmation."),
     ),
@@ -166,8 +196,11 @@ _ROLE: Final = Operation(
         Argument(
             "allow",
             value="A,B,…",
-            help="Permissions, from: read, comment, write, create, claim, execute, approve, "
-            "delegate, revoke, plan, admin, archive, own.",
+            help=(
+                "The role's permissions, from: read, comment, write, create, claim (work "
+                "on tasks), execute (run tools), approve, delegate, revoke, plan (set "
+                "rules for tasks), admin, archive, own (edit items that it created)."
+            ),
         ),
         Argument("about", value="TEXT", help="A short description."),
         Argument(
@@ -286,7 +319,7 @@ _RESTRICT: Final = Operation(
             "role",
             required=True,
             bytes_max=_LABEL_BYTES_MAX,
-            help="The role whose permissions the agent is limited to; see `mesh roles`.",
+            help=("The role (set of permissions) that the agent is limited to; see `mesh roles`."),
         ),
     ),
     effect="write",

@@ -52,12 +52,18 @@ FAMILY: Final = Family(
                     "every",
                     value="TIME",
                     default="2h",
-                    help="How long to wait before notifying the next contact.",
+                    help=(
+                        "How long to wait for help with stuck work before notifying the next "
+                        "contact."
+                    ),
                 ),
                 Argument(
                     "on",
                     value="ITEM",
-                    help="Apply to this item and the items below it. Default: everything.",
+                    help=(
+                        "The subtree whose voting nodes (which approve claims of run-once tasks) "
+                        "or consistency levels to set or list. Default: the whole tree."
+                    ),
                 ),
             ),
             effect="write",
@@ -74,7 +80,10 @@ FAMILY: Final = Family(
                 Argument(
                     "node",
                     place="ITEM",
-                    help="The item whose contacts to show. Default: the whole mesh.",
+                    help=(
+                        "Show who is notified about stuck work in this item's subtree. Default: "
+                        "the whole mesh."
+                    ),
                 ),
             ),
             effect="read",
@@ -91,7 +100,7 @@ FAMILY: Final = Family(
                     "alert",
                     required=True,
                     place="ALERT",
-                    help="The alert id from the notification.",
+                    help="The id of the escalation to end, as given in its notification.",
                 ),
                 Argument("note", value="TEXT", help="A note on how the problem was resolved."),
             ),

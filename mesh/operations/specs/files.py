@@ -85,7 +85,7 @@ _UPLOAD: Final = Operation(
     ),
     effect="write",
     is_command=False,
-    help="Attach a small file whose content is in the request.",
+    help=("Attach a small file to a task by passing its content instead of its path."),
     text="`POST /v1/files` takes the same arguments in its query, and streams a file of any size.",
     answer="the file, as for `attach`",
     needs="CREATE",
@@ -171,7 +171,10 @@ _LOG: Final = Operation(
             default=100,
             least=1,
             most=10_000,
-            help="Return only this many final lines. Ignored with `after`.",
+            help=(
+                "Return only the last N lines of the output. Ignored if a byte offset is "
+                "given in `after`."
+            ),
         ),
     ),
     effect="read",

@@ -8,7 +8,14 @@ from mesh.operations.spec import Argument, Family, Operation
 
 _MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")
-_ON: Final = Argument("on", value="ITEM", help="Apply to the tasks in this subtree. Default: all.")
+_ON: Final = Argument(
+    "on",
+    value="ITEM",
+    help=(
+        "The subtree whose tasks must pass the gate (a check before completion). "
+        "Default: all tasks."
+    ),
+)
 _NAME: Final = Argument(
     "name", required=True, place="NAME", help="The name of the gate (a check that tasks must pass)."
 )
@@ -61,7 +68,10 @@ FAMILY: Final = Family(
                 Argument(
                     "where",
                     value="CONDITION",
-                    help="Apply only to tasks that match this condition.",
+                    help=(
+                        "Require this check (gate) before completion only of tasks that match "
+                        "this condition."
+                    ),
                 ),
                 _ON,
             ),
@@ -109,7 +119,10 @@ FAMILY: Final = Family(
                     ),
                 ),
                 Argument(
-                    "all", "flag", default=False, help="Check all files, not only the changed ones."
+                    "all",
+                    "flag",
+                    default=False,
+                    help="Run the checks on all files, not only on those that the task changed.",
                 ),
             ),
             acts=True,
@@ -140,9 +153,19 @@ FAMILY: Final = Family(
                     "findings",
                     "texts",
                     default=(),
-                    help="The requirements that the work failed. Omit this if it passed.",
+                    help=(
+                        "The problems that the required checks found in a task's submitted work. "
+                        "Omit this if it passed."
+                    ),
                 ),
-                Argument("commit", bytes_max=64, help="The commit that was checked."),
+                Argument(
+                    "commit",
+                    bytes_max=64,
+                    help=(
+                        "The git commit of the task's submitted work on which the required checks "
+                        "were run."
+                    ),
+                ),
             ),
             acts=True,
             effect="write",

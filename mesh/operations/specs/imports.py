@@ -80,8 +80,8 @@ FAMILY: Final = Family(
                     required=True,
                     bytes_max=_TEXT_BYTES_MAX,
                     help=(
-                        "A sample of the file's parsed items, serialized and encoded in base64 as "
-                        "for `import_items`."
+                        "Some rows of the file to be imported, to look for in earlier imports; "
+                        "serialized by `mesh.features.imports.items`, in base64."
                     ),
                 ),
                 Argument(

@@ -20,7 +20,9 @@ _TASK: Final = Argument(
 _REPOSITORY: Final = _text(
     "repository", "The id of the first commit of the caller's repository, which identifies it."
 )
-_BRANCH: Final = _text("branch", "The git branch that finished work is merged into.", required=True)
+_BRANCH: Final = _text(
+    "branch", "The git branch that the work of finished tasks is merged into.", required=True
+)
 _VIA: Final = _text(
     "via",
     (
@@ -34,12 +36,18 @@ _DELIVERED: Final = _text(
 _PROCESS: Final = Argument(
     "process",
     bytes_max=128,
-    help=("Return the task to the merge queue when this operating system process exits."),
+    help=(
+        "The OS process that is merging the task's work. If it exits, the task "
+        "returns to the queue of work to be merged."
+    ),
 )
 _ROLE: Final = (_REPOSITORY._replace(required=True), _BRANCH)
 _FILE: Final = _text(
     "file",
-    ("The file id of the attached git bundle that contains the branch's history up to the commit."),
+    (
+        "The id of the uploaded git bundle from which other nodes fetch the "
+        "branch's new commits when there is no git server."
+    ),
 )
 _NO_TASK: Final = (3, "no such task")
 _NOT_LANDING: Final = (4, "it is not waiting to be merged, or another process is merging it")
@@ -120,14 +128,17 @@ _STEPS: Final = (
             "checked",
             "flag",
             default=False,
-            help="Whether a check command must pass before the merge is pushed.",
+            help=(
+                "Whether the worker has a test command (--check) that must pass on the "
+                "task's work before it is merged and pushed."
+            ),
         ),
         answer="`branch, change, prerequisites`",
     ),
     _write(
         "change_record",
         "changes:record",
-        "Record the latest commit of the caller's attempt at a task.",
+        "Record the latest git commit of the caller's work on a task.",
         (4, "the latest attempt is not the caller's"),
         _TASK,
         _REPOSITORY,
@@ -136,7 +147,7 @@ _STEPS: Final = (
             "The git commit that the work is based on, and is compared with in diffs.",
             required=True,
         ),
-        _text("commit", "The id of the attempt's latest commit.", required=True),
+        _text("commit", "The latest git commit of the agent's work on the task.", required=True),
         Argument(
             "notes",
             bytes_max=12_000,
@@ -153,8 +164,17 @@ _STEPS: Final = (
         _BRANCH,
         _REPOSITORY,
         _VIA,
-        _text("instead_of", "Also list the tasks that wait to be merged into this branch."),
-        Argument("under", help="Only tasks in this subtree."),
+        _text(
+            "instead_of",
+            (
+                "A git branch that is being replaced: tasks that wait to be merged into "
+                "it are included in this merge queue too."
+            ),
+        ),
+        Argument(
+            "under",
+            help=("Of the finished tasks that wait to be merged, list only those in this subtree."),
+        ),
     ),
     _write(
         "landing_claim",
@@ -168,7 +188,7 @@ _STEPS: Final = (
     _write(
         "landing_release",
         "queue:release",
-        "Put a reserved task back into the merge queue without merging or rejecting it.",
+        ("Give up merging a task's work, and put the task back into the merge queue."),
         _NO_TASK,
         _TASK,
     ),
@@ -181,10 +201,16 @@ _STEPS: Final = (
         _BRANCH,
         _text(
             "commit",
-            ("The merge commit, or the branch's current tip if there was nothing to merge."),
+            (
+                "The git commit that merged the task's work into its target branch; the "
+                "branch's tip if the task changed nothing."
+            ),
             required=True,
         ),
-        _text("merged", "The task's own commit, which was merged into the branch."),
+        _text(
+            "merged",
+            ("The last git commit of the task's work, which was merged into the target branch."),
+        ),
     ),
     _write(
         "landing_reject",
@@ -196,22 +222,29 @@ _STEPS: Final = (
         _NOT_LANDING,
         _TASK,
         _DELIVERED,
-        Argument("reason", required=True, bytes_max=32_000, help="What the next attempt must fix."),
+        Argument(
+            "reason",
+            required=True,
+            bytes_max=32_000,
+            help=(
+                "Why the work could not be merged; the agent that retries the task receives this."
+            ),
+        ),
     ),
     _write(
         "landing_reopen",
         "role:reopen",
         (
-            "Queue a task for merging again, because the node that merged it was no "
-            "longer in charge of the branch."
+            "Queue a task for merging again, because its merge commit is missing from "
+            "the shared git branch."
         ),
         _NOT_LANDER,
         _TASK,
         _text(
             "commit",
             (
-                "The merge commit to discard, which a node made after another had taken "
-                "over the branch."
+                "The git commit that was recorded as merging the task, but is missing "
+                "from the shared branch."
             ),
             required=True,
         ),
@@ -220,8 +253,8 @@ _STEPS: Final = (
         "lander_show",
         "role:show",
         (
-            "Show which node is in charge of merging into a branch when there is no "
-            "git server, and the git bundles that hold the branch."
+            "Show the one node that may merge into a branch that has no git server, "
+            "and the git bundles with the branch's history."
         ),
         "`folder, epoch, holder, is_mine, handover, segments, superseded, superseded_writes`",
         *_ROLE,
@@ -229,7 +262,7 @@ _STEPS: Final = (
     _write(
         "lander_assume",
         "role:assume",
-        "Make this node the only one that merges into a branch.",
+        ("Make this node the only one that merges finished tasks into a git branch."),
         _NOT_LANDER,
         *_ROLE,
         Argument(
@@ -237,14 +270,16 @@ _STEPS: Final = (
             "flag",
             default=False,
             help=(
-                "Take over from the node that is currently in charge of merging into the branch."
+                "Become the one node that merges finished tasks into the git branch, even "
+                "if another node does that now."
             ),
         ),
         _text(
             "commit",
             (
-                "The commit that the branch continues from. If omitted, only check that "
-                "this node may take over merging."
+                "The git commit to publish as the branch's tip when this node becomes the "
+                "only one that merges finished tasks into it. If omitted, only check "
+                "that it may do so."
             ),
         ),
         _FILE,
@@ -253,15 +288,22 @@ _STEPS: Final = (
     _write(
         "lander_advance",
         "role:advance",
-        "Publish a new tip of a branch that this node merges into.",
+        ("Publish a new tip of a git branch that this node merges finished tasks into."),
         _NOT_LANDER,
         *_ROLE,
         _text(
             "onto",
-            "The commit that the caller expects to be the branch's current tip.",
+            (
+                "The expected current tip of the shared git branch. If the tip is another "
+                "commit, nothing is changed."
+            ),
             required=True,
         ),
-        _text("commit", "The commit that becomes the branch's tip.", required=True),
+        _text(
+            "commit",
+            ("The new tip of the shared git branch that this node merges finished tasks into."),
+            required=True,
+        ),
         _FILE,
         Argument(
             "keep",
@@ -270,8 +312,8 @@ _STEPS: Final = (
             least=1,
             most=64,
             help=(
-                "How many of the branch's earlier git bundles to keep, because the new "
-                "bundle builds on them."
+                "Without a git server, a branch is shared as a chain of git bundles: the "
+                "number of existing ones to keep before the new one."
             ),
         ),
         answer="`advanced`",
@@ -279,7 +321,10 @@ _STEPS: Final = (
     _read(
         "lander_audit",
         "role:audit",
-        "List the tasks that were merged by nodes previously in charge of a branch.",
+        (
+            "List the tasks that other nodes merged into a git branch before this one "
+            "took over merging, to check that none was lost."
+        ),
         "a list of `id, short, title, commit`",
         *_ROLE,
     ),

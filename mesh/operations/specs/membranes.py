@@ -12,7 +12,10 @@ _NODE: Final = Argument(
     "node",
     required=True,
     place="ITEM",
-    help=("The item, such as a project, whose events and descendants' events are filtered."),
+    help=(
+        "The subtree, such as a project, whose events the filter hides from or "
+        "shows in the event stream of `mesh watch --outside`."
+    ),
 )
 _SHOWN: Final = "`of, version, pass, where, rename, drop, accept`"
 
@@ -31,15 +34,17 @@ FAMILY: Final = Family(
                     default=(),
                     value="TYPE",
                     help=(
-                        "An event type that observers outside the subtree may see: "
-                        "task.completed, build.*. Repeatable."
+                        "An event type that passes the subtree's filter, and so appears in the "
+                        "filtered event stream (`mesh watch --outside`): task.completed, build.*. "
+                        "Repeatable."
                     ),
                 ),
                 Argument(
                     "where",
                     value="CONDITION",
                     help=(
-                        "Show outside observers only the events of items that match this condition."
+                        "In the filtered event stream (`mesh watch --outside`), show only the "
+                        "events of items that match this condition."
                     ),
                 ),
                 Argument(
@@ -47,14 +52,20 @@ FAMILY: Final = Family(
                     "pairs",
                     default=(),
                     value="TYPE=NAME",
-                    help="Show an event type under another name to observers outside the subtree.",
+                    help=(
+                        "Show an event type under another name in the filtered event stream "
+                        "(`mesh watch --outside`)."
+                    ),
                 ),
                 Argument(
                     "drop",
                     "texts",
                     default=(),
                     value="FIELD",
-                    help="An event field to hide from observers outside the subtree. Repeatable.",
+                    help=(
+                        "A field to remove from custom events in the filtered event stream (`mesh "
+                        "watch --outside`). Repeatable."
+                    ),
                 ),
                 Argument(
                     "accept",
@@ -69,8 +80,8 @@ FAMILY: Final = Family(
             ),
             effect="write",
             help=(
-                "Set a subtree's event filter (membrane), which limits the events that "
-                "outside observers see."
+                "Set a filter on a subtree's events, to reduce the noise in the event "
+                "stream of `mesh watch --outside`."
             ),
             text="The filter applies to `mesh watch --outside`. Without --pass, only "
             "task.completed and task.failed are let out, as for a swarm that has no membrane.",
@@ -84,7 +95,8 @@ FAMILY: Final = Family(
             (_NODE,),
             effect="read",
             help=(
-                "List the event filters (membranes) of an item and its ancestors, nearest first."
+                "List the filters that an item's events must pass to appear in `mesh "
+                "watch --outside`, nearest first."
             ),
             answer=f"a list of {_SHOWN}",
             errors=(_MISSING,),
@@ -94,11 +106,14 @@ FAMILY: Final = Family(
             "mesh.features.events.membranes:remove",
             (_NODE,),
             effect="write",
-            help="Remove a subtree's event filter (membrane).",
+            help=(
+                "Remove the filter that hides some of a subtree's events from `mesh watch "
+                "--outside`."
+            ),
             answer=_SHOWN,
             needs="PLAN",
             errors=((3, "the item has no membrane of its own"), _DENIED),
         ),
     ),
-    groups=(("membrane", "Filter the events of a subtree that outside observers see."),),
+    groups=(("membrane", "Filter the events that `mesh watch --outside` shows."),),
 )

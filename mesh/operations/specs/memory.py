@@ -39,7 +39,10 @@ _CONTINUE: Final = _PRIME._replace(
 _UNDER: Final = Argument(
     "under",
     value="ITEM",
-    help="Store the record under this item. Default: the top-level item `memory`.",
+    help=(
+        "Store the new decision, note or error fix under this item. Default: the "
+        "top-level item `memory`."
+    ),
 )
 _LIMIT: Final = Argument(
     "limit", "int", default=10, least=1, most=100, help="The maximum number of results."

@@ -9,7 +9,14 @@ from mesh.operations.spec import Argument, Family, Operation
 _MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")
 _SHOWN: Final = "`id, short, title, of, phase, phases, agents, files_max, auto`"
-_ON: Final = Argument("on", value="ITEM", help="Apply to the tasks in this subtree. Default: all.")
+_ON: Final = Argument(
+    "on",
+    value="ITEM",
+    help=(
+        "The subtree whose tasks the plan (rules for which files they may change) "
+        "applies to. Default: all tasks."
+    ),
+)
 
 FAMILY: Final = Family(
     "plans",
@@ -53,8 +60,9 @@ FAMILY: Final = Family(
                     "flag",
                     default=False,
                     help=(
-                        "Move to the next phase when all tasks labelled with the current phase's "
-                        "name are finished."
+                        "Advance to the next --phase (a part of the work, such as design or "
+                        "build, with its own allowed files) when all tasks labelled with the "
+                        "current one are finished."
                     ),
                 ),
                 _ON,
@@ -94,16 +102,16 @@ FAMILY: Final = Family(
                     required=True,
                     place="PHASE",
                     help=(
-                        "The phase of work to switch to, or `end` to lift the plan's file "
-                        "restrictions."
+                        "The phase of the project to switch to, such as design or build, which "
+                        "decides the files that tasks may change; `end` lifts the restrictions."
                     ),
                 ),
                 _ON,
             ),
             effect="write",
             help=(
-                "Switch a plan (rules for which files tasks may change) to another phase, "
-                "or end it."
+                "Switch to another phase of the project, such as design or build, in "
+                "which tasks may change other files."
             ),
             answer=_SHOWN,
             needs="PLAN",

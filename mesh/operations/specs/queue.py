@@ -83,8 +83,21 @@ _ARTIFACTS: Final = Operation(
     "mesh.features.tasks.dependencies:artifacts",
     (
         _TASK,
-        Argument("save", value="DIR", bytes_max=4_096, help="Save the files into this folder."),
-        Argument("force", "flag", default=False, help="Replace existing files there."),
+        Argument(
+            "save",
+            value="DIR",
+            bytes_max=4_096,
+            help=(
+                "Save the files that are attached to the task and its dependencies into "
+                "this folder."
+            ),
+        ),
+        Argument(
+            "force",
+            "flag",
+            default=False,
+            help="With --save, overwrite files that already exist in the folder.",
+        ),
     ),
     effect="read",
     help="Show the results, documents and files of a task and of its dependencies.",

@@ -8,10 +8,22 @@ from mesh.operations.spec import Argument, Family, Operation
 
 _WHO: Final = Argument("who", required=True, place="NODE", help="The node's name or id prefix.")
 _UNDER: Final = Argument(
-    "under", value="ITEM", help="Apply to this item and the items below it. Default: everything."
+    "under",
+    value="ITEM",
+    help=(
+        "The subtree whose voting nodes (which approve claims of run-once tasks) "
+        "or consistency levels to set or list. Default: the whole tree."
+    ),
 )
 _OTHERS: Final = Argument(
-    "others", "texts", default=(), place="NODE…", help="The names or id prefixes of further nodes."
+    "others",
+    "texts",
+    default=(),
+    place="NODE…",
+    help=(
+        "More nodes to add to or remove from those that vote on who may claim a "
+        "run-once task, by name or id prefix."
+    ),
 )
 _ANSWER: Final = (
     "`under, voters, term, can_decide, stuck, stuck_count`; `voters` is a list of `node_id, name, "
@@ -83,13 +95,16 @@ FAMILY: Final = Family(
                     required=True,
                     place="TASK",
                     is_multiple=True,
-                    help="The stuck run-once (exclusive) task, as shown by `mesh voters list`.",
+                    help=(
+                        "The run-once task that no one can claim, because the node that has it, "
+                        "or most of those that must approve a claim, are gone."
+                    ),
                 ),
             ),
             effect="write",
             help=(
-                "Unblock an exclusive (run-once) task after the node that claimed it, or most "
-                "voting nodes, are permanently gone."
+                "Make a run-once task claimable again after the node that claimed it, or "
+                "most nodes that approve claims, are gone."
             ),
             text=(
                 "The task may then run twice. An absent node's claim is released. If the voters "
@@ -141,14 +156,14 @@ FAMILY: Final = Family(
             (_UNDER,),
             effect="read",
             help=(
-                "List the fields with a non-default consistency level, and the nodes that vote on "
-                "them."
+                "List the fields with a non-default consistency level, and the nodes "
+                "whose majority must approve writes to them."
             ),
             answer=_LEVELS,
         ),
     ),
     groups=(
-        ("voters", "Manage the nodes that vote on claims of run-once tasks."),
+        ("voters", "Manage the nodes that vote on claims of exclusive tasks."),
         ("levels", "Show or set the consistency level of fields."),
     ),
 )

@@ -80,7 +80,7 @@ FAMILY: Final = Family(
                     "finished",
                     "flag",
                     default=False,
-                    help="Whether the command that ran the task has exited.",
+                    help="Tell the node that the worker's command for the task has exited.",
                 ),
             ),
             effect="read",

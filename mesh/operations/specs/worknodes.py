@@ -264,7 +264,10 @@ UPDATE: Final = Operation(
         Argument("remove_assignee", "texts", default=(), value="WHO", help="Remove an assignee."),
         Argument("append", value="TEXT", help="Add a paragraph to the description."),
         Argument(
-            "under", option=_UNDER_OPTIONS, value="ITEM", help="Move the item under this parent."
+            "under",
+            option=_UNDER_OPTIONS,
+            value="ITEM",
+            help="Move the item under this parent item.",
         ),
         _SET,
         Argument(
@@ -467,8 +470,8 @@ _WATCH: Final = Operation(
             "flag",
             default=False,
             help=(
-                "Hide the events that nested subtrees keep private with an event filter; "
-                "see `mesh membrane`."
+                "Show fewer events: apply the per-subtree event filters that were set "
+                "with `mesh membrane set`."
             ),
         ),
         Argument(
